@@ -87,6 +87,8 @@ pub struct Counts {
     decided: [u64; Decision::ALL.len()],
     waits: Waits,
     borrowers: Vec<Borrower>,
+    /// The denials that may be due to an outage, as indices into the list of effects.
+    undecided: Vec<(usize, Undecided)>,
     /// The debtors of a relay that has lost the credit that it lent to them.
     stranded: Vec<PeerId>,
 }
@@ -98,6 +100,20 @@ pub(crate) struct Borrower {
     /// The index of the corresponding `Effect::Deny` in the list of effects.
     pub(crate) denial: usize,
     pub(crate) peer: PeerId,
+}
+
+/// The reason why a request failed without evidence of contention.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Undecided {
+    /// This owner could not have lent even free credit.
+    Stalled,
+    /// The request lacked only credit that no debtor has claimed from this root.
+    Unclaimed,
+    /// The creditor did not answer in time.
+    Unanswered,
+    /// The request depended on the creditor, but did not wait for an answer. This is an outage only
+    /// if the creditor is unresponsive.
+    Unasked,
 }
 
 impl Counts {
@@ -178,6 +194,19 @@ impl<T: ResourceType> Effects<T> {
     pub(crate) fn take_borrowers(&mut self) -> Vec<Borrower> {
         let counts = self.counts.as_mut();
         counts.map_or_else(Vec::new, |counts| core::mem::take(&mut counts.borrowers))
+    }
+
+    /// Records that a request may not have been decided. Its denial must be the next effect.
+    pub(crate) fn undecided(&mut self, cause: Undecided) {
+        let denial = self.list.len();
+        let undecided = &mut self.counts.get_or_insert_default().undecided;
+        undecided.push((denial, cause));
+    }
+
+    /// Takes the denials that were passed to [`undecided`](Self::undecided).
+    pub(crate) fn take_undecided(&mut self) -> Vec<(usize, Undecided)> {
+        let counts = self.counts.as_mut();
+        counts.map_or_else(Vec::new, |counts| core::mem::take(&mut counts.undecided))
     }
 
     /// Records that this relay has lost credit that `debtor` still considers valid.

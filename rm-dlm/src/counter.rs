@@ -241,7 +241,7 @@ impl Counter {
     /// Limits how long each call waits for the server and for other users of the counter.
     ///
     /// A call that waits longer changes nothing. It fails with [`AcquireError::Timeout`], or with
-    /// [`AcquireError::Unavailable`] if there is no connection. By default there is no limit.
+    /// [`AcquireError::Unavailable`] if no server could decide. By default there is no limit.
     #[must_use]
     pub const fn timeout(mut self, timeout: Duration) -> Self {
         self.wait_mode = WaitMode::AtMost(timeout);

@@ -64,7 +64,7 @@ pub enum ReduceError {
 #[derive(Debug)]
 #[must_use = "dropping the guard releases the lock"]
 pub struct Guard<R: ResourceRef<DlmType>> {
-    held: Held<DlmType, R>,
+    pub(crate) held: Held<DlmType, R>,
     mode: Mode,
 }
 

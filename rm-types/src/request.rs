@@ -368,7 +368,7 @@ impl<T: ResourceType, R: ResourceRef<T>, O: Outcome<T, R>, M: ModeOf<T>> Future
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let decided = Pin::new(&mut self.now).poll(cx);
-        if matches!(decided, Poll::Ready(Err(AcquireError::Busy { .. })))
+        if let Poll::Ready(Err(AcquireError::Busy { .. } | AcquireError::Unavailable)) = decided
             && let Some(other) = self.other.take()
         {
             self.now = other;

@@ -115,11 +115,9 @@ impl Failure {
             AcquireError::BadName(_) => of_lock(Exit::USAGE),
             AcquireError::Busy { .. }
             | AcquireError::Timeout { .. }
-            | AcquireError::WouldDeadlock { .. } => of_lock(conflict).conflict().hint(
-                "run 'rmctl show' with the lock's name to see its holders and waiters, or \
-                 'rmctl status' to check whether the server has just started and is not \
-                 granting locks yet",
-            ),
+            | AcquireError::WouldDeadlock { .. } => of_lock(conflict)
+                .conflict()
+                .hint("run 'rmctl show' with the lock's name to see its holders and waiters"),
             AcquireError::NotAllowed { .. } => of_lock(Exit::DENIED).hint(
                 "ask the server's administrator for a rule that allows this, or use another \
                  certificate or user",

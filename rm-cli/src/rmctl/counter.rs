@@ -9,7 +9,6 @@ use rm_node::Client;
 use rm_rwlock::AcquireError;
 use schemars::JsonSchema;
 use serde::Serialize;
-use tokio::time::sleep;
 
 use crate::args::CounterArgs;
 use crate::io::exit::{Exit, Failure};
@@ -20,6 +19,8 @@ use crate::remote::wait_limit::CommandWait;
 
 /// How long to wait for the server to acknowledge the new value.
 const FLUSH_MAX: Duration = Duration::from_secs(1);
+/// Shortest timeout of a request. A timeout of zero would not wait for the server's answer.
+const WAIT_MIN: Duration = Duration::from_millis(1);
 
 /// The value of a counter.
 #[derive(JsonSchema, Serialize)]
@@ -46,11 +47,13 @@ pub(crate) async fn run(
     // abruptly.
     let mut signals = Signals::listen(&ENDING)
         .map_err(|error| Failure::system("cannot listen for signals", &error))?;
-    let counter = client.counter(name).width(args.bits);
+    let mut counter = client.counter(name).width(args.bits);
+    if let Some(wait) = limit.for_request() {
+        counter = counter.timeout(wait.max(WAIT_MIN));
+    }
     let counted = tokio::select! {
         biased;
-        counted = count(&counter, args) => counted.map_err(|error| failure(name, &error)),
-        () = sleep(limit.for_request().unwrap_or(Duration::MAX)) => Err(timed_out(&client, args)),
+        counted = count(&counter, args) => counted.map_err(|error| failure(args, &error)),
         signal = signals.next() => {
             let error = format_args!("counter '{}': interrupted; nothing was changed", readable(name));
             Err(Failure::new(Exit::signaled(signal.as_raw()), error))
@@ -83,23 +86,15 @@ async fn count(counter: &Counter, args: &CounterArgs) -> Result<u128, CounterErr
     }
 }
 
-fn timed_out(client: &Client, args: &CounterArgs) -> Failure {
-    if !client.is_connected() {
-        return failure(
-            args.name.as_bytes(),
-            &CounterError::Acquire(AcquireError::Unavailable),
-        );
-    }
-    let name = readable(args.name.as_bytes());
-    let waited = duration(args.wait.unwrap_or_default());
-    let error =
-        format_args!("counter '{name}': not available within {waited}; nothing was changed");
-    Failure::new(Exit::NOT_DONE, error).hint("run 'rmctl why' with its name to see what blocks it")
-}
-
-fn failure(name: &[u8], error: &CounterError) -> Failure {
-    let name = format!("counter '{}'", readable(name));
+fn failure(args: &CounterArgs, error: &CounterError) -> Failure {
+    let name = format!("counter '{}'", readable(args.name.as_bytes()));
     match error {
+        CounterError::Acquire(AcquireError::Timeout { .. }) => {
+            let waited = duration(args.wait.unwrap_or_default());
+            let error = format_args!("{name}: not available within {waited}; nothing was changed");
+            Failure::new(Exit::NOT_DONE, error)
+                .hint("run 'rmctl why' with its name to see what blocks it")
+        }
         CounterError::Acquire(error) => Failure::not_had(&name, error, Exit::NOT_DONE),
         CounterError::Doubtful { last } => {
             let known = last.map_or_else(

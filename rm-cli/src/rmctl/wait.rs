@@ -45,7 +45,8 @@ pub(crate) async fn run(
             Err(failure) if limit.should_retry(&failure).await => continue,
             polled => polled?,
         };
-        let Some(taken) = graphs.iter().find(|graph| !graph.is_free()) else {
+        let taken = graphs.iter().filter(|graph| !graph.is_free());
+        let Some(taken) = taken.min_by_key(|graph| graph.is_undecided()) else {
             break;
         };
         let left = limit.left();
@@ -75,6 +76,10 @@ fn not_free_error(graph: &Graph, args: &WaitArgs) -> Failure {
     let most = args.wait.unwrap_or_default();
     let by = render::describe_contention(graph);
     let error = format_args!("'{name}' was not free within {}: {by}", duration(most));
+    if graph.is_undecided() {
+        return Failure::new(Exit::UNAVAILABLE, error)
+            .hint("the lock has no known holder; try again later");
+    }
     Failure::new(Exit(args.conflict_exit_code), error).hint(format!(
         "run 'rmctl why {}' to see what blocks it",
         render::shell_word(args.name.as_bytes())

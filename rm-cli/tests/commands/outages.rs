@@ -83,8 +83,15 @@ fn assert_unavailable_after(signal: Signal) {
     let output = agent.run(&["lock", "first", "--", "true"]);
     assert_eq!(code(&output), Some(0), "{}", stderr(&output));
     server.signal(signal);
+    assert_unavailable(&server, &agent);
+}
+
+fn assert_unavailable(server: &Daemon, agent: &Agent) {
     let commands = [
         server.rmctl(&["lock", "-n", "x", "--", "true"]),
+        agent.rmctl(&["hold", "-w", "0.2", "y"]),
+        agent.rmctl(&["counter", "-w", "0.2", "c", "--add", "1"]),
+        agent.rmctl(&["wait", "-w", "0.2", "z"]),
         agent.rmctl(&["lock", "-n", "x", "--", "true"]),
         agent.rmctl(&["lock", "-n", "--mode", "ex", "x", "--", "true"]),
         agent.rmctl(&["lock", "-w", "0.2", "x", "--", "true"]),
@@ -104,4 +111,14 @@ fn lock_of_a_dead_server_is_not_busy() {
 #[test]
 fn lock_of_a_paused_server_is_not_busy() {
     assert_unavailable_after(Signal::STOP);
+}
+
+#[test]
+fn lock_is_not_busy_during_a_grace_period() {
+    let mut server = Daemon::start_with_lease("1h");
+    let holder = start(&server.address, "hold h");
+    assert!(holder.lines.find("held").is_some());
+    holder.signal(Signal::STOP);
+    server.kill_and_start_again("1h");
+    assert_unavailable(&server, &Agent::of(&server, "1h"));
 }

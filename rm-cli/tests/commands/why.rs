@@ -282,7 +282,7 @@ fn recently_started_server_does_not_report_lock_as_free() {
     holder.signal(Signal::STOP);
     daemon.kill_and_start_again("1m");
     let late = daemon.run(&["wait", "-w", "0.1", "-E", "42", "x"]);
-    assert_eq!(code(&late), Some(42), "{}", stdout(&late));
+    assert_eq!(code(&late), Some(75), "{}", stdout(&late));
     assert!(stderr(&late).contains("just started"), "{}", stderr(&late));
     let why = ok(&daemon.run(&["why", "x"]));
     assert!(why.contains("no known holders"), "{why}");

@@ -6,7 +6,7 @@
 use core::time::Duration;
 use std::sync::Arc;
 
-use super::{Asker, Conversion, Owner, Request, Spare, Upstream, Waiting, sum};
+use super::{Asker, Conversion, CreditorHealth, Owner, Request, Spare, Waiting, sum};
 use crate::credit::{Credit, Level};
 use crate::effect::{Effect, Effects};
 use crate::error::{Denied, LostReason};
@@ -472,13 +472,19 @@ impl<T: ResourceType> Owner<T> {
     /// Handles expired deadlines, and denies the requests that have timed out. Calling this early
     /// has no effect.
     pub fn on_deadline(&mut self, now: Time, fx: &mut Effects<T>) {
+        self.expire(now, CreditorHealth::Responsive, fx);
+    }
+
+    /// Like [`on_deadline`](Self::on_deadline), but does not wait for an unresponsive creditor.
+    pub(crate) fn expire(&mut self, now: Time, creditor: CreditorHealth, fx: &mut Effects<T>) {
         if self.batch_due().is_some() && self.waiting.next_due().is_some_and(|at| at <= now) {
             // A request must not time out only because its grant was batched.
             self.balance(now, Spare::Keep, fx);
         }
         // Any remaining expired requests are handled by the next call.
         for mut waiting in self.waiting.take_due(now, DUE_MAX) {
-            if self.extend_for_blockers(now, &mut waiting) {
+            if creditor == CreditorHealth::Responsive && self.start_overtime(now, &mut waiting, fx)
+            {
                 self.waiting.insert(waiting);
                 continue;
             }
@@ -490,31 +496,11 @@ impl<T: ResourceType> Owner<T> {
             } else {
                 Refusal::Busy
             };
-            self.deny(&waiting, why, fx);
+            self.deny_expired(&waiting, why, fx);
         }
         self.take_overdue(now, fx);
         self.lift_late_bars(now);
         self.balance(now, Spare::Keep, fx);
-    }
-
-    /// Extends the deadline of an expired request, so that the creditor can still report what
-    /// blocked it. Returns `true` if the deadline was extended. The creditor knows the original
-    /// deadline, so its answer should already be in flight.
-    fn extend_for_blockers(&self, now: Time, waiting: &mut Waiting<T::Level>) -> bool {
-        let is_asked = || {
-            let has_creditor = matches!(self.upstream, Upstream::Debtor { peer: Some(_), .. });
-            has_creditor && self.wants.iter().any(|want| want.order == waiting.order)
-        };
-        // Extend the deadline only once. If `try_until` is set, this is a `try` request or its
-        // deadline has already been extended.
-        if waiting.try_until.is_some() || !is_asked() {
-            return false;
-        }
-        let duration = self.settings.answer_limit.min(now.since(waiting.since));
-        let until = Some(now.after(duration));
-        waiting.deadline = until;
-        waiting.try_until = until;
-        !duration.is_zero()
     }
 
     /// Inserts a local request into the queue. The ordering keys of local requests are unique, so a

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use super::Owner;
 use super::hold_index::extent_of;
+use super::outage::Source;
 use super::request::{Asker, Waiting};
 use crate::credit::{Credit as _, Level as _};
-use crate::effect::{Effect, Effects};
+use crate::effect::{Effect, Effects, Undecided};
 use crate::error::Denied;
 use crate::id::{Order, PeerId, Token};
 use crate::message::{BLOCKERS_MAX, Blocker, BlockerKind, Blockers, Message, Refusal};
@@ -15,13 +16,47 @@ use crate::resource::ResourceType;
 impl<T: ResourceType> Owner<T> {
     /// Denies a request that has already been removed from the queue.
     pub(super) fn deny(&self, item: &Waiting<T::Level>, why: Refusal, fx: &mut Effects<T>) {
-        let known = item.blockers.clone();
+        self.deny_with(item, why, Undecided::Unasked, fx);
+    }
+
+    /// Denies a request whose time is up. It has already been removed from the queue.
+    pub(super) fn deny_expired(&self, item: &Waiting<T::Level>, why: Refusal, fx: &mut Effects<T>) {
+        let upstream = if item.try_only || item.overtime.is_some() {
+            Undecided::Unanswered
+        } else {
+            Undecided::Unasked
+        };
+        self.deny_with(item, why, upstream, fx);
+    }
+
+    /// Denies a request. `upstream` is the cause to report if only the creditor could have decided.
+    fn deny_with(
+        &self,
+        item: &Waiting<T::Level>,
+        why: Refusal,
+        upstream: Undecided,
+        fx: &mut Effects<T>,
+    ) {
+        let mut known = item.blockers.clone();
+        let is_conflict = matches!(why, Refusal::Busy | Refusal::Deadline);
+        if is_conflict {
+            let source = self.source_for(item);
+            if source == Source::Holders {
+                // The creditor has reported an outage, but the request would have failed anyway.
+                known.retain(|one| one.kind != BlockerKind::Rule);
+            }
+            match self.why_undecided(item, source) {
+                Some(Undecided::Unasked) => fx.undecided(upstream),
+                Some(cause) => fx.undecided(cause),
+                None => {}
+            }
+        }
         let wide = self.widened(&item.level);
         let level = wide.as_ref().unwrap_or(&item.level);
         let miss = level.beyond(&T::Level::of(&self.cached));
         let asks = (item.order, level);
         let blockers = self.blockers(known, asks, &miss, item.asker.token());
-        if matches!(why, Refusal::Busy | Refusal::Deadline) {
+        if is_conflict {
             self.report_borrowers(&blockers, &miss, item.asker.debtor(), fx);
         }
         let token = match item.asker {
@@ -72,7 +107,7 @@ impl<T: ResourceType> Owner<T> {
         let others = self
             .debtors
             .loan_holders()
-            .filter(|(peer, _)| Some(*peer) != asker);
+            .filter(|(peer, debtor)| Some(*peer) != asker && debtor.absent.is_none());
         let blocking = others.filter(|(_, debtor)| !miss.draw(&debtor.loan).is_empty());
         for (peer, _) in blocking.take(BLOCKERS_MAX) {
             fx.borrowed_by(peer);

@@ -198,7 +198,9 @@ impl<T: ResourceType> Owner<T> {
         };
         waiting.asker = asker;
         waiting.level = level;
-        waiting.deadline = deadline;
+        if waiting.overtime.is_none() {
+            waiting.deadline = deadline;
+        }
         waiting.denied_above = false;
         if place.is_err() && self.joins_tail(&waiting) {
             self.join_tail(waiting, fx);
@@ -411,12 +413,18 @@ impl<T: ResourceType> Owner<T> {
         blockers: Blockers,
         fx: &mut Effects<T>,
     ) {
-        let Some(index) = self.wants.iter().position(|w| closes(w, order, version)) else {
-            // The denial refers to an older version of the request. The current version is still
-            // outstanding.
-            return;
+        let is_inquiry = |item: &Waiting<_>| item.overtime == Some(version);
+        let why = match self.wants.iter().position(|w| w.order == order) {
+            Some(index) if self.wants[index].version == version => {
+                self.wants.remove(index);
+                why
+            }
+            None if (self.waiting.find(order)).is_ok_and(|at| is_inquiry(&self.waiting[at])) => {
+                Refusal::Deadline
+            }
+            // The denial refers to an older version of the request.
+            Some(_) | None => return,
         };
-        self.wants.remove(index);
         let Some(waiting) = self.waiting.get_mut(order) else {
             return;
         };

@@ -100,9 +100,10 @@ pub(super) struct Waiting<L> {
     pub(super) try_only: bool,
     /// The time at which the request times out.
     pub(super) deadline: Option<Time>,
-    /// For a `try` request, the time at which to stop waiting for peers and treat them as busy. For
-    /// an expired request, the deadline for the creditor to report what blocked the request.
+    /// For a `try` request, the time at which to stop waiting for peers and treat them as busy.
     pub(super) try_until: Option<Time>,
+    /// For a request in [overtime](super::outage), the want that was outstanding when it expired.
+    pub(super) overtime: Option<Version>,
     pub(super) note: Option<Arc<Note>>,
     /// Whether the creditor has denied the request.
     pub(super) denied_above: bool,
@@ -136,6 +137,7 @@ impl<L> Waiting<L> {
             try_only: try_limit.is_some(),
             deadline: None,
             try_until: try_limit.map(|limit| now.after(limit)),
+            overtime: None,
             note: None,
             denied_above: false,
             busy: SmallVec::new(),

@@ -22,8 +22,8 @@ pub struct Settings {
     /// How long a `try` request waits for answers from peers. Peers that do not answer count as
     /// busy. Defaults to 1 second.
     pub try_limit: Duration,
-    /// How long an expired request may wait for the creditor to report its blockers. The extra wait
-    /// never exceeds the time that the request has already waited. Defaults to zero.
+    /// How long an expired request may wait for the creditor to report its blockers. Without that
+    /// report, the request counts as undecided. Defaults to zero, which disables the extra wait.
     pub answer_limit: Duration,
     /// Maximum number of queued requests per debtor. Further requests are denied. Defaults to
     /// 4,096.

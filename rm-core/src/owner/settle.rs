@@ -5,6 +5,8 @@
 //! from the same call to `balance`, so that the creditor's ledger never shows more credit than the
 //! debtor has asked to keep.
 
+use core::time::Duration;
+
 use smallvec::SmallVec;
 
 use super::check::WALKED_MAX;
@@ -213,7 +215,11 @@ impl<T: ResourceType> Owner<T> {
             // that it did not reach.
             let is_unseen =
                 (walk.is_cut || is_overtaken(&want.order)) && self.waiting.find(want.order).is_ok();
-            let is_wanted = place.is_ok() || is_unseen;
+            let is_awaited = || {
+                let place = self.waiting.find(want.order);
+                place.is_ok_and(|at| self.waiting[at].overtime.is_some())
+            };
+            let is_wanted = place.is_ok() || is_unseen || is_awaited();
             if !is_wanted {
                 fx.send(creditor, Message::Unwant { order: want.order });
             }
@@ -261,7 +267,10 @@ impl<T: ResourceType> Owner<T> {
             version: self.version,
             level: level.clone(),
             try_only: waiting.try_only,
-            deadline: waiting.deadline.map(|at| at.since(now)),
+            deadline: match waiting.overtime {
+                Some(_) => Some(Duration::ZERO),
+                None => waiting.deadline.map(|at| at.since(now)),
+            },
             note: waiting.note.clone(),
         }
     }

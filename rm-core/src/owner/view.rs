@@ -301,6 +301,7 @@ fn hash_waiting<L: Hash, H: Hasher>(item: &Waiting<L>, numbers: &mut LinkNumbers
         try_only,
         deadline,
         try_until,
+        overtime,
         note: _,
         denied_above,
         busy,
@@ -328,6 +329,9 @@ fn hash_waiting<L: Hash, H: Hasher>(item: &Waiting<L>, numbers: &mut LinkNumbers
         group,
     )
         .hash(state);
+    if overtime.is_some() {
+        state.write_u8(4);
+    }
 }
 
 /// Hashes a value. During exploration, each write has distinct bytes, so the bytes also determine

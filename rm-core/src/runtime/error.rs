@@ -109,7 +109,7 @@ pub enum AcquireError {
          it is available again"
     )]
     ShuttingDown,
-    /// The request was not granted before its timeout.
+    /// The request was still blocked by a holder or an older request when its timeout expired.
     #[error(
         "not granted within {waited:.1?}{}{}",
         older(*ahead),
@@ -124,10 +124,10 @@ pub enum AcquireError {
         ahead: u32,
     },
     /// No server could decide the request within its time limit. The server is unreachable,
-    /// unresponsive, suspended or recovering.
+    /// unresponsive, suspended or recovering, or it waits for earlier clients to claim their locks.
     #[error(
-        "no connection to a server that can grant the lock: is it running, and is the address \
-         right?"
+        "no server could decide the request in time: the server is unreachable, is not responding \
+         or is still recovering; try again later"
     )]
     Unavailable,
     /// The request was chosen as the victim of a deadlock, in one of two situations:

@@ -7,14 +7,16 @@
 use core::time::Duration;
 use std::sync::Arc;
 
-use rm_core::runtime::{AcquireError, WaitMode};
+use rm_core::runtime::{AcquireError, Resource, WaitMode};
 use rm_core::value::Value;
 
 use super::call::{Flags, ValidCall};
+use super::delay::as_conflict;
 use super::lock::{LockEvent, ManagedLock, StepOutcome};
 use super::machine::{Release, Work};
 use super::notice::{GrantFlags, Status};
 use super::transfer::Transfer;
+use crate::credit::DlmType;
 use crate::guard::OwnedGuard;
 use crate::lock::DlmLock;
 use crate::mode::Mode;
@@ -152,14 +154,14 @@ async fn ask(resource: &DlmLock, request: &ValidCall, label: &str) -> Result<Own
         }
         None => ask(request.mode, request.wait_mode).await,
     };
-    asked.map_err(|error| request.status(&error))
+    asked.map_err(|error| request.status(error, resource.resource().map(|it| &**it)))
 }
 
 impl ValidCall {
     /// Maps an error to a status. A `NOQUEUEBAST` request waits only to notify the holders, so its
     /// timeout is reported as `Busy`.
-    fn status(&self, error: &AcquireError) -> Status {
-        match error {
+    fn status(&self, error: AcquireError, resource: Option<&Resource<DlmType>>) -> Status {
+        match &as_conflict(error, resource, self.wait_mode) {
             AcquireError::Timeout { .. } if self.flags.contains(Flags::NOQUEUE) => Status::Busy,
             error => error.into(),
         }
@@ -230,12 +232,14 @@ async fn change(guard: &mut OwnedGuard, request: &ValidCall) -> Result<(), Statu
     };
     let changed = match request.other {
         Some(other) => match change(request.mode, WaitMode::Try).await {
-            Err(AcquireError::Busy { .. }) => change(other, request.wait_mode).await,
+            Err(AcquireError::Busy { .. } | AcquireError::Unavailable) => {
+                change(other, request.wait_mode).await
+            }
             changed => changed,
         },
         None => change(request.mode, request.wait_mode).await,
     };
-    changed.map_err(|error| request.status(&error))
+    changed.map_err(|error| request.status(error, Some(guard.held.resource())))
 }
 
 /// Releases a lock after updating its value block as specified by `release`.

@@ -156,6 +156,8 @@ async fn enter(lock: &DlmLock) -> Result<(OwnedGuard, IncarnationId), AcquireErr
                 }
             }
             Err(AcquireError::Timeout { .. }) => {}
+            Err(AcquireError::Unavailable) if lock.resource().is_some_and(|it| it.is_delayed()) => {
+            }
             Err(error) => return Err(error),
         }
         let mut guard = lock.lock_owned(Mode::Pr).await?;

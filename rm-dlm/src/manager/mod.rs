@@ -71,6 +71,7 @@
 
 mod call;
 mod census;
+mod delay;
 mod driver;
 mod events;
 mod incarnation;

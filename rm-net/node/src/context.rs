@@ -58,7 +58,7 @@ use crate::telemetry::{NodePart, Telemetry};
 const LOG_TARGET: &str = "rm_net::context";
 
 /// Placeholder shown for a debtor whose name was lost when the server restarted.
-pub(crate) const BEFORE_RESTART: &str = "(before the restart)";
+pub const BEFORE_RESTART: &str = "(before the restart)";
 
 /// An upper bound on the cooperative scheduling budget that a runtime gives a task per poll.
 const BUDGET_MAX: usize = 1_024;

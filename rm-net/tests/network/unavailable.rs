@@ -2,49 +2,164 @@
 
 use std::time::Duration;
 
-use rm_net::{Client, Node};
+use rm_net::{Client, Named, Node};
+use rm_node::internal::NodeExt as _;
 use rm_rwlock::AcquireError;
 use rm_test_support::net::{Cluster, connect};
 use rm_test_support::proxy::{Cable, Proxy};
 
-/// Checks a `try` request after the link to the server has failed.
-async fn assert_unavailable(cable: Cable, has_relay: bool) {
-    let cluster = Cluster::new(Duration::from_secs(600)).await;
-    let proxy = Proxy::to(&cluster.endpoint).await;
-    let relay = Node::builder().name("relay").listen("127.0.0.1:0");
-    let relay = relay
-        .creditor(&proxy.endpoint)
-        .start()
-        .await
-        .expect("started");
-    let relayed = relay.local_addr().expect("it listens").to_string();
-    let client = connect(if has_relay { &relayed } else { &proxy.endpoint }, "job").await;
-    proxy.set(cable);
-    let lock = client.rw_lock("free");
-    assert_eq!(
-        lock.try_write().await.map(drop),
-        Err(AcquireError::Unavailable)
-    );
+const LEASE: Duration = Duration::from_secs(600);
+const SHORT: Duration = Duration::from_millis(50);
+
+/// A server, two relays in a chain, and one client of each of the three.
+struct Chain {
+    cluster: Cluster,
+    /// The link to the server.
+    proxy: Proxy,
+    clients: Vec<Client>,
+    relays: Vec<Node>,
+}
+
+impl Chain {
+    async fn new() -> Self {
+        let cluster = Cluster::new(LEASE).await;
+        let proxy = Proxy::to(&cluster.endpoint).await;
+        let mut endpoint = proxy.endpoint.clone();
+        let (mut clients, mut relays) = (vec![connect(&endpoint, "direct").await], Vec::new());
+        for name in ["upper", "lower"] {
+            let relay = Node::builder().name(name).listen("127.0.0.1:0");
+            let relay = relay.creditor(&endpoint).start().await.expect("started");
+            endpoint = relay.local_addr().expect("it listens").to_string();
+            clients.push(connect(&endpoint, &format!("{name}-client")).await);
+            relays.push(relay);
+        }
+        Self {
+            cluster,
+            proxy,
+            clients,
+            relays,
+        }
+    }
+
+    /// Makes each client try one lock and wait briefly for another. Returns the errors in that
+    /// order. The locks are called `0` to `5`.
+    async fn errors(&self) -> Vec<AcquireError> {
+        let requests = (0..6).map(|number| {
+            let lock = self.clients[number / 2].rw_lock(number.to_string());
+            tokio::spawn(async move {
+                match number % 2 {
+                    0 => lock.try_write().await.map(drop),
+                    _ => lock.write().timeout(SHORT).await.map(drop),
+                }
+            })
+        });
+        let mut errors = Vec::new();
+        for request in requests.collect::<Vec<_>>() {
+            errors.push(request.await.expect("no panic").expect_err("not granted"));
+        }
+        errors
+    }
+
+    /// Returns the error of a brief request that is queued behind another at the lower relay.
+    async fn error_behind_a_waiter(&self, before_it: impl FnOnce()) -> AcquireError {
+        let first = self.clients[2].rw_lock("x").write_owned();
+        let _first = tokio::spawn(first.into_future());
+        let is_queued = |server: &Node| server.totals().waiting == 1;
+        self.cluster.until("the first waits", is_queued).await;
+        before_it();
+        let endpoint = self.relays[1].local_addr().expect("it listens").to_string();
+        let lock = connect(&endpoint, "second").await.rw_lock("x");
+        let outcome = lock.write().timeout(SHORT).await.map(drop);
+        outcome.expect_err("not granted")
+    }
 }
 
 #[tokio::test]
-async fn a_dead_server_is_unavailable() {
-    assert_unavailable(Cable::Cut, false).await;
+async fn a_dead_server_is_unavailable_at_every_depth() {
+    let chain = Chain::new().await;
+    chain.proxy.set(Cable::Cut);
+    assert_eq!(chain.errors().await, vec![AcquireError::Unavailable; 6]);
 }
 
 #[tokio::test]
-async fn an_unresponsive_server_is_unavailable() {
-    assert_unavailable(Cable::Held, false).await;
+async fn an_unresponsive_server_is_unavailable_at_every_depth() {
+    let chain = Chain::new().await;
+    chain.proxy.set(Cable::Held);
+    assert_eq!(chain.errors().await, vec![AcquireError::Unavailable; 6]);
 }
 
 #[tokio::test]
-async fn a_dead_server_behind_a_relay_is_unavailable() {
-    assert_unavailable(Cable::Cut, true).await;
+async fn a_server_that_leaves_requests_to_its_successor_is_unavailable() {
+    let chain = Chain::new().await;
+    let holder = chain.cluster.client("holder").await;
+    let guard = holder.rw_lock("x").write_owned().await.expect("free");
+    let server = &chain.cluster.server;
+    server.leave_clients_waiting();
+    let errors = async {
+        guard.wanted().await.expect("the shutdown has begun");
+        chain.errors().await
+    };
+    tokio::select! {
+        _ = server.shut_down_gracefully(LEASE) => panic!("a lock is still held"),
+        errors = errors => assert_eq!(errors, vec![AcquireError::Unavailable; 6]),
+    }
 }
 
 #[tokio::test]
-async fn an_unresponsive_server_behind_a_relay_is_unavailable() {
-    assert_unavailable(Cable::Held, true).await;
+async fn a_holder_is_contention_at_every_depth() {
+    let chain = Chain::new().await;
+    let holder = chain.cluster.client("holder").await;
+    let names = (0..6).map(|number| Named::write(number.to_string()));
+    let _held = holder.lock_all(names).await.expect("free");
+    for error in chain.errors().await {
+        assert_eq!(error.holders()[0].node, "holder", "{error}");
+    }
+}
+
+#[tokio::test]
+async fn a_timeout_behind_a_waiter_names_the_holder() {
+    let chain = Chain::new().await;
+    let holder = chain.cluster.client("holder").await;
+    let _held = holder.rw_lock("x").write_owned().await.expect("free");
+    let error = chain.error_behind_a_waiter(|| {}).await;
+    assert!(matches!(error, AcquireError::Timeout { .. }), "{error}");
+    assert_eq!(error.holders()[0].node, "holder", "{error}");
+}
+
+#[tokio::test]
+async fn a_timeout_behind_a_waiter_reports_an_unresponsive_server() {
+    let chain = Chain::new().await;
+    let holder = chain.cluster.client("holder").await;
+    let _held = holder.rw_lock("x").write_owned().await.expect("free");
+    let error = chain.error_behind_a_waiter(|| chain.proxy.set(Cable::Held));
+    assert_eq!(error.await, AcquireError::Unavailable);
+}
+
+#[tokio::test]
+async fn a_local_holder_is_contention_only_if_it_leaves_too_few_units() {
+    let chain = Chain::new().await;
+    // The other client keeps the relay from caching all units.
+    let other = chain.clients[0].semaphore("slots", 100);
+    let _other = other.acquire(1).await.expect("free");
+    let slots = chain.clients[1].semaphore("slots", 100);
+    let _one = slots.acquire(1).await.expect("free");
+    chain.proxy.set(Cable::Cut);
+    let error = |units| slots.acquire(units).timeout(SHORT);
+    assert_eq!(error(99).await.map(drop), Err(AcquireError::Unavailable));
+    let all = error(100).await.map(drop);
+    assert!(matches!(all, Err(AcquireError::Timeout { .. })), "{all:?}");
+}
+
+#[tokio::test]
+async fn an_upgrade_without_a_server_is_unavailable() {
+    let chain = Chain::new().await;
+    let reader = chain.clients[0].rw_lock("x").read_owned().await;
+    let lock = chain.clients[2].rw_lock("x");
+    let guard = lock.upgradable_read().await.expect("compatible");
+    drop(reader);
+    chain.proxy.set(Cable::Held);
+    let outcome = guard.upgrade().timeout(SHORT).or_release().await;
+    assert_eq!(outcome.map(drop), Err(AcquireError::Unavailable));
 }
 
 #[tokio::test]

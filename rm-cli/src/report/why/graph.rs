@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use rm_core::id::{Order, ResourceKey, TypeId};
 use rm_core::inspect::{Entry, EntryKind, ResourceView};
+use rm_node::internal::BEFORE_RESTART;
 
 /// The holders and waiting requests of one resource, and the wait-for edges between them.
 #[derive(Clone, Debug)]
@@ -195,6 +196,12 @@ impl Graph {
     /// considered free.
     pub(crate) const fn is_free(&self) -> bool {
         self.holders.is_empty() && self.waits.is_empty() && self.is_complete()
+    }
+
+    /// Returns `true` if no holder is known, and the server cannot tell whether there is one.
+    pub(crate) fn is_undecided(&self) -> bool {
+        let is_unclaimed = |holder: &GraphHolder| holder.node == BEFORE_RESTART;
+        self.holders.iter().all(is_unclaimed) && (self.is_held() || !self.doubts.is_empty())
     }
 
     /// Returns `true` if a request is waiting without any known blocker.

@@ -12,9 +12,10 @@ use rm_core::error::LostReason;
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::message::BlockerKind;
 use rm_core::resource::ResourceType as _;
-use rm_core::runtime::Domain;
+use rm_core::runtime::{Domain, Holder};
 use rm_dlm::{DlmType, Mode};
 use rm_node::Client;
+use rm_node::internal::BEFORE_RESTART;
 use rm_node::objects::operation::{Operation, OperationError};
 use rm_rwlock::all::{AllGuards, LOCKS_MAX, LockAllError, LostLock, Named};
 use rm_rwlock::{AcquireError, LockMode, RwLockType};
@@ -171,7 +172,12 @@ async fn explain(
     {
         let found = causes::try_find(awaited, CauseFilter::Anything).await;
         let has_timed_out = found.is_err();
-        cause = found.ok().flatten();
+        let is_holder =
+            |one: &Holder| one.kind == BlockerKind::Holder && one.node != BEFORE_RESTART;
+        cause = match found.ok().flatten() {
+            Some(Cause::Recovering(_)) if holders.iter().any(is_holder) => None,
+            found => found,
+        };
         if cause.is_some() {
             holders.clear();
         } else if holders.iter().all(|one| one.kind == BlockerKind::Older)
@@ -183,7 +189,7 @@ async fn explain(
     let mut failure = Failure::acquire(&name, &why, Exit(wanted.conflict_exit_code));
     match cause {
         Some(Cause::Busy(text)) => failure.error = format!("{}: {text}", failure.error),
-        Some(Cause::Closed(text)) => {
+        Some(Cause::Recovering(text) | Cause::Closed(text)) => {
             failure = Failure::new(Exit::UNAVAILABLE, format_args!("lock '{name}': {text}"))
                 .hint("the lock has no known holder; try again later");
         }

@@ -37,17 +37,10 @@ pub(crate) struct Awaited<'a> {
 pub(crate) enum Cause {
     /// The lock is held or may be held.
     Busy(String),
+    /// The lock has no known holder, but its server does not know about all earlier loans yet.
+    Recovering(String),
     /// No server can grant the lock at the moment.
     Closed(String),
-}
-
-impl From<Caveat> for Cause {
-    fn from(caveat: Caveat) -> Self {
-        match caveat {
-            Caveat::Closed(text) => Self::Closed(text),
-            Caveat::Restarted(text) => Self::Busy(text),
-        }
-    }
 }
 
 /// Which causes a diagnosis should report.
@@ -84,6 +77,7 @@ async fn diagnose(awaited: Awaited<'_>, sought: CauseFilter) -> Option<Cause> {
             let graphs = why::graphs(&mut servers, name).await.unwrap_or_default();
             let mut graphs = graphs.iter();
             let graph = graphs.find(|graph| graph.type_id == awaited.type_id);
+            let graph = graph.filter(|graph| !graph.is_undecided());
             let holder = graph.and_then(render::held_by);
             found = found.or(holder.map(Cause::Busy));
         }
@@ -91,7 +85,10 @@ async fn diagnose(awaited: Awaited<'_>, sought: CauseFilter) -> Option<Cause> {
     for name in awaited.names.iter().take(NAMES_MAX) {
         if found.is_none() {
             let caveat = servers.caveat_of(awaited.type_id, name).await;
-            found = caveat.map(Cause::from);
+            found = caveat.map(|caveat| match caveat {
+                Caveat::Closed(text) => Cause::Closed(text),
+                Caveat::Restarted(text) => Cause::Recovering(text),
+            });
         }
     }
     servers.close().await;
@@ -132,7 +129,7 @@ pub(crate) async fn tell(client: &Client, awaited: Awaited<'_>, output: Output) 
         .names
         .first()
         .map_or_else(String::new, |name| readable(name.as_bytes()));
-    if let Some(Cause::Busy(text) | Cause::Closed(text)) = cause {
+    if let Some(Cause::Busy(text) | Cause::Recovering(text) | Cause::Closed(text)) = cause {
         output.notice("rmctl", &format!("waiting for lock '{name}': {text}"));
     }
     pending().await

@@ -47,6 +47,11 @@ pub(super) async fn count(space: &Lockspace, call: &Count) -> Answer {
             answer(Code::Invalid, COUNTER_OUT_OF_RANGE)
         }
         Err(CounterError::Acquire(AcquireError::Timeout { .. })) => answer(Code::TimedOut, 0),
+        Err(CounterError::Acquire(AcquireError::Unavailable))
+            if counter.resource().is_some_and(|it| it.is_delayed()) =>
+        {
+            answer(Code::TimedOut, 0)
+        }
         Err(CounterError::Acquire(AcquireError::NotAllowed { .. })) => answer(Code::NotAllowed, 0),
         Err(CounterError::Acquire(AcquireError::Refused)) => answer(Code::TooMany, 0),
         Err(CounterError::Acquire(_)) => answer(Code::NotConnected, 0),

@@ -83,8 +83,7 @@ fn expired_request_waits_limited_time_for_creditor_to_report_blockers() {
     let settings = Settings::default().with_answer_limit(Duration::from_nanos(100));
     let mut leaf: UnitsOwner = Owner::debtor(Arc::new(settings), Units(ALL), 0, LoanId::default());
     leaf.on_creditor_up(NOW, CREDITOR, 0, &mut Fx::new());
-    // The extra wait is capped at the time that the request has already waited.
-    for (number, duration, ends) in [(1, 30, 60), (2, 300, 400)] {
+    for (number, duration, ends) in [(1, 30, 130), (2, 300, 400)] {
         let limited = Request {
             deadline: Some(late(duration)),
             ..request(number, 1)

@@ -1,19 +1,27 @@
 //! Builds the error for a denied request, including its blockers.
+//!
+//! On the wire, an outage is a `Busy` or `Deadline` denial with a special blocker.
 
+use core::sync::atomic::Ordering;
 use core::time::Duration;
 
 use super::Resource;
+use crate::effect::{Effects, Undecided};
 use crate::error::Denied;
-use crate::message::{BlockerKind, Blockers, Message, Refusal};
-use crate::owner::Owner;
+use crate::message::{BlockerKind, Blockers};
+use crate::owner::{CreditorHealth, Owner};
 use crate::resource::ResourceType;
 use crate::runtime::error::{AcquireError, Holder};
 use crate::runtime::routing::mismatch;
 
 /// How long a creditor must leave a request unacknowledged before it counts as unavailable.
 const SILENCE_MIN: Duration = Duration::from_millis(900);
-/// How long after the start of a request a packet still counts as sent before that request.
-const TRANSIT_TIME: Duration = Duration::from_millis(100);
+/// The mode of the blocker that reports an outage.
+const UNAVAILABLE: &str = "unavailable";
+/// The blocker's label if a server is unreachable, unresponsive, suspended or recovering.
+const STALLED: &str = "the server cannot grant locks now";
+/// The blocker's label if the server is reachable, for example during its grace period.
+const DELAYED: &str = "the server cannot grant this lock yet";
 
 impl<T: ResourceType> Resource<T> {
     /// Converts a denial into an `AcquireError` that lists the blockers.
@@ -21,8 +29,11 @@ impl<T: ResourceType> Resource<T> {
         let named = |blockers: Blockers| blockers.into_iter().map(Holder::from).collect::<Vec<_>>();
         match why {
             Denied::Busy { blockers } | Denied::Timeout { blockers, .. }
-                if self.is_outage(&blockers, waited) =>
+                if outage_in(&blockers).is_some() =>
             {
+                // Relaxed: the flag is read by the task that receives this error.
+                let is_delayed = outage_in(&blockers) == Some(DELAYED);
+                self.is_delayed.store(is_delayed, Ordering::Relaxed);
                 AcquireError::Unavailable
             }
             Denied::Busy { blockers } => AcquireError::Busy {
@@ -63,39 +74,45 @@ impl<T: ResourceType> Resource<T> {
         }
     }
 
-    /// Returns `true` if a request failed because no server could answer it, and not because of a
-    /// holder. Older waiters do not count, because they are blocked by the same outage.
-    fn is_outage(&self, blockers: &Blockers, waited: Duration) -> bool {
-        let is_unanswered = || self.with_owner(|owner| self.is_unanswered(owner, waited));
-        !has_holder(blockers) && (mismatch::is_unavailable(blockers) || is_unanswered())
+    /// Returns `true` if the server was reachable when a request last failed with
+    /// [`AcquireError::Unavailable`]. The DLM interface reports such a delay as a conflict.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_delayed(&self) -> bool {
+        // Relaxed: see `explain`.
+        self.is_delayed.load(Ordering::Relaxed)
     }
 
-    /// Returns `true` if the creditor is disconnected, or has sent nothing during `waited`.
-    fn is_unanswered(&self, owner: &Owner<T>, waited: Duration) -> bool {
-        // A packet may still have been in flight when the request began.
-        let silence = waited.saturating_sub(TRANSIT_TIME).max(SILENCE_MIN);
-        let is_silent = |peer| self.context.host.silence_of(peer) >= silence;
-        !owner.is_root() && owner.creditor().is_none_or(is_silent)
+    /// Returns whether the creditor is connected and has answered recently. A root needs none.
+    pub(super) fn creditor_health(&self, owner: &Owner<T>) -> CreditorHealth {
+        let is_silent = |peer| self.context.host.silence_of(peer) >= SILENCE_MIN;
+        if !owner.is_root() && owner.creditor().is_none_or(is_silent) {
+            CreditorHealth::Unresponsive
+        } else {
+            CreditorHealth::Responsive
+        }
     }
 
-    /// Marks a denial to a debtor if this node could not have lent even free credit.
-    pub(super) fn note_outage(&self, owner: &Owner<T>, message: &mut Message<T::Credit, T::Level>) {
-        let Message::Deny { why, blockers, .. } = message else {
-            return;
-        };
-        let waited = match why {
-            Refusal::Busy if blockers.is_empty() => Duration::ZERO,
-            // The length of the wait is unknown, so only a missing connection counts.
-            Refusal::Busy | Refusal::Deadline => Duration::MAX,
-            _ => return,
-        };
-        let is_stalled = owner.is_inactive() || !owner.may_lend();
-        if is_stalled || (!has_holder(blockers) && self.is_unanswered(owner, waited)) {
-            *blockers = mismatch::unavailable();
+    /// Replaces the blockers of each denial in `fx` that is due to an outage.
+    pub(super) fn report_outages(&self, owner: &Owner<T>, fx: &mut Effects<T>) {
+        for (denial, cause) in fx.take_undecided() {
+            let label = match (cause, self.creditor_health(owner)) {
+                (Undecided::Stalled, _) | (_, CreditorHealth::Unresponsive) => STALLED,
+                (Undecided::Unclaimed | Undecided::Unanswered, CreditorHealth::Responsive) => {
+                    DELAYED
+                }
+                (Undecided::Unasked, CreditorHealth::Responsive) => continue,
+            };
+            if let Some(blockers) = fx.blockers_mut(denial) {
+                *blockers = mismatch::blocker(UNAVAILABLE, label);
+            }
         }
     }
 }
 
-fn has_holder(blockers: &Blockers) -> bool {
-    blockers.iter().any(|one| one.kind == BlockerKind::Holder)
+/// Returns the label of the blocker that reports an outage, if there is one.
+fn outage_in(blockers: &Blockers) -> Option<&str> {
+    let rules = blockers.iter().filter(|one| one.kind == BlockerKind::Rule);
+    let mut notes = rules.filter_map(|one| one.note.as_deref());
+    Some(&notes.find(|note| note.mode == UNAVAILABLE)?.label)
 }

@@ -100,6 +100,8 @@ pub struct Resource<T: ResourceType> {
     used: AtomicBool,
     /// Whether the credit is returned after its first use. It is a hint, so loom does not model it.
     returns_on_release: UnmodelledBool,
+    /// See [`is_delayed`](Self::is_delayed).
+    is_delayed: UnmodelledBool,
     /// Whether this resource's total credit differs from the type's default, which is that of the
     /// resource named `any`. If so, requests and claims sent to the creditor state the amount.
     has_own_capital: bool,
@@ -167,6 +169,7 @@ impl<T: ResourceType> Resource<T> {
             inner: Mutex::new(ResourceCell::Awake(Box::new(inner))),
             used: AtomicBool::new(true),
             returns_on_release: false.into(),
+            is_delayed: false.into(),
             has_own_capital,
             own: own.clone(),
         })
@@ -446,7 +449,8 @@ impl<T: ResourceType> Due for Resource<T> {
             inner.armed = None;
             // Use a time no earlier than `due`. Otherwise the same deadline would fire again
             // immediately.
-            inner.owner.on_deadline(now.max(due), &mut inner.fx);
+            let creditor = self.creditor_health(&inner.owner);
+            inner.owner.expire(now.max(due), creditor, &mut inner.fx);
         });
     }
 }

@@ -187,6 +187,7 @@ impl<T: ResourceType> Resource<T> {
         self.context.report_stranded(&inner.fx);
         inner.settle_link(*now);
         self.context.report_borrowers(&mut inner.fx);
+        self.report_outages(&inner.owner, &mut inner.fx);
         self.context.count(&self.key, &mut inner.fx);
         if inner.fx.is_empty() && inner.owner.next_deadline().is_none() {
             return;
@@ -220,8 +221,7 @@ impl<T: ResourceType> Resource<T> {
                     }
                     wake
                 }
-                Effect::Send { to, mut message } => {
-                    self.note_outage(owner, &mut message);
+                Effect::Send { to, message } => {
                     after.on_sending(to, &message);
                     if matches!(message, Message::Grant(_)) {
                         // Lending credit to a debtor also counts as the credit leaving this node.

@@ -78,25 +78,8 @@ pub(in crate::runtime) fn other_capital(here: &str) -> Blockers {
     blocker(CAPITAL, here)
 }
 
-/// The mode of the blocker that reports that a server cannot grant locks.
-const UNAVAILABLE: &str = "unavailable";
-
-/// Returns the blockers for a request that failed because this node currently cannot lend.
-pub(in crate::runtime) fn unavailable() -> Blockers {
-    blocker(UNAVAILABLE, "the server cannot grant locks now")
-}
-
-/// Returns `true` if `blockers` includes the result of [`unavailable`].
-pub(in crate::runtime) fn is_unavailable(blockers: &Blockers) -> bool {
-    let mut rules = blockers.iter().filter(|one| one.kind == BlockerKind::Rule);
-    rules.any(|one| {
-        one.note
-            .as_ref()
-            .is_some_and(|note| note.mode == UNAVAILABLE)
-    })
-}
-
-fn blocker(what: &str, here: &str) -> Blockers {
+/// Returns a blocker that carries the tag `what` and a text, instead of describing a request.
+pub(in crate::runtime) fn blocker(what: &str, here: &str) -> Blockers {
     smallvec![Blocker {
         party: Incarnation::default(),
         kind: BlockerKind::Rule,

@@ -15,6 +15,7 @@ use rm_core::runtime::{
 
 use super::position::QueueEnd;
 use crate::credit::{DlmType, Level};
+use crate::manager::delay::as_conflict;
 use crate::manager::space::Space;
 use crate::mode::Mode;
 
@@ -56,6 +57,11 @@ impl<'a> CreditRequest<'a> {
 
     /// Converts `hold`, or acquires it if it is `None`. A failed request may leave a hold in NL.
     pub(super) async fn submit(self, hold: &mut Option<DlmHold>) -> Result<(), AcquireError> {
+        let outcome = self.convert_or_acquire(hold).await;
+        outcome.map_err(|error| as_conflict(error, Some(self.resource), self.wait_mode))
+    }
+
+    async fn convert_or_acquire(self, hold: &mut Option<DlmHold>) -> Result<(), AcquireError> {
         let now = self.resource.next_stamp();
         let position = self.position.unwrap_or(QueueEnd::LastRequest.at(now));
         let held = match hold {

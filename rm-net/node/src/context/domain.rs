@@ -10,7 +10,7 @@ use crate::context::NodeContext;
 use crate::context::types::TypeList;
 
 /// How long a timed-out request waits for the server to report what blocked the request.
-const ANSWER_LIMIT: Duration = Duration::from_millis(100);
+const ANSWER_LIMIT: Duration = Duration::from_millis(500);
 
 /// Overrides for a domain's default limits.
 #[derive(Clone, Copy, Debug, Default)]

@@ -18,6 +18,8 @@ use super::wire::pb::response::Answer;
 use super::wire::{self, pb};
 use super::{Object, Seen};
 
+/// How long the servers may take to show that they respond after a read has timed out.
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum number of times that a round of reads is repeated. If the objects are still changing
 /// after that, they are read under locks.
 const READ_ATTEMPTS_MAX: usize = 3;
@@ -63,8 +65,8 @@ impl Snapshot {
         }
     }
 
-    /// Sets how long the read may take before it fails with [`CommitError::Timeout`]. The default
-    /// is 10 s.
+    /// Sets how long the read may take before it fails with [`CommitError::Timeout`], or with
+    /// [`CommitError::Unavailable`] if a server does not respond. The default is 10 s.
     pub const fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
@@ -85,7 +87,24 @@ impl Snapshot {
         rm_core::runtime::block_on(self.into_future())
     }
 
-    async fn read_consistent(self) -> Result<Vec<Seen>, CommitError> {
+    /// Returns the error for a read that has timed out. A read of no objects is never blocked, so
+    /// it shows whether the servers respond.
+    async fn explain_timeout(&self) -> CommitError {
+        let nodes = self.objects.iter().map(|object| Arc::clone(&object.node));
+        let nothing = nodes.map(|node| (node, Vec::new())).collect();
+        match timeout(ANSWER_TIMEOUT, self.read_once(&nothing)).await {
+            Ok(Err(error @ CommitError::Unavailable { .. })) => error,
+            Ok(_) => CommitError::Timeout {
+                by: None,
+                text: "the read timed out".into(),
+            },
+            Err(_) => CommitError::Unavailable {
+                text: "the read timed out: an object server did not answer".into(),
+            },
+        }
+    }
+
+    async fn read_consistent(&self) -> Result<Vec<Seen>, CommitError> {
         let mut by_node = BTreeMap::<_, Vec<_>>::new();
         for object in &self.objects {
             let keys = by_node.entry(Arc::clone(&object.node)).or_default();
@@ -195,16 +214,14 @@ impl IntoFuture for Snapshot {
         Box::pin(async move {
             let executor = self.client.executor.clone();
             let looked = executor
-                .run(async { timeout(self.timeout, self.read_consistent()).await })
+                .run(async move {
+                    match timeout(self.timeout, self.read_consistent()).await {
+                        Ok(seen) => seen,
+                        Err(_) => Err(self.explain_timeout().await),
+                    }
+                })
                 .await;
-            match looked {
-                Ok(Ok(seen)) => seen,
-                Ok(Err(_)) => {
-                    let text = "the read timed out".into();
-                    Err(CommitError::Timeout { by: None, text })
-                }
-                Err(error) => Err(CommitError::not_run(&executor, &error)),
-            }
+            looked.unwrap_or_else(|error| Err(CommitError::not_run(&executor, &error)))
         })
     }
 }

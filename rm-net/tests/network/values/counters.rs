@@ -217,7 +217,7 @@ async fn a_call_ends_at_its_timeout_when_the_server_does_not_answer() {
     let counter = client.counter("orders").timeout(Duration::from_millis(20));
     let outcomes = async { [counter.add(1).await, counter.current().await] };
     for outcome in within("the timeouts", outcomes).await {
-        let Err(CounterError::Acquire(AcquireError::Timeout { .. })) = outcome else {
+        let Err(CounterError::Acquire(AcquireError::Unavailable)) = outcome else {
             panic!("{outcome:?}");
         };
     }

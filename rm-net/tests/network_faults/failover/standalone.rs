@@ -8,7 +8,7 @@ use std::time::Duration;
 use rm_core::id::ResourceKey;
 use rm_core::inspect::{Answer, Entry, EntryKind, Query};
 use rm_net::{Client, Node};
-use rm_rwlock::LostReason;
+use rm_rwlock::{AcquireError, LostReason};
 use rm_test_support::net::{Cluster, POLL_INTERVAL, RW, connect, now, until, within};
 use rm_test_support::proxy::{Cable, Proxy};
 
@@ -347,4 +347,33 @@ async fn grant_lost_with_the_connection_is_resent_on_the_next() {
         lock.try_write().await.is_err(),
         "the lock should have only one holder"
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn grace_period_is_an_outage_unless_a_claimed_hold_blocks_the_request() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let server = serve(dir.path(), ANY, LONG).await;
+    let address = server.endpoint();
+    // This client never claims, so the grace period lasts for a whole lease.
+    let proxy = Proxy::to(&address).await;
+    let absent = connect(&proxy.endpoint, "absent").await;
+    let _unclaimed = write(&absent, "y").await;
+    proxy.set(Cable::Cut);
+    let reader = Client::builder().name("reader").endpoint(&address);
+    let reader = reader.cache_for(Duration::ZERO).connect().await;
+    let reader = reader.expect("connected");
+    let slots = reader.semaphore("slots", 100);
+    let _claimed = slots.acquire(1).await.expect("free");
+    server.kill().await;
+    let server = serve(dir.path(), &address, LONG).await;
+    let is_claimed = || server.node.totals().claims_confirmed == 1;
+    until("the hold is claimed", is_claimed).await;
+
+    let slots = connect(&address, "new").await.semaphore("slots", 100);
+    let briefly = |units| slots.acquire(units).timeout(POLL_INTERVAL);
+    let unavailable = Err(AcquireError::Unavailable);
+    assert_eq!(slots.try_acquire(99).await.map(drop), unavailable);
+    assert_eq!(briefly(99).await.map(drop), unavailable);
+    let error = slots.try_acquire(100).await.expect_err("held");
+    assert_eq!(error.holders()[0].node, "reader", "{error}");
 }

@@ -1,0 +1,159 @@
+//! Tells contention from an outage when a request fails.
+//!
+//! A failure is contention only if there is evidence: the holds and loans that this owner knows
+//! leave too little credit, or the creditor has denied the request. A holder that leaves enough
+//! credit is no evidence. Neither is an unclaimed loan, because its debtor may not exist.
+//!
+//! **Overtime.** An expired request without evidence waits up to `answer_limit` for the creditor's
+//! denial. The creditor knows the deadline, so the denial should already be in flight. A request
+//! that is queued behind an older one has no want of its own. It sends an *inquiry*, which repeats
+//! the older want with a deadline of zero. To the creditor, an inquiry is an ordinary want.
+
+use core::time::Duration;
+
+use super::{Asker, Owner, Waiting};
+use crate::credit::Level;
+use crate::effect::{Effects, Undecided};
+use crate::id::{Class, Version};
+use crate::message::{Message, Want};
+use crate::resource::ResourceType;
+use crate::time::Time;
+
+/// Number of requests at the front of the queue that may send an inquiry.
+const INQUIRIES_MAX: usize = 64;
+
+/// What the host knows about the connection to the creditor.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CreditorHealth {
+    Responsive,
+    Unresponsive,
+}
+
+/// Where the credit for a request would have to come from, from the easiest source to the hardest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Source {
+    Cache,
+    UnclaimedLoans,
+    Creditor,
+    /// Local holders, or debtors that have a session.
+    Holders,
+}
+
+impl<T: ResourceType> Owner<T> {
+    /// Returns the hardest source that `item`, or the oldest request that blocks it, depends on.
+    pub(super) fn source_for(&self, item: &Waiting<T::Level>) -> Source {
+        let own = self.own_source(item);
+        if own == Source::Holders {
+            return own;
+        }
+        let mut older = self.waiting.iter().take_while(|it| it.order < item.order);
+        let first = older.find(|it| !it.level.only_where(&item.level).is_zero());
+        first.map_or(own, |first| own.max(self.own_source(first)))
+    }
+
+    fn own_source(&self, item: &Waiting<T::Level>) -> Source {
+        let wide = self.widened(&item.level);
+        let level = wide.as_ref().unwrap_or(&item.level);
+        let has = match item.asker {
+            Asker::Debtor(peer, _) => self.loan(peer).map(T::Level::of),
+            asker => Some(T::Level::of(&self.has_already(asker, item.group))),
+        };
+        let mut miss = level.beyond(&T::Level::of(&self.cached));
+        if let Some(has) = has {
+            miss = miss.beyond(&has);
+        }
+        if miss.is_zero() {
+            return Source::Cache;
+        }
+        let source = if self.is_root() {
+            for (_, debtor) in self.debtors.loan_holders() {
+                if debtor.absent.is_some() {
+                    miss = miss.beyond(&T::Level::of(&debtor.loan));
+                }
+            }
+            Source::UnclaimedLoans
+        } else {
+            let all = Self::narrowed(&T::Level::of(&self.capital), &miss);
+            miss = miss.beyond(&all.beyond(&T::Level::of(&self.borrowed)));
+            Source::Creditor
+        };
+        if miss.is_zero() {
+            source
+        } else {
+            Source::Holders
+        }
+    }
+
+    /// Returns the reason why a failed request, which depends on `source`, may not have been
+    /// decided. Returns `None` if this owner or its creditor has decided the request.
+    pub(super) fn why_undecided(
+        &self,
+        item: &Waiting<T::Level>,
+        source: Source,
+    ) -> Option<Undecided> {
+        if self.is_inactive() || (item.asker.debtor().is_some() && !self.may_lend()) {
+            return Some(Undecided::Stalled);
+        }
+        // A read of the value is answered with a denial.
+        if item.denied_above || item.blockers.iter().any(|one| one.value.is_some()) {
+            return None;
+        }
+        match source {
+            Source::Holders => None,
+            Source::UnclaimedLoans => Some(Undecided::Unclaimed),
+            Source::Cache if self.is_root() => None,
+            Source::Cache | Source::Creditor => Some(Undecided::Unasked),
+        }
+    }
+
+    /// Extends the deadline of an expired request, so that the creditor can still report what
+    /// blocked it. Returns `true` if the deadline was extended, which happens at most once.
+    pub(super) fn start_overtime(
+        &mut self,
+        now: Time,
+        item: &mut Waiting<T::Level>,
+        fx: &mut Effects<T>,
+    ) -> bool {
+        let limit = self.settings.answer_limit;
+        // A local `try` has already waited longer than its creditor. A timeout of zero never waits.
+        let is_final =
+            item.asker.debtor().is_none() && (item.try_only || item.deadline == Some(item.since));
+        if limit.is_zero() || is_final || item.overtime.is_some() {
+            return false;
+        }
+        if self.why_undecided(item, self.source_for(item)) != Some(Undecided::Unasked) {
+            return false;
+        }
+        let own = self.wants.iter().find(|want| want.order == item.order);
+        let own = own.map(|want| want.version);
+        item.overtime = own.or_else(|| self.inquire(item, fx));
+        if item.overtime.is_some() {
+            item.deadline = Some(now.after(limit));
+            item.try_until = None;
+        }
+        item.overtime.is_some()
+    }
+
+    /// Sends an inquiry for `item` and returns its version.
+    fn inquire(&mut self, item: &Waiting<T::Level>, fx: &mut Effects<T>) -> Option<Version> {
+        let creditor = self.creditor()?;
+        // The want of a conversion could cause another conversion to be denied as a deadlock.
+        if item.order.class != Class::New || self.waiting.ahead_of(item.order) >= INQUIRIES_MAX {
+            return None;
+        }
+        let mut older = self.wants.iter().filter(|want| want.order < item.order);
+        let older = older.rfind(|want| !want.level.only_where(&item.level).is_zero())?;
+        let level = older.level.clone();
+        self.version = Version(self.version.0 + 1);
+        let want = Want {
+            order: item.order,
+            version: self.version,
+            level,
+            try_only: false,
+            deadline: Some(Duration::ZERO),
+            note: None,
+        };
+        fx.send(creditor, Message::Want(want));
+        Some(self.version)
+    }
+}
