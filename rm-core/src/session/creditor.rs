@@ -256,6 +256,7 @@ impl CreditorSession {
             | Body::Inspected { .. }
             | Body::Look(_)
             | Body::Report(_)
+            | Body::Semaphore(..)
             | Body::View(_) => Ok(()),
             Body::ReportAck { .. } => Err(Misbehaviour::Unexpected {
                 packet: "ReportAck",

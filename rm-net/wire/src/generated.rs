@@ -15,7 +15,7 @@ pub struct Packet {
     /// sends it with each `Renew`. It helps to diagnose wrong clocks and must not affect any decision.
     #[prost(fixed64, tag = "16")]
     pub wall_nanos: u64,
-    #[prost(oneof = "packet::Body", tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 32, 33, 34, 35")]
+    #[prost(oneof = "packet::Body", tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 32, 33, 34, 35, 37")]
     pub body: ::core::option::Option<packet::Body>,
 }
 /// Nested message and enum types in `Packet`.
@@ -56,6 +56,8 @@ pub mod packet {
         ClaimsSaid(super::ClaimsSaid),
         #[prost(message, tag = "35")]
         Look(super::Look),
+        #[prost(message, tag = "37")]
+        SemaphoreNotice(super::SemaphoreNotice),
     }
 }
 /// Debtor to creditor: opens or resumes a session. This is the first packet of a connection.
@@ -528,6 +530,20 @@ pub struct Link {
     /// The request's description, if it has one.
     #[prost(message, optional, tag = "7")]
     pub note: ::core::option::Option<Note>,
+}
+/// Creditor to debtor: reports the use of a semaphore, so that clients that disagree about its limit
+/// can be warned. A notice is not answered, may be lost, and affects no grant.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SemaphoreNotice {
+    /// The semaphore's resource name, `NAME#LIMIT`.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    /// Between members: whether units are held. Otherwise, they are only known to be lent.
+    #[prost(bool, tag = "2")]
+    pub is_held: bool,
+    /// To a debtor of `key`: another limit under which units of `NAME` are held. 0 between members.
+    #[prost(uint64, tag = "3")]
+    pub other_limit: u64,
 }
 /// Creditor to debtor: extends the lease.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

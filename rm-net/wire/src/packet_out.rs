@@ -2,7 +2,9 @@
 
 use core::time::Duration;
 
-use rm_core::session::packet::{Body, Capital, Hello, Packet, RefuseCode, Welcome};
+use rm_core::session::packet::{
+    Body, Capital, Hello, Packet, RefuseCode, SemaphoreNotice, Welcome,
+};
 
 use super::limits::{self, LEASE_MAX};
 use super::message_out::{bytes, item, nanos, text};
@@ -44,6 +46,14 @@ fn body(body: &Body) -> Result<pb::packet::Body, WireError> {
         Body::Inspect { id, query } => Out::Inspect(inspect::query_out(*id, query)?),
         Body::Inspected { id, answer } => Out::Inspected(inspect::answer_out(*id, answer)?),
         Body::Look(it) => Out::Look(probe::probe_out(it)?),
+        Body::Semaphore(key, notice) => Out::SemaphoreNotice(pb::SemaphoreNotice {
+            key: key.as_bytes().to_vec().into(),
+            is_held: *notice == SemaphoreNotice::Held,
+            other_limit: match notice {
+                SemaphoreNotice::OtherLimit(limit) => limit.get(),
+                SemaphoreNotice::Held | SemaphoreNotice::Lent => 0,
+            },
+        }),
         Body::Refuse { code, text: why } => Out::Refuse(pb::Refuse {
             code: refuse_code(*code).into(),
             text: text(why),

@@ -61,6 +61,7 @@ impl DebtorSession {
             | Body::Inspected { .. }
             | Body::Look(_)
             | Body::Report(_)
+            | Body::Semaphore(..)
             | Body::ReportAck { .. }
             | Body::View(_) => {}
             Body::Refuse { code, text } => {

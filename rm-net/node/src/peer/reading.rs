@@ -200,6 +200,7 @@ const fn is_out_of_band(body: &Body) -> bool {
             | Body::Inspected { .. }
             | Body::Look(_)
             | Body::Report(_)
+            | Body::Semaphore(..)
             | Body::ReportAck { .. }
             | Body::View(_)
     )
