@@ -21,6 +21,7 @@ mod operation;
 mod request;
 mod resource;
 mod settings;
+mod warnings;
 
 #[pyo3::pymodule(gil_used = false)]
 mod _native {
@@ -38,6 +39,8 @@ mod _native {
     use crate::request::PyRequest;
     #[pymodule_export]
     use crate::settings::PyTls;
+    #[pymodule_export]
+    use crate::warnings::take_warnings;
 
     #[pymodule_export]
     const VERSION: &str = env!("CARGO_PKG_VERSION");

@@ -128,3 +128,14 @@ def test_closed_client_rejects_requests(client, lock):
     assert client.close()
     with pytest.raises(rmlock.Unavailable, match="closed"):
         lock.write().acquire()
+
+
+def test_two_limits_of_a_semaphore_are_logged(client, name, caplog):
+    old, new = client.semaphore(name, 2), client.semaphore(name, 3)
+    with old.permit(), new.permit():
+        deadline = time.monotonic() + 20
+        while "2 and 3" not in caplog.text:
+            assert time.monotonic() < deadline
+            with new.permit():
+                pass
+    assert name in caplog.text

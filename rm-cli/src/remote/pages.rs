@@ -52,6 +52,15 @@ impl Pages {
         }
     }
 
+    /// Creates a cursor that starts at the first resource of a built-in type.
+    pub(crate) fn from_type(type_id: TypeId, prefix: Vec<u8>) -> Self {
+        Self {
+            // Start after the last possible name of the preceding type.
+            after: Some((TypeId(type_id.0 - 1), last_name())),
+            ..Self::new(prefix)
+        }
+    }
+
     /// Fetches the next page. Returns `None` after the last page.
     pub(crate) async fn next(
         &mut self,
@@ -117,11 +126,7 @@ async fn semaphores(
         return Ok(found);
     }
     let units_at = prefix.len();
-    let mut pages = Pages {
-        // Start after the last possible name of the preceding type.
-        after: Some((TypeId(SemaphoreType::ID.0 - 1), last_name())),
-        ..Pages::new(prefix)
-    };
+    let mut pages = Pages::from_type(SemaphoreType::ID, prefix);
     while let Some(page) = pages.next(server).await? {
         let is_past = page
             .last()

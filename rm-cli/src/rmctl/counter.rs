@@ -5,7 +5,6 @@
 use std::time::Duration;
 
 use rm_dlm::{Counter, CounterError};
-use rm_node::Client;
 use rm_rwlock::AcquireError;
 use schemars::JsonSchema;
 use serde::Serialize;

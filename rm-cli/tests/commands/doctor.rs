@@ -6,6 +6,7 @@ use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
 use rm_test_support::cli::{Daemon, objects, rmctl};
+use rm_test_support::net::connect;
 use rm_test_support::process::{code, finish, stderr, stdout};
 use rustix::process::{Signal, geteuid};
 
@@ -151,4 +152,36 @@ fn two_standalone_servers_are_distinguished_from_a_cluster() {
     assert_eq!(code(&output), Some(1));
     let text = stdout(&output);
     assert!(text.contains("one and two are standalone"), "{text}");
+}
+
+/// Returns the texts of the warnings about names.
+fn name_warnings(daemon: &Daemon) -> Vec<String> {
+    let mut findings = objects(&daemon.run(&["--json", "doctor", "--watch", "0"]));
+    findings.retain(|finding| finding["check"] == "names" && finding["level"] == "warn");
+    findings.iter().map(|it| it["text"].to_string()).collect()
+}
+
+#[tokio::test]
+async fn two_limits_of_a_semaphore_are_reported_while_both_are_held() {
+    let daemon = Daemon::start();
+    let client = connect(&daemon.address, "job").await;
+    let old = client.semaphore("slots", 2).acquire_owned(1).await;
+    let _new = client.semaphore("slots", 3).acquire_owned(1).await;
+    let warnings = name_warnings(&daemon);
+    assert!(warnings[0].contains("'slots'") && warnings[0].contains("2 and 3"));
+    drop(old);
+    assert_eq!(name_warnings(&daemon), [""; 0]);
+}
+
+#[tokio::test]
+async fn name_that_is_held_as_two_types_of_lock_is_reported() {
+    let daemon = Daemon::start();
+    let client = connect(&daemon.address, "job").await;
+    let (whole, ranges) = (client.rw_lock("disk"), client.byte_range("disk"));
+    let _held = (whole.write().await, ranges.write(0..1).await);
+    let warnings = name_warnings(&daemon);
+    assert!(
+        warnings[0].contains("rw-lock and byte-range"),
+        "{warnings:?}"
+    );
 }

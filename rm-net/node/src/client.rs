@@ -83,7 +83,7 @@ pub const DEFAULT_ENDPOINT: &str = "127.0.0.1:7600";
 #[derive(Clone, Debug)]
 pub struct Client {
     domain: Domain,
-    context: Arc<NodeContext>,
+    pub(crate) context: Arc<NodeContext>,
     cluster: Arc<ClusterSessions>,
     phase: watch::Receiver<ClientPhase>,
     #[cfg(feature = "txn")]

@@ -10,6 +10,7 @@ pub(crate) mod client_options;
 pub(crate) mod domain;
 pub(crate) mod hold_checks;
 mod idle_credit;
+mod limit_warnings;
 pub(crate) mod locks;
 pub(crate) mod maintenance;
 #[cfg(feature = "objects")]
@@ -42,6 +43,7 @@ use tokio_util::sync::CancellationToken;
 pub(crate) use self::object_service::{BoxFuture, ObjectService};
 use crate::context::access_rules::AccessRules;
 use crate::context::client_options::ClientOptions;
+use crate::context::limit_warnings::LimitWarnings;
 use crate::context::operator_state::OperatorState;
 use crate::context::peer_table::PeerTable;
 use crate::context::queries::PendingQueries;
@@ -114,6 +116,7 @@ pub(crate) struct NodeContext {
     /// The node's object server, if it stores objects.
     #[cfg(feature = "objects")]
     pub(crate) objects: Arc<OnceLock<Arc<dyn ObjectService>>>,
+    pub(crate) limit_warnings: LimitWarnings,
     /// Pending queries to peers.
     pub(crate) queries: PendingQueries,
     /// Limits the total number of pending wants (requests for credit) from all debtors.
@@ -189,6 +192,7 @@ impl NodeContext {
             self_connections: Arc::default(),
             #[cfg(feature = "objects")]
             objects: Arc::default(),
+            limit_warnings: LimitWarnings::default(),
             queries: PendingQueries::default(),
             wants: Mutex::default(),
             #[cfg(feature = "metrics")]

@@ -20,6 +20,7 @@ use self::events::ServerHandler;
 use self::idle_time::Quiet;
 use self::lending::links::MemberLinks;
 pub(crate) use self::refusals::RefusalLog;
+use self::semaphores::SemaphoreWatch;
 use crate::context::NodeContext;
 use crate::data_dir::handover::SavedPeer;
 use crate::data_dir::{LoanNotes, Store};
@@ -43,6 +44,7 @@ mod maintenance;
 mod operators;
 mod queries;
 mod refusals;
+mod semaphores;
 mod wants;
 
 pub(crate) use self::accept::accept;
@@ -148,6 +150,7 @@ pub(crate) struct Server {
     /// Tracks how long there has been no session.
     quiet: Mutex<Quiet>,
     wrong_clocks: WrongClocks,
+    semaphores: SemaphoreWatch,
     /// Limits the number of concurrent queries that visit all resources.
     long_queries: Semaphore,
     /// After a change to the access rules, the deadline by which debtors must return credit that is
@@ -218,6 +221,7 @@ impl Server {
             heap: Mutex::default(),
             quiet: Mutex::default(),
             wrong_clocks: WrongClocks::default(),
+            semaphores: SemaphoreWatch::default(),
             long_queries: Semaphore::new(queries::LONG_QUERIES_MAX),
             rules_settle_at: Mutex::default(),
         })

@@ -7,7 +7,7 @@ import time
 from types import BuiltinFunctionType
 from typing import TYPE_CHECKING, TypeVar
 
-from ._native import Notifier, Operation
+from ._native import Notifier, Operation, take_warnings
 
 if TYPE_CHECKING:
     import asyncio
@@ -30,7 +30,17 @@ def wait(operation: Operation[_T]) -> _T:
         while not operation.poll():
             if not _wait_notified(operation, socket):
                 time.sleep(_POLL_INTERVAL)
+        _log_warnings()
         return operation.result()
+
+
+def _log_warnings() -> None:
+    """Logs the warnings of the clients' thread, which cannot call Python."""
+    for warning in take_warnings():
+        # Most programs should not pay for this import.
+        import logging
+
+        logging.getLogger("rmlock").warning("%s", warning)
 
 
 def _wait_notified(operation: Operation[_T], socket: int | None) -> bool:
@@ -81,6 +91,7 @@ async def wait_async(operation: Operation[_T]) -> _T:
                 await asyncio.sleep(_POLL_INTERVAL)
             else:
                 await waiters.wait(operation, asyncio.Event())
+        _log_warnings()
         return operation.result()
 
 

@@ -1,5 +1,7 @@
 //! The resource type of semaphores, whose credit is a count.
 
+use core::num::NonZeroU64;
+
 pub use rm_core::credit::Units;
 use rm_core::id::{BadName, NAME_BYTES_MAX, ResourceKey, TypeId};
 use rm_core::resource::ResourceType;
@@ -16,8 +18,8 @@ const MARK: u8 = b'#';
 /// must always agree on a resource's capital (its total credit). A node that assumed a larger
 /// capital would request credit that does not exist, and a node that assumed a smaller one would
 /// treat its creditor's grants as invalid. The name is the one thing that all users of a resource
-/// agree on. Nodes configured with different numbers therefore use different semaphores. That
-/// mistake is visible, and no unit is ever lent twice.
+/// agree on. Nodes configured with different numbers therefore use different semaphores, and the
+/// server warns them.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct SemaphoreType {
     unnamed: u64,
@@ -57,6 +59,26 @@ impl SemaphoreType {
     }
 }
 
+impl SemaphoreType {
+    /// Splits the resource name `name#units`. Returns `None` if it contains no valid number.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn split(key: &ResourceKey) -> Option<(&[u8], NonZeroU64)> {
+        let key = key.as_bytes();
+        let mark = key.iter().rposition(|&byte| byte == MARK)?;
+        let digits = core::str::from_utf8(&key[mark + 1..]).ok()?;
+        let is_plain = digits.starts_with(|first: char| matches!(first, '1'..='9'));
+        Some((&key[..mark], digits.parse().ok().filter(|_| is_plain)?))
+    }
+
+    /// Returns the resource name `name#units`, or `None` if it is invalid.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn join(name: &[u8], units: NonZeroU64) -> Option<ResourceKey> {
+        key(name, units.get()).ok()
+    }
+}
+
 impl ResourceType for SemaphoreType {
     type Credit = Units;
     type Level = Units;
@@ -66,7 +88,7 @@ impl ResourceType for SemaphoreType {
     const NAME: &'static str = "semaphore";
 
     fn capital(&self, key: &ResourceKey) -> Units {
-        Units(units_of(key.as_bytes()).unwrap_or(self.unnamed))
+        Units(Self::split(key).map_or(self.unnamed, |(_, units)| units.get()))
     }
 
     fn mode_name(_: &Units, _: &Units) -> &'static str {
@@ -84,15 +106,6 @@ pub(super) fn key(name: &[u8], units: u64) -> Result<ResourceKey, BadName> {
     bytes.push(MARK);
     bytes.extend(units.to_string().bytes());
     ResourceKey::new(&bytes)
-}
-
-/// Parses the number at the end of a semaphore's name. It must be a positive decimal that fits in
-/// 64 bits and has no leading zero.
-fn units_of(key: &[u8]) -> Option<u64> {
-    let mark = key.iter().rposition(|&byte| byte == MARK)?;
-    let digits = core::str::from_utf8(&key[mark + 1..]).ok()?;
-    let is_plain = digits.starts_with(|first: char| matches!(first, '1'..='9'));
-    digits.parse().ok().filter(|_| is_plain)
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@
 //! probe         queries the servers and samples their clocks twice
 //! checks        turns the collected facts into findings, without clocks or network access
 //! certificates  checks certificate expiry
+//! names         finds names that are held with several limits or lock types
 //! finding       the result of one check
 //! ```
 //!
@@ -24,6 +25,7 @@ use crate::remote::endpoints::addresses;
 mod certificates;
 mod checks;
 pub(crate) mod finding;
+mod names;
 mod probe;
 
 use self::finding::Severity;
@@ -42,7 +44,10 @@ pub(crate) async fn run(
     let named = additional_members(&probes, &given);
     probes.extend(probe::ask_all(named).await);
     probe::watch_clocks(&mut probes, args.watch).await;
-    let findings = checks::all(&MachineFacts::this(), &probes);
+    let mut findings = checks::all(&MachineFacts::this(), &probes);
+    if let Some(probe) = probes.iter().find(|probe| probe.seen.is_ok()) {
+        findings.extend(names::check(std::slice::from_ref(&probe.address), output).await);
+    }
     for finding in &findings {
         output.print(finding, || finding.describe())?;
     }

@@ -71,7 +71,7 @@ macro_rules! lock_constructors {
         /// name is reported by the first request.
         ///
         /// The capacity is part of the semaphore's identity, so all users of a semaphore must pass
-        /// the same `units`.
+        /// the same `units`. Clients that hold units under different capacities log a warning.
         ///
         /// ```
         /// # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {

@@ -8,8 +8,10 @@ use rm_core::runtime::Totals;
 use crate::context::operator_state::OperatorState;
 use crate::server::totals_by_name;
 
+mod client;
 mod methods;
 
+pub use self::client::ClientExt;
 #[cfg(feature = "tls")]
 pub use self::methods::TlsConfigExt;
 pub use self::methods::{

@@ -18,6 +18,7 @@ mod incarnation;
 mod notifications;
 mod outages;
 mod relays;
+mod semaphores;
 mod standalone;
 mod trio;
 

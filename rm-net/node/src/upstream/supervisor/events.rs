@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use rm_core::cluster::Route;
 use rm_core::error::LostReason;
-use rm_core::id::{Boot, NodeId};
-use rm_core::runtime::Domain;
-use rm_core::session::packet::{Body, Packet, Welcome};
+use rm_core::id::{Boot, NodeId, ResourceKey};
+use rm_core::runtime::{Domain, Host as _};
+use rm_core::session::packet::{Body, Packet, SemaphoreNotice, Welcome};
 use rm_core::session::{
     DebtorSession, EndReason, Refusal, SessionEffect, SessionEffects, TerminationReason,
 };
@@ -283,6 +283,23 @@ impl ClientHandler {
         }
     }
 
+    fn on_semaphore_notice(&self, key: &ResourceKey, notice: SemaphoreNotice) {
+        match notice {
+            SemaphoreNotice::OtherLimit(other) => {
+                let now = self.context.now();
+                self.context.limit_warnings.warn(now, key, other);
+                if let Some(relay) = &self.server {
+                    relay.warn_of_other_limit(key, other);
+                }
+            }
+            SemaphoreNotice::Held | SemaphoreNotice::Lent => {
+                if let Some(lender) = self.cluster.lender() {
+                    lender.on_semaphore_announced(key, notice);
+                }
+            }
+        }
+    }
+
     fn set(&self, phase: ClientPhase) {
         set(&self.phase, &self.cluster, self.member.as_ref(), phase);
     }
@@ -343,6 +360,7 @@ impl Handler for ClientHandler {
                 self.context.queries.on_answer(self.peer.id, id, answer);
             }
             Body::Look(probe) => domain.on_probe(self.peer.id, *probe),
+            Body::Semaphore(key, notice) => self.on_semaphore_notice(&key, notice),
             // The session handles all other packets itself.
             _ => {}
         }
