@@ -161,6 +161,18 @@ async fn a_successor_frees_the_locks_of_its_predecessor() {
 }
 
 #[tokio::test]
+async fn a_successor_proves_nothing_about_a_client_that_opted_out() {
+    for options in ["no proof,FILE", "FILE,no proof", "persistent,FILE"] {
+        let host = Host::start().await;
+        let options = options.replace("FILE", &host.path("state"));
+        crash(&host.cluster.endpoint, &options).await;
+        let successor = host.successor(&host.path("state"), LEASE).await;
+        let _successor = successor.expect("connected");
+        host.assert_blocked().await;
+    }
+}
+
+#[tokio::test]
 async fn the_state_file_of_a_running_client_is_refused() {
     let host = Host::start().await;
     let _running = started(&host.cluster.endpoint, &host.path("state")).await;

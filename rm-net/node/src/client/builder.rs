@@ -167,7 +167,7 @@ impl ClientBuilder {
     ///
     /// Pass `false` if work under a lock can outlive this process and relies on
     /// [`valid_for`](rm_rwlock::Guard::valid_for), as a child process may. The server then waits
-    /// for the lease to expire.
+    /// for the lease to expire, even if a successor uses the same [state file](Self::state_file).
     #[must_use]
     pub fn reclaim_on_exit(mut self, is_enabled: bool) -> Self {
         self.exit_proof = is_enabled.then_some(ExitProof::OwnProcess);
@@ -414,10 +414,11 @@ impl ClientBuilder {
         path: &Path,
         context: &NodeContext,
     ) -> Result<ClientStateFile, ConnectError> {
-        let own = Predecessor {
+        // The file lock ends with this process, so it can replace only a proof of that exit.
+        let own = matches!(self.exit_proof, Some(ExitProof::OwnProcess)).then_some(Predecessor {
             node: context.incarnation.node,
             ticket: context.ticket,
-        };
+        });
         let started = Instant::now();
         let why = loop {
             match ClientStateFile::try_take(path, own) {

@@ -2,7 +2,7 @@
 //!
 //! A client holds the file lock until all its guards are invalid. The file lists the tickets of the
 //! most recent clients, because a client may crash before it has reported its predecessor to every
-//! creditor.
+//! creditor. A client whose work may outlive its process is not listed.
 //!
 //! The file consists of one fixed line and one line of JSON. It is rewritten in place, because the
 //! proof depends on its inode. It needs no sync, because the proof does not survive a reboot.
@@ -32,6 +32,19 @@ struct RecordedClients {
     lock: LockIdentity,
     /// The node ID and ticket of each client, newest first.
     clients: Vec<(u64, [u8; TICKET_BYTES])>,
+    #[serde(default)]
+    listed: ListedClients,
+}
+
+/// The clients that the writer of a file has listed.
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum ListedClients {
+    /// Every client, even one that set `reclaim_on_exit(false)`. Such a list proves nothing.
+    #[default]
+    All,
+    /// Only the clients whose locks may be reclaimed when they exit.
+    Reclaimable,
 }
 
 /// A state file that this process has locked.
@@ -43,8 +56,9 @@ pub(crate) struct ClientStateFile {
 }
 
 impl ClientStateFile {
-    /// Locks the file and records `own` in it. Returns `None` if another client has the lock.
-    pub(crate) fn try_take(path: &Path, own: Predecessor) -> io::Result<Option<Self>> {
+    /// Locks the file and records `own` in it, if given. Returns `None` if another client has the
+    /// lock.
+    pub(crate) fn try_take(path: &Path, own: Option<Predecessor>) -> io::Result<Option<Self>> {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false);
         let Some(lock) = ExclusiveFlock::try_lock(options.mode(PRIVATE_MODE).open(path)?)? else {
@@ -52,6 +66,7 @@ impl ClientStateFile {
         };
         let (file, identity) = (lock.file(), LockIdentity::of(&lock.metadata()?));
         let recorded = read(file)?.filter(|recorded| identity.is_same_lock(&recorded.lock));
+        let recorded = recorded.filter(|recorded| recorded.listed == ListedClients::Reclaimable);
         let mut clients = recorded.map_or_else(Vec::new, |recorded| recorded.clients);
         clients.truncate(PREDECESSORS_MAX);
         if !is_local(file) {
@@ -63,10 +78,13 @@ impl ClientStateFile {
             ticket: Ticket(ticket),
         };
         let predecessors = clients.iter().map(predecessor).collect();
-        clients.insert(0, (own.node.0, own.ticket.0));
+        if let Some(own) = own {
+            clients.insert(0, (own.node.0, own.ticket.0));
+        }
         let recorded = RecordedClients {
             lock: identity,
             clients,
+            listed: ListedClients::Reclaimable,
         };
         let bytes = [HEADER, &serde_json::to_vec(&recorded)?, b"\n"].concat();
         file.set_permissions(Permissions::from_mode(PRIVATE_MODE))?;
@@ -138,7 +156,7 @@ mod tests {
     }
 
     fn take(path: &Path, number: u8) -> ClientStateFile {
-        let taken = ClientStateFile::try_take(path, client(number));
+        let taken = ClientStateFile::try_take(path, Some(client(number)));
         taken.expect("usable").expect("unlocked")
     }
 
@@ -148,6 +166,25 @@ mod tests {
         (0..20).for_each(|number| drop(take(file.path(), number)));
         let newest: Vec<_> = (4..20).rev().map(client).collect();
         assert_eq!(take(file.path(), 20).predecessors, newest);
+    }
+
+    #[test]
+    fn an_unlisted_client_reports_and_keeps_its_predecessors() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        drop(take(file.path(), 1));
+        let unlisted = ClientStateFile::try_take(file.path(), None).expect("usable");
+        assert_eq!(unlisted.expect("unlocked").predecessors, [client(1)]);
+        assert_eq!(take(file.path(), 2).predecessors, [client(1)]);
+    }
+
+    #[test]
+    fn a_list_of_all_clients_opens_but_proves_nothing() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        drop(take(file.path(), 1));
+        let text = fs::read_to_string(file.path()).expect("read");
+        let released = text.replace(r#","listed":"reclaimable""#, "");
+        fs::write(file.path(), released).expect("written");
+        assert_eq!(take(file.path(), 2).predecessors, []);
     }
 
     #[test]
@@ -173,7 +210,7 @@ mod tests {
     fn another_file_is_left_unchanged() {
         let file = tempfile::NamedTempFile::new().expect("a file");
         fs::write(file.path(), "settings").expect("written");
-        assert!(ClientStateFile::try_take(file.path(), client(1)).is_err());
+        assert!(ClientStateFile::try_take(file.path(), None).is_err());
         assert_eq!(fs::read(file.path()).expect("read"), b"settings");
     }
 }

@@ -247,17 +247,17 @@ async fn pass_by() {
 async fn use_once() {
     let builder = Client::builder().endpoint(variable(ENDPOINT));
     let option = variable(OPTION);
-    let builder = match &*option {
+    let builder = option.split(',').fold(builder, |builder, it| match it {
         "default" | "persistent" => builder,
         "discover" => builder.discover(),
         "uncached" => builder.cache_for(Duration::ZERO),
         "short lease" => builder.lease(Duration::from_secs(2)),
         "no proof" => builder.reclaim_on_exit(false),
         path => builder.state_file(path),
-    };
+    });
     let client = builder.connect_timeout(TIMEOUT).connect().await;
     let client = client.expect("a server");
-    if option == "persistent" {
+    if option.starts_with("persistent") {
         client.domain().outlive_process();
     }
     drop(client.rw_lock("x").write().await.expect("granted"));
