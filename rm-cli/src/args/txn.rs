@@ -51,6 +51,9 @@ pub(crate) struct PutArgs {
     /// Commit only if the object has this version; 0 means that it must not exist
     #[arg(long = "if", value_name = "NODE:KEY@VERSION")]
     pub(crate) expected: Vec<OsString>,
+    /// Set this object to VALUE. The key is taken whole, so it may contain '='
+    #[arg(long, num_args = 2, allow_hyphen_values = true, value_names = ["NODE:KEY", "VALUE"])]
+    pub(crate) set: Vec<OsString>,
     /// Delete this object
     #[arg(long, value_name = "NODE:KEY")]
     pub(crate) delete: Vec<OsString>,
@@ -76,7 +79,7 @@ pub(crate) struct PutArgs {
     #[arg(long, value_name = "TEXT", default_value = "")]
     pub(crate) label: String,
     /// The objects and their new values
-    #[arg(value_name = "NODE:KEY=VALUE", required_unless_present_any = ["add", "delete", "file"])]
+    #[arg(value_name = "NODE:KEY=VALUE", required_unless_present_any = ["add", "delete", "file", "set"])]
     pub(crate) changes: Vec<OsString>,
 }
 
@@ -171,8 +174,9 @@ Examples:
   rmctl txn put n1:accounts/ann=70 n2:accounts/ben=130 --if n1:accounts/ann@12
   number=$(rmctl txn put --add n1:orders/last=1)
 
-A key ends at the first '='. With --escaped, write \\x3d for a '=' in a key and
-\\x00 for NUL.
+In NODE:KEY=VALUE and --file, the key ends at the first '='. Use --set for a key
+that may contain '='. With --escaped, write \\x3d for a '=' in a key and \\x00
+for NUL.
 
 Exit status:
   0      committed

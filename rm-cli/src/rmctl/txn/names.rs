@@ -2,7 +2,11 @@
 //!
 //! Arguments are bytes. They are split at their separators first, and only then unescaped, so an
 //! escaped separator is part of the key.
+//!
+//! A key may itself contain a separator. An argument is refused if there is evidence that the split
+//! has cut its key, because the transaction would then check one object and change another.
 
+use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::fmt::Display;
 use std::os::unix::ffi::OsStrExt as _;
@@ -34,6 +38,11 @@ impl ArgumentSyntax {
         Ok((object, self.decode(argument, value)?))
     }
 
+    /// Parses the two arguments of `--set`.
+    pub(super) fn pair(self, name: &OsStr, value: &OsStr) -> Result<(Object, Vec<u8>), Failure> {
+        Ok((self.object(name)?, self.decode(value, value.as_bytes())?))
+    }
+
     /// Parses `NODE:KEY=FILE`. The path is never unescaped.
     pub(super) fn file(self, argument: &OsStr) -> Result<(Object, PathBuf), Failure> {
         let (object, path) = self.assignment(argument, "expected NODE:KEY=FILE")?;
@@ -50,6 +59,50 @@ impl ArgumentSyntax {
     pub(super) fn amount(self, argument: &OsStr) -> Result<(Object, i64), Failure> {
         let why = "is not a signed 64-bit integer";
         self.number(argument, b'=', "expected NODE:KEY=N", why)
+    }
+
+    /// Fails if the key of the assignment `argument` may extend beyond its first `=`. `named` holds
+    /// the objects that the command's other arguments name unambiguously.
+    pub(super) fn check_assignment(
+        self,
+        argument: &OsStr,
+        named: &BTreeSet<&Object>,
+    ) -> Result<(), Failure> {
+        let bytes = argument.as_bytes();
+        let (object, value) = self.assignment(argument, "expected NODE:KEY=VALUE")?;
+        let start = bytes.len() - value.len();
+        let ends = (start..=bytes.len()).filter(|end| matches!(bytes.get(*end), None | Some(b'=')));
+        let mut longer = ends.map_while(|end| self.object_in(argument, &bytes[..end]).ok());
+        let cause = if let Some(other) = longer.find(|other| named.contains(other)) {
+            format!("another argument names {}", display(&other))
+        } else if !named.contains(&object) && cuts_padding(&bytes[..start - 1], value) {
+            "that '=' looks like base64 padding".into()
+        } else {
+            return Ok(());
+        };
+        let name = display(&object);
+        let why = format!("the key ends at the first '=', which gives {name}, but {cause}");
+        Err(invalid(argument, escape_text(&why))
+            .hint(r"use --set NODE:KEY VALUE, or use --escaped and write \x3d for the '='"))
+    }
+
+    /// Fails if `argument`, which was parsed as `object` and a number, is as a whole the name of
+    /// another object in the command. The number was then probably omitted.
+    pub(super) fn check_number(
+        self,
+        argument: &OsStr,
+        object: &Object,
+        others: &BTreeSet<&Object>,
+    ) -> Result<(), Failure> {
+        let is_named = |whole| others.contains(&whole);
+        if others.contains(object) || !self.object(argument).is_ok_and(is_named) {
+            return Ok(());
+        }
+        let why = format!(
+            "it refers to {}, but another argument uses all of it as a name",
+            display(object)
+        );
+        Err(invalid(argument, escape_text(&why)).hint("append @VERSION for --if, or =N for --add"))
     }
 
     /// Splits at the first `=` after the node's name.
@@ -101,6 +154,29 @@ impl ArgumentSyntax {
             false => Ok(part.to_vec()),
         }
     }
+}
+
+/// Returns `true` if `name` ends in base64 text whose padding is the `=` between `name` and `value`,
+/// and if a further `=` remains to separate the two.
+fn cuts_padding(name: &[u8], value: &[u8]) -> bool {
+    // The unused bits of the last digit are zero.
+    let digits_in_last_block = match (name.last(), value) {
+        (Some(last), [b'=', b'=', ..]) if b"AQgw".contains(last) => &[2, 3][..],
+        (Some(last), [b'=', ..]) if b"AEIMQUYcgkosw048".contains(last) => &[3],
+        _ => return false,
+    };
+    // Base64 text can start after any punctuation, and can contain some punctuation itself.
+    for (digits, byte) in name.iter().rev().enumerate() {
+        if !byte.is_ascii_alphanumeric() {
+            if digits_in_last_block.contains(&(digits % 4)) {
+                return true;
+            }
+            if !b"+/-_".contains(byte) {
+                break;
+            }
+        }
+    }
+    false
 }
 
 /// Returns the name of `object` in the syntax of `--escaped`.

@@ -87,6 +87,9 @@ impl PutSteps {
             additions: parse_all(&args.add, |it| syntax.amount(it))?,
             expected: parse_all(&args.expected, |it| syntax.version(it))?,
         };
+        for pair in args.set.chunks_exact(2) {
+            steps.values.push(syntax.pair(&pair[0], &pair[1])?);
+        }
         let files: Vec<(Object, PathBuf)> = parse_all(&args.file, |it| syntax.file(it))?;
         if files
             .iter()
@@ -97,6 +100,7 @@ impl PutSteps {
             let error = "standard input can be used for only one object";
             return Err(Failure::new(Exit::USAGE, error).hint("save the input in a file first"));
         }
+        steps.check_separators(args, syntax, &files)?;
         let mut seen = BTreeSet::new();
         let mut changed = steps
             .changed()
@@ -111,6 +115,31 @@ impl PutSteps {
             steps.values.push((object, read_value(&path)?));
         }
         Ok(steps)
+    }
+
+    /// Fails if an argument appears to have been split inside its key.
+    fn check_separators(
+        &self,
+        args: &PutArgs,
+        syntax: ArgumentSyntax,
+        files: &[(Object, PathBuf)],
+    ) -> Result<(), Failure> {
+        let expected: BTreeSet<_> = self.expected.iter().map(|(object, _)| object).collect();
+        // The assignments come first among the changes.
+        let whole = self.changed().skip(args.changes.len());
+        let named = whole.chain(expected.iter().copied()).collect();
+        for argument in args.changes.iter().chain(&args.file) {
+            syntax.check_assignment(argument, &named)?;
+        }
+        for (argument, (object, _)) in args.add.iter().zip(&self.additions) {
+            syntax.check_number(argument, object, &expected)?;
+        }
+        let from_files = files.iter().map(|(object, _)| object);
+        let changed = self.changed().chain(from_files).collect();
+        for (argument, (object, _)) in args.expected.iter().zip(&self.expected) {
+            syntax.check_number(argument, object, &changed)?;
+        }
+        Ok(())
     }
 
     /// Returns the objects to change. The server that stores the first object coordinates the

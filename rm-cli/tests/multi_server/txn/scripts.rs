@@ -170,3 +170,43 @@ fn put_interrupted_before_connecting_reports_no_change() {
     assert!(put.errors.find("nothing was done").is_some());
     assert_eq!(put.end().code(), Some(143));
 }
+
+#[test]
+fn an_argument_that_cuts_its_key_is_refused() {
+    let servers = ObjectServers::start(1);
+    for (args, cause) in [
+        ("n1:job/YQ===ann --if n1:job/YQ==@0", "names n1:job/YQ=="),
+        ("n1:a=b=c --if n1:a=b@0", "names n1:a=b"),
+        ("n1:a=b --if n1:a=b@0", "names n1:a=b"),
+        ("n1:a=b=c --delete n1:a=b", "names n1:a=b"),
+        ("--file n1:a=b=- --if n1:a=b@0", "names n1:a=b"),
+        (r"--escaped n1:a=b=c --if n1:a\x3db@0", "names n1:a=b"),
+        ("n1:job/YQ===ann", "base64"),
+        ("n1:YWI==ann", "base64"),
+        ("n1:slot@0=ann --if n1:slot@0", "refers to n1:slot,"),
+        ("--add n1:a=1 --if n1:a=1@0", "refers to n1:a,"),
+    ] {
+        let args: Vec<_> = ["txn", "put"].into_iter().chain(args.split(' ')).collect();
+        let why = failed(&servers.run(&args), 64);
+        assert!(why.contains(cause), "{args:?}: {why}");
+    }
+}
+
+#[test]
+fn a_value_may_contain_the_separator() {
+    let servers = ObjectServers::start(1);
+    let values = ["n1:a=b=c", "n1:b=YQ==", "n1:c==1+1", "n1:doc==x"];
+    let conditions = ["--if", "n1:a@0", "--if", "n1:doc@0"];
+    ok(&servers.run(&[&["txn", "put"][..], &values, &conditions].concat()));
+    let get = ["txn", "get", "--raw", "n1:a", "n1:b", "n1:c", "n1:doc"];
+    assert_eq!(ok(&servers.run(&get)), "b=c\nYQ==\n=1+1\n=x\n");
+}
+
+#[test]
+fn set_takes_its_key_whole() {
+    let servers = ObjectServers::start(1);
+    let claim = |by| servers.run(&["txn", "put", "--set", "n1:YQ==", by, "--if", "n1:YQ==@0"]);
+    ok(&claim("-ann"));
+    failed(&claim("ben"), 1);
+    assert_eq!(servers.value(1, "n1:YQ=="), "-ann");
+}
