@@ -116,12 +116,11 @@ The command receives these environment variables:
 With several locks, RM_LOCK and RM_FENCE have one line per lock, both sorted by
 lock name.
 
-If the server is unreachable and the lock is about to be lost, the command's
-process group receives SIGTERM one eighth of a lease before the lease expires.
-It receives SIGKILL at expiry, before any other client can acquire the lock.
-If rmctl itself is killed, the process group is killed immediately. While rmctl
-is suspended it cannot send signals, so only the fencing token protects your
-data. Processes that outlive the command keep running without the lock.
+If the lease cannot be renewed, the command and its descendants receive SIGTERM
+one eighth of a lease before the lease expires. They receive SIGKILL at expiry,
+before any other client can acquire the lock, even if rmctl is suspended. If
+rmctl itself is killed, they are killed immediately. Processes that call setsid
+or outlive the command keep running without the lock.
 
 Exit status is that of the command, or one of:
   1      a lock is busy (see -E)

@@ -18,7 +18,7 @@ use rustix::process::Signal;
 use crate::args::OnLost;
 
 /// Maximum interval between two checks of the remaining lease time.
-const CHECK_INTERVAL_MAX: Duration = Duration::from_millis(250);
+pub(crate) const CHECK_INTERVAL_MAX: Duration = Duration::from_millis(250);
 /// Minimum interval between two lease checks, which is the timer resolution.
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(1);
 
@@ -45,10 +45,17 @@ enum LeaseHealth {
 /// The signal and the message that are due when a command's lease or time limit runs out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct WatchAction {
-    /// The signal to send to the command's process group.
+    /// The signal to send to the command and its descendants.
     pub(crate) signal: Option<Signal>,
     /// The message to show to the user.
     pub(crate) notice: &'static str,
+}
+
+/// The times after which the watchdog signals the command, unless the lease is renewed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct SignalDelays {
+    pub(crate) term: Option<Duration>,
+    pub(crate) kill: Option<Duration>,
 }
 
 impl LeaseWatch {
@@ -85,6 +92,11 @@ impl LeaseWatch {
         self.stage != LeaseHealth::Good
     }
 
+    /// Returns `true` if the command has been told to stop.
+    pub(crate) fn has_signaled(&self) -> bool {
+        self.is_lost() && self.on_lost != OnLost::Notify
+    }
+
     /// Returns `true` if the locks are permanently lost, which is the final state.
     pub(crate) fn is_over(&self) -> bool {
         self.stage == LeaseHealth::Lost
@@ -113,6 +125,32 @@ impl LeaseWatch {
         }
         self.stage = stage;
         Some(self.action())
+    }
+
+    /// Returns the watchdog's deadlines, given that the locks remain valid for `left`.
+    ///
+    /// The watchdog's SIGTERM is slightly late, so that a running `rmctl` acts first and the command
+    /// gets only one.
+    pub(crate) fn delays(&self, left: Option<Duration>) -> SignalDelays {
+        let margin = self.margin() - (self.margin() / 2).min(CHECK_INTERVAL_MAX);
+        let needs_term = self.on_lost != OnLost::Notify && !self.is_lost();
+        let term = left.filter(|_| needs_term);
+        SignalDelays {
+            term: term.map(|left| left.saturating_sub(margin)),
+            kill: left.filter(|_| self.on_lost == OnLost::Kill),
+        }
+    }
+
+    /// Records that the watchdog has terminated the command. Returns the message to show, if any.
+    pub(crate) fn on_intervention(&mut self) -> Option<WatchAction> {
+        (self.stage == LeaseHealth::Good).then(|| {
+            self.stage = LeaseHealth::AboutToBeLost;
+            WatchAction {
+                signal: None,
+                notice: "rmctl was suspended and could not renew the lease: the command was sent \
+                         SIGTERM",
+            }
+        })
     }
 
     /// Returns how long before the locks expire the command should be warned.

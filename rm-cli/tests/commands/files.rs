@@ -155,3 +155,11 @@ fn quiet_also_hides_a_busy_distributed_lock() {
     let busy = daemon.run(&[&["lock", "-q", "x", "--", &RMCTL][..], &inner].concat());
     assert_eq!((code(&busy), stderr(&busy)), (Some(1), String::new()));
 }
+
+#[test]
+fn a_lock_file_that_is_deleted_while_locked_is_reported() {
+    let (_folder, path) = file();
+    let done = finish(lock(&[], &path, &["rm", path.to_str().expect("text")]));
+    assert_eq!(code(&done), Some(0));
+    assert!(stderr(&done).contains("deleted or replaced"), "{done:?}");
+}

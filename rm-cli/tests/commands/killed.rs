@@ -12,7 +12,7 @@ use rustix::process::{Pid, Signal, kill_process};
 const JOB: [&str; 4] = ["--", "sh", "-c", "sleep 1000 & echo $PPID; wait"];
 
 /// Starts a server whose `address` is a Unix socket.
-fn local_server() -> (Daemon, tempfile::TempDir) {
+pub(crate) fn local_server() -> (Daemon, tempfile::TempDir) {
     let dir = tempfile::tempdir().expect("a directory");
     let socket = format!("unix:{}/socket", dir.path().display());
     let mut server = Daemon::start_with(&["--lease", "1h", "--listen", &socket]);
@@ -20,23 +20,19 @@ fn local_server() -> (Daemon, tempfile::TempDir) {
     (server, dir)
 }
 
-/// Starts `rmctl`, and returns it with its first line once it is fully set up.
+/// Starts `rmctl`, and returns it with its first line.
 fn start(server: &Daemon, args: &[&str]) -> (Running, String) {
     let job: &[&str] = if args[0] == "hold" { &[] } else { &JOB };
     let holder = Running::start(server.rmctl(&[args, job].concat()));
     let line = holder.lines.next().expect("the lock is acquired");
-    // The command can print before its group is known to the watchdog. `rmctl` sleeps only after
-    // it has sent that group.
-    let id = line.parse().unwrap_or(holder.child.id());
-    wait_until(|| proc_file(id, "status").contains("State:\tS"));
     (holder, line)
 }
 
-fn proc_file(id: impl std::fmt::Display, name: &str) -> String {
+pub(crate) fn proc_file(id: impl std::fmt::Display, name: &str) -> String {
     fs::read_to_string(format!("/proc/{id}/{name}")).unwrap_or_default()
 }
 
-fn wait_until(condition: impl Fn() -> bool) {
+pub(crate) fn wait_until(condition: impl Fn() -> bool) {
     let started = Instant::now();
     while !condition() {
         assert!(started.elapsed() < TIMEOUT, "the condition never holds");
@@ -44,7 +40,7 @@ fn wait_until(condition: impl Fn() -> bool) {
     }
 }
 
-fn watchdog_of(rmctl: &str) -> Pid {
+pub(crate) fn watchdog_of(rmctl: &str) -> Pid {
     let entries = fs::read_dir("/proc").expect("Linux").flatten();
     let mut ids = entries.filter_map(|it| it.file_name().to_str()?.parse::<i32>().ok());
     let found = ids.find(|id| {
@@ -54,7 +50,7 @@ fn watchdog_of(rmctl: &str) -> Pid {
     found.and_then(Pid::from_raw).expect("a watchdog")
 }
 
-fn is_granted(server: &Daemon, wait: &str, flags: &[&str]) -> bool {
+pub(crate) fn is_granted(server: &Daemon, wait: &str, flags: &[&str]) -> bool {
     let args = [&["lock", "-w", wait], flags, &["x", "--", "true"]];
     server.run(&args.concat()).status.success()
 }
@@ -89,8 +85,7 @@ fn agent_reclaims_the_locks_of_a_killed_command() {
     let server = Daemon::start_with_lease("1h");
     let agent = Agent::of(&server, "1h");
     let holder = Running::start(agent.rmctl(&[&["lock", "x"], &JOB[..]].concat()));
-    let id = holder.lines.next().expect("the lock is acquired");
-    wait_until(|| proc_file(&id, "status").contains("State:\tS"));
+    holder.lines.next().expect("the lock is acquired");
     holder.signal(Signal::KILL);
     assert!(is_granted(&server, "20", &[]));
 }

@@ -3,6 +3,8 @@
 mod connection_loss;
 mod counter;
 mod demo;
+#[cfg(target_os = "linux")]
+mod descendants;
 mod doctor;
 mod files;
 #[cfg(target_os = "linux")]

@@ -222,3 +222,24 @@ fn rmctl_as_pid_1_forwards_signals_and_exit_code() {
     let output = finish(command);
     assert_eq!(code(&output), Some(5), "{}", stderr(&output));
 }
+
+#[test]
+fn rmctl_as_pid_1_reaps_orphans() {
+    let isolated = ["--pid", "--fork", "--kill-child"];
+    let can = Command::new("unshare").args(isolated).arg("true").output();
+    if !can.is_ok_and(|output| output.status.success()) {
+        eprintln!("skipped: this user cannot create a PID namespace");
+        return;
+    }
+    let server = Daemon::start();
+    // A zombie can be signaled until it is reaped.
+    let script = "orphan=$(sleep 100 >&- & echo $!); while kill $orphan; do sleep 0.01; done";
+    for args in [&["lock", "a"][..], &["op", "run", "--alone", "a", "work"]] {
+        let mut command = Command::new("unshare");
+        command.args(isolated).arg(&*RMCTL).args(args);
+        command.args(["--", "sh", "-c", script]);
+        command.env("RM_ENDPOINTS", &server.address);
+        let output = finish(command);
+        assert_eq!(code(&output), Some(0), "{}", stderr(&output));
+    }
+}

@@ -1,22 +1,27 @@
-//! Supervises the command's process: forwards signals to it, stops it if a lock is lost, and
-//! reports its exit status.
+//! Supervises the command's process: forwards signals to it, stops it and its descendants if a lock
+//! is lost, reaps orphans, and reports its exit status.
 
 use std::ffi::OsString;
+use std::io;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::pin::pin;
 use std::process::ExitStatus;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process_group};
-use tokio::process::{Child, Command};
+use nix::sys::signal::{SigSet, Signal as NixSignal};
+use rm_node::clock::BootClock;
+use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process_group, wait};
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::task::AbortHandle;
 
 use super::acquire::Taken;
+use super::descendants::{Descendants, Survivors, sweep_pause};
 use super::environment;
 use super::exec::{self, StartReport};
+use super::lineage::Lineage;
 use super::terminal::Terminal;
-use super::watchdog::Watchdog;
+use super::watchdog::{Watchdog, WatchedCommand};
 use crate::args::OnLost;
 use crate::host::lease_watch::{LeaseWatch, WatchAction};
 use crate::io::exit::{Exit, Failure};
@@ -24,11 +29,17 @@ use crate::io::inherited;
 use crate::io::output::Output;
 use crate::io::signals::{ENDING, Signals};
 
+/// Maximum time for which the locks are kept while signaled descendants exit.
+const DESCENDANTS_WAIT_MAX: Duration = Duration::from_secs(2);
+
 /// The signal stream and the watchdog of a command. Both exist before the locks are requested.
 #[derive(Debug)]
 pub(crate) struct Supervision {
     pub(crate) signals: Signals,
     pub(crate) watchdog: Watchdog,
+    lineage: Lineage,
+    /// The task that reaps orphans until the command starts, if this process is PID 1.
+    early_reaper: Option<AbortHandle>,
 }
 
 impl Supervision {
@@ -37,8 +48,22 @@ impl Supervision {
         let wanted = [&ENDING[..], &[Signal::USR1, Signal::USR2, Signal::CONT]].concat();
         let signals = Signals::listen(&wanted)
             .map_err(|error| Failure::system("cannot listen for signals", &error))?;
-        let watchdog = Watchdog::default();
-        Ok(Self { signals, watchdog })
+        let early_reaper = getpid().is_init().then(|| tokio::spawn(reap_orphans()));
+        Ok(Self {
+            signals,
+            watchdog: Watchdog::default(),
+            lineage: Lineage::new(),
+            early_reaper: early_reaper.map(|task| task.abort_handle()),
+        })
+    }
+}
+
+/// Reaps every child that exits, until the future is dropped.
+async fn reap_orphans() -> io::Result<()> {
+    let mut changes = signal(SignalKind::child())?;
+    loop {
+        while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {}
+        changes.recv().await;
     }
 }
 
@@ -61,43 +86,45 @@ pub(crate) async fn supervise(
     taken: &Taken,
     watch: LeaseWatch,
     command: &[OsString],
-    Supervision { signals, watchdog }: &mut Supervision,
+    supervision: &mut Supervision,
     output: Output,
     has_started: &mut bool,
 ) -> Result<Exit, Failure> {
     let changes = signal(SignalKind::child());
     let mut changes =
         changes.map_err(|error| Failure::system("cannot listen for signals", &error))?;
-    let refused = |error| Failure::system("cannot start a helper process for the command", &error);
-    watchdog.prepare().map_err(refused)?;
-    let report = StartReport::open().map_err(refused)?;
-    let mut child = start(taken, command, &report, output)?;
+    let (mut guard, report) = ChildGuard::start(taken, watch, command, supervision, output)?;
     *has_started = true;
     let mut report = pin!(report.has_started());
     let mut is_reported = false;
-    let group = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
-    let group = group.expect("a child that has not been reaped has an ID");
-    watchdog.watch(group).map_err(refused)?;
-    let mut terminal = Terminal::new(group);
-    let mut guard = ChildGuard::new(taken, watch, group, output);
+    let mut terminal = Terminal::new(guard.group);
+    // The terminal sends these signals directly to the command's group.
+    let mut interruptions = vec![Signal::INT, Signal::QUIT];
     let status = loop {
-        guard.check();
+        if let Some(status) = guard.reap().transpose() {
+            break status;
+        }
         guard.check_limit();
-        let mut is_resumed = false;
+        guard.check();
+        let (mut is_resumed, pause) = (false, guard.pause());
         tokio::select! {
-            status = child.wait() => break status,
             started = &mut report, if !is_reported => {
                 (*has_started, is_reported) = (started, true);
                 guard.started = Instant::now();
             }
             // The lease check in the next iteration handles the lost lock.
             _ = taken.lost(), if !guard.watch.is_over() => {}
-            signal = signals.next() => match signal {
+            signal = guard.supervision.signals.next() => match signal {
                 Signal::CONT => is_resumed = true,
-                signal => send(group, signal),
+                signal => {
+                    send(guard.group, signal);
+                    if ENDING.contains(&signal) && !interruptions.contains(&signal) {
+                        interruptions.push(signal);
+                    }
+                }
             },
             _ = changes.recv() => is_resumed = terminal.on_child_change(),
-            () = tokio::time::sleep(guard.pause()) => {}
+            () = tokio::time::sleep(pause) => {}
         }
         if is_resumed {
             // The lease kept running while we were stopped, so check the locks before resuming the
@@ -106,16 +133,13 @@ pub(crate) async fn supervise(
             terminal.on_continue();
         }
     };
-    watchdog.disarm();
     drop(terminal);
     if !is_reported && status.is_ok() {
         *has_started = report.await;
     }
-    guard.check();
-    if guard.watch.must_kill() {
-        // The command has exited, but its descendants may still be running.
-        send(group, Signal::KILL);
-    }
+    let fatal = status.as_ref().ok().and_then(ExitStatus::signal);
+    let interruption = interruptions.iter().find(|it| Some(it.as_raw()) == fatal);
+    guard.stop_descendants(interruption.copied()).await;
     if guard.end() {
         return Ok(Exit::LOST);
     }
@@ -127,7 +151,10 @@ pub(crate) async fn supervise(
 struct ChildGuard<'a> {
     taken: &'a Taken,
     watch: LeaseWatch,
+    supervision: &'a mut Supervision,
+    /// The command's process ID, which is also the ID of its process group.
     group: Pid,
+    descendants: Option<Descendants>,
     output: Output,
     /// When the command started.
     started: Instant,
@@ -135,19 +162,68 @@ struct ChildGuard<'a> {
 }
 
 impl<'a> ChildGuard<'a> {
-    fn new(taken: &'a Taken, watch: LeaseWatch, group: Pid, output: Output) -> Self {
-        Self {
+    /// Starts the watchdog and the command.
+    fn start(
+        taken: &'a Taken,
+        watch: LeaseWatch,
+        command: &[OsString],
+        supervision: &'a mut Supervision,
+        output: Output,
+    ) -> Result<(Self, StartReport), Failure> {
+        let refused =
+            |error| Failure::system("cannot start a helper process for the command", &error);
+        supervision.early_reaper.take().inspect(AbortHandle::abort);
+        supervision.lineage.adopt_orphans();
+        let (lineage, watchdog) = (supervision.lineage, &mut supervision.watchdog);
+        let delays = watch.delays(taken.valid_for());
+        let watched = WatchedCommand::new(lineage, None, BootClock::new().now(), delays);
+        watchdog.prepare(watched).map_err(refused)?;
+        let started = StartReport::open().map_err(refused).and_then(|report| {
+            let group = lineage.with_marker(|| spawn(taken, command, &report, output))?;
+            Ok((group, report))
+        });
+        let (group, report) = started.inspect_err(|_| watchdog.disarm())?;
+        // The caller may have blocked this signal. If it stays blocked, exits are noticed later.
+        let _ = SigSet::from(NixSignal::SIGCHLD).thread_unblock();
+        let mut guard = Self {
             taken,
             watch,
+            supervision,
             group,
+            descendants: None,
             output,
             started: Instant::now(),
             notices: Vec::new(),
-        }
+        };
+        guard.check();
+        Ok((guard, report))
     }
 
+    /// Reaps the children that have exited. Returns the command's status if it is among them.
+    fn reap(&mut self) -> io::Result<Option<ExitStatus>> {
+        while let Some((id, status)) = wait(WaitOptions::NOHANG)? {
+            if id == self.group {
+                return Ok(Some(ExitStatus::from_raw(status.as_raw())));
+            }
+            self.supervision.watchdog.on_reaped(id);
+        }
+        Ok(None)
+    }
+
+    /// Acts on the state of the locks, and sends the resulting deadlines to the watchdog.
     fn check(&mut self) {
-        if let Some(action) = self.watch.check(self.taken.valid_for()) {
+        if self.supervision.watchdog.has_intervened()
+            && let Some(action) = self.watch.on_intervention()
+        {
+            self.act(action);
+        }
+        // Read the clock first, so that a pause between the two readings cannot extend a deadline.
+        let (now, left) = (BootClock::new().now(), self.taken.valid_for());
+        let action = self.watch.check(left);
+        let (lineage, delays) = (self.supervision.lineage, self.watch.delays(left));
+        let watched = WatchedCommand::new(lineage, Some(self.group), now, delays);
+        self.supervision.watchdog.update(watched);
+        if let Some(action) = action {
             self.act(action);
         }
     }
@@ -158,9 +234,54 @@ impl<'a> ChildGuard<'a> {
         }
     }
 
+    fn descendants(&mut self) -> Option<&mut Descendants> {
+        if self.descendants.is_none() {
+            self.descendants = Descendants::new(self.supervision.lineage);
+        }
+        self.descendants.as_mut()
+    }
+
+    fn signal_other_groups(&mut self, signal: Signal) {
+        let group = self.group;
+        match self.descendants() {
+            Some(descendants) if signal == Signal::KILL => _ = descendants.kill(),
+            Some(descendants) => descendants.signal_other_groups(Some(group), signal),
+            None => {}
+        }
+    }
+
+    /// Stops the descendants of a command that has exited, unless it ended normally.
+    ///
+    /// `interruption` is the signal that ended the command, if its whole process group received it.
+    async fn stop_descendants(&mut self, interruption: Option<Signal>) {
+        self.check();
+        if self.watch.must_kill() {
+            send(self.group, Signal::KILL);
+        } else if let Some(signal) = interruption.filter(|_| !self.watch.is_lost()) {
+            self.signal_other_groups(signal);
+        } else if !self.watch.has_signaled() {
+            return;
+        }
+        let (started, must_kill) = (Instant::now(), self.watch.must_kill());
+        while let Some(descendants) = self.descendants()
+            && started.elapsed() < DESCENDANTS_WAIT_MAX
+        {
+            let survivors = match must_kill {
+                true => descendants.kill(),
+                false => descendants.survivors(),
+            };
+            if survivors != Survivors::Reachable {
+                return;
+            }
+            tokio::time::sleep(sweep_pause(started.elapsed())).await;
+            self.check();
+        }
+    }
+
     fn act(&mut self, action: WatchAction) {
         if let Some(signal) = action.signal {
             send(self.group, signal);
+            self.signal_other_groups(signal);
         }
         // Print on a separate thread, because standard error may block and must not delay the next
         // signal.
@@ -177,9 +298,9 @@ impl<'a> ChildGuard<'a> {
         pause.min(self.watch.limit_pause(self.started.elapsed()))
     }
 
-    /// Waits for pending notices after the command has exited. Returns `true` if the locks were
-    /// lost.
+    /// Disarms the watchdog and waits for pending notices. Returns `true` if the locks were lost.
     fn end(self) -> bool {
+        self.supervision.watchdog.disarm();
         for notice in self.notices {
             // Ignore a panic in a notice thread.
             drop(notice.join());
@@ -189,12 +310,12 @@ impl<'a> ChildGuard<'a> {
 }
 
 /// Starts the command in its own process group. Must be called from the main thread (see [`exec`]).
-fn start(
+fn spawn(
     taken: &Taken,
     command: &[OsString],
     report: &StartReport,
     output: Output,
-) -> Result<Child, Failure> {
+) -> Result<Pid, Failure> {
     let program = &command[0];
     let mut command = exec::tied(command, report, output);
     command.process_group(0);
@@ -205,7 +326,7 @@ fn start(
         inherited::pass_all(&mut command);
     }
     environment::export(taken, &mut command);
-    let child = Command::from(command).kill_on_drop(true).spawn();
+    let child = command.spawn().map(|child| Pid::from_child(&child));
     child.map_err(|error| exec::cannot_run(program, &error))
 }
 

@@ -9,8 +9,7 @@
 //!
 //! The parent-death signal is cleared by a change of user (`runuser`, `setpriv`, a set-user-ID
 //! command), and the command's children do not inherit it. A separate [watchdog](super::watchdog)
-//! process covers both cases by killing the command's process group, whose ID it receives once the
-//! command has been spawned.
+//! process covers both cases.
 //!
 //! The copy of `rmctl` that calls `exec` reports over a close-on-exec pipe whether the call
 //! succeeded. The exit code is not enough, because the command itself may exit with 126 or 127.

@@ -12,7 +12,7 @@ use rm_file::{FileGuard, FileLock, FileLockError, Mode};
 
 use crate::args::LockArgs;
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::escape_text;
+use crate::io::output::{Output, escape_text, readable};
 
 /// A set of locked files.
 #[derive(Debug)]
@@ -53,6 +53,27 @@ impl FileGuards {
         }
         held.sort_by(|(one, _), (other, _)| one.cmp(other));
         Ok(Self { held, mode })
+    }
+
+    /// Returns other guards for the same holds.
+    pub(super) fn share(&self) -> Self {
+        let held = self.held.iter();
+        Self {
+            held: held.map(|(name, it)| (name.clone(), it.share())).collect(),
+            mode: self.mode,
+        }
+    }
+
+    /// Warns about each path that no longer names the locked file.
+    pub(super) fn report_replaced(&self, output: Output) {
+        for (name, _) in self.held.iter().filter(|(_, guard)| !guard.is_valid()) {
+            let text = format!(
+                "'{}' was deleted or replaced while it was locked, so the lock did not exclude \
+                 later requests: lock a file that stays in place",
+                readable(name.as_bytes())
+            );
+            output.notice("rmctl", &text);
+        }
     }
 
     pub(crate) const fn mode(&self) -> &'static str {

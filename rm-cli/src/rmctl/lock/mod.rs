@@ -8,8 +8,10 @@
 //! descriptor     file locks on an inherited descriptor, without a command
 //! causes         explains why a lock is not granted
 //! exec           starts the command so that it dies when rmctl does
-//! watchdog       kills the command's remaining processes when rmctl is gone
-//! process_group  proves that those processes are dead
+//! process_table  reads the system's processes from /proc
+//! lineage        makes the command's orphans recognizable
+//! descendants    finds and signals the command's descendants, and proves that they are dead
+//! watchdog       stops the command when rmctl is gone or suspended
 //! terminal       hands the terminal to the command, so that it receives Ctrl-C and Ctrl-Z
 //! environment    sets the command's environment variables
 //! child          supervises the command: signals, the lease and the exit code
@@ -37,11 +39,13 @@ use crate::remote::wait_limit::CommandWait;
 pub(crate) mod acquire;
 mod causes;
 pub(crate) mod child;
+mod descendants;
 mod descriptor;
 pub(crate) mod environment;
 mod exec;
 mod files;
-mod process_group;
+mod lineage;
+mod process_table;
 mod six_modes;
 mod target;
 mod terminal;
@@ -68,7 +72,7 @@ pub(crate) fn run_if_reexecuted() -> Option<ExitCode> {
             let command = args.get(4..).unwrap_or_default();
             (is_json, Err(exec::run(parent, report, command)))
         }
-        watchdog::WATCHDOG => (false, watchdog::run()),
+        descendants::WATCHDOG => (false, watchdog::run()),
         _ => return None,
     };
     Some(Output::new(is_json).finish("rmctl", done))
@@ -109,11 +113,11 @@ async fn run_with_files(
 ) -> Result<Exit, Failure> {
     let mut supervision = Supervision::new()?;
     let started = Instant::now();
-    let taken = tokio::select! {
-        taken = files::FileGuards::take(&target.names, args) => Taken::from(taken?),
+    let files = tokio::select! {
+        files = files::FileGuards::take(&target.names, args) => files?,
         signal = wait_for_termination(&mut supervision.signals) => return Ok(Exit::signaled(signal.as_raw())),
     };
-    let command = &target.command;
+    let (taken, command) = (Taken::from(files.share()), &target.command);
     report_grant(args, started, command, output);
     // With `--close`, only `rmctl` holds the locks, so it has to keep running.
     if args.no_fork && !args.close {
@@ -122,7 +126,7 @@ async fn run_with_files(
         inherited::pass_all(&mut program);
         return Err(cannot_run(&command[0], &program.exec()));
     }
-    child::run(
+    let done = child::run(
         &taken,
         Duration::ZERO,
         command,
@@ -130,7 +134,11 @@ async fn run_with_files(
         &mut supervision,
         output,
     )
-    .await
+    .await;
+    if !args.quiet {
+        files.report_replaced(output);
+    }
+    done
 }
 
 /// Prints the messages of `--verbose` for locks that were requested at `started`.

@@ -1,9 +1,16 @@
-//! The watchdog: a process that kills the command's process group when `rmctl` is gone.
+//! The watchdog: a process that stops the command when `rmctl` cannot.
 //!
 //! The watchdog reads from a pipe whose write end is held only by `rmctl`. The pipe closes no
-//! matter how `rmctl` exits, and the watchdog then kills the group. The watchdog runs in its own
-//! process group, so that signals to the groups of `rmctl` or the command do not reach it. It also
-//! blocks all signals that can be blocked.
+//! matter how `rmctl` exits, and the watchdog then kills the command and its
+//! [descendants](super::descendants). The watchdog runs in its own process group, so that signals
+//! to the groups of `rmctl` or the command do not reach it. It also blocks all signals that can be
+//! blocked.
+//!
+//! # Deadlines
+//!
+//! `rmctl` keeps sending the times at which the command is due to be signaled. If `rmctl` is
+//! suspended, those times pass and the watchdog sends the signals. The watchdog first writes a byte
+//! to its standard error, from which `rmctl` later learns that the command was terminated.
 //!
 //! # Proof of exit
 //!
@@ -17,64 +24,88 @@ use std::os::fd::OwnedFd;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Stdio};
 use std::sync::Arc;
+use std::thread;
+use std::time::{Duration, Instant};
 
 use nix::sys::signal::SigSet;
 use nix::unistd::getpgrp;
+use rm_core::time::Time;
 use rm_node::Address;
+use rm_node::clock::BootClock;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::fs::{FileType, Stat, fstat};
+use rustix::io::{Errno, ioctl_fionbio};
 use rustix::process::{Pid, Signal, kill_process_group};
+use serde::{Deserialize, Serialize};
 
+use super::descendants::{Descendants, Survivors, WATCHDOG, sweep_pause};
 use super::exec::own_program;
-use super::process_group;
+use super::lineage::Lineage;
 use crate::args::SessionArgs;
+use crate::host::lease_watch::{CHECK_INTERVAL_MAX, SignalDelays};
 use crate::io::exit::{Exit, Failure};
 use crate::remote::connect::Reclaim;
 use crate::remote::endpoints::addresses;
 
-/// The first argument of the watchdog process. The second is the process group of its `rmctl`, by
-/// which the watchdog of an enclosing `rmctl` recognizes it.
-pub(crate) const WATCHDOG: &str = "__watchdog";
+/// Maximum time to wait for the descendants to die.
+const WAIT_MAX: Duration = Duration::from_secs(30);
+/// Maximum duration of a successful proof. It is well below [`WAIT_MAX`], so that the timeout of a
+/// nested watchdog is not mistaken for the death of that watchdog's command.
+const PROOF_MAX: Duration = Duration::from_secs(15);
+/// Ratio of the pause between two routine scans to the duration of a scan.
+const SCAN_PAUSE_FACTOR: u32 = 400;
+/// Maximum pause between two routine scans.
+const SCAN_PAUSE_MAX: Duration = Duration::from_secs(10);
 
-/// The state of the command. `rmctl` sends each change to the watchdog as one line.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum CommandState {
-    /// The command has not started, or has ended. Processes that it left behind keep running.
-    #[default]
-    Absent,
-    /// The command may be running, but its process group is not known yet.
-    Starting,
-    Running(Pid),
+/// A command that may be running. `rmctl` sends each change to the watchdog as one line of JSON,
+/// and sends `null` once the command has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct WatchedCommand {
+    lineage: Lineage,
+    /// The command's process group, once it is known.
+    group: Option<i32>,
+    /// When to send SIGTERM, in nanoseconds of the [`BootClock`].
+    term_at: Option<u64>,
+    /// When to send SIGKILL, in nanoseconds of the [`BootClock`].
+    kill_at: Option<u64>,
 }
 
-impl CommandState {
-    fn line(self) -> String {
-        match self {
-            Self::Absent => "absent\n".into(),
-            Self::Starting => "starting\n".into(),
-            Self::Running(group) => format!("{}\n", group.as_raw_pid()),
+impl WatchedCommand {
+    /// Describes a command whose signals are due after `delays`, counted from `now`.
+    pub(super) fn new(
+        lineage: Lineage,
+        group: Option<Pid>,
+        now: Time,
+        delays: SignalDelays,
+    ) -> Self {
+        let at = |delay| now.after(delay).as_nanos();
+        Self {
+            lineage,
+            group: group.map(Pid::as_raw_pid),
+            term_at: delays.term.map(at),
+            kill_at: delays.kill.map(at),
         }
     }
 
-    /// Returns the last state in the watchdog's input.
-    fn last_in(input: &str) -> Self {
-        match input.lines().next_back() {
-            None | Some("absent") => Self::Absent,
-            Some(line) => {
-                let group = line.parse().ok().filter(|group| *group > 1);
-                group
-                    .and_then(Pid::from_raw)
-                    .map_or(Self::Starting, Self::Running)
-            }
-        }
+    /// Returns `true` if `other` differs only by the jitter of reading the clock.
+    fn resembles(&self, other: &Self) -> bool {
+        let coarse = |it: &Self| [it.term_at, it.kill_at].map(|at| at.map(|at| at / 1_000_000));
+        self.group == other.group && coarse(self) == coarse(other)
+    }
+
+    fn group(&self) -> Option<Pid> {
+        self.group.filter(|it| *it > 1).and_then(Pid::from_raw)
     }
 }
 
 /// A handle to the watchdog of one command. Dropping the handle while the command runs kills the
-/// command's process group.
+/// command.
 #[derive(Debug, Default)]
 pub(crate) struct Watchdog {
     process: Option<Child>,
     proof: Option<Arc<OwnedFd>>,
-    state: CommandState,
+    /// The last command that the watchdog has received.
+    command: Option<WatchedCommand>,
 }
 
 impl Watchdog {
@@ -96,49 +127,75 @@ impl Watchdog {
     }
 
     /// Starts the watchdog unless it is running. Call this before spawning the command.
-    pub(crate) fn prepare(&mut self) -> io::Result<()> {
-        if self.send(CommandState::Starting).is_ok() {
+    pub(super) fn prepare(&mut self, command: WatchedCommand) -> io::Result<()> {
+        if self.send(Some(command)).is_ok() {
             return Ok(());
         }
         self.stop();
         self.process = Some(self.spawn()?);
-        self.send(CommandState::Starting)
+        self.send(Some(command))
     }
 
-    /// Sends the command's process group ID to the watchdog.
-    pub(crate) fn watch(&mut self, group: Pid) -> io::Result<()> {
-        self.send(CommandState::Running(group))
+    /// Sends the command's current process group and deadlines to the watchdog.
+    pub(super) fn update(&mut self, command: WatchedCommand) {
+        if !self.command.is_some_and(|sent| sent.resembles(&command)) {
+            // This fails only if the watchdog has been killed or suspended.
+            let _ = self.send(Some(command));
+        }
     }
 
-    /// Records that the command has exited, so that the watchdog spares its process group.
-    pub(crate) fn disarm(&mut self) {
-        // This fails only if the watchdog has been killed.
-        let _ = self.send(CommandState::Absent);
+    /// Returns `true` if the watchdog has signaled the command since the last call.
+    pub(super) fn has_intervened(&mut self) -> bool {
+        let reports = self.process.as_mut().and_then(|it| it.stderr.as_mut());
+        reports.is_some_and(|it| it.read(&mut [0]).is_ok_and(|count| count > 0))
+    }
+
+    /// Records that the command has exited, so that the watchdog spares its descendants.
+    pub(super) fn disarm(&mut self) {
+        // If this fails, dropping the handle still ends the watchdog.
+        let _ = self.send(None);
+        self.command = None;
+    }
+
+    /// Records that the child `id` has been reaped. If it was the watchdog, its ID may be reused.
+    pub(super) fn on_reaped(&mut self, id: Pid) {
+        self.process.take_if(|it| Pid::from_child(it) == id);
     }
 
     fn spawn(&self) -> io::Result<Child> {
         let proof = self.proof.as_deref().map(OwnedFd::try_clone).transpose()?;
-        own_program()
+        // An enclosing `rmctl` of an earlier release recognizes the watchdog by the process group.
+        let process = own_program()
             .args([WATCHDOG, &getpgrp().to_string()])
             .current_dir("/")
             .process_group(0)
             .stdin(Stdio::piped())
             .stdout(proof.map_or_else(Stdio::null, Stdio::from))
-            .stderr(Stdio::null())
-            .spawn()
+            .stderr(Stdio::piped())
+            .spawn()?;
+        // A suspended watchdog must not block `rmctl`.
+        if let (Some(input), Some(reports)) = (&process.stdin, &process.stderr) {
+            ioctl_fionbio(input, true)?;
+            ioctl_fionbio(reports, true)?;
+        }
+        Ok(process)
     }
 
-    fn send(&mut self, state: CommandState) -> io::Result<()> {
-        self.state = state;
+    fn send(&mut self, command: Option<WatchedCommand>) -> io::Result<()> {
         let pipe = self.process.as_mut().and_then(|it| it.stdin.as_mut());
-        // A short write to a pipe is atomic, so the watchdog never reads part of a line.
+        let line = serde_json::to_string(&command)? + "\n";
+        // A short write to a pipe is atomic.
         pipe.ok_or(io::ErrorKind::BrokenPipe)?
-            .write_all(state.line().as_bytes())
+            .write_all(line.as_bytes())?;
+        self.command = command;
+        Ok(())
     }
 
     fn stop(&mut self) {
-        if let Some(mut process) = self.process.take() {
-            // If `SIGCHLD` is ignored, the system reaps the process and `wait` fails.
+        // `try_wait` fails if the process has already been reaped.
+        if let Some(mut process) = self.process.take()
+            && matches!(process.try_wait(), Ok(None))
+        {
             let _ = process.kill().and_then(|()| process.wait());
         }
     }
@@ -146,8 +203,120 @@ impl Watchdog {
 
 impl Drop for Watchdog {
     fn drop(&mut self) {
-        if !matches!(self.state, CommandState::Running(_)) {
+        if self.command.is_none() {
             self.stop();
+        }
+    }
+}
+
+/// The state of the watchdog process.
+#[derive(Default)]
+struct WatchdogProcess {
+    /// The start of a line whose end has not been read yet.
+    input: Vec<u8>,
+    command: Option<WatchedCommand>,
+    descendants: Option<Descendants>,
+    /// The last signal that was sent at a deadline.
+    sent: Option<Signal>,
+}
+
+impl WatchdogProcess {
+    /// Enforces the deadlines until `rmctl` is gone.
+    ///
+    /// Routine scans record which new processes are unrelated. After the death of `rmctl`, a
+    /// daemon that the system has started would look like an orphan of the command.
+    fn watch(&mut self) -> io::Result<()> {
+        let mut next_scan = Instant::now() + CHECK_INTERVAL_MAX;
+        loop {
+            let now = BootClock::new().now();
+            let due = self.next_signal().map(|(at, it)| (at.since(now), it));
+            let pause = due.map_or(Duration::MAX, |(left, _)| left);
+            if is_readable(pause.min(CHECK_INTERVAL_MAX))? {
+                if !self.receive()? {
+                    return Ok(());
+                }
+            } else if let Some((Duration::ZERO, signal)) = due {
+                self.intervene(signal);
+            }
+            let started = Instant::now();
+            if let Some(descendants) = &mut self.descendants
+                && started >= next_scan
+                && pause > CHECK_INTERVAL_MAX
+            {
+                descendants.observe();
+                next_scan = started + SCAN_PAUSE_MAX.min(started.elapsed() * SCAN_PAUSE_FACTOR);
+            }
+        }
+    }
+
+    /// Reads from `rmctl`. Returns `false` if `rmctl` is gone.
+    fn receive(&mut self) -> io::Result<bool> {
+        let mut bytes = [0; 4096];
+        let count = rustix::io::retry_on_intr(|| rustix::io::read(io::stdin(), &mut bytes))?;
+        self.input.extend_from_slice(&bytes[..count]);
+        while let Some(end) = self.input.iter().position(|byte| *byte == b'\n') {
+            self.command = serde_json::from_slice(self.input.drain(..=end).as_slice())?;
+        }
+        if self.descendants.is_none() {
+            self.descendants = self.command.and_then(|it| Descendants::new(it.lineage));
+        }
+        Ok(count > 0)
+    }
+
+    fn next_signal(&self) -> Option<(Time, Signal)> {
+        let command = self.command.filter(|_| self.sent != Some(Signal::KILL))?;
+        let term = command.term_at.filter(|_| self.sent.is_none());
+        let term = term.map(|at| (Time::from_nanos(at), Signal::TERM));
+        term.or(command
+            .kill_at
+            .map(|at| (Time::from_nanos(at), Signal::KILL)))
+    }
+
+    fn intervene(&mut self, signal: Signal) {
+        self.sent = Some(signal);
+        // This fails only if `rmctl` is gone.
+        let _ = rustix::io::write(io::stderr(), b"!");
+        self.signal_group(signal);
+        if signal == Signal::KILL {
+            self.sweep(Survivors::Spared);
+        } else if let Some(descendants) = &mut self.descendants {
+            descendants.signal_other_groups(self.command.and_then(|it| it.group()), signal);
+        }
+    }
+
+    fn signal_group(&self, signal: Signal) {
+        // Ignore errors, because the group may have exited already.
+        let group = self.command.and_then(|it| it.group());
+        let _ = group.map(|group| kill_process_group(group, signal));
+    }
+
+    /// Kills descendants until at most the `tolerated` ones are left. Returns `false` if that does
+    /// not happen within [`PROOF_MAX`].
+    fn sweep(&mut self, tolerated: Survivors) -> bool {
+        let Some(descendants) = &mut self.descendants else {
+            return false;
+        };
+        let started = Instant::now();
+        // A routine scan is too old to vouch for an ID whose process has exited.
+        descendants.kill();
+        while started.elapsed() < WAIT_MAX {
+            if descendants.kill() <= tolerated {
+                return started.elapsed() < PROOF_MAX;
+            }
+            thread::sleep(sweep_pause(started.elapsed()));
+        }
+        false
+    }
+}
+
+/// Waits up to `timeout` for standard input to have data or to be closed.
+fn is_readable(timeout: Duration) -> io::Result<bool> {
+    let timeout = Timespec::try_from(timeout).map_err(io::Error::other)?;
+    let input = io::stdin();
+    loop {
+        match poll(&mut [PollFd::new(&input, PollFlags::IN)], Some(&timeout)) {
+            Err(Errno::INTR) => {}
+            ready => return Ok(ready? > 0),
         }
     }
 }
@@ -163,43 +332,22 @@ fn open_event() -> Option<OwnedFd> {
     None
 }
 
-/// Waits until `rmctl` is gone, kills the command's process group, and signals the proof of exit.
-pub(crate) fn run() -> Result<Exit, Failure> {
+/// Runs the watchdog. Once `rmctl` is gone, kills the command and signals the proof of exit.
+pub(super) fn run() -> Result<Exit, Failure> {
     let refused = |error: io::Error| Failure::system("cannot monitor the command", &error);
     SigSet::all()
         .thread_block()
         .map_err(|error| refused(error.into()))?;
-    let mut input = String::new();
-    io::stdin().read_to_string(&mut input).map_err(refused)?;
-    let is_proved = match CommandState::last_in(&input) {
-        CommandState::Absent => true,
-        CommandState::Starting => false,
-        CommandState::Running(group) => {
-            // Ignore errors, because the group may have exited already.
-            let _ = kill_process_group(group, Signal::KILL);
-            let nested = format!("\0{WATCHDOG}\0{}\0", group.as_raw_pid());
-            process_group::wait_until_dead(group, nested.as_bytes())
-        }
-    };
-    if is_proved {
+    let mut watchdog = WatchdogProcess::default();
+    watchdog.watch().map_err(refused)?;
+    watchdog.signal_group(Signal::KILL);
+    let is_null = |it: Stat| FileType::from_raw_mode(it.st_mode) == FileType::CharacterDevice;
+    if watchdog.command.is_some() && fstat(io::stdout()).is_ok_and(is_null) {
+        // No server waits for a proof. Exit early, because the watchdog may hold a file lock.
+        watchdog.sweep(Survivors::Spared);
+    } else if watchdog.command.is_none() || watchdog.sweep(Survivors::Absent) {
         let written = rustix::io::write(io::stdout(), &1_u64.to_ne_bytes());
         written.map_err(|error| refused(error.into()))?;
     }
     Ok(Exit::OK)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn watchdog_acts_on_the_last_state_that_was_sent() {
-        let mut input = String::new();
-        assert_eq!(CommandState::last_in(&input), CommandState::Absent);
-        let running = CommandState::Running(Pid::from_raw(42).unwrap());
-        for state in [CommandState::Starting, running, CommandState::Absent] {
-            input += &state.line();
-            assert_eq!(CommandState::last_in(&input), state);
-        }
-    }
 }

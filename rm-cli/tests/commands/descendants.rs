@@ -1,0 +1,215 @@
+//! Tests of the processes that leave the command's process group, and of a suspended `rmctl`.
+
+use std::io::Write as _;
+use std::process::Command;
+
+use rm_test_support::cli::{Daemon, RMCTL};
+use rm_test_support::process::{Running, code, program};
+use rustix::process::{Pid, Signal, kill_process};
+
+use crate::killed::{is_granted, local_server, proc_file, wait_until, watchdog_of};
+
+/// Work that prints its process ID and ignores SIGTERM.
+const STUBBORN: &str = "trap '' TERM; echo $$; exec sleep 100";
+/// Work that prints its process ID.
+const PLAIN: &str = "echo $$; exec sleep 100";
+/// Work that prints its process ID, reports SIGTERM, and echoes one line.
+const ECHO: &str = "trap 'echo term' TERM; echo $$; until read line; do :; done; echo $line";
+const UNDER_TIMEOUT: &str = r#"timeout 100 sh -c "$WORK"; true"#;
+
+/// Returns a command that runs `script` in Bash, with `work` in the variable `WORK`.
+fn job(server: &Daemon, args: &[&str], script: &str, work: &str) -> Command {
+    let mut command = server.rmctl(&[args, &["--", "bash", "-c", script]].concat());
+    command.env("WORK", work).env("RMCTL", &*RMCTL);
+    command
+}
+
+/// Starts a [`job`], and returns it with the process ID of its work.
+fn start(server: &Daemon, args: &[&str], script: &str, work: &str) -> (Running, String) {
+    let holder = Running::start(job(server, args, script, work));
+    let id = holder.lines.next().expect("the work starts");
+    (holder, id)
+}
+
+fn is_alive(id: &str) -> bool {
+    let status = proc_file(id, "status");
+    !status.is_empty() && !status.contains("State:\tZ") && !status.contains("State:\tX")
+}
+
+fn signal(id: &str, signal: Signal) {
+    let id = Pid::from_raw(id.parse().expect("a number")).expect("an ID");
+    kill_process(id, signal).expect("the process exists");
+}
+
+fn parent_of(id: &str) -> String {
+    let status = proc_file(id, "status");
+    let parent = status.lines().find_map(|it| it.strip_prefix("PPid:\t"));
+    parent.expect("the process exists").into()
+}
+
+fn revoke(server: &Daemon) {
+    let released = server.run(&["release", "--force", "--now", "--reason", "test", "x"]);
+    assert_eq!(code(&released), Some(0));
+}
+
+fn assert_echoes(holder: &mut Running) {
+    let stdin = holder.child.stdin.as_mut().expect("piped");
+    stdin.write_all(b"alive\n").expect("written");
+    assert_eq!(holder.lines.next().as_deref(), Some("alive"));
+}
+
+#[test]
+fn work_in_another_group_is_dead_before_the_next_grant() {
+    let (server, _dir) = local_server();
+    for script in [
+        UNDER_TIMEOUT,
+        r#"timeout 100 timeout 100 sh -c "$WORK"; true"#,
+        r#"set -m; sh -c "$WORK" & wait"#,
+        r#"(env -i timeout 100 sh -c "$WORK" &); read line"#,
+        r#"timeout 100 sh -c 'echo $$; kill -STOP 0'; read line"#,
+        r#"timeout 100 sh -c 'echo $$; while :; do timeout 100 sleep 100 & sleep .01; done'; true"#,
+        r#"timeout 100 "$RMCTL" lock y -- timeout 100 sh -c "$WORK"; true"#,
+    ] {
+        let (mut holder, work) = start(&server, &["lock", "x"], script, STUBBORN);
+        holder.signal(Signal::KILL);
+        assert!(is_granted(&server, "20", &[]), "{script}");
+        assert!(!is_alive(&work), "{script}");
+        // The nested watchdog was spared, and has made its own proof.
+        assert!(is_granted(&server, "20", &["y"]), "{script}");
+        holder.end();
+    }
+}
+
+#[test]
+fn work_in_another_group_dies_with_rmctl_over_tcp() {
+    let server = Daemon::start();
+    for args in [
+        &["lock", "--on-lost", "notify", "x"][..],
+        &["op", "run", "--alone", "y", "work"],
+    ] {
+        let (holder, work) = start(&server, args, UNDER_TIMEOUT, STUBBORN);
+        holder.signal(Signal::KILL);
+        wait_until(|| !is_alive(&work));
+    }
+}
+
+#[test]
+fn work_in_another_session_survives_and_delays_the_proof() {
+    let (server, _dir) = local_server();
+    let script = r#"(setsid sh -c "$WORK" &); read line"#;
+    let (holder, work) = start(&server, &["lock", "x"], script, PLAIN);
+    holder.signal(Signal::KILL);
+    assert!(!is_granted(&server, "0.3", &[]));
+    assert!(is_alive(&work));
+    signal(&work, Signal::KILL);
+    assert!(is_granted(&server, "20", &[]));
+}
+
+#[test]
+fn an_orphan_without_the_marker_prevents_the_proof() {
+    let (server, _dir) = local_server();
+    let script = r#"ulimit -Sx unlimited; timeout 100 sh -c "$WORK"; true"#;
+    let (mut holder, work) = start(&server, &["lock", "x"], script, "echo $$; read line");
+    holder.signal(Signal::KILL);
+    // The work is killed only if a routine scan has already seen it.
+    assert!(!is_granted(&server, "0.3", &[]) || !is_alive(&work));
+    holder.close_stdin();
+    holder.end();
+}
+
+#[test]
+fn a_killed_nested_watchdog_does_not_falsify_the_outer_proof() {
+    let (server, _dir) = local_server();
+    let script = format!(r#""$RMCTL" lock y -- bash -c '{UNDER_TIMEOUT}'; true"#);
+    let (holder, work) = start(&server, &["lock", "x"], &script, STUBBORN);
+    let inner = parent_of(&parent_of(&parent_of(&work)));
+    kill_process(watchdog_of(&inner), Signal::KILL).expect("killed");
+    holder.signal(Signal::KILL);
+    assert!(is_granted(&server, "20", &[]));
+    assert!(!is_alive(&work));
+}
+
+#[test]
+fn a_child_that_rmctl_inherited_is_not_signaled() {
+    let server = Daemon::start();
+    let script = r#"set -m; sleep 100 >&- 2>&- & echo $!
+        exec "$0" lock x -- sh -c 'echo in; read line'"#;
+    let mut shell = program("bash");
+    shell.args(["-c", script, &RMCTL]);
+    shell.env("RM_ENDPOINTS", &server.address);
+    let mut holder = Running::start(shell);
+    let unrelated = holder.lines.next().expect("an ID");
+    assert_eq!(holder.lines.next().as_deref(), Some("in"));
+    revoke(&server);
+    assert_eq!(holder.end().code(), Some(113));
+    assert!(is_alive(&unrelated));
+    signal(&unrelated, Signal::KILL);
+}
+
+#[test]
+fn a_lost_lock_stops_work_in_another_group() {
+    for (args, work) in [
+        (&["lock", "x"][..], STUBBORN),
+        (&["lock", "--on-lost", "term", "x"], PLAIN),
+        (&["op", "run", "--alone", "x", "work"], STUBBORN),
+    ] {
+        let server = Daemon::start();
+        let (mut holder, _) = start(&server, args, UNDER_TIMEOUT, work);
+        revoke(&server);
+        // `end` returns only after every process has closed the output pipe.
+        assert_eq!(holder.end().code(), Some(113), "{args:?}");
+    }
+}
+
+#[test]
+fn on_lost_term_sends_one_sigterm_to_a_nested_command() {
+    let server = Daemon::start();
+    let script = r#"exec "$RMCTL" lock y -- sh -c "$WORK""#;
+    let (mut holder, _) = start(&server, &["lock", "--on-lost", "term", "x"], script, ECHO);
+    revoke(&server);
+    assert_eq!(holder.lines.next().as_deref(), Some("term"));
+    assert!(holder.errors.find("the lock is lost").is_some());
+    assert_echoes(&mut holder);
+}
+
+#[test]
+fn a_signal_that_ends_the_command_also_ends_work_in_another_group() {
+    let server = Daemon::start();
+    let (mut holder, _) = start(&server, &["lock", "x"], UNDER_TIMEOUT, PLAIN);
+    holder.signal(Signal::TERM);
+    assert_eq!(holder.end().code(), Some(128 + 15));
+}
+
+#[test]
+fn a_command_that_ends_normally_leaves_its_background_jobs() {
+    let server = Daemon::start();
+    let script = "set -m; sleep 100 >&- 2>&- & echo $!";
+    let (mut holder, work) = start(&server, &["lock", "x"], script, "");
+    assert_eq!(holder.end().code(), Some(0));
+    assert!(is_alive(&work));
+    signal(&work, Signal::KILL);
+}
+
+#[test]
+fn the_command_of_a_suspended_rmctl_is_killed() {
+    let server = Daemon::start_with_lease("2s");
+    let (mut holder, work) = start(&server, &["lock", "x"], UNDER_TIMEOUT, STUBBORN);
+    holder.signal(Signal::STOP);
+    wait_until(|| !is_alive(&work));
+    holder.signal(Signal::CONT);
+    assert_eq!(holder.end().code(), Some(113));
+}
+
+#[test]
+fn the_watchdog_of_a_suspended_rmctl_obeys_on_lost() {
+    let server = Daemon::start_with_lease("2s");
+    let run = |args| start(&server, args, r#"exec sh -c "$WORK""#, ECHO).0;
+    let mut term = run(&["lock", "--on-lost", "term", "x"]);
+    let mut notify = run(&["lock", "--on-lost", "notify", "y"]);
+    term.signal(Signal::STOP);
+    notify.signal(Signal::STOP);
+    assert!(is_granted(&server, "20", &["y"]));
+    assert_eq!(term.lines.next().as_deref(), Some("term"));
+    assert_echoes(&mut term);
+    assert_echoes(&mut notify);
+}
