@@ -79,7 +79,8 @@ pub(crate) struct PutArgs {
     #[arg(long, value_name = "TEXT", default_value = "")]
     pub(crate) label: String,
     /// The objects and their new values
-    #[arg(value_name = "NODE:KEY=VALUE", required_unless_present_any = ["add", "delete", "file", "set"])]
+    #[arg(value_name = "NODE:KEY=VALUE")]
+    #[arg(required_unless_present_any = ["add", "delete", "file", "set"])]
     pub(crate) changes: Vec<OsString>,
 }
 

@@ -129,8 +129,8 @@ impl LeaseWatch {
 
     /// Returns the watchdog's deadlines, given that the locks remain valid for `left`.
     ///
-    /// The watchdog's SIGTERM is slightly late, so that a running `rmctl` acts first and the command
-    /// gets only one.
+    /// The watchdog's SIGTERM is slightly late, so that a running `rmctl` acts first and the
+    /// command gets only one.
     pub(crate) fn delays(&self, left: Option<Duration>) -> SignalDelays {
         let margin = self.margin() - (self.margin() / 2).min(CHECK_INTERVAL_MAX);
         let needs_term = self.on_lost != OnLost::Notify && !self.is_lost();

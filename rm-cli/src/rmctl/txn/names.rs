@@ -156,8 +156,8 @@ impl ArgumentSyntax {
     }
 }
 
-/// Returns `true` if `name` ends in base64 text whose padding is the `=` between `name` and `value`,
-/// and if a further `=` remains to separate the two.
+/// Returns `true` if `name` ends in base64 text whose padding is the `=` between `name` and
+/// `value`, and if a further `=` remains to separate the two.
 fn cuts_padding(name: &[u8], value: &[u8]) -> bool {
     // The unused bits of the last digit are zero.
     let digits_in_last_block = match (name.last(), value) {
