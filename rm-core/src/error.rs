@@ -70,15 +70,16 @@ pub enum LostReason {
     /// The lease of the session with the creditor expired.
     #[error("the lease ran out")]
     LeaseExpired,
-    /// The resource moved to a new root, which had already reclaimed the credit and therefore did
-    /// not confirm the hold.
-    #[error("the resource's new server had already reclaimed it")]
+    /// The resource moved to a new root, which did not confirm the hold. The root had already
+    /// reclaimed the credit, or has no record of it.
+    #[error("the resource's new server had already reclaimed it, or has no record of it")]
     NotConfirmed,
     /// Another request was waiting, and the holder did not yield within the time that it had
     /// promised.
     #[error("it was not released in time for a waiting request")]
     Overdue,
-    /// An operator revoked the hold.
+    /// The hold was revoked: by an operator, by new access rules, or because the client's endpoint
+    /// leads to another lock service.
     #[error("it was released by force")]
     Revoked,
     /// The session with the creditor ended.

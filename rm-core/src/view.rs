@@ -117,9 +117,8 @@ pub struct View {
 
 /// Identifies an unbroken sequence of views by its first view.
 ///
-/// A view's origin tells a cluster apart from one that was created under the same name after the
-/// cluster coordinator lost its data. Only the coordinator stores the origin, and it is not sent to
-/// clients.
+/// A view's origin tells one lock service from another, including one that was created under the
+/// same name after the cluster coordinator or the data directory was lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[expect(clippy::exhaustive_structs, reason = "a store writes each field")]
 pub struct Origin {
@@ -244,6 +243,20 @@ impl View {
     #[must_use]
     pub const fn origin(&self) -> Option<Origin> {
         self.origin
+    }
+
+    /// Returns `true` if this view and `other` belong to different lock services, provided that
+    /// both views are in use at the same time.
+    ///
+    /// Views of older versions have no origin. Two such views belong to different services if they
+    /// have no member in common, because a cluster does not replace all of its members atomically.
+    #[must_use]
+    pub fn is_of_other_service(&self, other: &Self) -> bool {
+        let is_shared = |member: &Member| other.members.iter().any(|it| it.name == member.name);
+        match self.origin.zip(other.origin) {
+            Some((own, other)) => own.run != other.run,
+            None => !self.members.iter().any(is_shared),
+        }
     }
 
     /// Sets whether the members of this view exchange membership promises.

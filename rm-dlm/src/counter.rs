@@ -10,8 +10,8 @@
 //! Counters live in memory. They survive if their server is restarted cleanly or drained. If a
 //! server crashes, or a node is lost while it has the credit, calls fail with
 //! [`CounterError::Doubtful`] until [`set`](Counter::set), [`at_least`](Counter::at_least) or
-//! [`delete`](Counter::delete) is called. A crashed server also forgets which counters existed, so
-//! calls on new counters fail in the same way.
+//! [`delete`](Counter::delete) is called. A standalone server lists its counters on disk, so new
+//! counters still start at 0. A cluster does not, so calls on its new counters fail in the same way.
 //!
 //! If you need a counter that survives crashes, keep it in a stored object and update it with a
 //! transaction's `add` operation. If gaps are acceptable, you can use a

@@ -61,6 +61,10 @@ pub(crate) struct Rmd {
     /// directory]
     #[arg(long, env = "RM_DATA_DIR", value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
+    /// If the data directory is empty, wait for one lease and for the next minute before granting
+    /// locks, in case the directory was lost. Set this in production
+    #[arg(long, env = "RM_WAIT_IF_EMPTY", value_parser = BoolishValueParser::new())]
+    pub(crate) wait_if_empty: bool,
     /// Store transactional objects in the data directory (see 'rmctl txn')
     #[cfg(feature = "objects")]
     #[arg(long, conflicts_with = "creditor", help_heading = "Objects")]

@@ -241,6 +241,7 @@ fn builder(args: &Rmd, plan: &ServePlan, types: TypeList) -> NodeBuilder {
         .rules(plan.rules.clone())
         .transport(plan.transport.clone())
         .socket_mode(args.socket_mode)
+        .wait_if_empty(args.wait_if_empty)
         .lease(args.lease);
     for address in &args.listen {
         builder = builder.listen(address);

@@ -89,7 +89,8 @@ impl SettingWarnings<'_> {
             self.unused(&["advertise"], "without a coordinator or objects");
         }
         if !args.creditor.is_empty() {
-            self.unused(&["data-dir"], "with a creditor: a relay stores nothing");
+            let why = "with a creditor: a relay stores nothing";
+            self.unused(&["data-dir", "wait-if-empty"], why);
         }
         if !args.listens_on_unix_socket() {
             self.unused(&["socket-mode"], "without a unix: address in listen");

@@ -91,3 +91,26 @@ fn interrupted_commands_never_put_the_counter_in_doubt() {
     }
     assert_eq!(number(&daemon, &[]), printed.to_string());
 }
+
+#[test]
+fn new_counter_starts_at_0_after_every_crash() {
+    let mut daemon = Daemon::start_with_lease("1s");
+    number(&daemon, &["--add", "5"]);
+    for name in ["first", "second"] {
+        daemon.kill_and_start_again("1s");
+        let new = daemon.run(&["counter", name, "--add", "1"]);
+        assert_eq!(stdout(&new).trim(), "1", "{}", stderr(&new));
+    }
+    for name in ["orders", "first"] {
+        let old = daemon.run(&["counter", name, "--add", "1"]);
+        assert!(stderr(&old).contains("--at-least"), "{name}");
+    }
+}
+
+#[test]
+fn counter_that_was_only_read_is_new_after_a_crash() {
+    let mut daemon = Daemon::start_with_lease("1s");
+    assert_eq!(number(&daemon, &[]), "0");
+    daemon.kill_and_start_again("1s");
+    assert_eq!(number(&daemon, &["--add", "1"]), "1");
+}

@@ -13,6 +13,7 @@ mod json;
 #[cfg(target_os = "linux")]
 mod killed;
 mod lock;
+mod other_services;
 mod outages;
 mod release;
 mod scenarios;

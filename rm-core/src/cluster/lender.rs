@@ -130,6 +130,8 @@ pub struct Lender {
     good_until: Time,
     /// The longest lease under which credit may have been lent before this lender's first view.
     former_lease: Duration,
+    /// The earliest time at which unclaimed credit of a lost predecessor may be reclaimed.
+    not_before: Time,
     /// The processes that may still hold credit that was lent before this lender's first view.
     /// `None` unless all of them are known.
     first_borrowers: Option<BTreeSet<Incarnation>>,
@@ -175,6 +177,7 @@ impl Lender {
             pending: None,
             good_until: Time::ZERO,
             former_lease: Duration::ZERO,
+            not_before: Time::ZERO,
             first_borrowers: None,
             waits: BTreeMap::new(),
             claimed: BTreeSet::new(),
@@ -196,6 +199,13 @@ impl Lender {
     #[must_use]
     pub const fn after_lease(mut self, former: Duration) -> Self {
         self.former_lease = former;
+        self
+    }
+
+    /// Extends the wait for a predecessor's unclaimed credit until `time`, if it would end earlier.
+    #[must_use]
+    pub const fn not_before(mut self, time: Time) -> Self {
+        self.not_before = time;
         self
     }
 

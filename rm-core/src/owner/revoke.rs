@@ -26,7 +26,7 @@ use crate::effect::{Effect, Effects};
 use crate::error::LostReason;
 use crate::id::{LoanId, PeerId};
 use crate::message::{Message, Refusal};
-use crate::resource::ResourceType;
+use crate::resource::{Lending, ResourceType};
 use crate::time::Time;
 
 impl<T: ResourceType> Owner<T> {
@@ -142,6 +142,17 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
+    /// Gives up the borrowed credit, as if the creditor had revoked it.
+    pub(crate) fn give_up_loan(&mut self, now: Time, reason: &Arc<str>, fx: &mut Effects<T>) {
+        if let Some(loan) = self
+            .present_loan()
+            .filter(|_| T::LENDING == Lending::Loaned)
+        {
+            self.on_revoke(loan, reason, fx);
+            self.balance(now, Spare::Keep, fx);
+        }
+    }
+
     /// Handles the creditor's revocation of a loan.
     pub(super) fn on_revoke(&mut self, loan: LoanId, reason: &Arc<str>, fx: &mut Effects<T>) {
         if self.present_loan() != Some(loan) || self.borrowed.is_empty() {
@@ -150,6 +161,7 @@ impl<T: ResourceType> Owner<T> {
         if self.is_orphan() {
             // A loan that awaits confirmation by a new root cannot shrink, so drop it entirely. If
             // the new root confirms the claim, the confirmed credit is then returned.
+            self.revoke(None, reason, fx);
             self.lose_orphan(LostReason::Revoked, fx);
             return;
         }

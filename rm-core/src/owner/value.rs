@@ -83,7 +83,7 @@ impl<T: ResourceType> Owner<T> {
     /// Returns the answer to a request that only reads the resource's value. Returns `None` unless
     /// `free` includes some of the credit that a writer needs, which proves that there is no
     /// writer.
-    pub(super) fn answer_to_read(&self, free: &T::Credit) -> Option<Blocker> {
+    pub(crate) fn answer_to_read(&self, free: &T::Credit) -> Option<Blocker> {
         let value = self.value().cloned();
         let value = value.unwrap_or_else(|| Arc::new(Value::not_written()));
         let can_answer =

@@ -67,6 +67,33 @@ pub trait Host: Send + Sync + 'static {
         let _ = debtor;
     }
 
+    /// Returns `true` if this root may lend a resource whose type
+    /// [protects its value](crate::resource::ResourceType::PROTECTS_VALUE). A host that must first
+    /// record the name returns `false`, and later calls [`Domain::resume`](super::Domain::resume).
+    /// Called under a resource's lock.
+    fn record_name(&self, type_id: TypeId, key: &ResourceKey) -> bool {
+        let _ = (type_id, key);
+        true
+    }
+
+    /// Called when this root has evicted such a resource, which had neither a loan nor a value.
+    fn forget_name(&self, type_id: TypeId, key: &ResourceKey) {
+        let _ = (type_id, key);
+    }
+
+    /// Returns `true` if the recorded names prove that no earlier process left a loan or a value of
+    /// this resource.
+    fn is_new_name(&self, type_id: TypeId, key: &ResourceKey) -> bool {
+        let _ = (type_id, key);
+        false
+    }
+
+    /// Returns `false` while a lost predecessor may have used this root's epoch. The root then lends
+    /// no consumable credit, because each epoch has only one supply.
+    fn owns_epoch(&self) -> bool {
+        true
+    }
+
     /// Returns how long `creditor` has sent nothing, or `Duration::MAX` if there is no connection
     /// to it. Silence counts only if an answer is overdue. Called under a resource's lock.
     fn silence_of(&self, creditor: PeerId) -> Duration {

@@ -8,6 +8,7 @@
 pub(crate) mod access_rules;
 pub(crate) mod client_options;
 pub(crate) mod domain;
+pub(crate) mod first_loans;
 pub(crate) mod hold_checks;
 mod idle_credit;
 mod limit_warnings;
@@ -43,6 +44,7 @@ use tokio_util::sync::CancellationToken;
 pub(crate) use self::object_service::{BoxFuture, ObjectService};
 use crate::context::access_rules::AccessRules;
 use crate::context::client_options::ClientOptions;
+use crate::context::first_loans::FirstLoans;
 use crate::context::limit_warnings::LimitWarnings;
 use crate::context::operator_state::OperatorState;
 use crate::context::peer_table::PeerTable;
@@ -93,6 +95,8 @@ pub(crate) struct NodeContext {
     pub(crate) last_session: AtomicU64,
     /// The options of a client. Relays and cluster members have none.
     pub(crate) client: OnceLock<ClientOptions>,
+    /// Set for a standalone server.
+    pub(crate) first_loans: OnceLock<FirstLoans>,
     /// Notified when a relay should review its leases.
     pub(crate) lease_review: Notify,
     /// Notified when the earliest deadline moves closer or the domain is dropped.
@@ -181,6 +185,7 @@ impl NodeContext {
             peers: PeerTable::default(),
             last_session: AtomicU64::new(0),
             client: OnceLock::new(),
+            first_loans: OnceLock::new(),
             lease_review: Notify::new(),
             timer: Notify::new(),
             has_successor: AtomicBool::new(false),
@@ -427,6 +432,24 @@ impl Host for NodeContext {
         if let Some(peer) = self.peers.get(debtor) {
             peer.dismiss();
         }
+    }
+
+    fn record_name(&self, type_id: TypeId, key: &ResourceKey) -> bool {
+        (self.counters(type_id)).is_none_or(|list| list.record(self.now(), key))
+    }
+
+    fn forget_name(&self, type_id: TypeId, key: &ResourceKey) {
+        if let Some(list) = self.counters(type_id) {
+            list.forget(key);
+        }
+    }
+
+    fn is_new_name(&self, type_id: TypeId, key: &ResourceKey) -> bool {
+        self.counters(type_id).is_some_and(|list| list.is_new(key))
+    }
+
+    fn owns_epoch(&self) -> bool {
+        (self.first_loans.get()).is_none_or(|it| self.now() >= it.not_before)
     }
 
     fn silence_of(&self, creditor: PeerId) -> Duration {

@@ -10,6 +10,9 @@
 //!   lease before it grants credit that it does not know to be free.
 //! * `lock` identifies the lock file. If the directory is a copy, the original may have granted
 //!   locks since, so the server trusts neither `lent` nor the list of borrowers.
+//! * `origin` identifies the lock service to its clients. An empty or copied directory gets a new
+//!   origin.
+//! * `lists_counters` is set while the list of [`counters`] is complete.
 //!
 //! A server that stops cleanly also saves its [`ledgers`], which hold each resource's counters,
 //! lock value and loans.
@@ -17,9 +20,12 @@
 //! A cluster member keeps other files in its directory ([`membership`]).
 
 mod borrowers;
+mod counters;
 mod directory;
 pub(crate) mod handover;
+mod inheritance;
 mod ledgers;
+mod loan_notes;
 mod membership;
 mod monitor;
 pub(crate) mod state_file;
@@ -30,21 +36,28 @@ use std::time::{Duration, SystemTime};
 use std::{fs, io};
 
 use rm_core::cluster::SavedLedgers;
-use rm_core::coordination::{EPOCH_MARGIN, Remembered};
-use rm_core::id::Incarnation;
-use rm_core::session::lease::{LEASE_MAX, LEASE_MIN, LeaseTerms};
+use rm_core::id::{Incarnation, ResourceKey};
+use rm_core::session::lease::{LEASE_MAX, LEASE_MIN};
+use rm_core::view::Origin;
 use rm_process::FixedPath;
 use serde::{Deserialize, Serialize};
 
 use self::borrowers::BorrowerList;
+use self::counters::CounterList;
+pub(crate) use self::counters::{COUNTER_TYPE, NameChange};
 use self::directory::LockIdentity;
 pub(crate) use self::directory::{LockedDir, record_name};
+use self::inheritance::Inheritance;
+pub(crate) use self::inheritance::{IfEmpty, Past};
 use self::ledgers::SavedBy;
+pub(crate) use self::loan_notes::LoanNotes;
 #[cfg(feature = "etcd")]
-pub(crate) use self::membership::{MemberDir, OriginValue};
+pub(crate) use self::membership::MemberDir;
+pub(crate) use self::membership::OriginValue;
 pub(crate) use self::monitor::DataDirMonitor;
 use crate::error::StartError;
 use crate::sys::durable::{found, publish, stage_private};
+use crate::sys::process_identity::fresh_ticket;
 
 const LOG_TARGET: &str = "rm_net::store";
 
@@ -63,11 +76,12 @@ pub(crate) struct Store {
     /// Whether `state` is known to be on disk and synced. If not, the last write failed at an
     /// unknown point.
     is_on_disk: bool,
-    /// Whether an earlier server process has used the directory.
-    has_past: bool,
+    past: Past,
     /// The lease length that this process is configured with.
     lease: Duration,
     borrowers: BorrowerList,
+    /// The counters that may have a value, or `None` if they are unknown.
+    counters: Option<CounterList>,
     /// The clients that may still hold loans from the previous process, or `None` if they are
     /// unknown.
     former_borrowers: Option<BTreeSet<Incarnation>>,
@@ -94,58 +108,11 @@ struct StateFile {
     lent: bool,
     /// Older versions do not write this field.
     lock: Option<LockIdentity>,
-}
-
-/// The constraints that a starting server inherits from earlier servers that used the same
-/// directory.
-#[derive(Default)]
-struct Inheritance {
-    /// The highest epoch that may have been used.
-    epoch: Option<u32>,
-    /// How long the clients of earlier servers may still hold locks.
-    trusted: Option<Duration>,
-    /// The clients that may hold locks, or `None` if they are unknown.
-    borrowers: Option<BTreeSet<Incarnation>>,
-}
-
-impl Inheritance {
-    fn read(dir: &LockedDir, cluster: Option<Remembered>) -> Result<Self, StartError> {
-        let mut inherited = Self {
-            borrowers: Some(BTreeSet::new()),
-            ..Self::default()
-        };
-        if let Some(former) = read(&dir.file(STATE))? {
-            let lease = Duration::from_millis(former.lease_ms);
-            let lock = former.lock.as_ref();
-            inherited.epoch = Some(former.epoch);
-            if lock.is_some_and(|lock| dir.identity.is_copy_of(lock)) {
-                tracing::warn!(target: LOG_TARGET, "the data directory is a copy: waiting out the original's leases");
-                let epoch = former.epoch.max(first_epoch());
-                inherited.add_unknown(epoch.saturating_add(EPOCH_MARGIN), lease);
-            } else if former.lent {
-                let boot_id = dir.identity.boot_id.as_deref();
-                inherited.trusted = Some(lease);
-                inherited.borrowers = BorrowerList::read(dir.path(), boot_id, former.epoch);
-            }
-        }
-        if let Some(cluster) = cluster {
-            // Cluster members keep renewing client leases until their own membership ends, so wait
-            // for both a membership lease and a client lease.
-            let lease = cluster.lease();
-            let membership = LeaseTerms::new(lease).map_or(lease, |it| it.member_length());
-            let trusted = (lease + membership).min(LEASE_MAX);
-            inherited.add_unknown(cluster.epoch_bound(first_epoch()), trusted);
-        }
-        Ok(inherited)
-    }
-
-    /// Accounts for an earlier server whose clients are unknown. That server used epochs up to
-    /// `epoch`, and its leases may stay valid for the duration `trusted`.
-    fn add_unknown(&mut self, epoch: u32, trusted: Duration) {
-        self.epoch = self.epoch.max(Some(epoch));
-        self.trusted = self.trusted.max(Some(trusted));
-        self.borrowers = None;
-    }
+    /// Older versions do not write this field.
+    origin: Option<OriginValue>,
+    /// Older versions do not write this field.
+    #[serde(default)]
+    lists_counters: bool,
 }
 
 impl Store {
@@ -157,49 +124,95 @@ impl Store {
     pub(crate) fn open(
         path: FixedPath,
         lease: Duration,
+        if_empty: IfEmpty,
     ) -> Result<(Self, Option<Duration>), StartError> {
         let given = path.given().to_owned();
+        let unusable = |source| StartError::DataDir {
+            path: given.clone(),
+            source,
+        };
         let dir = LockedDir::take(path)?;
         let cluster = membership::remembered(&dir, lease)?;
-        let former = Inheritance::read(&dir, cluster)?;
+        let former = Inheritance::read(&dir, cluster, lease, if_empty)?;
         let epoch = former
             .epoch
             .map_or(Some(first_epoch()), |it| it.checked_add(1));
-        let exhausted = || {
-            damaged(
-                &dir.file(STATE),
-                "its epoch has reached the maximum value".into(),
-            )
-        };
-        let epoch = epoch.ok_or_else(exhausted)?;
+        let exhausted = "its epoch has reached the maximum value";
+        let epoch = epoch.ok_or_else(|| damaged(&dir.file(STATE), exhausted.into()))?;
+        let counters = (former.counters).map(|names| CounterList::create(dir.path(), names));
+        let counters = counters.transpose().map_err(unusable)?;
+        let origin = former.origin.unwrap_or_else(|| Origin {
+            run: fresh_ticket().boot().0,
+            epoch,
+            former_lease: former.trusted.unwrap_or_default(),
+        });
         let state = StateFile {
             format: FORMAT,
             epoch,
             lease_ms: millis(former.trusted.unwrap_or_default().max(lease)),
             lent: former.trusted.is_some(),
             lock: Some(dir.identity.clone()),
+            origin: Some(origin.into()),
+            lists_counters: counters.is_some(),
         };
         let boot_id = dir.identity.boot_id.clone();
         let mut store = Self {
             state: state.clone(),
             is_on_disk: false,
-            has_past: former.epoch.is_some(),
+            past: former.past,
             lease,
             borrowers: BorrowerList::begin(dir.path(), boot_id, epoch, former.borrowers.clone()),
+            counters,
             former_borrowers: former.borrowers,
             ledgers: None,
             dir,
-        };
-        let unusable = |source| StartError::DataDir {
-            path: given.clone(),
-            source,
         };
         store.replace(state).map_err(unusable)?;
         if cluster.is_some() {
             membership::forget(&store.dir).map_err(unusable)?;
         }
-        store.ledgers = ledgers::of_standalone(ledgers::take(&store.dir), epoch - 1);
+        let saved =
+            ledgers::of_standalone(ledgers::take(&store.dir), former.own_epoch.unwrap_or(0));
+        store.ledgers = saved.map(|saved| SavedLedgers {
+            epoch: Some(epoch - 1),
+            ..saved
+        });
+        store.list_saved_counters().map_err(unusable)?;
         Ok((store, former.trusted))
+    }
+
+    /// Starts the list of counters from the saved ledgers, if an older version has stopped cleanly.
+    fn list_saved_counters(&mut self) -> io::Result<()> {
+        let saved = self.ledgers.as_ref().filter(|_| self.counters.is_none());
+        let Some(names) = saved.and_then(CounterList::of_ledgers) else {
+            return Ok(());
+        };
+        self.counters = Some(CounterList::create(self.dir.path(), names)?);
+        self.replace(StateFile {
+            lists_counters: true,
+            ..self.state.clone()
+        })
+    }
+
+    /// Returns the counters that may have a value, or `None` if they are unknown.
+    pub(crate) fn counters(&self) -> Option<&BTreeSet<ResourceKey>> {
+        self.counters.as_ref().map(CounterList::names)
+    }
+
+    /// Changes the list of counters, if there is one. Syncs the list before returning.
+    pub(crate) fn change_counters(&mut self, changes: &[NameChange]) -> io::Result<()> {
+        self.dir.check_owner()?;
+        (self.counters.as_mut()).map_or(Ok(()), |list| list.apply(changes))
+    }
+
+    /// Records that unlisted counters may have had a value. Syncs the record before returning.
+    pub(crate) fn abandon_counters(&mut self) -> io::Result<()> {
+        self.replace(StateFile {
+            lists_counters: false,
+            ..self.state.clone()
+        })?;
+        self.counters = None;
+        Ok(())
     }
 
     /// Takes the ledgers (per-resource state) that the previous process saved, if they are up to
@@ -213,9 +226,13 @@ impl Store {
         ledgers::save(&self.dir, SavedBy::Standalone, saved);
     }
 
-    /// Returns `true` if a server has used the directory before.
-    pub(crate) const fn has_past(&self) -> bool {
-        self.has_past
+    pub(crate) const fn past(&self) -> Past {
+        self.past
+    }
+
+    /// Returns the identity of the lock service.
+    pub(crate) fn origin(&self) -> Option<Origin> {
+        self.state.origin.map(Origin::from)
     }
 
     /// Returns the process incarnations that may still hold loans from the previous process, or
@@ -245,9 +262,10 @@ impl Store {
         })
     }
 
-    /// Advances to the next epoch, and syncs the new epoch to disk before returning.
-    pub(crate) fn next_epoch(&mut self) -> io::Result<u32> {
-        let next = self.state.epoch.checked_add(1);
+    /// Advances to an epoch above both the current one and `seen`. Syncs the new epoch to disk
+    /// before returning.
+    pub(crate) fn next_epoch(&mut self, seen: u32) -> io::Result<u32> {
+        let next = self.state.epoch.max(seen).checked_add(1);
         let epoch =
             next.ok_or_else(|| io::Error::other("the epoch has reached the maximum value"))?;
         self.replace(StateFile {
@@ -282,93 +300,10 @@ impl Store {
         Ok(())
     }
 
-    /// Returns the list of borrowers, or an error in a forked child.
+    /// Returns the list of borrowers, or an error if this process must not write it.
     fn borrowers(&mut self) -> io::Result<&mut BorrowerList> {
         self.dir.check_owner().map(|()| &mut self.borrowers)
     }
-}
-
-/// The persistent record of whether credit is lent, and to which clients.
-#[derive(Debug)]
-#[expect(clippy::large_enum_variant, reason = "there is only one per node")]
-pub(crate) enum LoanNotes {
-    Disk(Store),
-    /// The node is a relay, which needs no record.
-    Needless,
-    /// The node has stopped and has unlocked the directory.
-    Closed,
-}
-
-impl LoanNotes {
-    /// Records that clients may hold locks. Must be called before any credit is lent.
-    pub(crate) fn set_lent(&mut self) -> io::Result<()> {
-        match self {
-            Self::Disk(store) => store.set_lent(),
-            Self::Needless => Ok(()),
-            Self::Closed => stopped(),
-        }
-    }
-
-    /// Records that no client holds a valid loan. Returns `false` without recording it if the node
-    /// has stopped.
-    pub(crate) fn set_all_back(&mut self) -> io::Result<bool> {
-        match self {
-            Self::Disk(store) => store.set_all_back().map(|()| true),
-            Self::Needless => Ok(true),
-            Self::Closed => Ok(false),
-        }
-    }
-
-    /// Records the start of a session with `incarnation`. If this fails, nothing may be lent over
-    /// that session.
-    pub(crate) fn add_borrower(&mut self, incarnation: Incarnation) -> io::Result<()> {
-        match self {
-            Self::Disk(store) => store.borrowers()?.add(incarnation),
-            Self::Needless => Ok(()),
-            Self::Closed => stopped(),
-        }
-    }
-
-    /// Records that a session with `incarnation` has ended and that its loans have been returned.
-    pub(crate) fn remove_borrower(&mut self, incarnation: Incarnation) {
-        if let Some(borrowers) = self.borrowers() {
-            borrowers.remove(incarnation);
-        }
-    }
-
-    /// Records that the client `incarnation` has reported all of the loans that it still holds from
-    /// the previous server process.
-    pub(crate) fn on_claims_said(&mut self, incarnation: Incarnation) {
-        if let Some(borrowers) = self.borrowers() {
-            borrowers.on_claims_said(incarnation);
-        }
-    }
-
-    /// Records that the grace period has ended, so no client holds a loan from the previous
-    /// process.
-    pub(crate) fn on_grace_over(&mut self) {
-        if let Some(borrowers) = self.borrowers() {
-            borrowers.on_grace_over();
-        }
-    }
-
-    fn borrowers(&mut self) -> Option<&mut BorrowerList> {
-        match self {
-            Self::Disk(store) => store.borrowers().ok(),
-            Self::Needless | Self::Closed => None,
-        }
-    }
-
-    pub(crate) fn next_epoch(&mut self) -> io::Result<u32> {
-        match self {
-            Self::Disk(store) => store.next_epoch(),
-            Self::Needless | Self::Closed => stopped(),
-        }
-    }
-}
-
-fn stopped<T>() -> io::Result<T> {
-    Err(io::Error::other("the server is stopping"))
 }
 
 /// Converts a lease to milliseconds. Rounds up, so that a server never waits less than the full

@@ -204,11 +204,11 @@ pub enum ConnectError {
         /// The human-readable reason.
         text: String,
     },
-    /// Two endpoints belong to different clusters, which would both grant the same lock.
+    /// The endpoints lead to two lock services, which would both grant the same lock.
     #[error(
-        "{endpoint} and {other} are different clusters, and both would grant the same lock: \
-         list the servers of one cluster only (servers with different --cluster names form \
-         different clusters)"
+        "{endpoint} and {other} are different clusters or standalone servers, and both would grant \
+         the same lock: use one standalone server, or the members of one cluster (servers with \
+         different --cluster names form different clusters)"
     )]
     SeveralClusters {
         /// One of the endpoints.

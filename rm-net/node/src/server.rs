@@ -23,7 +23,7 @@ pub(crate) use self::refusals::RefusalLog;
 use self::semaphores::SemaphoreWatch;
 use crate::context::NodeContext;
 use crate::data_dir::handover::SavedPeer;
-use crate::data_dir::{LoanNotes, Store};
+use crate::data_dir::{LoanNotes, Past, Store};
 use crate::peer::Peer;
 use crate::peer::connection::PendingConnection;
 use crate::sys::heap::HeapTrimmer;
@@ -45,6 +45,7 @@ mod operators;
 mod queries;
 mod refusals;
 mod semaphores;
+mod standalone;
 mod wants;
 
 pub(crate) use self::accept::accept;
@@ -127,6 +128,10 @@ pub(crate) struct Server {
     crowded: RefusalLog,
     /// Rate limiter for logging refused commands. Executed commands are always logged.
     unordered: RefusalLog,
+    /// Rate limiter for logging the clients of another lock service.
+    foreign: RefusalLog,
+    /// For a standalone server, whether its data directory was used before.
+    past: Option<Past>,
     /// The role that this node reports to others.
     role: NodeRole,
     /// Human-readable description of the cluster coordinator.
@@ -166,9 +171,10 @@ impl Server {
         limits: ServerLimits,
     ) -> Arc<Self> {
         let started = context.now();
-        let mut creditor = None;
+        let (mut creditor, mut past) = (None, None);
         let (role, notes, lender, coordinator) = match place {
             TreePosition::Root { store, lender } => {
+                past = Some(store.past());
                 let notes = LoanNotes::Disk(*store);
                 (
                     NodeRole::Standalone,
@@ -211,6 +217,8 @@ impl Server {
             denied: RefusalLog::default(),
             crowded: RefusalLog::default(),
             unordered: RefusalLog::default(),
+            foreign: RefusalLog::default(),
+            past,
             role,
             coordinator,
             creditor,

@@ -7,6 +7,7 @@ mod first_use;
 mod handshake;
 mod idle_clients;
 mod operators;
+mod other_services;
 mod semaphore_limits;
 mod sessions;
 mod shutdown;

@@ -14,7 +14,7 @@ use rm_core::credit::{CompatibilityClass, Opaque};
 use rm_core::id::{Boot, Incarnation, NodeId, TypeId};
 use rm_core::ledger::{Ledger, LedgerLoan, LoanHolder};
 use rm_core::time::Time;
-use rm_core::view::{Member, MemberState, RootId, View};
+use rm_core::view::{Member, MemberState, Origin, RootId, View};
 
 use super::limits::{self, CREDIT_BYTES_MAX};
 use super::{WireError, generated as pb, message_in, message_out};
@@ -32,6 +32,11 @@ pub(super) fn view_out(view: &View) -> pb::View {
         founded: view.founded(),
         lease_nanos: message_out::nanos(view.lease().length()),
         members: view.members().iter().map(member).collect(),
+        origin: view.origin().map(|origin| pb::Origin {
+            run: origin.run,
+            epoch: origin.epoch,
+            former_lease_nanos: message_out::nanos(origin.former_lease),
+        }),
     }
 }
 
@@ -53,7 +58,12 @@ pub(super) fn view_in(view: pb::View) -> Result<Arc<View>, WireError> {
         detail: format!("it contains an invalid view: {bad}"),
     };
     let made = View::new(view.epoch, lease, members).map_err(bad)?;
-    Ok(Arc::new(made.founded_in(view.founded)))
+    let origin = view.origin.map(|origin| Origin {
+        run: origin.run,
+        epoch: origin.epoch,
+        former_lease: Duration::from_nanos(origin.former_lease_nanos),
+    });
+    Ok(Arc::new(made.founded_in(view.founded).with_origin(origin)))
 }
 
 pub(super) fn report_out(report: &Report) -> Result<pb::Report, WireError> {

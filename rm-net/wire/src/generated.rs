@@ -169,6 +169,22 @@ pub struct View {
     /// The members, sorted by name. At most 64.
     #[prost(message, repeated, tag = "4")]
     pub members: ::prost::alloc::vec::Vec<Member>,
+    /// The identity of the lock service. Absent if it is unknown.
+    #[prost(message, optional, tag = "5")]
+    pub origin: ::core::option::Option<Origin>,
+}
+/// The first view of a cluster, or the first start of a standalone server on its data directory.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Origin {
+    /// A random number that differs between lock services.
+    #[prost(fixed64, tag = "1")]
+    pub run: u64,
+    /// The first epoch.
+    #[prost(uint32, tag = "2")]
+    pub epoch: u32,
+    /// How long the service waited for the leases of a lost predecessor, or 0 if it did not wait.
+    #[prost(uint64, tag = "3")]
+    pub former_lease_nanos: u64,
 }
 /// One member of a view.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -38,7 +38,8 @@ pub struct Proxy {
 /// The state that a proxy shares with its tasks.
 #[derive(Debug, Default)]
 struct ProxyState {
-    server: Mutex<Option<String>>,
+    /// The servers, which get new connections in turn.
+    servers: Mutex<Vec<String>>,
     /// The number of connections so far. They are numbered from 1.
     connections: AtomicU64,
     /// Data is discarded on every connection whose number is at most this value.
@@ -85,7 +86,13 @@ impl Proxy {
 
     /// Forwards new connections to `server`.
     pub fn lead_to(&self, server: &str) {
-        *self.state.server.lock().expect("no panic") = Some(server.to_owned());
+        self.balance(&[server]);
+    }
+
+    /// Forwards new connections to each of `servers` in turn.
+    pub fn balance(&self, servers: &[&str]) {
+        let servers = servers.iter().map(|&server| server.into()).collect();
+        *self.state.servers.lock().expect("no panic") = servers;
     }
 
     /// Sets the condition of existing and new connections.
@@ -111,11 +118,14 @@ impl Proxy {
 
 /// Accepts connections, and starts one task for each direction of each connection.
 async fn accept(listener: TcpListener, state: Arc<ProxyState>, cable: watch::Receiver<Cable>) {
+    let mut turn = 0;
     while let Ok((client, _)) = listener.accept().await {
         if *cable.borrow() == Cable::Cut {
             continue;
         }
-        let Some(address) = state.server.lock().expect("no panic").clone() else {
+        let servers = state.servers.lock().expect("no panic").clone();
+        turn += 1;
+        let Some(address) = servers.get(turn % servers.len().max(1)) else {
             continue;
         };
         let Ok(server) = TcpStream::connect(address).await else {

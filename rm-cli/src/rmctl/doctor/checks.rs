@@ -11,9 +11,9 @@ use rm_core::timestamp::STAMP_AHEAD_MAX;
 use rm_core::view::View;
 use rm_node::internal::{BROKEN_LINK, WRONG_CLOCK, for_clients};
 
-use super::certificates;
 use super::finding::{Finding, Severity};
 use super::probe::{DoctorProbe, MachineFacts, ProbeError, ServerFacts};
+use super::{certificates, services};
 use crate::io::output::{duration, readable};
 
 mod node_state;
@@ -32,8 +32,13 @@ const FREE_BYTES_WARN: u64 = 64 << 20;
 /// Number of file descriptors that a server needs in addition to its sessions, with some margin.
 const EXTRA_FILES: u64 = 64;
 
-/// Runs all checks on this machine and the probed servers.
-pub(super) fn all(here: &MachineFacts, probes: &[DoctorProbe]) -> Vec<Finding> {
+/// Runs all checks on this machine and the probed servers. `surveyed` has the answers of all servers
+/// behind the given addresses.
+pub(super) fn all(
+    here: &MachineFacts,
+    probes: &[DoctorProbe],
+    surveyed: &[MembersView],
+) -> Vec<Finding> {
     let mut findings = machine(here);
     findings.extend(probes.iter().map(reach));
     let seen: Vec<(&str, &ServerFacts)> = probes
@@ -70,7 +75,8 @@ pub(super) fn all(here: &MachineFacts, probes: &[DoctorProbe]) -> Vec<Finding> {
         }
     }
     findings.extend(faults(&seen));
-    findings.extend(one_cluster(&seen));
+    let servers = seen.iter().map(|(_, seen)| &seen.members);
+    findings.extend(services::check(servers.chain(surveyed)));
     findings.extend(versions(here, &seen));
     findings.extend(views(&seen));
     findings.extend(advertised(&seen));
@@ -393,31 +399,6 @@ fn resources(address: &str, health: &HealthView) -> Vec<Finding> {
     findings
 }
 
-/// Checks that all addresses lead to one standalone server or to cluster members.
-fn one_cluster(seen: &[(&str, &ServerFacts)]) -> Option<Finding> {
-    let alone: BTreeSet<_> = seen
-        .iter()
-        .filter(|(_, seen)| seen.members.role == NodeRole::Standalone)
-        .map(|(_, seen)| (&seen.members.node, seen.members.reg))
-        .collect();
-    let members = seen
-        .iter()
-        .any(|(_, seen)| seen.members.role == NodeRole::Member);
-    (alone.len() + usize::from(members) > 1).then(|| {
-        let names: Vec<_> = alone.iter().map(|(name, _)| name.as_str()).collect();
-        Finding::bad(
-            Severity::Fail,
-            "cluster",
-            ALL,
-            format!(
-                "{} are standalone: each would lend the same lock",
-                names.join(" and ")
-            ),
-            "use only one of them, or join them into one cluster with a coordinator",
-        )
-    })
-}
-
 fn versions(here: &MachineFacts, seen: &[(&str, &ServerFacts)]) -> Vec<Finding> {
     let software: BTreeSet<_> = seen
         .iter()
@@ -470,7 +451,13 @@ fn views(seen: &[(&str, &ServerFacts)]) -> Option<Finding> {
         .filter_map(|(_, seen)| seen.members.view.as_deref())
         .collect();
     let first = views.first()?;
-    if views.iter().all(|view| view == first) {
+    if views.iter().any(|view| view.is_of_other_service(first)) {
+        // The check for several lock services reports this.
+        return None;
+    }
+    // Older versions do not send the origin.
+    let shared = |view: &View| view.clone().with_origin(None);
+    if views.iter().all(|view| shared(view) == shared(first)) {
         let text = format!(
             "all use view {} of {} members",
             first.epoch(),
@@ -479,17 +466,7 @@ fn views(seen: &[(&str, &ServerFacts)]) -> Option<Finding> {
         return Some(Finding::ok("view", ALL, text));
     }
     let epochs: BTreeSet<_> = views.iter().map(|view| view.epoch()).collect();
-    let shares_a_member = |view: &&View| {
-        let members = view.members().iter();
-        members
-            .map(|member| &member.name)
-            .any(|name| first.members().iter().any(|it| it.name == *name))
-    };
-    let (level, advice) = if !views.iter().all(shares_a_member) {
-        let advice = "these are different clusters, and each would lend the same lock; give all servers \
-         the same --cluster, or use the servers of only one cluster";
-        (Severity::Fail, advice)
-    } else if epochs.len() > 1 {
+    let (level, advice) = if epochs.len() > 1 {
         let advice = "check again in a few seconds, since a new view may be propagating; if this \
          persists, a member cannot reach the coordinator";
         (Severity::Warn, advice)

@@ -4,6 +4,7 @@
 //! ```text
 //! probe         queries the servers and samples their clocks twice
 //! checks        turns the collected facts into findings, without clocks or network access
+//! services      checks that all addresses lead to one lock service
 //! certificates  checks certificate expiry
 //! names         finds names that are held with several limits or lock types
 //! finding       the result of one check
@@ -27,6 +28,7 @@ mod checks;
 pub(crate) mod finding;
 mod names;
 mod probe;
+mod services;
 
 use self::finding::Severity;
 use self::probe::{DoctorProbe, MachineFacts};
@@ -40,11 +42,12 @@ pub(crate) async fn run(
     output: Output,
 ) -> Result<Exit, Failure> {
     let given = addresses(endpoints)?;
-    let mut probes = probe::ask_all(given.iter().cloned()).await;
+    let asked = probe::ask_all(given.iter().cloned());
+    let (mut probes, surveyed) = tokio::join!(asked, services::survey(&given));
     let named = additional_members(&probes, &given);
     probes.extend(probe::ask_all(named).await);
     probe::watch_clocks(&mut probes, args.watch).await;
-    let mut findings = checks::all(&MachineFacts::this(), &probes);
+    let mut findings = checks::all(&MachineFacts::this(), &probes, &surveyed);
     if let Some(probe) = probes.iter().find(|probe| probe.seen.is_ok()) {
         findings.extend(names::check(std::slice::from_ref(&probe.address), output).await);
     }

@@ -140,8 +140,9 @@ impl Lender {
             left.retain(|&incarnation| self.may_claim(incarnation));
             self.waits.insert(view.epoch(), left);
         }
+        let wait = self.former_lease.max(self.not_before.since(now));
         self.history
-            .activate(now, pasts, self.former_lease, &mut self.pseudo_debtors);
+            .activate(now, pasts, wait, &mut self.pseudo_debtors);
         let mine = (self.copies.keys())
             .filter(|(type_id, key)| view.root_id(*type_id, key) == Some(self.me))
             .cloned();

@@ -48,6 +48,14 @@ impl Domain {
         }
     }
 
+    /// Resumes lending a resource whose name the host has [recorded](crate::runtime::Host::record_name).
+    #[doc(hidden)]
+    pub fn resume(&self, type_id: TypeId, key: &ResourceKey) {
+        if let Some(table) = self.table(type_id) {
+            table.resume_one(key);
+        }
+    }
+
     /// Schedules a batch job that reclaims the loans of disconnected debtors whose leases have
     /// expired.
     pub(crate) fn on_debtors_down(&self, peers: Vec<PeerId>) {
@@ -198,6 +206,10 @@ impl<T: ResourceType> LenderTable for Table<T> {
         live.len()
     }
 
+    fn resume_one(&self, key: &ResourceKey) {
+        self.find(key).iter().for_each(|resource| resource.resume());
+    }
+
     fn has_doubts(&self) -> bool {
         let mut shards = self.shards.iter();
         shards.any(|shard| shard.lock().numbers.is_doubtful)
@@ -212,6 +224,7 @@ impl<T: ResourceType> Table<T> {
         absent: MissingLedger,
     ) -> Opening<T::Credit> {
         match absent {
+            _ if self.is_new_name(key) => Opening::free(),
             MissingLedger::Free => Opening::free(),
             MissingLedger::Doubtful => Opening {
                 value: Some(Arc::new(Value::unknown())),

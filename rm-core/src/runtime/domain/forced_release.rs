@@ -33,6 +33,12 @@ impl<T: ResourceType> AnyRelease for Table<T> {
         let resource = self.find(key);
         resource.map_or_else(Lent::default, |resource| resource.with_owner(Lent::of))
     }
+
+    fn give_up_loans(&self, reason: &Arc<str>) {
+        for shard in 0..self.shards.len() {
+            self.each_of(shard, |resource| resource.give_up_loan(reason));
+        }
+    }
 }
 
 impl Domain {
@@ -57,6 +63,13 @@ impl Domain {
     ) -> Lent {
         let table = self.table(type_id);
         table.map_or_else(Lent::default, |table| table.force(key, force, reason))
+    }
+
+    /// Gives up all borrowed credit, as if the creditors had revoked it for `reason`. A relay also
+    /// revokes the loans of its debtors.
+    #[doc(hidden)]
+    pub fn give_up_loans(&self, reason: &Arc<str>) {
+        self.each(|table| table.give_up_loans(reason));
     }
 
     /// Returns the current loans of a resource.

@@ -330,8 +330,8 @@ impl Domain {
         self.on_debtor_down(UNKNOWN);
     }
 
-    /// Marks the value of every resource as possibly stale until it is written again, because
-    /// values may have been lost when the root restarted. Call this before using the domain.
+    /// Marks every value that has not been written yet as possibly stale, because values may have
+    /// been lost when the root restarted.
     #[doc(hidden)]
     pub fn doubt_values(&self) {
         self.each(|table| table.doubt_values());

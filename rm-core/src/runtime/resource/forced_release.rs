@@ -21,6 +21,16 @@ impl<T: ResourceType> Resource<T> {
         lent
     }
 
+    /// Gives up the borrowed credit, as if the creditor had revoked it for `reason`.
+    pub(in crate::runtime) fn give_up_loan(&self, reason: &Arc<str>) {
+        self.input(|inner, now| {
+            if inner.owner.holds().next().is_some() {
+                self.context.reasons.note(T::ID, &self.key, reason);
+            }
+            inner.owner.give_up_loan(now, reason, &mut inner.fx);
+        });
+    }
+
     /// Returns `true` if every debtor that must return credit can be notified now.
     pub(in crate::runtime) fn can_enforce(&self) -> bool {
         let host = &self.context.host;

@@ -13,9 +13,9 @@ use super::{ClockPrecision, Resource, ResourceState};
 use crate::credit::Credit as _;
 use crate::effect::{Effect, Effects};
 use crate::error::LostReason;
-use crate::id::PeerId;
+use crate::id::{PeerId, ResourceKey};
 use crate::owner::Owner;
-use crate::resource::ResourceType;
+use crate::resource::{Lending, ResourceType};
 use crate::runtime::context::DomainContext;
 use crate::runtime::routing::routes::{Adoption, Connect, CreditorLink, OpenClaim};
 use crate::sync::Ordering;
@@ -246,12 +246,15 @@ impl<T: ResourceType> ResourceState<T> {
     }
 
     /// Suspends or resumes lending at a root, depending on whether its cluster membership is known
-    /// to be valid. At a relay, lending depends on the relay's lease instead.
-    pub(super) fn check_may_lend(&mut self, context: &DomainContext, now: Time) {
+    /// to be valid and whether the host permits it. At a relay, lending depends on the relay's
+    /// lease instead.
+    pub(super) fn check_may_lend(&mut self, context: &DomainContext, key: &ResourceKey, now: Time) {
         if !self.owner.is_root() {
             return self.check_withheld(now);
         }
-        let may_lend = !context.is_suspended(now);
+        let may_lend = !context.is_suspended(now)
+            && (!T::PROTECTS_VALUE || context.host.record_name(T::ID, key))
+            && (T::LENDING == Lending::Loaned || context.host.owns_epoch());
         if may_lend && self.owner.is_suspended() {
             self.owner.resume(now, &mut self.fx);
         } else if !may_lend && !self.owner.is_suspended() {

@@ -138,7 +138,7 @@ impl<T: ResourceType> Resource<T> {
         }
         transition
             .inner
-            .check_may_lend(&self.context, transition.now);
+            .check_may_lend(&self.context, &self.key, transition.now);
         transition
     }
 

@@ -174,6 +174,7 @@ pub(in crate::runtime) trait AnyLeases {
 pub(in crate::runtime) trait AnyRelease {
     fn force(&self, key: &ResourceKey, force: Force, reason: &Arc<str>) -> Lent;
     fn lent(&self, key: &ResourceKey) -> Lent;
+    fn give_up_loans(&self, reason: &Arc<str>);
 }
 
 /// The type-erased table operations for deadlock detection.
@@ -224,5 +225,6 @@ pub(in crate::runtime) trait LenderTable {
     fn open_recovering(&self, now: Time, term: &History, shard: usize) -> usize;
     /// Resumes lending for the resources of one shard. Returns the number of resources visited.
     fn resume(&self, shard: usize) -> usize;
+    fn resume_one(&self, key: &ResourceKey);
     fn has_doubts(&self) -> bool;
 }

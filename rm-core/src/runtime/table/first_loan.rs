@@ -10,7 +10,7 @@ use super::Table;
 use crate::access::Access;
 use crate::effect::Effects;
 use crate::id::PeerId;
-use crate::message::{Message, Want};
+use crate::message::{Message, Refusal, Want};
 use crate::owner::{FirstLoan, Owner};
 use crate::resource::ResourceType;
 use crate::runtime::context::eviction::Age;
@@ -73,6 +73,43 @@ impl<T: ResourceType> Table<T> {
         true
     }
 
+    /// Answers a request that only reads the value of a resource that was never used. Creating the
+    /// resource would make the host record its name. Returns `true` on success.
+    pub(super) fn answer_first_read(&self, from: PeerId, item: &Item) -> bool {
+        let Message::Want(want) = &item.message else {
+            return false;
+        };
+        if !Owner::<T>::is_read_only(want.note.as_ref()) {
+            return false;
+        }
+        let (context, key) = (&self.context, &item.key);
+        let mut shard = self.shard(key).lock();
+        if shard.find(key).is_some() || !self.is_new_name(key) || context.is_shut() {
+            return false;
+        }
+        let owner = self.new_owner(key, shard.numbers, || context.host.now());
+        let Some(answer) = owner.answer_to_read(owner.cached()) else {
+            return false;
+        };
+        let message = Message::Deny {
+            order: want.order,
+            version: want.version,
+            why: Refusal::Busy,
+            blockers: [answer].into_iter().collect(),
+        };
+        let answer = Item {
+            type_id: T::ID,
+            key: key.clone(),
+            message,
+            let_go: None,
+            capital: None,
+        };
+        context.host.queue(from, answer);
+        drop(shard);
+        context.host.flush(from);
+        true
+    }
+
     /// Evicts a compact resource at a root if `item` returns its only loan. Returns `true` on
     /// success. Otherwise nothing is changed.
     pub(super) fn take_last_return(&self, now: Option<Time>, from: PeerId, item: &Item) -> bool {
@@ -98,6 +135,7 @@ impl<T: ResourceType> Table<T> {
             return false;
         }
         shard.numbers.add(HighWaterMarks::of(&owner));
+        self.forget_name(key, &owner);
         if let Some(entry) = shard.remove(key) {
             self.on_gone(&mut shard, &entry);
         }
@@ -121,7 +159,7 @@ impl<T: ResourceType> Table<T> {
         let Message::Want(want) = &item.message else {
             return None;
         };
-        if Owner::<T>::is_read_only(want.note.as_ref()) {
+        if Owner::<T>::is_read_only(want.note.as_ref()) || self.is_new_name(&item.key) {
             return None;
         }
         let want = Want {

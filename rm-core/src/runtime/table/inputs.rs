@@ -66,7 +66,7 @@ impl<T: ResourceType> AnyTable for Table<T> {
             }
             return Ok(());
         }
-        if self.take_last_return(now, from, &item) {
+        if self.take_last_return(now, from, &item) || self.answer_first_read(from, &item) {
             return Ok(());
         }
         let is_made = Cell::new(false);
@@ -188,6 +188,13 @@ impl<T: ResourceType> AnyTable for Table<T> {
         for shard in &self.shards {
             shard.lock().numbers.is_doubtful = true;
         }
+        self.each_live(|resource| {
+            resource.lend(|owner, _, _| {
+                if owner.is_root() && owner.value().is_none() {
+                    owner.doubt_value();
+                }
+            });
+        });
     }
 
     fn return_values(&self) {

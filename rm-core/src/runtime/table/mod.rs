@@ -260,10 +260,22 @@ impl<T: ResourceType> Table<T> {
                 return owner;
             }
         }
-        if is_doubtful {
+        if is_doubtful && !self.is_new_name(key) {
             owner.doubt_value();
         }
         owner
+    }
+
+    /// Returns `true` if the host can prove that the resource has neither a loan nor a value.
+    pub(super) fn is_new_name(&self, key: &ResourceKey) -> bool {
+        T::PROTECTS_VALUE && self.context.host.is_new_name(T::ID, key)
+    }
+
+    /// Tells the host that the resource `key` was evicted, if `owner` leaves no state behind.
+    fn forget_name(&self, key: &ResourceKey, owner: &Owner<T>) {
+        if T::PROTECTS_VALUE && owner.is_root() && owner.is_idle() && !self.context.is_shut() {
+            self.context.host.forget_name(T::ID, key);
+        }
     }
 
     fn policy(&self, key: &ResourceKey) -> Policy {
@@ -381,7 +393,7 @@ impl<T: ResourceType> Table<T> {
     }
 
     /// Expands all resources of one shard and calls `f` for each, without holding the shard's lock.
-    fn each_of(&self, shard: usize, f: impl FnMut(&Arc<Resource<T>>)) {
+    pub(super) fn each_of(&self, shard: usize, f: impl FnMut(&Arc<Resource<T>>)) {
         let all: Vec<_> = {
             let mut shard = self.shards[shard].lock();
             let seen = shard.seen;

@@ -336,7 +336,10 @@ impl<T: ResourceType> Table<T> {
         match place {
             ShardEntry::Live(resource, _) => {
                 self.live.fetch_sub(1, Ordering::Relaxed);
-                shard.numbers.add(resource.with_owner(HighWaterMarks::of));
+                shard.numbers.add(resource.with_owner(|owner| {
+                    self.forget_name(resource.key(), owner);
+                    HighWaterMarks::of(owner)
+                }));
             }
             ShardEntry::Compact(compact, _) => shard
                 .numbers

@@ -372,7 +372,8 @@ impl ClientBuilder {
         match outcome {
             ClientPhase::Connected { .. } => {
                 let cluster = Arc::clone(&client.cluster);
-                let looked = executor.run(cluster.check_clusters()).await;
+                let check = async move { cluster.check_services(1).await };
+                let looked = executor.run(check).await;
                 looked.unwrap_or(Ok(())).map(|()| client)
             }
             ClientPhase::Connecting {

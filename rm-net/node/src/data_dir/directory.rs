@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::StartError;
 use crate::sys::durable::{
-    ExclusiveFlock, create_private_dir, make_private, publish, stage_private, sync_dir,
+    ExclusiveFlock, create_private_dir, found, make_private, publish, stage_private, sync_dir,
 };
 
 const LOG_TARGET: &str = "rm_net::store::directory";
@@ -63,6 +63,8 @@ pub(crate) struct LockedDir {
     path: FixedPath,
     pub(super) identity: LockIdentity,
     owner: Process,
+    /// The directory itself. While it is open, no other directory can have its inode number.
+    handle: fs::File,
     _lock: ExclusiveFlock,
 }
 
@@ -88,6 +90,7 @@ impl LockedDir {
         make_private(&dir.join(Self::LOCK));
         let identity = LockIdentity::of(&lock.metadata().map_err(unusable)?);
         Ok(Self {
+            handle: fs::File::open(dir).map_err(unusable)?,
             path,
             identity,
             owner: Process::current(),
@@ -105,12 +108,19 @@ impl LockedDir {
         self.path().join(name)
     }
 
-    /// Fails in a forked child, which must not write to its parent's directory.
+    /// Fails if this process must not write to the directory's path: in a forked child, or if the
+    /// path names another directory. The locked directory would otherwise become out of date.
     pub(super) fn check_owner(&self) -> io::Result<()> {
-        if self.owner.is_current() {
+        if !self.owner.is_current() {
+            let text = "the data directory belongs to the process that this one was forked from";
+            return Err(io::Error::other(text));
+        }
+        let (locked, named) = (self.handle.metadata()?, found(fs::metadata(self.path()))?);
+        if named.is_some_and(|it| (it.dev(), it.ino()) == (locked.dev(), locked.ino())) {
             return Ok(());
         }
-        let text = "the data directory belongs to the process that this one was forked from";
+        let text = "the data directory was renamed, removed or replaced while the server was \
+                    running: move it back, or restart the server";
         Err(io::Error::other(text))
     }
 }

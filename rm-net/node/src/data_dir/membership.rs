@@ -43,7 +43,7 @@ struct ClusterFile {
 }
 
 /// The JSON form of an [`Origin`], which is used both in the data directory and in etcd.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct OriginValue {
     run: u64,
     epoch: u32,

@@ -1,6 +1,6 @@
 //! Tests of the data directory across restarts, failed writes, copies and changes of role.
 
-use rm_core::coordination::SeenView;
+use rm_core::coordination::{EPOCH_MARGIN, Remembered, SeenView};
 
 use super::membership::MemberDir;
 use super::*;
@@ -9,7 +9,7 @@ use crate::sys::durable::staged;
 const LEASE: Duration = Duration::from_secs(15);
 
 fn open(dir: &Path, lease: Duration) -> (Store, Option<Duration>) {
-    Store::open(FixedPath::new(dir), lease).expect("usable")
+    Store::open(FixedPath::new(dir), lease, IfEmpty::Grant).expect("usable")
 }
 
 #[test]
@@ -51,7 +51,7 @@ fn a_shorter_lease_does_not_shorten_the_wait_for_loans_under_the_longer_one() {
 fn a_second_server_is_refused() {
     let dir = tempfile::tempdir().expect("a directory");
     let _first = open(dir.path(), LEASE);
-    let second = Store::open(FixedPath::new(dir.path()), LEASE);
+    let second = Store::open(FixedPath::new(dir.path()), LEASE, IfEmpty::Grant);
     assert!(matches!(second, Err(StartError::DataDirInUse { .. })));
 }
 
@@ -108,7 +108,7 @@ fn out_of_range_state_is_reported_as_damaged() {
         let text =
             format!("{{\"format\":1,\"epoch\":{epoch},\"lease_ms\":{lease_ms},\"lent\":true}}");
         fs::write(dir.path().join(STATE), text).expect("written");
-        let refused = Store::open(FixedPath::new(dir.path()), LEASE);
+        let refused = Store::open(FixedPath::new(dir.path()), LEASE, IfEmpty::Grant);
         assert!(
             matches!(refused, Err(StartError::DataDamaged { .. })),
             "epoch {epoch}, lease {lease_ms} ms"
@@ -120,7 +120,7 @@ fn out_of_range_state_is_reported_as_damaged() {
 fn a_damaged_state_is_refused_and_left_alone() {
     let dir = tempfile::tempdir().expect("a directory");
     fs::write(dir.path().join(STATE), b"{\"format\": 1, \"ep").expect("written");
-    let refused = Store::open(FixedPath::new(dir.path()), LEASE);
+    let refused = Store::open(FixedPath::new(dir.path()), LEASE, IfEmpty::Grant);
     assert!(matches!(refused, Err(StartError::DataDamaged { .. })));
     assert_eq!(
         fs::read(dir.path().join(STATE)).expect("there"),
@@ -158,7 +158,7 @@ fn a_copy_trusts_neither_the_clean_flag_nor_the_list_of_borrowers() {
             original.set_lent().expect("written");
         }
         let copy = copy_of(dir.path());
-        let later = original.next_epoch().expect("written");
+        let later = original.next_epoch(0).expect("written");
         let (store, trusted) = open(copy.path(), LEASE);
         assert_eq!((trusted, store.former_borrowers()), (Some(LEASE), None));
         assert!(store.epoch() > later);
@@ -232,4 +232,70 @@ fn only_the_original_directory_proves_a_death_and_only_in_the_same_cluster() {
         former_lease: SEEN.lease,
     });
     assert!(!second.proves_death_of(5, &SeenView { origin, ..SEEN }));
+}
+
+fn open_waiting(dir: &Path) -> (Store, Option<Duration>) {
+    Store::open(FixedPath::new(dir), LEASE, IfEmpty::Wait).expect("usable")
+}
+
+/// Rewrites `state.json` as an older version does, which drops the fields that it does not know.
+fn run_older_version(dir: &Path, epoch: u32) {
+    let text = format!(r#"{{"format":1,"epoch":{epoch},"lease_ms":15000,"lent":false}}"#);
+    fs::write(dir.join(STATE), text).expect("written");
+}
+
+#[test]
+fn waiting_start_on_an_empty_directory_takes_the_next_minute_and_waits_for_it() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let lost_epoch = first_epoch();
+    let (store, trusted) = open_waiting(dir.path());
+    let Past::MaybeLost(wait) = store.past() else {
+        panic!("{:?}", store.past());
+    };
+    assert!(store.epoch() > lost_epoch);
+    assert!(minutes_since_2020(SystemTime::now() + wait) >= store.epoch());
+    assert!(wait <= Duration::from_secs(60));
+    assert_eq!((trusted, store.former_borrowers()), (Some(LEASE), None));
+}
+
+#[test]
+fn directory_that_returns_catches_up_with_a_server_that_ran_without_it() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let stand_in_epoch = first_epoch() - 1;
+    run_older_version(dir.path(), 7);
+    let (store, trusted) = open_waiting(dir.path());
+    assert!(store.epoch() > stand_in_epoch);
+    assert_eq!((store.past(), trusted), (Past::Recorded, None));
+}
+
+#[test]
+fn origin_survives_a_restart_and_differs_between_directories() {
+    let [one, other] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+    let origin = |dir: &tempfile::TempDir| open(dir.path(), LEASE).0.origin().expect("set");
+    assert_eq!(origin(&one), origin(&one));
+    assert_ne!(origin(&one).run, origin(&other).run);
+}
+
+#[test]
+fn counters_are_unknown_after_an_older_version_has_crashed() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let epoch = open(dir.path(), LEASE).0.epoch();
+    assert!(open(dir.path(), LEASE).0.counters().is_some());
+    run_older_version(dir.path(), epoch + 2);
+    for _ in 0..2 {
+        assert_eq!(open(dir.path(), LEASE).0.counters(), None);
+    }
+}
+
+#[test]
+fn renamed_directory_admits_no_borrower_even_if_its_path_exists_again() {
+    let parent = tempfile::tempdir().expect("a directory");
+    let (path, renamed) = (parent.path().join("data"), parent.path().join("old"));
+    let mut notes = LoanNotes::Disk(open(&path, LEASE).0);
+    fs::rename(&path, &renamed).expect("renamed");
+    fs::create_dir(&path).expect("created");
+    let error = notes.set_lent().expect_err("another directory");
+    assert!(error.to_string().contains("renamed"), "{error}");
+    fs::rename(&renamed, &path).expect("renamed");
+    notes.set_lent().expect("the directory is back");
 }

@@ -371,9 +371,9 @@ impl Core {
                 return false;
             }
             if has_new_view {
-                // Clear the fields that only etcd stores, so that the view compares equal to the
+                // Clear the field that only etcd stores, so that the view compares equal to the
                 // copies that other members send.
-                let shared = |view: &View| view.clone().with_origin(None).with_promises(false);
+                let shared = |view: &View| view.clone().with_promises(false);
                 state.view = machine.view().map(shared).map(Arc::new);
                 let has_promises = machine.view().is_some_and(View::has_promises);
                 if std::mem::replace(&mut state.has_promises, has_promises) != has_promises {

@@ -183,6 +183,10 @@ pub trait TransportExt {
 
     /// Returns `true` if a server may listen on addresses other than loopback.
     fn is_open_to_untrusted_peers(&self) -> bool;
+
+    /// Returns one route for each address of `endpoint`. A route consists of a description and a
+    /// transport that dials only that address.
+    fn routes_to(&self, endpoint: &str) -> impl Future<Output = Vec<(String, Transport)>> + Send;
 }
 
 impl TransportExt for Transport {
@@ -192,6 +196,10 @@ impl TransportExt for Transport {
 
     fn is_open_to_untrusted_peers(&self) -> bool {
         Self::is_open_to_untrusted_peers(self)
+    }
+
+    async fn routes_to(&self, endpoint: &str) -> Vec<(String, Self)> {
+        Self::routes_to(self, endpoint).await
     }
 }
 

@@ -16,6 +16,7 @@ use rm_process::FixedPath;
 use super::Node;
 use crate::context::domain::DomainLimits;
 use crate::context::types::TypeList;
+use crate::data_dir::IfEmpty;
 use crate::error::StartError;
 #[cfg(feature = "etcd")]
 use crate::etcd::EtcdConfig;
@@ -64,6 +65,7 @@ pub struct NodeBuilder {
     socket_mode: Option<u32>,
     transport: Transport,
     data_dir: Option<FixedPath>,
+    if_empty: IfEmpty,
     creditors: Vec<String>,
     lease: Option<Duration>,
     domain_limits: DomainLimits,
@@ -227,6 +229,18 @@ impl NodeBuilder {
     #[must_use]
     pub fn data_dir(mut self, path: impl Into<PathBuf>) -> Self {
         self.data_dir = Some(FixedPath::new(path));
+        self
+    }
+
+    /// Sets whether a server that finds an empty data directory waits before it grants locks. The
+    /// default is `false`. Enable it in production.
+    ///
+    /// An empty directory may have been lost while clients still hold locks. The server then waits
+    /// for one lease and until the next minute, so that no lock gets two holders and no fencing
+    /// token repeats. Holders that reconnect during the wait keep their locks.
+    #[must_use]
+    pub const fn wait_if_empty(mut self, wait: bool) -> Self {
+        self.if_empty = if wait { IfEmpty::Wait } else { IfEmpty::Grant };
         self
     }
 

@@ -227,7 +227,11 @@ impl Server {
 
     /// Checks that the first packet of a connection is an acceptable `Hello`, without regard to
     /// existing sessions.
-    async fn check_hello(&self, packet: Packet, identity: &Identity) -> Result<Hello, Body> {
+    async fn check_hello(
+        self: &Arc<Self>,
+        packet: Packet,
+        identity: &Identity,
+    ) -> Result<Hello, Body> {
         let Packet {
             epoch, stamp, body, ..
         } = packet;
@@ -258,6 +262,12 @@ impl Server {
             // common with the current view, and the caller would conclude that its endpoints belong
             // to different clusters.
             return Err(gone());
+        }
+        if is_another && let Err(error) = self.on_former_client(&hello.name, epoch).await {
+            return Err(Body::Refuse {
+                code: RefuseCode::Limit,
+                text: error.to_string(),
+            });
         }
         if hello.session == 0 || (is_another && self.lender.is_some()) {
             // The caller is asking for the view, or its view is out of date.

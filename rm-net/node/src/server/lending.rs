@@ -68,14 +68,14 @@ impl Server {
         adopted
     }
 
-    /// Moves a standalone server to a new epoch because the current epoch's counters are almost
-    /// exhausted. The server remains the root of every resource.
+    /// Moves a standalone server to a new epoch. The server remains the root of every resource.
     pub(super) fn enter(&self, epoch: u32) {
         let present = self.lender().and_then(|lender| lender.view().cloned());
         let next = present.and_then(|view| {
             let (lease, members) = (view.lease().length(), view.members().to_vec());
             let next = View::new(epoch, lease, members).ok()?;
-            Some(Arc::new(next.founded_in(view.founded())))
+            let next = next.founded_in(view.founded()).with_origin(view.origin());
+            Some(Arc::new(next))
         });
         if let Some(next) = next {
             self.context.node_state.set_epoch(epoch);

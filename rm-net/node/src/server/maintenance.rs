@@ -53,14 +53,11 @@ impl Server {
         // Only a standalone server starts its own epochs. A cluster member gets them from the
         // cluster coordinator.
         let is_ours = matches!(*self.notes(), LoanNotes::Disk(_));
-        if is_ours && domain.needs_epoch() {
-            let epoch = self.notes().next_epoch();
-            match epoch {
-                Ok(epoch) => self.enter(epoch),
-                Err(error) => {
-                    tracing::error!(target: LOG_TARGET, %error, "cannot write the next epoch")
-                }
-            }
+        if is_ours
+            && domain.needs_epoch()
+            && let Err(error) = self.raise_epoch(self.context.node_state.epoch())
+        {
+            tracing::error!(target: LOG_TARGET, %error, "cannot write the next epoch");
         }
         if is_ours && self.grace().is_zero() {
             self.notes().on_grace_over();

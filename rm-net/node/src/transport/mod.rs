@@ -24,6 +24,7 @@
 //! [`Identity`]: rm_core::access::Identity
 
 use std::io;
+use std::net::SocketAddr;
 use std::path::Path;
 
 use rm_process::{FixedPath, Process};
@@ -72,6 +73,8 @@ pub struct Transport {
     plain: Plain,
     /// The relative socket paths that were resolved at startup.
     sockets: Vec<FixedPath>,
+    /// The address that replaces the result of every host name lookup.
+    pinned: Option<SocketAddr>,
 }
 
 /// Where plaintext connections are allowed.
@@ -221,32 +224,51 @@ impl Transport {
         }
     }
 
+    /// Returns one route for each address of `endpoint`. A route consists of a description and a
+    /// transport that dials only that address. Cancel safe.
+    pub(crate) async fn routes_to(&self, endpoint: &str) -> Vec<(String, Self)> {
+        let sockets = match endpoint.parse() {
+            Ok(Address::Tcp(address)) => resolve::resolve(&address).await.unwrap_or_default(),
+            _ => Vec::new(),
+        };
+        if sockets.len() < 2 {
+            return vec![(endpoint.into(), self.clone())];
+        }
+        let route = |socket: SocketAddr| {
+            let pinned = Some(socket);
+            let transport = Self {
+                pinned,
+                ..self.clone()
+            };
+            (format!("{endpoint} ({})", socket.ip()), transport)
+        };
+        sockets.into_iter().map(route).collect()
+    }
+
     async fn dial_tcp(&self, address: &HostPort) -> Result<Stream, DialError> {
+        let mut sockets = match self.pinned {
+            Some(socket) => vec![socket],
+            None => resolve::resolve(address).await?,
+        };
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls
             && let Some(client) = tls.client()
         {
-            let stream = resolve::connect(address).await?;
+            let stream = resolve::connect(sockets).await?;
             let _ = stream.set_nodelay(true);
             let stream = tls.call(client, stream, address.host()).await?;
             return Ok(Stream::tls(stream));
         }
-        if self.plain == Plain::Anywhere {
-            return Ok(Stream::tcp(resolve::connect(address).await?)?);
+        let is_allowed = |socket: &SocketAddr| {
+            self.plain == Plain::Anywhere || socket.ip().to_canonical().is_loopback()
+        };
+        let forbidden = sockets.iter().position(|socket| !is_allowed(socket));
+        sockets.truncate(forbidden.unwrap_or(usize::MAX));
+        match resolve::connect(sockets).await {
+            Ok(stream) => Ok(Stream::tcp(stream)?),
+            Err(_) if forbidden.is_some() => Err(DialError::Plain),
+            Err(error) => Err(error.into()),
         }
-        let mut last = None;
-        for socket in resolve::resolve(address).await? {
-            if !socket.ip().to_canonical().is_loopback() {
-                return Err(DialError::Plain);
-            }
-            match TcpStream::connect(socket).await {
-                Ok(stream) => return Ok(Stream::tcp(stream)?),
-                Err(error) => last = Some(error),
-            }
-        }
-        Err(last
-            .unwrap_or_else(|| io::ErrorKind::NotFound.into())
-            .into())
     }
 
     /// Returns `true` if incoming TCP connections use TLS.

@@ -33,10 +33,10 @@ fn look_up(text: &str) -> io::Result<Vec<SocketAddr>> {
     text.to_socket_addrs().map(Vec::from_iter)
 }
 
-/// Connects to the first address of a host that accepts the connection. Cancel safe.
-pub(super) async fn connect(address: &HostPort) -> io::Result<TcpStream> {
+/// Connects to the first of `sockets` that accepts the connection. Cancel safe.
+pub(super) async fn connect(sockets: Vec<SocketAddr>) -> io::Result<TcpStream> {
     let mut last = io::Error::new(io::ErrorKind::NotFound, "the host has no address");
-    for socket in resolve(address).await? {
+    for socket in sockets {
         match TcpStream::connect(socket).await {
             Ok(stream) => return Ok(stream),
             Err(error) => last = error,

@@ -20,23 +20,21 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use bytes::BytesMut;
 use rm_core::id::PeerId;
-use rm_core::session::packet::{Body, Hello, Packet, WIRE_VERSION};
-use rm_core::view::{Member, RootId, View};
+use rm_core::view::{RootId, View};
 use rm_process::Unpoisoned as _;
-use rm_wire::frame::PacketCodec;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio_util::codec::{Decoder as _, Encoder as _};
 use tokio_util::sync::CancellationToken;
 
+use self::services::{OtherServices, ask_for_view};
 use crate::context::NodeContext;
-use crate::error::ConnectError;
 use crate::server::Server;
 use crate::sys::backoff::Backoff;
 use crate::transport::Transport;
 use crate::upstream::supervisor::{ATTEMPT, ClientPhase, RestoredSession, Supervisor};
+
+mod services;
 
 const LOG_TARGET: &str = "rm_net::cluster_sessions";
 
@@ -53,9 +51,6 @@ const SETTLE_MIN: Duration = Duration::from_secs(5);
 /// How often to check whether all claims (reports of held credit) have been sent.
 const SETTLED_EVERY: Duration = Duration::from_millis(20);
 
-/// How long to wait for endpoints to report which cluster they belong to.
-const IDENTIFY_TIMEOUT: Duration = Duration::from_millis(250);
-
 /// A borrower's sessions and their shared state.
 #[derive(Debug)]
 pub(crate) struct ClusterSessions {
@@ -66,6 +61,7 @@ pub(crate) struct ClusterSessions {
     endpoints: Vec<String>,
     /// The newest view received.
     newest: watch::Sender<Option<Arc<View>>>,
+    others: OtherServices,
     /// The borrower's overall connection state.
     phase: watch::Sender<ClientPhase>,
     /// The connection state of the session with each member.
@@ -99,6 +95,7 @@ impl ClusterSessions {
             transport,
             endpoints,
             newest: watch::Sender::new(None),
+            others: OtherServices::default(),
             phase,
             sessions: Mutex::default(),
             members: Mutex::default(),
@@ -126,8 +123,8 @@ impl ClusterSessions {
         *place.unpoisoned() = lender;
     }
 
-    /// Records a received view if it is newer than the current one.
-    pub(crate) fn on_view(&self, view: Arc<View>) {
+    /// Records a view for adoption if it is newer than the current one.
+    fn accept_view(&self, view: Arc<View>) {
         self.newest.send_if_modified(|newest| {
             let is_newer = newest
                 .as_ref()
@@ -218,7 +215,10 @@ impl ClusterSessions {
         if self.below.is_some() {
             tasks.spawn(super::lease_review::run(Arc::clone(&self.context)));
         }
-        self.follow(&mut tasks).await;
+        tokio::select! {
+            () = self.follow(&mut tasks) => {}
+            () = self.watch_services() => {}
+        }
         // The supervisors disconnect on their own.
         while tasks.join_next().await.is_some() {}
         // Fail the pending requests, which would otherwise wait forever.
@@ -260,47 +260,6 @@ impl ClusterSessions {
             }
         }
         std::future::pending().await
-    }
-
-    /// Checks that all endpoints that respond promptly belong to the same cluster.
-    ///
-    /// Two views without a common node belong to different clusters, because a cluster does not
-    /// replace all of its members between two queries.
-    pub(crate) async fn check_clusters(self: Arc<Self>) -> Result<(), ConnectError> {
-        if self.endpoints.len() < 2 {
-            return Ok(());
-        }
-        let mut queries = JoinSet::new();
-        for endpoint in self.endpoints.clone() {
-            let cluster = Arc::clone(&self);
-            queries.spawn(async move {
-                let view = ask_for_view(&cluster.context, &cluster.transport, &endpoint).await;
-                (endpoint, view.ok().flatten())
-            });
-        }
-        let mut known: Option<(String, Arc<View>)> = None;
-        let compare = async {
-            while let Some(answer) = queries.join_next().await {
-                let Ok((endpoint, Some(view))) = answer else {
-                    continue;
-                };
-                let Some((other, first)) = &known else {
-                    known = Some((endpoint, view));
-                    continue;
-                };
-                let is_in_first = |member: &Member| {
-                    let mut members = first.members().iter();
-                    members.any(|known| known.name == member.name)
-                };
-                if !view.members().iter().any(is_in_first) {
-                    let other = other.clone();
-                    return Err(ConnectError::SeveralClusters { endpoint, other });
-                }
-            }
-            Ok(())
-        };
-        let compared = tokio::time::timeout(IDENTIFY_TIMEOUT, compare).await;
-        compared.unwrap_or(Ok(()))
     }
 
     /// Waits until every creditor has received this node's claims (reports of the credit that it
@@ -494,50 +453,4 @@ fn overall(sessions: &BTreeMap<RootId, ClientPhase>) -> Option<ClientPhase> {
     let connected = |phase: &&ClientPhase| matches!(phase, ClientPhase::Connected { .. });
     let best = sessions.values().find(connected);
     best.or_else(|| sessions.values().next()).cloned()
-}
-
-/// Asks an endpoint for its newest view. Returns `None` if it has none.
-async fn ask_for_view(
-    context: &NodeContext,
-    transport: &Transport,
-    endpoint: &str,
-) -> std::io::Result<Option<Arc<View>>> {
-    let dialed = transport.dial(endpoint).await;
-    let stream = dialed.map_err(std::io::Error::other)?;
-    // Record the connection, because the endpoint may be this node itself.
-    let _call = context.self_connections.note(&stream);
-    let hello = Hello {
-        version: WIRE_VERSION,
-        name: context.name.clone().into_bytes(),
-        boot: context.incarnation.boot,
-        ticket: context.ticket,
-        session: 0,
-        reg: 0,
-        next_expected: 1,
-        capitals: Vec::new(),
-        options: Default::default(),
-    };
-    let packet = Packet {
-        epoch: 0,
-        stamp: context.node_state.highest_stamp(),
-        wall_nanos: 0,
-        body: Body::Hello(hello),
-    };
-    let (mut codec, mut bytes) = (PacketCodec::new(), BytesMut::new());
-    let wrong = std::io::Error::other;
-    codec.encode(&packet, &mut bytes).map_err(wrong)?;
-    stream.write_all(&bytes).await?;
-    bytes.clear();
-    codec.on_session();
-    loop {
-        if let Some(packet) = codec.decode(&mut bytes).map_err(wrong)? {
-            return Ok(match packet.body {
-                Body::View(view) => Some(view),
-                _ => None,
-            });
-        }
-        if stream.read_buf(&mut bytes).await? == 0 {
-            return Ok(None);
-        }
-    }
 }

@@ -280,6 +280,9 @@ impl Supervisor {
     /// Makes one connection attempt. The error contains a human-readable reason and the refusal, if
     /// there was one.
     async fn dial(&self, endpoint: &str) -> Result<Stream, (String, Option<ConnectError>)> {
+        if let Some(conflict) = self.cluster.conflict() {
+            return Err((conflict.to_string(), None));
+        }
         match tokio::time::timeout(ATTEMPT, self.cluster.transport().dial(endpoint)).await {
             Ok(dialed) => dialed.map_err(|error| (error.to_string(), error.decided(endpoint))),
             Err(_) => Err((format!("no answer within {ATTEMPT:?}"), None)),

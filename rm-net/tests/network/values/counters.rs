@@ -132,6 +132,34 @@ async fn a_directory_that_is_restored_in_place_does_not_repeat_numbers() {
 }
 
 #[tokio::test]
+async fn a_counter_that_is_newer_than_a_restored_backup_does_not_repeat_numbers() {
+    let site = Site::new(LONG);
+    let backup = site.dir.path().join("backup");
+    let server = site.start().await;
+    copy_files(&site.data(), &backup);
+    assert_eq!(server.counter("orders").add(1).await.ok(), Some(1));
+    server.stop().await;
+    // A crash saves no ledgers.
+    fs::remove_file(site.data().join("ledgers")).expect("removed");
+    copy_files(&backup, &site.data());
+    assert_doubtful(&site.add_in_one_run("orders").await);
+}
+
+#[tokio::test]
+async fn a_new_counter_waits_until_its_name_can_be_written() {
+    let site = Site::new(LONG);
+    let (server, moved) = (site.start().await, site.dir.path().join("moved"));
+    assert_eq!(server.counter("old").add(1).await.ok(), Some(1));
+    fs::rename(site.data(), &moved).expect("renamed");
+    let new = server.counter("new");
+    let brief = new.clone().timeout(Duration::from_millis(200));
+    assert!(brief.add(1).await.is_err());
+    assert_eq!(server.counter("old").add(1).await.ok(), Some(2));
+    fs::rename(&moved, site.data()).expect("renamed");
+    assert_eq!(within("the sum", new.add(1)).await.ok(), Some(1));
+}
+
+#[tokio::test]
 async fn values_that_an_older_version_left_untouched_are_not_loaded() {
     let site = Site::new(LONG);
     site.add_in_one_run("orders").await.expect("counted");

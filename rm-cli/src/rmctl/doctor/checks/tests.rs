@@ -104,7 +104,7 @@ fn wrong(change: impl FnOnce(&mut ServerFacts)) -> Vec<(&'static str, Severity)>
 }
 
 fn wrong_with(probes: &[DoctorProbe]) -> Vec<(&'static str, Severity)> {
-    let findings = all(&here(), probes);
+    let findings = all(&here(), probes, &[]);
     let bad = findings
         .iter()
         .filter(|finding| finding.level != Severity::Ok);
@@ -134,7 +134,7 @@ fn unreachable_server_fails_with_advice_to_start_it() {
         address: "127.0.0.1:1".into(),
         seen: Err(ProbeError::Absent("connection refused".into())),
     };
-    let findings = all(&here(), &[dead]);
+    let findings = all(&here(), &[dead], &[]);
     let reach = findings.iter().find(|finding| finding.check == "reach");
     let reach = reach.unwrap();
     assert_eq!(reach.level, Severity::Fail);
@@ -179,7 +179,7 @@ fn world_readable_key_causes_a_warning() {
         open_key: Some("/etc/rm/web-1.key".into()),
         ..here()
     };
-    let findings = all(&machine, &[]);
+    let findings = all(&machine, &[], &[]);
     let key = findings.iter().find(|finding| finding.check == "tls");
     let key = key.expect("a finding");
     assert_eq!(key.level, Severity::Warn);
@@ -201,7 +201,7 @@ fn full_coordinator_is_not_reported_as_unreachable() {
         let mut seen = well("a");
         seen.members.coordinator.is_connected = is_connected;
         seen.members.coordinator.last_error = "etcd at h:1 is full".into();
-        let findings = all(&here(), &[probe("h:2", seen)]);
+        let findings = all(&here(), &[probe("h:2", seen)], &[]);
         let mut bad = findings.iter().filter(|one| one.level == Severity::Fail);
         let finding = bad.next().expect("the coordinator rejects writes");
         assert_eq!(

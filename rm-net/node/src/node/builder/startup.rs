@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rm_core::cluster::Lender;
-use rm_core::runtime::Role;
+use rm_core::runtime::{Host as _, Role};
 use rm_core::session::{CreditorConfig, LeaseTerms, Ticket, Window};
 use rm_core::time::Time;
 use rm_core::view::{self, MemberState, RootId, View};
@@ -12,11 +12,12 @@ use rm_core::view::{self, MemberState, RootId, View};
 use super::NodeBuilder;
 use crate::client::DEFAULT_ENDPOINT;
 use crate::context::domain::start;
+use crate::context::first_loans::FirstLoans;
 use crate::context::{NodeContext, maintenance};
 #[cfg(feature = "etcd")]
 use crate::data_dir::MemberDir;
 use crate::data_dir::handover::Handover;
-use crate::data_dir::{DataDirMonitor, Store, record_name};
+use crate::data_dir::{DataDirMonitor, Past, Store, record_name};
 use crate::error::StartError;
 #[cfg(feature = "etcd")]
 use crate::etcd::{EtcdConfig, EtcdCoordinator, NodeRecord, tell};
@@ -33,6 +34,8 @@ use crate::sys::executor::Executor;
 use crate::sys::process_identity::{fresh_ticket, host_name};
 use crate::transport::{Address, Listeners, SOCKET_MODE_DEFAULT};
 use crate::upstream::cluster_sessions::ClusterSessions;
+
+const LOG_TARGET: &str = "rm_net::store";
 
 impl NodeBuilder {
     pub(super) async fn start_on(mut self, executor: Executor) -> Result<Node, StartError> {
@@ -63,7 +66,9 @@ impl NodeBuilder {
         let context = self.context(&name, executor, ticket.unwrap_or_else(fresh_ticket));
         let opened = match data_dir {
             Some(data_dir) => {
-                let opened = tokio::task::spawn_blocking(move || Store::open(data_dir, lease));
+                let if_empty = self.if_empty;
+                let open = move || Store::open(data_dir, lease, if_empty);
+                let opened = tokio::task::spawn_blocking(open);
                 Some(opened.await.map_err(std::io::Error::other)??)
             }
             None => None,
@@ -158,18 +163,21 @@ impl NodeBuilder {
         settings.owner = settings
             .owner
             .with_try_limit(TRY_LIMIT.min(terms.length() / 8));
+        let not_before = end_of_wait(&context, store.past(), terms);
+        let first_loans = FirstLoans::new(store.counters(), not_before);
+        let _ = context.first_loans.set(first_loans);
         let domain = start(&context, settings, role, &self.types);
         let ledgers = store.take_ledgers();
-        if store.has_past() && ledgers.is_none() {
+        if store.past() == Past::Recorded && ledgers.is_none() {
             domain.doubt_values();
         }
+        let (view, me) = only_member(&context, terms, &addresses, &store, trusted.is_none())?;
         let config = CreditorConfig {
             claimed: trusted.unwrap_or_default().max(terms.length()),
-            ..self.creditor_config(&context, terms, u64::from(epoch))
+            ..self.creditor_config(&context, terms, me.reg)
         };
-        let (view, me) = only_member(&context, terms, &addresses, epoch, trusted.is_none())?;
         let lender = Lender::new(me, &domain).after_lease(trusted.unwrap_or_default());
-        let mut lender = Box::new(lender);
+        let mut lender = Box::new(lender.not_before(not_before));
         if let Some(borrowers) = store.former_borrowers() {
             lender.know_borrowers(borrowers.clone());
         }
@@ -186,6 +194,9 @@ impl NodeBuilder {
             .executor
             .spawn(Arc::clone(&server).listen(listeners));
         context.executor.spawn(Arc::clone(&server).run_lender());
+        context
+            .executor
+            .spawn(Arc::clone(&server).run_first_loans());
         spawn_maintenance(&server);
         Ok(Node {
             domain,
@@ -354,18 +365,33 @@ fn spawn_maintenance(server: &Arc<Server>) {
     maintenance::run(&server.context, move || maintained.periodic_maintenance());
 }
 
+/// Returns the time until which a standalone server waits because its data directory may have been
+/// lost.
+fn end_of_wait(context: &NodeContext, past: Past, terms: LeaseTerms) -> Time {
+    let Past::MaybeLost(until_epoch) = past else {
+        return Time::ZERO;
+    };
+    let wait = until_epoch.max(terms.length());
+    tracing::warn!(target: LOG_TARGET, ?wait, "the data directory is empty: waiting for the leases and the epoch of any earlier server");
+    context.now().after(wait)
+}
+
 /// Returns a view with this server as the only member, and the server's ID in that view. `is_first`
 /// means that no earlier server existed, so no earlier lease can still be valid.
 fn only_member(
     context: &NodeContext,
     terms: LeaseTerms,
     addresses: &[Address],
-    epoch: u32,
+    store: &Store,
     is_first: bool,
 ) -> Result<(Arc<View>, RootId), StartError> {
+    let (epoch, origin) = (store.epoch(), store.origin());
+    // Two directories can have the same epoch, and clients of any version must tell their servers
+    // apart. With 20 bits of the origin, the registration is still an exact number in JSON.
+    let service = origin.map_or(0, |origin| origin.run >> 44);
     let member = view::Member {
         name: context.name.clone().into_bytes(),
-        reg: u64::from(epoch),
+        reg: service << 32 | u64::from(epoch),
         address: first(addresses),
         state: MemberState::Full,
         weight: 1,
@@ -373,7 +399,7 @@ fn only_member(
     let me = member.id();
     let view = View::new(epoch, terms.length(), vec![member]).map_err(std::io::Error::other)?;
     let founded = if is_first { epoch } else { 0 };
-    Ok((Arc::new(view.founded_in(founded)), me))
+    Ok((Arc::new(view.founded_in(founded).with_origin(origin)), me))
 }
 
 /// Returns the default advertised address: the first TCP address, or else the first address.

@@ -1,0 +1,88 @@
+//! Checks that all addresses lead to one lock service.
+//!
+//! A host name can have several addresses, and a proxy can choose a server for each connection. The
+//! check therefore connects to every address of each endpoint repeatedly.
+
+use std::collections::BTreeSet;
+
+use rm_core::inspect::{Answer, MembersView, NodeRole, Query};
+use rm_node::internal::TransportExt as _;
+use rm_node::{Operator, Transport};
+use tokio::task::JoinSet;
+
+use super::finding::{Finding, Severity};
+use crate::remote::contact::TIMEOUT;
+use crate::remote::endpoints::transport;
+
+/// Number of connections per address. A proxy that chooses between two servers at random hides one
+/// of them once in 32,768 checks.
+const CONNECTIONS: usize = 16;
+
+/// Returns the answers of all servers that can be reached through `endpoints`.
+pub(super) async fn survey(endpoints: &[String]) -> Vec<MembersView> {
+    let mut surveys = JoinSet::new();
+    for endpoint in endpoints.to_vec() {
+        surveys.spawn(async move {
+            let routes = tokio::time::timeout(TIMEOUT, transport().routes_to(&endpoint)).await;
+            let mut queries = JoinSet::new();
+            for (_, route) in routes.unwrap_or_default() {
+                queries.spawn(ask_repeatedly(route, endpoint.clone()));
+            }
+            queries.join_all().await.concat()
+        });
+    }
+    surveys.join_all().await.concat()
+}
+
+async fn ask_repeatedly(route: Transport, endpoint: String) -> Vec<MembersView> {
+    let mut answers = Vec::new();
+    for _ in 0..CONNECTIONS {
+        let Ok(mut operator) = Operator::connect_over(&route, &endpoint, TIMEOUT).await else {
+            break;
+        };
+        let Ok(Answer::Members(members)) = operator.ask(Query::Members).await else {
+            break;
+        };
+        answers.push(*members);
+        operator.close().await;
+    }
+    answers
+}
+
+/// Returns a failure if `servers` belong to more than one lock service.
+pub(super) fn check<'a>(servers: impl Iterator<Item = &'a MembersView>) -> Option<Finding> {
+    let (mut standalone, mut clusters) = (BTreeSet::new(), Vec::new());
+    for server in servers {
+        match (server.role, &server.view) {
+            (NodeRole::Standalone, _) => drop(standalone.insert((&server.node, server.reg))),
+            (NodeRole::Member, Some(view)) => {
+                let mut known = clusters.iter();
+                if known.all(|(_, other)| view.is_of_other_service(*other)) {
+                    clusters.push((&server.node, &**view));
+                }
+            }
+            _ => {}
+        }
+    }
+    (standalone.len() + clusters.len() > 1).then(|| {
+        let kind = match clusters.len() {
+            0 => "standalone",
+            _ => "servers of different lock services",
+        };
+        let names = standalone.iter().map(|(name, _)| name.as_str());
+        let names: Vec<_> = names
+            .chain(clusters.iter().map(|(name, _)| name.as_str()))
+            .collect();
+        Finding::bad(
+            Severity::Fail,
+            "cluster",
+            "all",
+            format!(
+                "{} are {kind}: each would lend the same lock",
+                names.join(" and ")
+            ),
+            "put only one of them behind each name, proxy and list of endpoints, or join the \
+             servers into one cluster with the same --coordinator and --cluster",
+        )
+    })
+}

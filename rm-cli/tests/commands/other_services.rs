@@ -1,0 +1,67 @@
+//! Tests of the programs when one endpoint leads to two lock services, at the same time or in turn.
+
+use std::process::Stdio;
+
+use rm_test_support::cli::{Daemon, RMD, objects, rmctl};
+use rm_test_support::process::{Lines, Listening, Running, code, finish, program, stdout};
+use rm_test_support::proxy::Proxy;
+use tokio::runtime::Runtime;
+
+const FLAGS: [&str; 4] = ["--name", "locks", "--lease", "300s"];
+
+#[test]
+fn doctor_fails_for_two_servers_behind_one_proxy() {
+    let (one, other) = (Daemon::start_with(&FLAGS), Daemon::start_with(&FLAGS));
+    let runtime = Runtime::new().expect("a runtime");
+    let proxy = runtime.block_on(Proxy::to(&one.address));
+    proxy.balance(&[&one.address, &other.address]);
+    let doctor = [
+        "--json",
+        "--endpoints",
+        &proxy.endpoint,
+        "doctor",
+        "--watch",
+        "0.1",
+    ];
+    let output = finish(rmctl(&doctor));
+    assert_eq!(code(&output), Some(1));
+    let findings = objects(&output);
+    let is_reported = |it: &serde_json::Value| it["check"] == "cluster" && it["level"] == "fail";
+    assert!(findings.iter().any(is_reported), "{}", stdout(&output));
+}
+
+#[test]
+fn empty_directory_stops_the_old_command_and_is_logged_with_the_remedy() {
+    let mut old = Daemon::start_with(&FLAGS);
+    let runtime = Runtime::new().expect("a runtime");
+    let proxy = runtime.block_on(Proxy::to(&old.address));
+    let lock = [
+        "--endpoints",
+        &proxy.endpoint,
+        "lock",
+        "x",
+        "-c",
+        "echo in; exec cat",
+    ];
+    let mut holder = Running::start(rmctl(&lock));
+    assert_eq!(holder.lines.next().as_deref(), Some("in"));
+
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut new = program(&RMD);
+    new.args(FLAGS)
+        .args(["--json", "--log", "error", "--listen", "127.0.0.1:0"]);
+    new.arg("--data-dir").arg(dir.path()).stderr(Stdio::piped());
+    let mut new = Listening::start(&mut new).expect("rmd starts");
+    let log = Lines::of(new.child.stderr.take().expect("piped"));
+    proxy.lead_to(&new.address);
+    old.child.kill_and_wait();
+    assert!(log.find("--wait-if-empty").is_some());
+    assert_eq!(holder.lines.next(), None);
+    assert_eq!(holder.end().code(), Some(113));
+}
+
+#[test]
+fn wait_if_empty_delays_the_first_grant() {
+    let daemon = Daemon::start_with(&[&FLAGS[..], &["--wait-if-empty"]].concat());
+    assert_ne!(code(&daemon.run(&["lock", "-n", "x", "true"])), Some(0));
+}

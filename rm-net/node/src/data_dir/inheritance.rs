@@ -1,0 +1,130 @@
+//! What a starting standalone server must assume about the servers that ran before it.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, SystemTime};
+
+use rm_core::coordination::{EPOCH_MARGIN, Remembered};
+use rm_core::id::{Incarnation, ResourceKey};
+use rm_core::session::lease::{LEASE_MAX, LeaseTerms};
+use rm_core::view::Origin;
+
+use super::borrowers::BorrowerList;
+use super::counters::CounterList;
+use super::{LOG_TARGET, LockedDir, STATE, first_epoch, minutes_since_2020, read};
+use crate::error::StartError;
+
+/// What a server assumes if it has no record of its past.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum IfEmpty {
+    /// No server ran before it, so it grants locks immediately.
+    #[default]
+    Grant,
+    /// The record may have been lost, so it waits for the leases and the epoch of a predecessor.
+    Wait,
+}
+
+/// The constraints that a starting server inherits from earlier servers.
+pub(super) struct Inheritance {
+    /// The highest epoch that may have been used.
+    pub(super) epoch: Option<u32>,
+    /// The epoch in which the previous server on this directory stopped.
+    pub(super) own_epoch: Option<u32>,
+    /// How long the clients of earlier servers may still hold locks.
+    pub(super) trusted: Option<Duration>,
+    /// The clients that may hold locks, or `None` if they are unknown.
+    pub(super) borrowers: Option<BTreeSet<Incarnation>>,
+    /// The counters that may have a value, or `None` if they are unknown.
+    pub(super) counters: Option<BTreeSet<ResourceKey>>,
+    /// The identity of the lock service, if this server continues one.
+    pub(super) origin: Option<Origin>,
+    pub(super) past: Past,
+}
+
+/// Whether a server has used the directory before.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Past {
+    /// The directory has the record of an earlier server.
+    Recorded,
+    /// The directory was empty, and is assumed to be new.
+    None,
+    /// The directory was empty, and may have been lost. Contains the time until the minute of the
+    /// first epoch begins.
+    MaybeLost(Duration),
+}
+
+impl Inheritance {
+    pub(super) fn read(
+        dir: &LockedDir,
+        cluster: Option<Remembered>,
+        lease: Duration,
+        if_empty: IfEmpty,
+    ) -> Result<Self, StartError> {
+        let mut inherited = Self {
+            epoch: None,
+            own_epoch: None,
+            trusted: None,
+            borrowers: Some(BTreeSet::new()),
+            counters: Some(BTreeSet::new()),
+            origin: None,
+            past: Past::Recorded,
+        };
+        if let Some(former) = read(&dir.file(STATE))? {
+            let lease = Duration::from_millis(former.lease_ms);
+            let lock = former.lock.as_ref();
+            inherited.epoch = Some(former.epoch);
+            inherited.origin = former.origin.map(Origin::from);
+            let counters = former.lists_counters.then(|| CounterList::read(dir.path()));
+            inherited.counters = counters.flatten();
+            if lock.is_some_and(|lock| dir.identity.is_copy_of(lock)) {
+                tracing::warn!(target: LOG_TARGET, "the data directory is a copy: waiting out the original's leases");
+                let epoch = former.epoch.max(first_epoch());
+                inherited.add_unknown(epoch.saturating_add(EPOCH_MARGIN), lease);
+            } else if former.lent {
+                let boot_id = dir.identity.boot_id.as_deref();
+                inherited.trusted = Some(lease);
+                inherited.borrowers = BorrowerList::read(dir.path(), boot_id, former.epoch);
+            }
+        }
+        if let Some(cluster) = cluster {
+            // Cluster members keep renewing client leases until their own membership ends, so wait
+            // for both a membership lease and a client lease.
+            let lease = cluster.lease();
+            let membership = LeaseTerms::new(lease).map_or(lease, |it| it.member_length());
+            let trusted = (lease + membership).min(LEASE_MAX);
+            inherited.add_unknown(cluster.epoch_bound(first_epoch()), trusted);
+        }
+        inherited.own_epoch = inherited.epoch;
+        match (inherited.epoch, if_empty) {
+            (Some(_), IfEmpty::Grant) => {}
+            // A server may have run on an empty directory while this one was missing.
+            (Some(epoch), IfEmpty::Wait) => inherited.epoch = Some(epoch.max(first_epoch() - 1)),
+            (None, IfEmpty::Grant) => inherited.past = Past::None,
+            (None, IfEmpty::Wait) => inherited.assume_lost(lease, SystemTime::now()),
+        }
+        Ok(inherited)
+    }
+
+    /// Accounts for an earlier server whose clients are unknown. That server used epochs up to
+    /// `epoch`, and its leases may stay valid for the duration `trusted`.
+    fn add_unknown(&mut self, epoch: u32, trusted: Duration) {
+        self.epoch = self.epoch.max(Some(epoch));
+        self.trusted = self.trusted.max(Some(trusted));
+        self.borrowers = None;
+        self.counters = None;
+        self.origin = None;
+    }
+
+    /// Accounts for a predecessor that may have run until `now` on a directory that is lost.
+    ///
+    /// The counters are assumed to be new, because every first start would otherwise put them in
+    /// doubt. A client of the predecessor disproves that assumption.
+    fn assume_lost(&mut self, lease: Duration, now: SystemTime) {
+        self.epoch = Some(minutes_since_2020(now));
+        self.trusted = Some(lease);
+        self.borrowers = None;
+        let seconds = now
+            .duration_since(SystemTime::UNIX_EPOCH)
+            .unwrap_or_default();
+        self.past = Past::MaybeLost(Duration::from_secs(60 - seconds.as_secs() % 60));
+    }
+}

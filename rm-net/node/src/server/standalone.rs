@@ -1,0 +1,166 @@
+//! The duties of a standalone server toward its past: it lists its counters, and it recognizes the
+//! clients of another lock service.
+//!
+//! A client names its server's registration in every `Hello`, and the packet carries the client's
+//! epoch. A different registration is normal after a restart. It reveals another service if the
+//! data directory was empty, or if the client's epoch is not older than the server's.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rm_core::coordination::EPOCH_MARGIN;
+use rm_core::runtime::Host as _;
+use rm_core::time::Time;
+
+use super::Server;
+use crate::context::first_loans::FirstLoans;
+use crate::data_dir::{COUNTER_TYPE, NameChange, Past, first_epoch};
+
+const LOG_TARGET: &str = "rm_net::server";
+
+/// Pause between attempts to write the list of counters.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How far a client may move the epoch beyond the wall clock's minute. The limit keeps a faulty
+/// client from exhausting the epochs.
+const EPOCH_LEAD_MAX: u32 = 4 * EPOCH_MARGIN;
+
+impl Server {
+    /// Lends counters and IDs as soon as [`FirstLoans`] allows it, until the server ends.
+    pub(crate) async fn run_first_loans(self: Arc<Self>) {
+        let Some(first) = self.context.first_loans.get() else {
+            return;
+        };
+        let wait = async {
+            // The runtime's clock may run faster than the lease clock.
+            while self.context.now() < first.not_before {
+                tokio::time::sleep(first.not_before.since(self.context.now())).await;
+            }
+            self.resume_all();
+        };
+        let both = async { tokio::join!(wait, self.write_counters(first)) };
+        self.context.ended.run_until_cancelled(both).await;
+    }
+
+    /// Resumes lending the resources that no condition suspends anymore.
+    fn resume_all(&self) {
+        self.on_good_until(Time::MAX);
+    }
+
+    /// Syncs changes to the list of counters in batches. Never returns.
+    async fn write_counters(self: &Arc<Self>, first: &FirstLoans) {
+        loop {
+            first.changed.notified().await;
+            let changes: Arc<[NameChange]> = first.take_changes().into();
+            let mut has_failed = false;
+            loop {
+                let batch = Arc::clone(&changes);
+                let write = move |server: &Self| server.notes().store()?.change_counters(&batch);
+                let Err(error) = self.blocking(write).await else {
+                    break;
+                };
+                if !std::mem::replace(&mut has_failed, true)
+                    && !self.context.stopping.is_cancelled()
+                {
+                    tracing::error!(target: LOG_TARGET, %error, "cannot write to the data directory: new counters wait until it is writable");
+                }
+                tokio::time::sleep(RETRY_INTERVAL).await;
+            }
+            let domain = self.context.domain();
+            for change in changes.iter() {
+                if let (NameChange::Add(name), Some(domain)) = (change, &domain) {
+                    first.on_synced(name);
+                    domain.resume(COUNTER_TYPE, name);
+                }
+            }
+        }
+    }
+
+    async fn blocking(
+        self: &Arc<Self>,
+        work: impl FnOnce(&Self) -> io::Result<()> + Send + 'static,
+    ) -> io::Result<()> {
+        let server = Arc::clone(self);
+        let task = self.context.executor.spawn_blocking(move || work(&server));
+        task.await.map_err(io::Error::other)?
+    }
+
+    /// Handles a client whose previous server had another registration and the epoch `epoch`.
+    ///
+    /// If that server belonged to another lock service, logs the cause and enters a higher epoch.
+    /// The client ignores a view that is not newer than its own, and its fencing tokens would
+    /// otherwise repeat.
+    pub(super) async fn on_former_client(
+        self: &Arc<Self>,
+        name: &[u8],
+        epoch: u32,
+    ) -> io::Result<()> {
+        let is_ahead = epoch >= self.context.node_state.epoch();
+        let Some(past) = self.past.filter(|&past| is_ahead || past != Past::Recorded) else {
+            return Ok(());
+        };
+        let is_waiting = !self.context.owns_epoch();
+        if let Some(suppressed) = self.foreign.note(self.context.now()) {
+            let client = String::from_utf8_lossy(name);
+            tracing::error!(target: LOG_TARGET, %client, suppressed, "{}", diagnosis(past, is_waiting));
+        }
+        if epoch > first_epoch().saturating_add(EPOCH_LEAD_MAX) && is_ahead {
+            let text = "the client's previous lock service had a much higher epoch than this \
+                        server: check the wall clocks, and restart the client";
+            return Err(io::Error::other(text));
+        }
+        self.blocking(move |server| {
+            if is_waiting {
+                server.doubt_counters()?;
+            }
+            server.raise_epoch(epoch)
+        })
+        .await
+    }
+
+    /// Puts all counters in doubt, because a predecessor's counters were lost. Blocks.
+    fn doubt_counters(&self) -> io::Result<()> {
+        self.notes().store()?.abandon_counters()?;
+        let first = self.context.first_loans.get();
+        if let Some((first, domain)) = first.zip(self.context.domain()) {
+            first.abandon(|| domain.doubt_values());
+            self.resume_all();
+        }
+        Ok(())
+    }
+
+    /// Enters an epoch above `seen`, unless the current epoch is above it. Blocks.
+    pub(super) fn raise_epoch(&self, seen: u32) -> io::Result<()> {
+        let mut notes = self.notes();
+        let store = notes.store()?;
+        let epoch = match store.epoch() {
+            epoch if epoch > seen => epoch,
+            _ => store.next_epoch(seen)?,
+        };
+        drop(notes);
+        self.enter(epoch);
+        Ok(())
+    }
+}
+
+/// Explains how a client of another lock service can have reached this server.
+const fn diagnosis(past: Past, is_waiting: bool) -> &'static str {
+    match past {
+        Past::MaybeLost(_) if is_waiting => {
+            "a client of an earlier server connected, but the data directory was empty: holders \
+             keep their locks, and counters are in doubt; keep the data directory on a persistent \
+             volume, and run only one standalone server at this address"
+        }
+        Past::None => {
+            "a client of an earlier server connected, but the data directory was empty, so a lock \
+             may have had two holders with the same fencing token: keep the data directory on a \
+             persistent volume, pass --wait-if-empty, and run only one standalone server at this \
+             address"
+        }
+        Past::MaybeLost(_) | Past::Recorded => {
+            "a client of another lock service connected, so a lock may have had two holders: run \
+             only one standalone server at this address, and always on the same data directory"
+        }
+    }
+}

@@ -1,0 +1,189 @@
+//! Tests of an endpoint that comes to lead to another lock service, because the server has lost its
+//! data directory or because a second server is behind the same proxy.
+
+use std::time::Duration;
+
+use rm_net::dlm::CounterError;
+use rm_net::{AcquireError, Client, ConnectError, LostReason, Node, NodeBuilder};
+use rm_test_support::net::{connect, until, within};
+use rm_test_support::proxy::{Cable, Proxy};
+use tempfile::TempDir;
+
+/// A lease that outlasts every test, so that no loss is caused by its expiry.
+const LEASE: Duration = Duration::from_secs(300);
+
+/// A standalone server on an empty directory. All such servers have the same name.
+struct Service {
+    node: Node,
+    _dir: TempDir,
+}
+
+impl Service {
+    async fn start() -> Self {
+        Self::start_with(Node::builder()).await
+    }
+
+    async fn start_waiting() -> Self {
+        Self::start_with(Node::builder().wait_if_empty(true)).await
+    }
+
+    async fn start_with(builder: NodeBuilder) -> Self {
+        let dir = tempfile::tempdir().expect("a directory");
+        let builder = builder.name("locks").lease(LEASE).listen("127.0.0.1:0");
+        let node = builder.data_dir(dir.path()).start().await.expect("started");
+        Self { node, _dir: dir }
+    }
+
+    fn endpoint(&self) -> String {
+        self.node.addresses()[0].to_string()
+    }
+}
+
+/// Closes the connections through `proxy`, and leads new ones to `services`.
+async fn switch(proxy: &Proxy, is_connected: impl Fn() -> bool, services: &[&Service]) {
+    proxy.set(Cable::Cut);
+    until("the connection is closed", || !is_connected()).await;
+    let endpoints: Vec<_> = services.iter().map(|it| it.endpoint()).collect();
+    proxy.balance(&endpoints.iter().map(String::as_str).collect::<Vec<_>>());
+    proxy.set(Cable::Good);
+}
+
+async fn behind_proxy() -> (Service, Proxy, Client) {
+    let service = Service::start().await;
+    let proxy = Proxy::to(&service.endpoint()).await;
+    let client = connect(&proxy.endpoint, "holder").await;
+    (service, proxy, client)
+}
+
+#[tokio::test]
+async fn holder_learns_of_an_empty_directory_at_its_first_contact() {
+    let (_old, proxy, client) = behind_proxy().await;
+    let guard = client.rw_lock("x").write_owned().await.expect("free");
+    let new = Service::start().await;
+    switch(&proxy, || client.is_connected(), &[&new]).await;
+    assert_eq!(within("the loss", guard.lost()).await, LostReason::Revoked);
+    let reason = guard.release_reason().expect("a reason");
+    assert!(reason.contains("another lock service"), "{reason}");
+}
+
+#[tokio::test]
+async fn client_continues_with_higher_tokens_after_an_empty_directory() {
+    let (_old, proxy, client) = behind_proxy().await;
+    let guard = client.rw_lock("x").write_owned().await.expect("free");
+    let new = Service::start().await;
+    switch(&proxy, || client.is_connected(), &[&new]).await;
+    within("the loss", guard.lost()).await;
+    let next = within("the grant", client.rw_lock("x").write_owned()).await;
+    assert!(next.expect("granted").fence() > guard.fence());
+}
+
+#[tokio::test]
+async fn holder_behind_a_relay_learns_of_an_empty_directory() {
+    let old = Service::start().await;
+    let proxy = Proxy::to(&old.endpoint()).await;
+    let relay = Node::builder().listen("127.0.0.1:0").lease(LEASE);
+    let relay = relay
+        .creditor(&proxy.endpoint)
+        .start()
+        .await
+        .expect("started");
+    let client = connect(&relay.addresses()[0].to_string(), "holder").await;
+    let guard = client.rw_lock("x").write_owned().await.expect("free");
+    let new = Service::start().await;
+    switch(&proxy, || relay.is_connected(), &[&new]).await;
+    assert_eq!(within("the loss", guard.lost()).await, LostReason::Revoked);
+}
+
+#[tokio::test]
+async fn waiting_server_confirms_a_holder_of_its_predecessor() {
+    let (_old, proxy, client) = behind_proxy().await;
+    let guard = client.rw_lock("x").write_owned().await.expect("free");
+    let new = Service::start_waiting().await;
+    let rival = connect(&new.endpoint(), "rival").await.rw_lock("x");
+    let rival = tokio::spawn(async move { rival.write_owned().await });
+    switch(&proxy, || client.is_connected(), &[&new]).await;
+    let wanted = within("the recall from the new server", guard.wanted()).await;
+    assert!(wanted.is_ok() && guard.is_valid() && !rival.is_finished());
+    let token = guard.fence();
+    drop(guard);
+    let next = within("the grant", rival).await.expect("no panic");
+    assert!(next.expect("granted").fence() > token);
+}
+
+#[tokio::test]
+async fn waiting_server_grants_no_lock_counter_or_id() {
+    let service = Service::start_waiting().await;
+    let client = connect(&service.endpoint(), "early").await;
+    let brief = Duration::from_millis(200);
+    let (lock, counter) = (client.rw_lock("x"), client.counter("c").timeout(brief));
+    let ids = client.sequence("ids");
+    let (lock, counter, id) = tokio::join!(
+        lock.write().timeout(brief),
+        counter.add(1),
+        tokio::time::timeout(brief, ids.next())
+    );
+    assert!(lock.is_err() && counter.is_err() && id.is_err());
+}
+
+#[tokio::test]
+async fn client_of_a_lost_directory_keeps_its_counter_and_puts_the_others_in_doubt() {
+    let (_old, proxy, client) = behind_proxy().await;
+    assert_eq!(client.counter("cached").add(7).await.ok(), Some(7));
+    let new = Service::start_waiting().await;
+    let other = connect(&new.endpoint(), "other").await;
+    let early = other.counter("early");
+    let early = tokio::spawn(async move { early.add(1).await });
+    until("the request waits", || new.node.totals().waiting == 1).await;
+    switch(&proxy, || client.is_connected(), &[&new]).await;
+    let early = within("the answer", early).await.expect("no panic");
+    assert!(
+        matches!(early, Err(CounterError::Doubtful { .. })),
+        "{early:?}"
+    );
+    let cached = within("the sum", other.counter("cached").add(1)).await;
+    assert_eq!(cached.ok(), Some(8));
+}
+
+#[tokio::test]
+async fn client_refuses_two_servers_with_the_same_name() {
+    let (one, other) = (Service::start().await, Service::start().await);
+    // The check ignores a server that is slow to respond, so repeat it on a busy machine.
+    let refusal = async {
+        loop {
+            let builder = Client::builder().endpoint(one.endpoint());
+            if let Err(error) = builder.endpoint(other.endpoint()).connect().await {
+                break error;
+            }
+        }
+    };
+    let error = within("the refusal", refusal).await;
+    assert!(
+        matches!(error, ConnectError::SeveralClusters { .. }),
+        "{error}"
+    );
+}
+
+#[tokio::test]
+async fn client_takes_no_lock_while_a_proxy_leads_to_two_servers() {
+    let (one, proxy, client) = behind_proxy().await;
+    let other = Service::start().await;
+    let guard = client.rw_lock("x").write_owned().await.expect("free");
+    let loss = async {
+        while guard.is_valid() {
+            switch(&proxy, || client.is_connected(), &[&one, &other]).await;
+            until("an outcome", || client.is_connected() || !guard.is_valid()).await;
+        }
+    };
+    within("the client meets both servers", loss).await;
+    let reason = guard.release_reason().expect("a reason");
+    assert!(reason.contains("both would grant"), "{reason}");
+    let lock = client.rw_lock("y");
+    let refused = lock.write().timeout(Duration::from_millis(200)).await;
+    assert!(
+        matches!(refused, Err(AcquireError::Unavailable { .. })),
+        "{refused:?}"
+    );
+
+    proxy.lead_to(&other.endpoint());
+    assert!(within("the grant", lock.write()).await.is_ok());
+}
