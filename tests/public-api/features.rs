@@ -7,7 +7,7 @@ use serde_json::Value;
 
 /// The released features. Each entry lists the package, the feature name, and the other features of
 /// that package that it enables.
-const RELEASED: [(&str, &str, &str); 26] = [
+const RELEASED: [(&str, &str, &str); 28] = [
     ("rm-cli", "default", "etcd http metrics objects tls top"),
     ("rm-cli", "etcd", ""),
     ("rm-cli", "http", "metrics"),
@@ -17,6 +17,7 @@ const RELEASED: [(&str, &str, &str); 26] = [
     ("rm-cli", "top", ""),
     ("rm-core", "models", ""),
     ("rm-core", "testing", ""),
+    ("rm-libdlm", "lt", ""),
     ("rm-net", "cli", "dlm txn"),
     ("rm-net", "default", "cli dlm etcd http metrics tls top txn"),
     ("rm-net", "dlm", ""),
@@ -35,6 +36,7 @@ const RELEASED: [(&str, &str, &str); 26] = [
     ("rm-net", "top", "cli"),
     ("rm-net", "tower", ""),
     ("rm-net", "txn", ""),
+    ("rm-net", "verify", ""),
     ("rm-tests", "benchmarks", ""),
     ("rm-tests", "network", ""),
     ("rm-tests", "simulation", ""),

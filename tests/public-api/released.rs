@@ -45,7 +45,15 @@ mod written_manually {
             .priority(Duration::ZERO)
             .timeout(Duration::ZERO)
             .trace(any())
+            .transaction(any())
+            .yields_within(Duration::ZERO)
             .blocking()
+    }
+
+    #[cfg(feature = "integrations")]
+    fn layer(locks: &rm_core::runtime::Domain) -> rm_net::tower::LockLayer {
+        rm_net::tower::LockLayer::new(locks, |_: &http::request::Parts| None::<rm_net::Named>)
+            .label(|_: &http::request::Parts| None::<String>)
     }
 
     fn opening_traits(

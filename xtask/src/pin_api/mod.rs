@@ -30,8 +30,8 @@ const CRATES: [&str; 7] = [
 ];
 
 /// The features that add public items.
-const FEATURES: &str =
-    "rm-core/testing,rm-net/opentelemetry,rm-net/programs,rm-net/testing,rm-net/tower";
+const FEATURES: &str = "rm-core/testing,rm-net/opentelemetry,rm-net/programs,rm-net/testing,\
+                        rm-net/tower,rm-net/verify";
 
 /// Paths that require a feature that is disabled in the main workspace build.
 const INTEGRATIONS: [&str; 3] = [
