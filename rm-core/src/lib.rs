@@ -124,6 +124,7 @@ pub mod event;
 pub mod fake;
 #[doc(hidden)]
 pub mod fence;
+mod former_names;
 pub mod id;
 pub mod inspect;
 #[doc(hidden)]

@@ -2,5 +2,6 @@
 
 mod features;
 mod released;
+mod renamed;
 mod requests;
 mod traits;
