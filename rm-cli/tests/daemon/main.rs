@@ -9,6 +9,8 @@ mod http_metrics;
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 mod memory;
 mod programs;
+#[cfg(target_os = "linux")]
+mod releases;
 mod rules;
 mod service;
 #[cfg(feature = "tls")]

@@ -1,5 +1,11 @@
 //! Golden tests, which check that released packets are still encoded exactly as before.
 
+use rm_core::cluster::{MemberNote, Report};
+use rm_core::coordination::PromiseMessage;
+use rm_core::message::Fragment;
+use rm_core::session::packet::{EarlyData, Predecessor};
+use rm_core::time::Time;
+
 use super::*;
 
 #[test]
@@ -125,4 +131,107 @@ fn return_with_compatibility_class_encoding_is_stable() {
         &data(vec![item(b"k", message)]),
         "0801110700000000000000 1a 11 0809 100a 1a 0b 0801 12016b 2a 04 0a00 2803",
     );
+}
+
+// Release `6f68bc45` added the following packets and fields.
+
+#[test]
+fn hello_with_options_encoding_is_stable() {
+    let mut hello = hello(b"ab");
+    hello.options.lease = Some(Duration::from_secs(1));
+    hello.options.predecessors = vec![Predecessor {
+        node: NodeId(5),
+        ticket: Ticket([8; 16]),
+    }];
+    hello.options.early = Some(EarlyData {
+        sent: 7,
+        items: vec![item(b"k", want())],
+    });
+    assert_bytes(
+        &packet(Body::Hello(hello)),
+        "0801110700000000000000 32 8801 \
+         0801 12026162 190300000000000000 2004 2805 3006 3a1009090909090909090909090909090909 \
+         48 8094ebdc03 52 1b 090500000000000000 121008080808080808080808080808080808 \
+         5a 3c 0807 12 38 0801 12016b \
+         1a 31 0a 1f 0801 110400000000000000 190500000000000000 210600000000000000 2807 \
+         1002 1a020102 2001 28e807 3203 120172",
+    );
+}
+
+#[test]
+fn welcome_that_accepts_fragments_encoding_is_stable() {
+    let mut welcome = welcome(Duration::from_secs(15));
+    welcome.accepts_fragments = true;
+    assert_bytes(
+        &packet(Body::Welcome(welcome)),
+        "0801110700000000000000 3a 1a 0801 120161 190300000000000000 2004 2805 3080acc7f037 7801",
+    );
+}
+
+#[test]
+fn fragment_encoding_is_stable() {
+    let fragment = Message::Fragment(Fragment {
+        is_downward: true,
+        offset: 2,
+        bytes: [3, 4].into(),
+    });
+    assert_bytes(
+        &data(vec![item(b"k", fragment)]),
+        "0801110700000000000000 1a 16 0809 100a 1a 10 0801 12016b 8202 08 0801 1002 1a020304",
+    );
+}
+
+#[test]
+fn idle_renewal_encoding_is_stable() {
+    let renew = packet(Body::RenewIdle {
+        sent: 300,
+        heard: 2,
+    });
+    assert_bytes(&renew, "0801110700000000000000 22 07 08ac02 1002 1801");
+}
+
+#[test]
+fn final_disconnect_encoding_is_stable() {
+    let bye = packet(Body::Bye {
+        reason: "r".into(),
+        is_final: true,
+    });
+    assert_bytes(&bye, "0801110700000000000000 4a 05 0a0172 1001");
+}
+
+#[test]
+fn member_note_encodings_are_stable() {
+    let promise = PromiseMessage {
+        epoch: 3,
+        requester: 4,
+        sent: Time::from_nanos(5),
+    };
+    let incarnations = vec![Incarnation {
+        node: NodeId(5),
+        boot: Boot(6),
+    }];
+    for (note, length, hex) in [
+        (
+            MemberNote::Closed {
+                next: 3,
+                incarnations,
+            },
+            "21",
+            "5a 16 0803 12 12 090500000000000000 110600000000000000",
+        ),
+        (MemberNote::ClosedAck { next: 3 }, "0b", "6003"),
+        (MemberNote::Ping { epoch: 3 }, "0b", "6803"),
+        (MemberNote::Pong, "0b", "7001"),
+        (
+            MemberNote::Promise(promise),
+            "1f",
+            "7a 14 0803 110400000000000000 190500000000000000",
+        ),
+    ] {
+        let report = Report::of_note(2, note);
+        assert_bytes(
+            &packet(Body::Report(report)),
+            &format!("0801110700000000000000 72 {length} 110200000000000000 {hex}"),
+        );
+    }
 }
