@@ -142,7 +142,8 @@ pub enum PeerMisbehaved {
     ReturnAboveLoan,
     /// A value exceeded the size limit.
     #[error(
-        "sent a value that is larger than this node allows: give all nodes the same value_bytes_max"
+        "sent a value that is larger than this node allows: give all nodes the same value_bytes_max \
+         (rmd --value-bytes-max)"
     )]
     ValueTooLarge,
     /// A message was sent in the wrong direction: a debtor sent a message that only a creditor may

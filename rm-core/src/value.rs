@@ -137,8 +137,8 @@ pub enum WriteError {
     NotExclusive,
     /// The value exceeds this node's size limit.
     #[error(
-        "not written: the value has {bytes} bytes, and {max} are allowed; raise value_bytes_max at all nodes, or \
-         keep the bytes elsewhere"
+        "not written: the value has {bytes} bytes, and {max} are allowed; raise value_bytes_max \
+         (rmd --value-bytes-max) at all nodes, or keep the bytes elsewhere"
     )]
     TooLarge {
         /// The size of the value in bytes.

@@ -3,10 +3,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-#[cfg(feature = "etcd")]
-use clap::Args;
-use clap::builder::BoolishValueParser;
-use clap::{Parser, ValueEnum};
+use clap::builder::{BoolishValueParser, RangedU64ValueParser};
+use clap::{Args, Parser, ValueEnum};
+use rm_core::value::VALUE_BYTES_MAX;
 use rm_node::client::DEFAULT_ENDPOINT;
 
 use super::TlsArgs;
@@ -29,6 +28,9 @@ pub(crate) struct Rmd {
     /// Print each setting and its source, check that the server could start, and exit
     #[arg(long)]
     pub(crate) check_config: bool,
+    /// With --check-config, exit with 78 if there is any warning
+    #[arg(long, requires = "check_config")]
+    pub(crate) strict: bool,
     /// Human-readable name of the server [default: the host name]
     #[arg(long, env = "RM_NAME")]
     pub(crate) name: Option<String>,
@@ -139,6 +141,8 @@ pub(crate) struct Rmd {
     /// Print one JSON object per line, including errors on standard error
     #[arg(long)]
     pub(crate) json: bool,
+    #[command(flatten)]
+    pub(crate) capacity: CapacityArgs,
 }
 
 impl Rmd {
@@ -189,6 +193,32 @@ pub(crate) enum LogFormat {
     Text,
     /// One JSON object per line
     Json,
+}
+
+/// The flags that limit how much a server stores.
+#[derive(Args, Debug)]
+#[command(next_help_heading = "Capacity")]
+pub(crate) struct CapacityArgs {
+    /// Maximum number of locks of one type that have state on this server
+    #[arg(long, env = "RM_RESOURCES_MAX", value_name = "N", default_value_t = 1 << 22, value_parser = count::<usize>())]
+    pub(crate) resources_max: usize,
+    /// Maximum number of locks of one type that one client or relay can create
+    #[arg(long, env = "RM_SESSION_RESOURCES_MAX", value_name = "N", default_value_t = 1 << 20, value_parser = count::<usize>())]
+    pub(crate) session_resources_max: usize,
+    /// Maximum number of requests of all clients that wait on this server
+    #[arg(long, env = "RM_WANTS_MAX", value_name = "N", default_value_t = 1 << 22, value_parser = count::<u64>())]
+    pub(crate) wants_max: u64,
+    /// Maximum size of a lock value (8 to 65536). Use the same limit on all servers and clients
+    #[arg(long, env = "RM_VALUE_BYTES_MAX", value_name = "BYTES", default_value_t = 1024,
+          value_parser = RangedU64ValueParser::<usize>::new().range(COUNTER_BYTES..=VALUE_BYTES_MAX as u64))]
+    pub(crate) value_bytes_max: usize,
+}
+
+/// The size of the lock value that stores a counter.
+const COUNTER_BYTES: u64 = 8;
+
+fn count<T: TryFrom<u64>>() -> RangedU64ValueParser<T> {
+    RangedU64ValueParser::new().range(1..=u64::from(u32::MAX))
 }
 
 /// The flags that make a server a member of a cluster.
@@ -282,7 +312,7 @@ Exit status:
   71  cannot listen on an address
   73  the data directory cannot be used
   75  --confirm-stopped cannot write to etcd
-  78  invalid configuration";
+  78  invalid configuration, or a warning with --check-config --strict";
 
 #[cfg(test)]
 mod tests {

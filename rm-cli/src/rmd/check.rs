@@ -1,5 +1,5 @@
 //! `rmd --check-config`: prints each setting with its source, and checks that the server could
-//! start. Warnings go to standard error and do not change the exit code.
+//! start. Warnings go to standard error and change the exit code only with `--strict`.
 //!
 //! The JSON output is stable: one [`SettingLine`] per setting.
 
@@ -60,10 +60,26 @@ pub(super) fn run(
         output::line(&output::table(&rows))?;
     }
     let plan = plan?;
-    let warn = |text: &String| output.notice("rmd", &format!("warning: {text}"));
-    plan.setting_warnings.iter().for_each(warn);
-    plan.rule_warnings.iter().for_each(warn);
-    preflight::check(settings, &plan)?.iter().for_each(warn);
+    let mut count = 0;
+    let mut warn = |text: &String| {
+        count += 1;
+        output.notice("rmd", &format!("warning: {text}"));
+    };
+    plan.setting_warnings.iter().for_each(&mut warn);
+    plan.rule_warnings.iter().for_each(&mut warn);
+    #[cfg(feature = "tls")]
+    plan.tls_warnings().iter().for_each(&mut warn);
+    let in_use = preflight::check(settings, &plan)?;
+    if plan.data_dir.as_deref().is_some_and(preflight::is_served) {
+        // The server is expected to be running, as it is before a reload.
+        in_use.iter().for_each(|text| output.notice("rmd", text));
+    } else {
+        in_use.iter().for_each(warn);
+    }
+    if settings.args.strict && count > 0 {
+        let error = format_args!("the strict check failed; warnings: {count}");
+        return Err(Failure::new(Exit::CONFIG, error).hint("correct the cause of each warning"));
+    }
     Ok(Exit::OK)
 }
 

@@ -242,6 +242,10 @@ fn builder(args: &Rmd, plan: &ServePlan, types: TypeList) -> NodeBuilder {
         .transport(plan.transport.clone())
         .socket_mode(args.socket_mode)
         .wait_if_empty(args.wait_if_empty)
+        .resources_max(args.capacity.resources_max)
+        .session_resources_max(args.capacity.session_resources_max)
+        .wants_max(args.capacity.wants_max)
+        .value_bytes_max(args.capacity.value_bytes_max)
         .lease(args.lease);
     for address in &args.listen {
         builder = builder.listen(address);

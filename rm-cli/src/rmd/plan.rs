@@ -13,7 +13,7 @@ use rm_core::access::Rules;
 use rm_node::error::StartError;
 #[cfg(feature = "etcd")]
 use rm_node::etcd::{CoordinatorError, EtcdConfig, EtcdTls};
-#[cfg(all(feature = "etcd", feature = "tls"))]
+#[cfg(feature = "tls")]
 use rm_node::internal::TlsConfigExt as _;
 use rm_node::internal::{TransportExt as _, TypeList};
 use rm_node::transport::{Address, Transport};
@@ -127,6 +127,15 @@ impl ServePlan {
             let read = None;
             Certificates::new(used, read)
         }
+    }
+
+    /// Returns the warnings about certificates and keys.
+    #[cfg(feature = "tls")]
+    pub(super) fn tls_warnings(&self) -> Vec<String> {
+        let files = self.transport.tls_config().into_iter();
+        #[cfg(feature = "etcd")]
+        let files = files.chain(&self.etcd_files);
+        files.flat_map(|files| files.warnings()).collect()
     }
 
     /// Logs warnings about the configuration, except those that the node logs itself.

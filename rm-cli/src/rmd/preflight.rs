@@ -7,7 +7,7 @@
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, ToSocketAddrs as _};
-use std::os::unix::fs::FileTypeExt as _;
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::Path;
 
 use rm_node::Address;
@@ -65,6 +65,16 @@ pub(super) fn check(settings: &DaemonSettings, plan: &ServePlan) -> Result<Vec<S
         settings.locate("data-dir", checked)?;
     }
     Ok(warnings)
+}
+
+/// Returns `true` if a running server is known to have locked `data_dir`. Reads the kernel's list of
+/// file locks, because trying the lock could make a starting server fail.
+pub(super) fn is_served(data_dir: &Path) -> bool {
+    let Ok(file) = fs::metadata(data_dir.join("lock")) else {
+        return false;
+    };
+    let locks = fs::read_to_string("/proc/locks").unwrap_or_default();
+    locks.contains(&format!(":{} 0 EOF", file.ino()))
 }
 
 fn check_address(text: &str, creates_dir: bool) -> io::Result<()> {

@@ -50,6 +50,8 @@ pub(super) fn check(settings: &DaemonSettings) -> Result<(), Failure> {
         settings.locate("dlm-socket", parse_address(&socket))?;
         settings.locate("dlm-cluster", check_dlm_cluster(&dlm.dlm_cluster))?;
         settings.locate("dlm-on-lost", check_loss_policy(&dlm.dlm_on_lost))?;
+        let value_bytes = args.capacity.value_bytes_max;
+        settings.locate("value-bytes-max", check_dlm_value_bytes(value_bytes))?;
     }
     Ok(())
 }
@@ -164,6 +166,18 @@ fn check_dlm_cluster(name: &str) -> Result<(), Failure> {
         return invalid(
             format_args!("{name:?} is not a valid cluster name"),
             "use a name of printable characters, the same on all hosts",
+        );
+    }
+    Ok(())
+}
+
+#[cfg(target_os = "linux")]
+fn check_dlm_value_bytes(most: usize) -> Result<(), Failure> {
+    let needed = rm_dlm::packet::VALUE_BYTES;
+    if most < needed {
+        return invalid(
+            format_args!("the value block of a libdlm program does not fit in {most} bytes"),
+            &format!("set value-bytes-max to at least {needed}"),
         );
     }
     Ok(())

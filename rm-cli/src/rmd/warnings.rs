@@ -92,6 +92,9 @@ impl SettingWarnings<'_> {
             let why = "with a creditor: a relay stores nothing";
             self.unused(&["data-dir", "wait-if-empty"], why);
         }
+        if args.capacity.session_resources_max > args.capacity.resources_max {
+            self.unused(&["session-resources-max"], "above resources-max");
+        }
         if !args.listens_on_unix_socket() {
             self.unused(&["socket-mode"], "without a unix: address in listen");
         }

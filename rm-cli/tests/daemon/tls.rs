@@ -174,6 +174,28 @@ fn world_readable_key_and_expired_certificate_are_logged_at_startup() {
 }
 
 #[test]
+fn strict_check_fails_for_a_readable_key_or_an_expired_certificate() {
+    let (pki, authority) = (Pki::new(), CertificateAuthority::new("first"));
+    for (good, mode, exit, warning) in [
+        (Good::Long, 0o600, 0, ""),
+        (Good::Long, 0o644, 78, "chmod 600"),
+        (Good::Until2020, 0o600, 78, "expired on 2020"),
+    ] {
+        pki.issue("own", &authority, &["localhost"], good);
+        let key = pki.path("own.key");
+        std::fs::set_permissions(&key, Permissions::from_mode(mode)).expect("permissions are set");
+        let mut check = rmd(&pki.path("data"));
+        check
+            .args(["--check-config", "--strict", "--tls-key"])
+            .arg(key);
+        check.arg("--tls-cert").arg(pki.path("own.pem"));
+        let output = finish(check);
+        assert_eq!(code(&output), Some(exit), "{}", stderr(&output));
+        assert!(stderr(&output).contains(warning), "{}", stderr(&output));
+    }
+}
+
+#[test]
 fn expired_client_certificate_error_names_file_and_date() {
     let (pki, authority) = (Pki::new(), CertificateAuthority::new("first"));
     pki.trust("ca.pem", &[&authority]);

@@ -22,9 +22,10 @@ use crate::io::exit::{Exit, Failure};
 mod file;
 
 /// Flags that control a single invocation and are therefore not settings.
-const ONCE: [&str; 6] = [
+const ONCE: [&str; 7] = [
     "config",
     "check-config",
+    "strict",
     "confirm-stopped",
     "json",
     "help",

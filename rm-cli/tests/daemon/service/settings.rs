@@ -82,6 +82,11 @@ fn an_invalid_value_is_refused_with_its_line_at_a_check_and_at_a_start() {
         "log = 'rm_net='".into(),
         "name = ''".into(),
         "lease = 15000".into(),
+        "resources-max = 0".into(),
+        "session-resources-max = -1".into(),
+        "wants-max = 'many'".into(),
+        "value-bytes-max = 65537".into(),
+        format!("{dlm}\nvalue-bytes-max = 31"),
         "listen = '7600'".into(),
         "listen = '127.0.0.1:0,'".into(),
         "listen = '0.0.0.0:0'".into(),
@@ -195,4 +200,94 @@ fn common_spellings_are_accepted_without_a_warning() {
                 log = 'Warning'\r\nlog-format = 'JSON'\r\ncluster = 'default'\r\n";
     let output = check(dir.path(), text);
     assert_eq!((code(&output), &*stderr(&output)), (Some(0), ""));
+}
+
+/// Returns the exit codes of the check without and with `--strict`.
+fn check_codes(dir: &Path, text: &str) -> [Option<i32>; 2] {
+    let mut strict = with_file(dir, text);
+    strict.args(["--check-config", "--strict"]);
+    [check(dir, text), finish(strict)].map(|output| code(&output))
+}
+
+#[test]
+fn a_strict_check_fails_on_each_kind_of_warning() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let rules = "[[allow]]\nwho = ['*']\nwhat = ['write']\nnames = ['live/*']\n";
+    fs::write(dir.path().join("rules.toml"), rules).expect("written");
+    let other = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let free = "listen = '127.0.0.1:0'";
+    assert_eq!(check_codes(dir.path(), free), [Some(0), Some(0)]);
+    for text in [
+        format!("{free}\nrules = 'rules.toml'"),
+        format!("{free}\nsocket-mode = '660'"),
+        format!("{free}\nresources-max = 5\nsession-resources-max = 6"),
+        format!("listen = '{}'", other.local_addr().expect("an address")),
+    ] {
+        assert_eq!(
+            check_codes(dir.path(), &text),
+            [Some(0), Some(78)],
+            "{text}"
+        );
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_strict_check_passes_while_the_server_is_running() {
+    let server = rm_test_support::cli::Daemon::start();
+    let text = format!("listen = '{}'\ndata-dir = 'data'", server.address);
+    assert_eq!(check_codes(server.dir.path(), &text), [Some(0), Some(0)]);
+}
+
+#[test]
+fn servers_and_agents_refuse_requests_beyond_a_limit_and_name_the_setting() {
+    use rm_test_support::cli::Daemon;
+
+    let root = Daemon::start();
+    for role in [&[][..], &["--agent", "--creditor", &root.address]] {
+        for key in ["resources-max", "session-resources-max"] {
+            let server = Daemon::start_with(&[role, &[&format!("--{key}=2")]].concat());
+            let within = server.run(&["lock", "a", "b", "--", "true"]);
+            assert_eq!(code(&within), Some(0), "{key}: {}", stderr(&within));
+            let beyond = server.run(&["lock", "a", "b", "c", "--", "true"]);
+            assert_eq!(code(&beyond), Some(75), "{key} {role:?}");
+            assert!(stderr(&beyond).contains(key), "{}", stderr(&beyond));
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_server_refuses_more_waiting_requests_than_its_limit() {
+    let server = rm_test_support::cli::Daemon::start_with(&["--wants-max", "1"]);
+    let _holder = server.hold(&["a", "b"], "read line");
+    let client = rm_net::Client::connect(&server.address)
+        .await
+        .expect("connected");
+    let [a, b] = ["a", "b"].map(|name| client.rw_lock(name));
+    let timeout = rm_test_support::process::TIMEOUT;
+    let first = tokio::select! {
+        result = a.write().timeout(timeout) => result.err(),
+        result = b.write().timeout(timeout) => result.err(),
+    };
+    assert_eq!(first, Some(rm_net::AcquireError::Refused));
+}
+
+#[tokio::test]
+async fn a_server_stores_values_up_to_its_limit() {
+    let server = rm_test_support::cli::Daemon::start_with(&["--value-bytes-max", "2000"]);
+    let builder = rm_net::Client::builder().endpoint(&server.address);
+    let connect = || builder.clone().value_bytes_max(2000).connect();
+    let (writer, reader) = (
+        connect().await.expect("connected"),
+        connect().await.expect("connected"),
+    );
+    let [written, read] = [&writer, &reader].map(|client| client.rw_lock("a"));
+    written
+        .write()
+        .await
+        .expect("granted")
+        .set_value(&[7; 2000])
+        .expect("written");
+    let value = read.read().await.expect("granted").value();
+    assert_eq!(value.expect("held").expect("a value").bytes.len(), 2000);
 }

@@ -209,6 +209,9 @@ pub trait TlsConfigExt {
     /// Logs any warnings about the loaded files. The warnings are logged only once per load.
     fn remark(&self);
 
+    /// Returns the warnings that [`remark`](Self::remark) logs.
+    fn warnings(&self) -> Vec<String>;
+
     /// Returns the path of the private key if every user can read it.
     fn open_key(&self) -> Option<std::path::PathBuf>;
 
@@ -220,6 +223,10 @@ pub trait TlsConfigExt {
 impl TlsConfigExt for crate::TlsConfig {
     fn remark(&self) {
         Self::remark(self)
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        Self::warnings(self)
     }
 
     fn open_key(&self) -> Option<std::path::PathBuf> {

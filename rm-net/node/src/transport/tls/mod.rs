@@ -284,6 +284,12 @@ impl TlsConfig {
         });
     }
 
+    /// Returns the warnings about the loaded files.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let remarks = self.loaded().remarks(SystemTime::now());
+        remarks.into_iter().map(|(_, text)| text).collect()
+    }
+
     /// The path of the key file, if it is world-readable.
     pub(crate) fn open_key(&self) -> Option<PathBuf> {
         self.loaded().open_key.clone()
