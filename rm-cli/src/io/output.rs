@@ -7,6 +7,7 @@ use std::io::{self, Write as _};
 use std::process::ExitCode;
 use std::time::Duration;
 
+pub(crate) use rm_core::access::is_invisible;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -146,36 +147,6 @@ pub(crate) fn readable(name: &[u8]) -> String {
         Ok(text) if !text.chars().any(is_invisible) && !text.contains('\\') => text.into(),
         _ => name.escape_ascii().to_string(),
     }
-}
-
-/// Returns `true` if `character` is invisible or changes how other characters are displayed. This
-/// covers control characters, line and paragraph separators, and format characters (Unicode
-/// category Cf) such as bidirectional controls and zero-width joiners.
-pub(crate) const fn is_invisible(character: char) -> bool {
-    matches!(
-        character,
-        '\0'..='\u{1f}'
-            | '\u{7f}'..='\u{9f}'
-            | '\u{ad}'
-            | '\u{600}'..='\u{605}'
-            | '\u{61c}'
-            | '\u{6dd}'
-            | '\u{70f}'
-            | '\u{890}'..='\u{891}'
-            | '\u{8e2}'
-            | '\u{180e}'
-            | '\u{200b}'..='\u{200f}'
-            | '\u{2028}'..='\u{202e}'
-            | '\u{2060}'..='\u{206f}'
-            | '\u{feff}'
-            | '\u{fff9}'..='\u{fffb}'
-            | '\u{110bd}'
-            | '\u{110cd}'
-            | '\u{13430}'..='\u{1343f}'
-            | '\u{1bca0}'..='\u{1bca3}'
-            | '\u{1d173}'..='\u{1d17a}'
-            | '\u{e0001}'..='\u{e007f}'
-    )
 }
 
 /// Escapes invisible and control characters in untrusted text, such as a label, so that the text

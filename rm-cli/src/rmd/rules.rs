@@ -15,7 +15,9 @@
 use std::fmt::Display;
 use std::path::Path;
 
-use rm_core::access::{Action, BadRule, BadRules, Rule, Rules};
+use rm_core::access::{
+    Action, BadRule, BadRules, OBJECT_TYPE, Rule, Rules, describe_evident_meanings,
+};
 use rm_core::id::TypeId;
 use rm_core::resource::ResourceType as _;
 use rm_types::{IdRangeType, SemaphoreType, SequenceType};
@@ -93,7 +95,13 @@ impl Section {
             }
         }
         for name in self.names.iter().flatten() {
-            if let Some(why) = lint::name(name.get_ref(), has_only(&[OBJECT_TYPE_NAME]), context) {
+            let only_objects = has_only(&[OBJECT_TYPE_NAME]);
+            if let Some(mut why) = lint::name(name.get_ref(), only_objects, context) {
+                let types = only_objects.then_some(OBJECT_TYPE);
+                let meanings = describe_evident_meanings(name.get_ref(), types.as_slice());
+                if let Some(meanings) = meanings.filter(|_| !is_allow) {
+                    why = format!("{why}; the rule also denies {meanings}");
+                }
                 add(name.span().start, name.get_ref(), "names", &why);
             }
         }

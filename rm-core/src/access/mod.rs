@@ -24,9 +24,12 @@
 mod action;
 mod decision;
 mod identity;
+mod names;
 mod rules;
 
 pub use action::{Access, Action, Target};
 pub use decision::{Allowance, Forbidden};
 pub use identity::{BadIdentity, IDENTITY_BYTES_MAX, Identity};
+#[doc(hidden)]
+pub use names::{OBJECT_TYPE, describe_evident_meanings, is_invisible};
 pub use rules::{BadRule, BadRules, ENTRIES_MAX, RULES_MAX, Rule, Rules};

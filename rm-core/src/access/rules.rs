@@ -11,6 +11,9 @@
 //! A rule that lists names or types applies only to resources. A rule with neither applies to all
 //! resources and to the node itself.
 //!
+//! Every check is answered by `Rules::decide`. A check for "any resource" puts the scope of each
+//! allow rule to that function.
+//!
 //! Rules restrict only the requests made *to this node*. They do not restrict what a debtor does
 //! with its credit, and any debtor may lend the credit to other nodes. A relay therefore needs its
 //! own rules for its debtors, and it appears as a single identity to its creditor.
@@ -20,6 +23,7 @@ use thiserror::Error;
 use super::action::{Action, Target};
 use super::decision::{Allowance, Forbidden};
 use super::identity::{Identity, is_unprintable};
+use super::names::{NamePattern, evident_meanings};
 use crate::id::{NAME_BYTES_MAX, ResourceKey, TypeId};
 
 /// Maximum number of rules per node. Each check scans all rules.
@@ -74,12 +78,23 @@ impl Pattern {
     }
 }
 
+/// The targets that a decision concerns.
+#[derive(Clone, Copy, Debug)]
+enum RuleScope<'a> {
+    One(Target<'a>),
+    /// The resources whose names start with a prefix, of one type or of all types. A rule applies
+    /// only if it covers all of them.
+    Prefix(Option<TypeId>, &'a [u8]),
+}
+
 /// An allow rule or a deny rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rule {
     who: Vec<Pattern>,
     /// Resource name prefixes. An empty list matches any name.
     names: Vec<Vec<u8>>,
+    /// The evident meanings of `names`. Only the deny rules of a rule set have any.
+    meanings: Vec<NamePattern>,
     /// Resource types. An empty list matches any type.
     types: Vec<TypeId>,
     what: Vec<Action>,
@@ -116,12 +131,16 @@ impl Rule {
         Ok(Self {
             who,
             names: Vec::new(),
+            meanings: Vec::new(),
             types: Vec::new(),
             what,
         })
     }
 
     /// Limits the rule to resources whose names start with one of `prefixes`.
+    ///
+    /// Prefixes are literal. If a prefix has one other evident meaning, as `live/*` and `"live/ "`
+    /// do, a deny rule covers that meaning too. An allow rule never does.
     ///
     /// # Errors
     ///
@@ -155,24 +174,50 @@ impl Rule {
         Ok(self)
     }
 
-    fn is_about(&self, identity: &Identity, target: Target<'_>) -> bool {
-        let covers = match target {
-            Target::Node => self.names.is_empty() && self.types.is_empty(),
-            Target::Resource(type_id, key) => {
-                let is_named = |prefix: &Vec<u8>| key.as_bytes().starts_with(prefix);
-                (self.types.is_empty() || self.types.contains(&type_id))
-                    && (self.names.is_empty() || self.names.iter().any(is_named))
-            }
+    fn covers(&self, scope: RuleScope<'_>) -> bool {
+        let has_type = |type_id: Option<TypeId>| {
+            self.types.is_empty() || type_id.is_some_and(|id| self.types.contains(&id))
         };
-        covers && self.who.iter().any(|who| who.matches(identity.as_str()))
+        let has_prefix = |name: &[u8]| {
+            self.names.is_empty() || self.names.iter().any(|own| name.starts_with(own))
+        };
+        let mut meanings = self.meanings.iter();
+        match scope {
+            RuleScope::One(Target::Node) => self.names.is_empty() && self.types.is_empty(),
+            RuleScope::One(Target::Resource(type_id, key)) => {
+                let name = key.as_bytes();
+                has_type(Some(type_id))
+                    && (has_prefix(name) || meanings.any(|it| it.matches(type_id, name)))
+            }
+            RuleScope::Prefix(type_id, prefix) => {
+                has_type(type_id)
+                    && (has_prefix(prefix) || meanings.any(|it| it.covers(type_id, prefix)))
+            }
+        }
     }
 
-    fn allows(&self, identity: &Identity, asked: Action, target: Target<'_>) -> bool {
-        self.what.iter().any(|what| what.gives(asked)) && self.is_about(identity, target)
+    /// Returns the sets of resources that the rule lists, limited to the type `only` if it is given.
+    fn scopes(&self, only: Option<TypeId>) -> impl Iterator<Item = RuleScope<'_>> {
+        let listed = self.types.iter().copied().map(Some);
+        let listed = listed.filter(move |id| only.is_none() || *id == only);
+        let types = listed.chain(self.types.is_empty().then_some(only));
+        types.flat_map(|type_id| {
+            let prefixes = self.names.iter().map(Vec::as_slice);
+            let prefixes = prefixes.chain(self.names.is_empty().then_some(&[][..]));
+            prefixes.map(move |prefix| RuleScope::Prefix(type_id, prefix))
+        })
     }
 
-    fn denies(&self, identity: &Identity, asked: Action, target: Target<'_>) -> bool {
-        self.what.iter().any(|what| what.takes(asked)) && self.is_about(identity, target)
+    fn is_for(&self, identity: &Identity) -> bool {
+        self.who.iter().any(|who| who.matches(identity.as_str()))
+    }
+
+    fn gives(&self, identity: &Identity, asked: Action) -> bool {
+        self.what.iter().any(|what| what.gives(asked)) && self.is_for(identity)
+    }
+
+    fn takes(&self, identity: &Identity, asked: Action) -> bool {
+        self.what.iter().any(|what| what.takes(asked)) && self.is_for(identity)
     }
 
     /// Returns `true` if this rule, used as a deny rule, denies everything that `allow` allows.
@@ -266,7 +311,7 @@ impl Rules {
     ///
     /// Returns [`BadRules`] if there are too many rules, if there are only deny rules, or if an
     /// allow rule is a duplicate or is entirely overridden by a deny rule.
-    pub fn new(allow: Vec<Rule>, deny: Vec<Rule>) -> Result<Self, BadRules> {
+    pub fn new(allow: Vec<Rule>, mut deny: Vec<Rule>) -> Result<Self, BadRules> {
         let count = allow.len() + deny.len();
         if count > RULES_MAX {
             return Err(BadRules::TooMany { count });
@@ -288,6 +333,14 @@ impl Rules {
                     deny: deny + 1,
                 });
             }
+        }
+        // `denies_all_of` ignores these meanings, so they never make a rule set invalid.
+        for rule in &mut deny {
+            let meanings = rule
+                .names
+                .iter()
+                .map(|name| evident_meanings(name, &rule.types));
+            rule.meanings = meanings.flatten().collect();
         }
         Ok(Self {
             is_closed: count > 0,
@@ -313,68 +366,60 @@ impl Rules {
         action: Action,
         target: Target<'_>,
     ) -> Result<(), Forbidden> {
-        if self.is_open() {
-            return Ok(());
-        }
-        let forbidden = |deny| Forbidden {
-            identity: identity.clone(),
-            action: Some(action),
-            deny,
-        };
-        let denied = |rule: &Rule| rule.denies(identity, action, target);
-        if let Some(index) = self.deny.iter().position(denied) {
-            return Err(forbidden(Some(index + 1)));
-        }
-        let is_allowed = self
-            .allow
-            .iter()
-            .any(|rule| rule.allows(identity, action, target));
-        is_allowed.then_some(()).ok_or_else(|| forbidden(None))
+        self.decide(identity, action, RuleScope::One(target))
     }
 
-    /// Checks whether any allow rule permits `identity` to perform `action` on some target. Ignores
-    /// deny rules.
+    /// Checks whether `identity` may perform `action` on at least one target.
     ///
     /// # Errors
     ///
-    /// Returns [`Forbidden`] if no rule allows the action on any target.
+    /// Returns [`Forbidden`] if no rule allows the action, or if deny rules override all that do.
     pub fn check_any(&self, identity: &Identity, action: Action) -> Result<(), Forbidden> {
-        let gives = |rule: &Rule| {
-            rule.what.iter().any(|what| what.gives(action))
-                && rule.who.iter().any(|who| who.matches(identity.as_str()))
-        };
-        if self.is_open() || self.allow.iter().any(gives) {
-            return Ok(());
+        let on_node = || self.check(identity, action, Target::Node);
+        let on_resource = || self.check_any_resource(identity, action);
+        match action {
+            Action::Read | Action::Write => on_resource(),
+            Action::Inspect | Action::Operate => {
+                on_resource().or_else(|why| on_node().or(Err(why)))
+            }
+            Action::Member => on_node(),
         }
-        Err(Forbidden {
-            identity: identity.clone(),
-            action: Some(action),
-            deny: None,
-        })
+    }
+
+    /// Checks whether `identity` may perform `action` on at least one resource.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Forbidden`] if no rule allows the action, or if deny rules override all that do.
+    pub fn check_any_resource(&self, identity: &Identity, action: Action) -> Result<(), Forbidden> {
+        self.decide_any(identity, action, None)
     }
 
     /// Checks whether `identity` may perform `action` on at least one resource of a type.
     ///
     /// # Errors
-    /// Returns [`Forbidden`] if no rule allows the action on a resource of the type, or if a rule
-    /// denies the action for all names.
+    ///
+    /// Returns [`Forbidden`] if no rule allows the action, or if deny rules override all that do.
     pub fn check_any_of_type(
         &self,
         identity: &Identity,
         action: Action,
         type_id: TypeId,
     ) -> Result<(), Forbidden> {
-        let applies = |rule: &Rule| {
-            (rule.types.is_empty() || rule.types.contains(&type_id))
-                && rule.who.iter().any(|who| who.matches(identity.as_str()))
-        };
-        let gives = |rule: &Rule| applies(rule) && rule.what.iter().any(|what| what.gives(action));
-        let deny = self.deny.iter().position(|rule| {
-            applies(rule)
-                && rule.names.is_empty()
-                && rule.what.iter().any(|what| what.takes(action))
-        });
-        if self.is_open() || (deny.is_none() && self.allow.iter().any(gives)) {
+        self.decide_any(identity, action, Some(type_id))
+    }
+
+    /// Evaluates the rules.
+    fn decide(
+        &self,
+        identity: &Identity,
+        action: Action,
+        scope: RuleScope<'_>,
+    ) -> Result<(), Forbidden> {
+        let denies = |rule: &Rule| rule.covers(scope) && rule.takes(identity, action);
+        let allows = |rule: &Rule| rule.covers(scope) && rule.gives(identity, action);
+        let deny = self.deny.iter().position(denies);
+        if self.is_open() || (deny.is_none() && self.allow.iter().any(allows)) {
             return Ok(());
         }
         Err(Forbidden {
@@ -382,6 +427,22 @@ impl Rules {
             action: Some(action),
             deny: deny.map(|index| index + 1),
         })
+    }
+
+    /// Looks for a set of resources that an allow rule lists and that no deny rule covers.
+    fn decide_any(
+        &self,
+        identity: &Identity,
+        action: Action,
+        only: Option<TypeId>,
+    ) -> Result<(), Forbidden> {
+        let giving = self
+            .allow
+            .iter()
+            .filter(|rule| rule.gives(identity, action));
+        let listed = giving.flat_map(|rule| rule.scopes(only));
+        let scopes = [RuleScope::Prefix(only, &[])].into_iter().chain(listed);
+        any_allowed(scopes.map(|scope| self.decide(identity, action, scope)))
     }
 
     /// Returns the number of rules.
@@ -409,23 +470,33 @@ impl Rules {
         }
     }
 
-    /// Checks whether `identity` may connect, which requires at least one allow rule that matches
-    /// it.
+    /// Checks whether `identity` may connect, which requires at least one permission.
     ///
     /// # Errors
     ///
-    /// Returns [`Forbidden`] if no allow rule matches the identity.
+    /// Returns [`Forbidden`] if the identity may perform no action on any target.
     pub fn admit(&self, identity: &Identity) -> Result<(), Forbidden> {
-        let is_known = |rule: &Rule| rule.who.iter().any(|who| who.matches(identity.as_str()));
-        if self.is_open() || self.allow.iter().any(is_known) {
-            return Ok(());
-        }
-        Err(Forbidden {
-            identity: identity.clone(),
+        let checks = Action::ALL
+            .into_iter()
+            .map(|action| self.check_any(identity, action));
+        any_allowed(checks).map_err(|why| Forbidden {
             action: None,
-            deny: None,
+            ..why
         })
     }
+}
+
+/// Succeeds at the first decision that allows. Otherwise returns the first refusal that names a
+/// deny rule, or else the last refusal. There must be at least one decision.
+fn any_allowed(decisions: impl Iterator<Item = Result<(), Forbidden>>) -> Result<(), Forbidden> {
+    let mut refusal: Option<Forbidden> = None;
+    for decision in decisions {
+        let Err(why) = decision else {
+            return Ok(());
+        };
+        refusal = refusal.filter(|first| first.deny.is_some()).or(Some(why));
+    }
+    Err(refusal.expect("every caller passes at least one decision"))
 }
 
 /// The reason why a rule set is invalid.

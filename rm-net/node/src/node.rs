@@ -395,6 +395,11 @@ impl Node {
         self.context.rules.has_any()
     }
 
+    /// Returns the current access rules.
+    pub(crate) fn rules(&self) -> Arc<Rules> {
+        self.context.rules.present()
+    }
+
     /// Hands this member's resources over to the other members and leaves the cluster, waiting at
     /// most `within`.
     ///

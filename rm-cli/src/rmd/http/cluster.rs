@@ -8,6 +8,7 @@
 
 use std::sync::Arc;
 
+use rm_core::access::Target;
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::inspect::{Answer, MembersView, NodeRole, Query, Summary, TOP_MAX};
 use serde::Serialize;
@@ -16,6 +17,7 @@ use super::HttpState;
 use super::handlers::{self, run_blocking};
 use super::query::{BadField, QueryFields};
 use super::routes::HttpReply;
+use super::visibility::Visibility;
 use crate::io::exit::Failure;
 use crate::io::output::{hex, readable};
 use crate::remote::servers::Servers;
@@ -133,6 +135,7 @@ pub(super) async fn waits(state: &Arc<HttpState>, query: Option<&str>) -> HttpRe
         Ok(asked) => asked,
         Err(error) => return handlers::bad_request(&error),
     };
+    let visibility = Visibility::of(&state.node);
     let told = ask(state, async move |mut all: ClusterSnapshot| {
         let views = all.servers.top(&prefix, limit).await?;
         let mut omitted = 0_u64;
@@ -142,6 +145,7 @@ pub(super) async fn waits(state: &Arc<HttpState>, query: Option<&str>) -> HttpRe
             let server = view.node;
             waits.extend(view.waits.into_iter().map(|wait| (server.clone(), wait)));
         }
+        waits.retain(|(_, wait)| visibility.shows(wait.type_id, &wait.key));
         waits.sort_by_key(|(_, wait)| std::cmp::Reverse(wait.age));
         let beyond = waits.len().saturating_sub(limit as usize);
         waits.truncate(limit as usize);
@@ -171,9 +175,17 @@ pub(super) async fn why(state: &Arc<HttpState>, query: Option<&str>) -> HttpRepl
         Ok(asked) => asked,
         Err(error) => return handlers::bad_request(&error),
     };
+    let visibility = Visibility::of(&state.node);
+    if let Err(why) = visibility.check(Target::Resource(type_id, &key)) {
+        return handlers::forbidden(&why);
+    }
     let told = ask(state, async move |mut all: ClusterSnapshot| {
         let graph = graph(&mut all, type_id, &key).await?;
-        let paths = follow(&mut all.servers, &graph).await?;
+        let mut paths = follow(&mut all.servers, &graph).await?;
+        paths.retain(|path| {
+            let mut waits = path.links.iter().map(|link| &link.wait);
+            waits.all(|wait| visibility.shows(wait.type_id, &wait.key))
+        });
         Ok(WhyAnswer::new(&graph, &paths, all.silent))
     });
     told.await

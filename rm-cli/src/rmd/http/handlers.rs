@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use hyper::StatusCode;
+use rm_core::access::{Forbidden, Target};
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::inspect::{Answer, HealthView, MembersView, Query, StatusView};
 use rm_node::internal::NodeExt as _;
@@ -19,6 +20,7 @@ use super::metrics::MetricsInput;
 use super::process::Usage;
 use super::query::{BadField, QueryFields};
 use super::routes::HttpReply;
+use super::visibility::Visibility;
 use super::{HttpState, cluster, ready};
 use crate::io::exit::Failure;
 use crate::io::output::hex;
@@ -105,6 +107,11 @@ async fn ask_members(state: &Arc<HttpState>) -> Option<MembersView> {
         Answer::Members(members) => Some(*members),
         _ => None,
     }
+}
+
+pub(super) fn forbidden(why: &Forbidden) -> HttpReply {
+    let hint = "HTTP requests are anonymous: use rmctl with an identity that may inspect";
+    HttpReply::refuse(StatusCode::FORBIDDEN, &format!("not allowed: {why}"), hint)
 }
 
 pub(super) fn silent() -> HttpReply {
@@ -197,6 +204,9 @@ pub(super) async fn metrics(state: &Arc<HttpState>) -> HttpReply {
 }
 
 pub(super) async fn status(state: &Arc<HttpState>) -> HttpReply {
+    if let Err(why) = Visibility::of(&state.node).check(Target::Node) {
+        return forbidden(&why);
+    }
     let (Some(status), Some(members)) = (ask_status(state).await, ask_members(state).await) else {
         return silent();
     };
@@ -218,16 +228,9 @@ pub(super) async fn resources(state: &Arc<HttpState>, query: Option<&str>) -> Ht
         Ok(asked) => asked,
         Err(error) => return bad_request(&error),
     };
-    let (resources, more, silent) = if asked.of_all {
-        match cluster::list(state, asked.query(), asked.limit).await {
-            Ok(listed) => listed,
-            Err(reply) => return reply,
-        }
-    } else {
-        match ask(state, asked.query()).await {
-            Some(Answer::List { resources, more }) => (resources, more, Vec::new()),
-            _ => return silent(),
-        }
+    let (resources, more, silent) = match visible_page(state, asked).await {
+        Ok(listed) => listed,
+        Err(reply) => return reply,
     };
     let last = resources.last().filter(|_| more);
     let next = last.map(|last| format!("{}:{}", last.type_id.0, hex(last.key.as_bytes())));
@@ -241,6 +244,33 @@ pub(super) async fn resources(state: &Arc<HttpState>, query: Option<&str>) -> Ht
         silent,
     };
     HttpReply::json(StatusCode::OK, &list)
+}
+
+/// Returns the first page that has a visible resource, so that the cursor names no hidden one.
+async fn visible_page(
+    state: &Arc<HttpState>,
+    mut asked: ListQuery,
+) -> Result<cluster::Listed, HttpReply> {
+    let (visibility, limit) = (Visibility::of(&state.node), asked.limit as usize);
+    loop {
+        let (mut resources, more, silent) = if asked.of_all {
+            cluster::list(state, asked.query(), asked.limit).await?
+        } else {
+            match ask(state, asked.query()).await {
+                Some(Answer::List { resources, more }) => (resources, more, Vec::new()),
+                _ => return Err(silent()),
+            }
+        };
+        let last = resources.last().filter(|_| more);
+        asked.after = last.map(|last| (last.type_id, last.key.clone()));
+        asked.limit = PAGE_MAX;
+        resources.retain(|it| visibility.shows(it.type_id, &it.key));
+        if asked.after.is_none() || !resources.is_empty() {
+            let more = more || resources.len() > limit;
+            resources.truncate(limit);
+            return Ok((resources, more, silent));
+        }
+    }
 }
 
 /// The query parameters of `/resources`.
@@ -324,6 +354,9 @@ pub(super) async fn resource(state: &Arc<HttpState>, query: Option<&str>) -> Htt
         Ok(asked) => asked,
         Err(error) => return bad_request(&error),
     };
+    if let Err(why) = Visibility::of(&state.node).check(Target::Resource(type_id, &key)) {
+        return forbidden(&why);
+    }
     let query = Query::Show { type_id, key };
     let Some(Answer::Show(view)) = ask(state, query).await else {
         return silent();

@@ -62,6 +62,7 @@ mod process;
 mod query;
 mod ready;
 mod routes;
+mod visibility;
 
 const LOG_TARGET: &str = "rm_net::http";
 

@@ -1,8 +1,7 @@
 //! Detects rule entries that cannot match anything, or do not match what their author intended.
 //!
-//! Ineffective rule entries are only reported, never reinterpreted. This way, a file keeps its
-//! meaning across versions, and an allow rule never starts to grant more. Each function returns a
-//! message with the problem and its remedy.
+//! Each function returns a message with the problem and its remedy. This module only reports.
+//! `rm_core::access` decides which names a deny rule covers in addition to the literal ones.
 
 use std::net::IpAddr;
 

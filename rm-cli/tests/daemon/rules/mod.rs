@@ -127,3 +127,52 @@ fn control_characters_in_names_and_labels_are_escaped() {
         );
     }
 }
+
+const ALLOW_EVERYTHING: &str = "[[allow]]\nwho = ['*']\nwhat = ['write', 'inspect', 'operate']\n";
+
+#[test]
+fn listing_is_refused_if_deny_rules_cover_every_name() {
+    for names in ["", "names = ['*']"] {
+        let deny = format!("[[deny]]\nwho = ['anonymous']\nwhat = ['inspect']\n{names}");
+        let (_dir, path) = file(&format!("{ALLOW_EVERYTHING}{deny}"));
+        let output = Daemon::start_with(&["--rules", &path]).run(&["ls"]);
+        assert_eq!(code(&output), Some(77), "{names}");
+        assert!(
+            stderr(&output).contains("[[deny]] rule 1"),
+            "{}",
+            stderr(&output)
+        );
+    }
+}
+
+#[test]
+fn doctor_does_not_list_a_denied_permission() {
+    let deny = "[[deny]]\nwho = ['anonymous']\nwhat = ['operate']\n";
+    let (_dir, path) = file(&format!("{ALLOW_EVERYTHING}{deny}"));
+    let daemon = Daemon::start_with(&["--rules", &path]);
+    let text = stdout(&daemon.run(&["doctor", "--watch", "0"]));
+    assert!(text.contains("anyone may: read write inspect\n"), "{text}");
+}
+
+#[cfg(feature = "http")]
+#[test]
+fn http_hides_the_locks_that_anonymous_callers_must_not_inspect() {
+    use rm_test_support::cli::http::{self, get};
+
+    let deny = "[[deny]]\nwho = ['*']\nwhat = ['inspect']\nnames = ['hidden/']\n";
+    let (_dir, path) = file(&format!("[[allow]]\nwho = ['*']\nwhat = ['write']\n{deny}"));
+    let (daemon, page) = http::daemon(&["--rules", &path]);
+    let _holder = daemon.hold(&["hidden/1", "hidden/2", "open/1", "open/2"], "read line");
+    for query in ["limit=1", "limit=1&of=cluster"] {
+        let list = get(&page, &format!("/resources?{query}")).json();
+        assert_eq!(list["resources"][0]["name"], "open/1", "{list}");
+        assert!(
+            list["resources"][1].is_null() && list["next"].is_string(),
+            "{list}"
+        );
+    }
+    for path in ["/resource", "/why"] {
+        let status = |name| get(&page, &format!("{path}?type=1&name={name}")).status;
+        assert_eq!((status("hidden/1"), status("open/1")), (403, 200), "{path}");
+    }
+}

@@ -107,3 +107,20 @@ fn servers_and_agents_reload_rules_if_sighup_was_ignored_or_blocked_at_the_start
         }
     }
 }
+
+#[test]
+fn a_wildcard_in_a_deny_rule_denies_its_prefix_at_startup_and_after_a_reload() {
+    let rules = format!("{ALLOW_ALL}[[deny]]\nwho = ['*']\nwhat = ['write']\nnames = ['live/*']\n");
+    let (_dir, path) = file(&rules);
+    let mut daemon = Daemon::start_with_stderr(&["--rules", &path]);
+    let log = Lines::of(daemon.child.stderr.take().expect("piped"));
+    assert!(log.find("also denies the prefix \"live/\"").is_some());
+    let codes =
+        || ["live/1", "test/1"].map(|name| code(&daemon.run(&["lock", name, "--", "true"])));
+    assert_eq!(codes(), [Some(77), Some(0)]);
+
+    fs::write(&path, rules.replace("live/*", " test/**")).expect("written");
+    daemon.signal(Signal::HUP);
+    let is_reloaded = (0..1_000).any(|_| codes() == [Some(0), Some(77)]);
+    assert!(is_reloaded, "{:?}", codes());
+}

@@ -178,3 +178,157 @@ fn rule_with_empty_or_oversized_list_is_rejected() {
     let every = rule("a", &[Action::Read]).names([""]);
     assert_eq!(every, Err(BadRule::Name { bytes: 0 }));
 }
+
+fn denying(name: &str) -> Rules {
+    rules(
+        vec![rule("*", &Action::ALL)],
+        vec![about("*", &[Action::Read], name)],
+    )
+}
+
+#[test]
+fn deny_rule_covers_the_evident_meaning_and_the_literal_name() {
+    for entry in [
+        "live/*",
+        "live/**",
+        "live/**/*",
+        "live*",
+        "live/.*",
+        "^live/",
+        "^live.*",
+        "^live/.*$",
+        " live/",
+        "live/\t",
+        "live/* ",
+        "\u{feff}live/\u{a0}",
+        "li\u{200b}ve/",
+        "a, live/",
+        "a/,live/*",
+        "a/|live/",
+        "live/,",
+        "^live/a$",
+    ] {
+        let rules = denying(entry);
+        assert!(!may(&rules, "x", Action::Write, "live/a"), "{entry:?}");
+        assert!(!may(&rules, "x", Action::Write, entry), "{entry:?}");
+        assert!(may(&rules, "x", Action::Write, "test/a"), "{entry:?}");
+    }
+    for entry in ["*", "**", " * ", ".*", "^.*$", "**/*"] {
+        assert!(
+            !may(&denying(entry), "x", Action::Write, "test/a"),
+            "{entry:?}"
+        );
+    }
+}
+
+#[test]
+fn deny_rule_covers_no_guessed_meaning() {
+    for entry in [
+        " ",
+        "^",
+        ",",
+        "^$",
+        "\u{200b}",
+        "*.tmp",
+        "live/*/b",
+        "live.*",
+        "live/?",
+        "^live$",
+        "live,dc=b",
+        "{x, live}",
+        "\0\0\0*",
+    ] {
+        assert!(
+            may(&denying(entry), "x", Action::Write, "live/a"),
+            "{entry:?}"
+        );
+    }
+    assert!(may(&denying("\0\0\0*"), "x", Action::Write, "\0\0\0+"));
+}
+
+#[test]
+fn allow_rule_and_identities_stay_literal() {
+    let allow = vec![
+        about("*", &[Action::Write], "live/*"),
+        about("*", &[Action::Write], "b"),
+    ];
+    let rules = rules(allow, vec![rule("x ", &[Action::Write])]);
+    assert!(!may(&rules, "x", Action::Write, "live/a"));
+    assert!(may(&rules, "x", Action::Write, "b"));
+}
+
+#[test]
+fn evident_meaning_does_not_invalidate_a_rule_set() {
+    let allow = vec![about("*", &[Action::Read], "live/")];
+    let rules = rules(allow, vec![about("*", &[Action::Read], "live/*")]);
+    assert!(!may(&rules, "x", Action::Read, "live/a"));
+}
+
+#[test]
+fn object_name_without_a_server_is_denied_on_every_server() {
+    use crate::access::OBJECT_TYPE;
+
+    let may_use = |deny: &Rule, name| {
+        let rules = rules(vec![rule("*", &Action::ALL)], vec![deny.clone()]);
+        let object = Target::Resource(OBJECT_TYPE, &key(name));
+        rules.check(&who("x"), Action::Read, object).is_ok()
+    };
+    let deny = |name| about("*", &[Action::Read], name);
+    for name in ["accounts/", "accounts/*", "*:accounts/"] {
+        let deny = deny(name).types([OBJECT_TYPE]).unwrap();
+        assert!(
+            !may_use(&deny, "n2:accounts/1") && may_use(&deny, "n2:other/accounts/"),
+            "{name}"
+        );
+    }
+    assert!(
+        may_use(&deny("accounts/"), "n2:accounts/1"),
+        "the rule may be meant for locks"
+    );
+    assert!(
+        may_use(&deny("n1").types([OBJECT_TYPE]).unwrap(), "n2:n1"),
+        "n1 may be a server"
+    );
+}
+
+#[test]
+fn check_for_any_target_applies_deny_rules() {
+    let (x, inspect) = (who("x"), &[Action::Inspect]);
+    let allow = || {
+        vec![
+            rule("*", inspect)
+                .names(["a/1", "b/"])
+                .unwrap()
+                .types([RW])
+                .unwrap(),
+        ]
+    };
+    let partly = rules(
+        allow(),
+        vec![about("x", inspect, "a/"), about("x", inspect, "b/1")],
+    );
+    assert_eq!(partly.check_any(&x, Action::Inspect), Ok(()));
+    assert_eq!(partly.admit(&x), Ok(()));
+    for deny in [
+        vec![rule("x", inspect)],
+        vec![rule("x", inspect).types([RW]).unwrap()],
+        vec![about("x", inspect, "*")],
+        vec![about("x", inspect, "a/"), about("x", inspect, "b/*")],
+    ] {
+        let rules = rules(allow(), deny);
+        for check in [
+            rules.check_any(&x, Action::Inspect),
+            rules.check_any_of_type(&x, Action::Inspect, RW),
+            rules.admit(&x),
+        ] {
+            assert_eq!(check.unwrap_err().deny, Some(1), "{rules:?}");
+        }
+        assert_eq!(rules.check_any(&who("y"), Action::Inspect), Ok(()));
+    }
+}
+
+#[test]
+fn membership_needs_a_rule_for_the_whole_node() {
+    let rules = rules(vec![about("*", &[Action::Member], "a")], vec![]);
+    assert!(rules.check_any(&who("x"), Action::Member).is_err());
+}

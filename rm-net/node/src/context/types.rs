@@ -17,7 +17,7 @@ use rm_types::{ByteRangeType, IdRangeType, PathType, SemaphoreType, SequenceType
 
 /// The type ID that represents objects in access rules.
 #[cfg(feature = "txn")]
-pub(crate) const OBJECT_TYPE: TypeId = TypeId(7);
+pub(crate) const OBJECT_TYPE: TypeId = rm_core::access::OBJECT_TYPE;
 /// The type name that represents objects in access rules.
 pub const OBJECT_TYPE_NAME: &str = "object";
 

@@ -44,6 +44,9 @@ pub trait NodeExt {
     /// Returns `true` if access rules are configured.
     fn has_rules(&self) -> bool;
 
+    /// Returns the current access rules.
+    fn rules(&self) -> Arc<rm_core::access::Rules>;
+
     /// Sends a query to another member of the cluster.
     fn ask_member(
         &self,
@@ -90,6 +93,10 @@ impl NodeExt for Node {
 
     fn has_rules(&self) -> bool {
         Self::has_rules(self)
+    }
+
+    fn rules(&self) -> Arc<rm_core::access::Rules> {
+        Self::rules(self)
     }
 
     fn ask_member(

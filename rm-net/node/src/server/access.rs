@@ -122,7 +122,7 @@ impl Server {
             Query::List { .. } | Query::Top { .. } if !self.has_rules_for(&peer.identity) => Ok(()),
             Query::List { .. } | Query::Top { .. } => {
                 let rules = self.context.rules.present();
-                rules.check_any(&peer.identity, Action::Inspect)
+                rules.check_any_resource(&peer.identity, Action::Inspect)
             }
             Query::Unknown => Ok(()),
         }
