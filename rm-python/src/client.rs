@@ -7,6 +7,7 @@ use pyo3::prelude::*;
 use pyo3::types::PyTuple;
 use rm_core::id::BadName;
 use rm_core::session::lease::{LEASE_MAX, LEASE_MIN};
+use rm_node::mask_password;
 use rm_node::{Address, Client, ConnectError};
 use rm_process::Unpoisoned as _;
 
@@ -49,6 +50,7 @@ impl PyClient {
         reclaim_on_exit: bool,
     ) -> PyResult<Self> {
         let endpoints: Vec<String> = checked(endpoints.as_any())?;
+        let endpoints: Vec<_> = endpoints.iter().map(|list| mask_password(list)).collect();
         let endpoints = endpoints.iter().flat_map(|list| list.split(','));
         let endpoints: Vec<_> = endpoints.map(|it| it.trim().to_owned()).collect();
         for endpoint in &endpoints {

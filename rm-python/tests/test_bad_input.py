@@ -14,6 +14,18 @@ def test_malformed_address(endpoint):
         rmlock.Client(endpoint)
 
 
+@pytest.mark.parametrize("separator", ["", "@", ",", "/", ":"])
+def test_password_in_an_address_is_masked(monkeypatch: pytest.MonkeyPatch, separator: str) -> None:
+    endpoints = f"127.0.0.1:1,rm://app:hunter{separator}hunter@127.0.0.1:1"
+    with pytest.raises(rmlock.InvalidArgument, match="not a valid address") as given:
+        rmlock.Client(endpoints)
+    monkeypatch.setenv("RM_ENDPOINTS", endpoints)
+    client = rmlock.Client()
+    with pytest.raises(rmlock.Error, match="not a valid address") as discovered:
+        client.connect()
+    assert "hunter" not in f"{given.value} {discovered.value} {client!r}"
+
+
 @pytest.mark.parametrize(
     ("setting", "value"),
     [("name", ""), ("lease", 0.1), ("lease", math.inf), ("connect_timeout", -1)],

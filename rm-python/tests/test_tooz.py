@@ -125,3 +125,12 @@ def test_heartbeat_reports_whether_the_lock_is_held(driver, name):
 def test_unrepresentable_argument(driver, text, blocking):
     with pytest.raises(tooz.ToozError):
         driver.get_lock(text).acquire(blocking)
+
+
+@pytest.mark.parametrize("separator", ["", "@", ",", "/", ":", "?", "#", "?name=", "&"])
+@pytest.mark.parametrize("start", ["rm://", "rm://?endpoint="])
+def test_password_in_the_url_is_not_repeated(start: str, separator: str) -> None:
+    url = f"{start}app:hunter{separator}hunter@127.0.0.1:1"
+    with pytest.raises(tooz.ToozError) as raised, started(url):
+        pass
+    assert "hunter" not in f"{raised.value} {raised.value.__cause__}"

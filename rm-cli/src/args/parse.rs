@@ -2,7 +2,7 @@
 //! sentence, so that it fits both text and JSON output.
 
 use std::convert::Infallible;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::ops::RangeInclusive;
 use std::os::unix::ffi::OsStringExt;
 use std::time::Duration;
@@ -13,6 +13,7 @@ use rm_core::command::REASON_BYTES_MAX;
 use rm_core::id::{BadName, ResourceKey, TypeId};
 use rm_core::resource::ResourceType as _;
 use rm_dlm::DlmType;
+use rm_node::mask_password;
 use rm_rwlock::RwLockType;
 use rm_types::{ByteRangeType, PathType, SemaphoreType};
 
@@ -35,15 +36,16 @@ pub(crate) fn parse<P: Parser>() -> Result<P, Exit> {
 }
 
 /// Makes `command` treat empty environment variables as unset. Compose files, systemd units and CI
-/// systems often set unconfigured variables to the empty string.
+/// systems often set unconfigured variables to the empty string. Also keeps `--help` from showing a
+/// variable that contains a password.
 pub(crate) fn without_empty(command: Command) -> Command {
-    let is_empty = |arg: &Arg| {
+    command.mut_args(|arg: Arg| {
         let value = arg.get_env().and_then(std::env::var_os);
-        value.is_some_and(|value| value.is_empty())
-    };
-    command.mut_args(|arg| match is_empty(&arg) {
-        true => arg.env(None::<&str>),
-        false => arg,
+        match value.as_deref().map(OsStr::to_string_lossy) {
+            Some(value) if value.is_empty() => arg.env(None::<&str>),
+            Some(value) if mask_password(&value) != value => arg.hide_env_values(true),
+            _ => arg,
+        }
     })
 }
 
@@ -62,12 +64,39 @@ pub(crate) fn refuse(error: &clap::Error) -> Exit {
         let line = serde_json::json!({ "error": in_one_line(error), "hint": hint });
         output::print_error(&line.to_string());
     } else {
-        drop(error.print());
+        match masked_text(error) {
+            Some(text) => output::print_error(text.trim_end()),
+            None => drop(error.print()),
+        }
         if let Some(source) = source {
             output::print_error(&format!("note: {source}"));
         }
     }
     Exit::USAGE
+}
+
+/// Returns the text of `error` without the password that it quotes, or `None` if it quotes none.
+fn masked_text(error: &clap::Error) -> Option<String> {
+    let kinds = [
+        ContextKind::InvalidValue,
+        ContextKind::InvalidSubcommand,
+        ContextKind::InvalidArg,
+    ];
+    let quoted = kinds
+        .into_iter()
+        .find_map(|kind| error.get(kind))?
+        .to_string();
+    // Clap splits a list at commas, so it may quote only a part of a password.
+    let is_quoted = |part: &str| part == quoted || part.ends_with(&format!("={quoted}"));
+    let variable = variable_of(error).and_then(std::env::var_os);
+    let given = std::env::args_os().skip(1).chain(variable);
+    let mut given = given.map(|text| text.to_string_lossy().into_owned());
+    let list = given.find(|text| text.split(',').any(is_quoted) && mask_password(text) != *text);
+    let whole = list.as_ref().unwrap_or(&quoted);
+    let masked = Some(mask_password(whole)).filter(|masked| masked != whole)?;
+    let text = error.render().to_string();
+    let text = text.replace(&format!("'{quoted}'"), &format!("'{masked}'"));
+    Some(text.replace(&format!(" {quoted}'"), &format!(" {masked}'")))
 }
 
 /// Returns the name of the environment variable that supplied the rejected value, if any.
@@ -85,7 +114,7 @@ pub(crate) fn variable_name(flag: &str) -> String {
 
 /// Formats `error` as one line, without the usage text that follows it.
 pub(crate) fn in_one_line(error: &clap::Error) -> String {
-    let text = error.render().to_string();
+    let text = masked_text(error).unwrap_or_else(|| error.render().to_string());
     let text = text.strip_prefix("error: ").unwrap_or(&text);
     let lines = text.lines().map(str::trim);
     lines
@@ -102,6 +131,22 @@ pub(crate) fn name_of(name: OsString) -> Result<ResourceKey, BadName> {
 /// files end in a carriage return.
 pub(super) fn parse_address(text: &str) -> Result<String, Infallible> {
     Ok(text.trim().into())
+}
+
+/// Masks the credentials in a list of addresses that clap has split at commas. The result is one
+/// invalid address if there are any credentials.
+pub(crate) fn mask_passwords(addresses: &mut Vec<String>) {
+    let list = addresses.join(",");
+    let masked = mask_password(&list);
+    if masked != list {
+        *addresses = vec![masked];
+    }
+}
+
+/// Parses a flag that clap does not split at commas, and masks any credentials.
+#[cfg(any(feature = "etcd", feature = "http"))]
+pub(super) fn parse_whole_address(text: &str) -> Result<String, Infallible> {
+    Ok(mask_password(text.trim()))
 }
 
 /// The resource types that can be selected by name. Other types are selected by numeric ID.
@@ -134,10 +179,14 @@ pub(super) fn parse_object_server(text: &str) -> Result<(String, String), String
     let parts = parts.filter(|(name, _)| !name.trim().is_empty() && !name.contains(':'));
     let (name, address) = parts.ok_or("expected NAME=HOST:PORT, such as n2=10.0.0.2:7600")?;
     let address = address.trim();
-    address
-        .parse::<rm_node::Address>()
-        .map_err(|error| error.to_string())?;
-    Ok((name.trim().into(), address.into()))
+    match address.parse::<rm_node::Address>() {
+        Ok(_) => Ok((name.trim().into(), address.into())),
+        // The text may be the part of a password before a comma, so do not repeat it.
+        Err(rm_node::AddressError::Unknown { .. }) => {
+            Err("not a valid address: use NAME=HOST:PORT or NAME=unix:PATH".into())
+        }
+        Err(error) => Err(error.to_string()),
+    }
 }
 
 pub(super) fn parse_reason(text: &str) -> Result<String, String> {

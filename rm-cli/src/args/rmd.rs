@@ -11,6 +11,8 @@ use rm_node::client::DEFAULT_ENDPOINT;
 use super::TlsArgs;
 #[cfg(feature = "objects")]
 use super::parse::parse_object_server;
+#[cfg(any(feature = "etcd", feature = "http"))]
+use super::parse::parse_whole_address;
 use super::parse::{parse_address, parse_duration, parse_mode};
 use crate::args::agent;
 
@@ -119,12 +121,12 @@ pub(crate) struct Rmd {
     /// Serve the status page, metrics and health checks over HTTP at this address. For example,
     /// 127.0.0.1:7680
     #[cfg(feature = "http")]
-    #[arg(long, env = "RM_HTTP", value_name = "ADDR", value_parser = parse_address)]
+    #[arg(long, env = "RM_HTTP", value_name = "ADDR", value_parser = parse_whole_address)]
     pub(crate) http: Option<String>,
     /// Serve only /healthz, /readyz and /metrics at this address, such as 0.0.0.0:7681. They show
     /// no lock names, so any address is allowed without --insecure
     #[cfg(feature = "http")]
-    #[arg(long, env = "RM_HTTP_MONITORING", value_name = "ADDR", value_parser = parse_address)]
+    #[arg(long, env = "RM_HTTP_MONITORING", value_name = "ADDR", value_parser = parse_whole_address)]
     pub(crate) http_monitoring: Option<String>,
     /// Log level (off, error, warn, info, debug or trace), or a filter such as info,rm_net=debug
     #[arg(long, env = "RUST_LOG", value_name = "FILTER", default_value = "info")]
@@ -231,7 +233,7 @@ pub(crate) struct ClusterArgs {
         env = "RM_COORDINATOR",
         value_name = "WHICH",
         default_value = "standalone",
-        value_parser = parse_address,
+        value_parser = parse_whole_address,
         conflicts_with = "creditor"
     )]
     pub(crate) coordinator: String,
@@ -244,7 +246,7 @@ pub(crate) struct ClusterArgs {
     )]
     pub(crate) cluster: String,
     /// Address at which clients and other members reach this server [default: the listen address]
-    #[arg(long, env = "RM_ADVERTISE", value_name = "ADDR", value_parser = parse_address)]
+    #[arg(long, env = "RM_ADVERTISE", value_name = "ADDR", value_parser = parse_whole_address)]
     pub(crate) advertise: Option<String>,
     /// This server's share of the locks, relative to the other members (1 to 16)
     #[arg(long, env = "RM_WEIGHT", value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=16))]

@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 use rm_node::client::DEFAULT_ENDPOINT;
 use rm_node::{Address, Transport};
 
-use crate::args::agent;
+use crate::args::{agent, mask_passwords};
 use crate::io::exit::{Exit, Failure};
 
 /// The transport for all connections of this process. It is set once from the flags, before the
@@ -26,6 +26,8 @@ pub(crate) fn transport() -> &'static Transport {
 /// Returns the given addresses. If there are none, returns the address of this machine's agent, or
 /// the default server address if there is no agent.
 pub(crate) fn addresses(endpoints: &[String]) -> Result<Vec<String>, Failure> {
+    let mut endpoints = endpoints.to_vec();
+    mask_passwords(&mut endpoints);
     // Skip empty entries, which occur if `RM_ENDPOINTS` is set to the empty string.
     let mut addresses = Vec::new();
     for endpoint in endpoints.iter().filter(|endpoint| !endpoint.is_empty()) {

@@ -8,6 +8,7 @@ mod http;
 mod http_metrics;
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 mod memory;
+mod passwords;
 mod programs;
 #[cfg(target_os = "linux")]
 mod releases;

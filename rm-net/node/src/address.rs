@@ -16,6 +16,10 @@ use std::str::FromStr;
 
 use thiserror::Error;
 
+pub use self::password::mask_password;
+
+mod password;
+
 /// Prefix of Unix socket addresses.
 const UNIX: &str = "unix:";
 
@@ -88,7 +92,7 @@ pub enum AddressError {
          unix: and a path, such as unix:/run/rm/agent.sock"
     )]
     Unknown {
-        /// The rejected text.
+        /// The rejected text, with any user name and password masked.
         text: String,
     },
     /// The socket path exceeds the kernel's length limit.
@@ -124,11 +128,11 @@ impl FromStr for Address {
 fn unix(text: &str, name: &str) -> Result<Address, AddressError> {
     let path = name.strip_prefix('@');
     let bytes = path.map_or(name.len(), |name| name.len() + 1);
-    if bytes > UNIX_PATH_BYTES_MAX {
+    if bytes > UNIX_PATH_BYTES_MAX && !password::has_credentials(text) {
         let path = name.to_owned();
         return Err(AddressError::PathTooLong { path, bytes });
     }
-    if name.contains('\0') || path.unwrap_or(name).is_empty() {
+    if name.contains('\0') || password::has_credentials(text) || path.unwrap_or(name).is_empty() {
         return Err(unknown(text));
     }
     match path {
@@ -161,6 +165,7 @@ fn host_port(text: &str) -> Result<Address, AddressError> {
 
 fn unknown(text: &str) -> AddressError {
     // Truncate and escape the text, because it is arbitrary input that will be printed.
+    let text = mask_password(text);
     let text = text.chars().take(HOST_BYTES_MAX);
     let text = text.flat_map(|c| match c.is_control() {
         true => c.escape_default().collect::<Vec<_>>(),

@@ -19,6 +19,7 @@ use rm_core::session::{
 use rm_wire::frame::PacketCodec;
 use tokio_util::codec::{Decoder as _, Encoder as _};
 
+use crate::address::mask_password;
 use crate::error::{ConnectError, InspectError};
 use crate::peer::role::OPERATOR_PREFIX;
 use crate::sys::clock::BootClock;
@@ -98,6 +99,7 @@ impl Operator {
         address: &str,
         timeout: Duration,
     ) -> Result<Self, ConnectError> {
+        let address = &mask_password(address);
         let unreachable = |last: String| ConnectError::Unreachable {
             endpoints: address.into(),
             last,

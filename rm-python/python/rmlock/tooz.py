@@ -31,6 +31,7 @@ _OPTIONS = ("endpoint", "name", *_FLAG_OPTIONS, *_DURATION_OPTIONS, *_TLS_OPTION
 # The URL options of other drivers, and their equivalents. This driver has no groups or leaders.
 _ALIASES = {"timeout": "connect_timeout", "lock_timeout": "lease"}
 _IGNORED_OPTIONS = ("membership_timeout", "leader_timeout")
+_URL_OPTIONS = (*_OPTIONS, *_ALIASES, *_IGNORED_OPTIONS)
 
 
 class _Hold(NamedTuple):
@@ -182,11 +183,27 @@ def _key(name: str | bytes) -> bytes:
     return key[: _NAME_BYTES_MAX - len(digest)] + digest
 
 
+def _has_credentials(url: SplitResult) -> bool:
+    """Also detects a password that contains `/`, `?` or `#`, which end the host part of a URL."""
+    if "@" in url.netloc + url.fragment or (url.netloc and "@" in url.path):
+        return True
+    if "@" not in url.query:
+        return False
+    has_port = not url.netloc or url.netloc.rpartition(":")[2].isdigit()
+    names = (name for name, _ in parse_qsl(url.query, keep_blank_values=True))
+    return not has_port or any(name not in _URL_OPTIONS for name in names)
+
+
 def _create_client(url: SplitResult, options: dict[str, Any]) -> rmlock.Client:
+    if _has_credentials(url):
+        raise ValueError(
+            "the URL seems to contain a user name or password, which rm does not use: write "
+            f"rm://HOST:PORT, with only the options {', '.join(_OPTIONS)}"
+        )
     given = {option: values[-1] for option, values in options.items()}
     # Services pass keyword arguments that are meant for other drivers, so check only the URL.
     for option, value in parse_qsl(url.query, keep_blank_values=True):
-        if option not in (*_OPTIONS, *_ALIASES, *_IGNORED_OPTIONS):
+        if option not in _URL_OPTIONS:
             raise ValueError(f"unknown option '{option}': use {', '.join(_OPTIONS)}")
         if not value:
             raise ValueError(f"the option '{option}' needs a value")

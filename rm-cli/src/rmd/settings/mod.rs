@@ -14,9 +14,10 @@ use clap::builder::ArgAction;
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, CommandFactory as _, FromArgMatches as _};
+use rm_node::mask_password;
 
 use self::file::{File, FileEntry, FileValue};
-use crate::args::{Rmd, in_one_line, variable_name, without_empty};
+use crate::args::{Rmd, in_one_line, mask_passwords, variable_name, without_empty};
 use crate::io::exit::{Exit, Failure};
 
 mod file;
@@ -30,6 +31,16 @@ const ONCE: [&str; 7] = [
     "json",
     "help",
     "version",
+];
+/// Settings whose values contain addresses, in which a password must be masked.
+const ADDRESSES: [&str; 7] = [
+    "listen",
+    "creditor",
+    "coordinator",
+    "advertise",
+    "homes",
+    "http",
+    "http-monitoring",
 ];
 /// Settings that take effect on reload, without a restart.
 const LIVE: [&str; 2] = ["log", "rules"];
@@ -111,7 +122,9 @@ impl DaemonSettings {
         let told = keys(&command())
             .map(|arg| told(arg, &matches, path.map(PathBuf::as_path), &lines))
             .collect();
-        let args = Rmd::from_arg_matches(&matches).map_err(SettingsError::Usage)?;
+        let mut args = Rmd::from_arg_matches(&matches).map_err(SettingsError::Usage)?;
+        mask_passwords(&mut args.listen);
+        mask_passwords(&mut args.creditor);
         Ok(Self { args, told })
     }
 
@@ -397,7 +410,10 @@ fn told(
     let raw = matches.get_raw(id);
     let value = raw.map(|words| {
         let words: Vec<_> = words.map(OsStr::to_string_lossy).collect();
-        words.join(",")
+        match ADDRESSES.contains(&&*key) {
+            true => mask_password(&words.join(",")),
+            false => words.join(","),
+        }
     });
     let defaults = arg.get_default_values().iter().map(AsRef::<OsStr>::as_ref);
     let is_customized = source != SettingSource::Default

@@ -14,6 +14,7 @@ use rm_core::session::lease::{LEASE_DEFAULT, LEASE_MAX, LEASE_MIN};
 use rm_process::FixedPath;
 
 use super::Node;
+use crate::address::mask_password;
 use crate::context::domain::DomainLimits;
 use crate::context::types::TypeList;
 use crate::data_dir::IfEmpty;
@@ -111,7 +112,7 @@ impl NodeBuilder {
     /// ([`insecure`](Self::insecure)).
     #[must_use]
     pub fn listen(mut self, address: impl Into<String>) -> Self {
-        self.listen.push(address.into());
+        self.listen.push(mask_password(&address.into()));
         self
     }
 
@@ -183,7 +184,7 @@ impl NodeBuilder {
     /// ```
     #[must_use]
     pub fn creditor(mut self, address: impl Into<String>) -> Self {
-        self.creditors.push(address.into());
+        self.creditors.push(mask_password(&address.into()));
         self
     }
 
@@ -210,7 +211,7 @@ impl NodeBuilder {
     /// `10.0.0.1:7600`. The default is the listen address.
     #[must_use]
     pub fn advertise(mut self, address: impl Into<String>) -> Self {
-        self.advertise = Some(address.into());
+        self.advertise = Some(mask_password(&address.into()));
         self
     }
 
@@ -273,7 +274,9 @@ impl NodeBuilder {
     #[must_use]
     pub fn object_server(mut self, node: impl Into<String>, address: impl Into<String>) -> Self {
         let settings = self.objects.get_or_insert_default();
-        settings.servers.push((node.into(), address.into()));
+        settings
+            .servers
+            .push((node.into(), mask_password(&address.into())));
         self
     }
 

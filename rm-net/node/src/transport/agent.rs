@@ -41,7 +41,7 @@ pub fn default_agent_socket() -> PathBuf {
 #[must_use]
 pub fn discover_endpoints() -> Vec<String> {
     let listed = env::var_os("RM_ENDPOINTS").unwrap_or_default();
-    let listed = listed.to_string_lossy();
+    let listed = crate::address::mask_password(&listed.to_string_lossy());
     let listed = listed.split(',').map(str::trim).filter(|it| !it.is_empty());
     let mut found: Vec<_> = listed.map(str::to_owned).collect();
     if found.is_empty() {
