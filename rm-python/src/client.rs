@@ -7,7 +7,7 @@ use pyo3::prelude::*;
 use pyo3::types::PyTuple;
 use rm_core::id::BadName;
 use rm_core::session::lease::{LEASE_MAX, LEASE_MIN};
-use rm_node::mask_password;
+use rm_node::internal::mask_password;
 use rm_node::{Address, Client, ConnectError};
 use rm_process::Unpoisoned as _;
 

@@ -13,7 +13,7 @@ use rm_core::command::REASON_BYTES_MAX;
 use rm_core::id::{BadName, ResourceKey, TypeId};
 use rm_core::resource::ResourceType as _;
 use rm_dlm::DlmType;
-use rm_node::mask_password;
+use rm_node::internal::mask_password;
 use rm_rwlock::RwLockType;
 use rm_types::{ByteRangeType, PathType, SemaphoreType};
 

@@ -84,8 +84,9 @@ pub enum AcquireError {
     /// request exceeds the resource's total credit, or the creditor's version is too old to know
     /// the resource type.
     #[error(
-        "refused by the server: a limit was reached, the request exceeds the resource's \
-         capacity, or the server is too old for this type of lock"
+        "refused by the server: a limit was reached (see the server's settings resources-max, \
+         session-resources-max and wants-max), the request exceeds the resource's capacity, or \
+         the server is too old for this type of lock"
     )]
     Refused,
     /// The request conflicts with a guard or an earlier request of its own lock transaction.

@@ -56,8 +56,6 @@ mod server;
 mod sys;
 mod upstream;
 
-#[doc(hidden)]
-pub use self::address::mask_password;
 pub use self::client::{Client, ClientBuilder, DEFAULT_ENDPOINT};
 pub use self::error::{ConnectError, InspectError, StartError};
 pub use self::node::{Node, NodeBuilder, StopReport};

@@ -14,7 +14,7 @@ use clap::builder::ArgAction;
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, CommandFactory as _, FromArgMatches as _};
-use rm_node::mask_password;
+use rm_node::internal::mask_password;
 
 use self::file::{File, FileEntry, FileValue};
 use crate::args::{Rmd, in_one_line, mask_passwords, variable_name, without_empty};

@@ -249,7 +249,7 @@ fn servers_and_agents_refuse_requests_beyond_a_limit_and_name_the_setting() {
             let server = Daemon::start_with(&[role, &[&format!("--{key}=2")]].concat());
             let within = server.run(&["lock", "a", "b", "--", "true"]);
             assert_eq!(code(&within), Some(0), "{key}: {}", stderr(&within));
-            let beyond = server.run(&["lock", "a", "b", "c", "--", "true"]);
+            let beyond = server.run(&["lock", "c", "d", "e", "--", "true"]);
             assert_eq!(code(&beyond), Some(75), "{key} {role:?}");
             assert!(stderr(&beyond).contains(key), "{}", stderr(&beyond));
         }

@@ -246,6 +246,14 @@ mod tests {
     }
 
     #[test]
+    fn view_with_promises_of_release_6f68bc45_is_read_and_written_unchanged() {
+        let text = r#"{"format":2,"epoch":3676730,"founded":3676729,"origin":{"run":14450357345637406635,"epoch":3676729,"former_lease_ms":0},"lease_ms":15000,"members":[{"name":"a","reg":3,"address":"127.0.0.1:33073","state":"full","weight":1},{"name":"b","reg":6,"address":"127.0.0.1:34363","state":"full","weight":1}]}"#;
+        let view = to_view(text.as_bytes()).expect("a view");
+        assert_eq!(view.members().len(), 2);
+        assert_eq!(String::from_utf8_lossy(&of_view(&view)), text);
+    }
+
+    #[test]
     fn record_round_trips() {
         for state in [RecordState::Full, RecordState::Leaving, RecordState::Left] {
             let record = Record {

@@ -38,7 +38,7 @@ pub use crate::server::fd_budget::{for_clients, is_short};
 pub use crate::server::lending::links::BROKEN_LINK;
 
 // System helpers that `rmd` and `rmctl` share with the library so that they behave the same way.
-pub use crate::address::is_loopback;
+pub use crate::address::{is_loopback, mask_password};
 pub use crate::sys::durable::sync_dir;
 pub use crate::sys::executor::available;
 pub use crate::sys::process_identity::host_name;
