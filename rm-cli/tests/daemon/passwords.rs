@@ -2,8 +2,9 @@
 
 use std::process::Command;
 
+use rm_net::{Client, Node, Operator};
 use rm_test_support::cli::{RMD, rmctl};
-use rm_test_support::process::{code, finish, program, stderr, stdout};
+use rm_test_support::process::{TIMEOUT, code, finish, program, stderr, stdout};
 
 const WORD: &str = "hunter";
 
@@ -86,5 +87,34 @@ fn rmd_masks_passwords_from_flags_variables_and_files() {
                 run_masked(command);
             }
         }
+    }
+}
+
+#[tokio::test]
+async fn builders_and_their_errors_mask_passwords() {
+    for address in ADDRESSES {
+        let client = Client::builder().endpoint(address);
+        let node = Node::builder()
+            .listen(address)
+            .creditor(address)
+            .advertise(address);
+        #[cfg(feature = "objects")]
+        let node = node.object_server("n2", address);
+        let texts = [
+            format!("{client:?} {node:?}"),
+            format!(
+                "{:?}",
+                address.parse::<rm_net::Address>().expect_err("invalid")
+            ),
+            format!("{:?}", client.connect().await.expect_err("invalid")),
+            format!("{:?}", node.start().await.expect_err("invalid")),
+            format!(
+                "{:?}",
+                Operator::connect(address, TIMEOUT)
+                    .await
+                    .expect_err("invalid")
+            ),
+        ];
+        assert!(!texts.concat().contains(WORD), "{texts:#?}");
     }
 }

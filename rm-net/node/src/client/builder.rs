@@ -16,6 +16,7 @@ use rm_core::session::packet::{EARLY_ITEMS_MAX, HelloOptions, Predecessor};
 use rm_rwlock::{RwCredit, RwLockType};
 
 use super::{Client, DEFAULT_ENDPOINT};
+use crate::address::mask_password;
 use crate::context::client_options::ClientOptions;
 use crate::context::domain::{DomainLimits, start};
 use crate::context::types::TypeList;
@@ -118,7 +119,7 @@ impl ClientBuilder {
     /// reconnects to the same socket even if the working directory changes.
     #[must_use]
     pub fn endpoint(mut self, endpoint: impl Into<String>) -> Self {
-        self.endpoints.push(endpoint.into());
+        self.endpoints.push(mask_password(&endpoint.into()));
         self
     }
 
