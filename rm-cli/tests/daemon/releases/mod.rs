@@ -115,8 +115,9 @@ mod objects {
     }
 }
 
+/// The release also listed clients whose work outlives their process, so its list is not trusted.
 #[tokio::test]
-async fn state_file_still_names_the_previous_client() {
+async fn state_file_is_accepted_but_proves_no_exit() {
     let record = |text: &str| -> Value {
         serde_json::from_str(text.lines().nth(1).expect("a record")).expect("JSON")
     };
@@ -135,7 +136,8 @@ async fn state_file_still_names_the_previous_client() {
         .await
         .expect("connected");
     let new = record(&fs::read_to_string(&path).expect("read"));
-    assert_eq!(new["clients"][1], old["clients"][0]);
+    assert_ne!(new["clients"][0], old["clients"][0]);
+    assert!(new["clients"][1].is_null(), "{new}");
 }
 
 /// The file holds readings of a clock that starts at boot, so its leases may or may not have expired.
