@@ -65,8 +65,8 @@ pub(crate) struct Rmd {
     /// directory]
     #[arg(long, env = "RM_DATA_DIR", value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
-    /// If the data directory is empty, wait for one lease and for the next minute before granting
-    /// locks, in case the directory was lost. Set this in production
+    /// If the data directory is empty, or etcd has no record of the cluster, wait for old leases
+    /// and for the next minute before granting locks, in case data was lost. Set this in production
     #[arg(long, env = "RM_WAIT_IF_EMPTY", value_parser = BoolishValueParser::new())]
     pub(crate) wait_if_empty: bool,
     /// Store transactional objects in the data directory (see 'rmctl txn')
@@ -259,6 +259,10 @@ pub(crate) struct ClusterArgs {
     /// --member-promises wait for this before they create a cluster. Never run it automatically
     #[arg(long, conflicts_with = "check_config")]
     pub(crate) confirm_stopped: bool,
+    /// Change the lease of a stopped cluster to --lease, and exit. If the new lease is shorter,
+    /// first wait for the difference
+    #[arg(long, conflicts_with_all = ["check_config", "confirm_stopped"])]
+    pub(crate) change_lease: bool,
     /// Prefix of the etcd keys, in place of /rm/NAME/
     #[arg(long, env = "RM_ETCD_PREFIX", value_name = "PREFIX")]
     pub(crate) etcd_prefix: Option<String>,
@@ -310,10 +314,11 @@ The log goes to standard error. Its format is set by --log-format, not by
 
 Exit status:
   0   shut down on request
+  1   --confirm-stopped or --change-lease was refused
   64  invalid arguments
   71  cannot listen on an address
   73  the data directory cannot be used
-  75  --confirm-stopped cannot write to etcd
+  75  --confirm-stopped or --change-lease cannot use etcd
   78  invalid configuration, or a warning with --check-config --strict";
 
 #[cfg(test)]

@@ -1,17 +1,39 @@
 //! `rmd --confirm-stopped`: records in etcd that no member is running without contact with etcd.
+//!
+//! The command first queries the members of the stored view, and refuses if one of them contradicts
+//! the confirmation. A member that does not answer proves nothing, so the operator stays
+//! responsible for it.
 
-use super::plan::Coordinator;
+use std::time::Duration;
+
+use rm_core::inspect::{Answer, MembersView, NodeRole, Query};
+use rm_node::Operator;
+use rm_node::etcd::{CoordinatorError, EtcdConfig};
+use rm_node::transport::Transport;
+use tokio::task::JoinSet;
+
+use super::plan::{Coordinator, transport};
 use super::settings::DaemonSettings;
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::Output;
+use crate::io::output::{Output, escape_text};
+
+/// The timeout for connecting to a member, and for its answer.
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) async fn run(settings: &DaemonSettings, output: Output) -> Result<Exit, Failure> {
-    let Coordinator::Etcd(config) = Coordinator::of(settings)? else {
-        let failure = Failure::new(Exit::CONFIG, "--confirm-stopped applies only to a cluster");
-        return Err(failure.hint("use a member's --config, or its --coordinator and --cluster"));
-    };
-    let confirmed = config.confirm_stopped().await;
-    confirmed.map_err(|error| Failure::new(Exit::UNAVAILABLE, error))?;
+    let config = cluster_of(settings, "--confirm-stopped")?;
+    let unavailable = |error| Failure::new(Exit::UNAVAILABLE, error);
+    // Only the etcd settings are required, so the server's TLS files may be unreadable.
+    let transport = transport(settings).unwrap_or_default();
+    let running = running_without_etcd(&config, &transport).await;
+    if let Some(name) = running.map_err(unavailable)? {
+        let name = escape_text(&name);
+        let text =
+            format!("cannot confirm: the member '{name}' is granting locks without this etcd");
+        let failure = Failure::new(Exit::NOT_DONE, text);
+        return Err(failure.hint("restore the members' connection to etcd, or stop them"));
+    }
+    config.confirm_stopped().await.map_err(unavailable)?;
     let text = format!(
         "confirmed for {}: servers that are waiting, or that start within ten minutes, now form \
          the cluster",
@@ -19,4 +41,50 @@ pub(super) async fn run(settings: &DaemonSettings, output: Output) -> Result<Exi
     );
     output.notice("rmd", &text);
     Ok(Exit::OK)
+}
+
+/// Returns the etcd settings for the command `flag`, which applies only to a cluster.
+pub(super) fn cluster_of(settings: &DaemonSettings, flag: &str) -> Result<EtcdConfig, Failure> {
+    let Coordinator::Etcd(config) = Coordinator::of(settings)? else {
+        let failure = Failure::new(Exit::CONFIG, format!("{flag} applies only to a cluster"));
+        return Err(failure.hint("use a member's --config, or its --coordinator and --cluster"));
+    };
+    Ok(EtcdConfig::clone(&config))
+}
+
+/// Returns the name of a member whose membership is valid although it does not follow this etcd.
+async fn running_without_etcd(
+    config: &EtcdConfig,
+    transport: &Transport,
+) -> Result<Option<String>, CoordinatorError> {
+    let Some(view) = config.stored_view().await? else {
+        return Ok(None);
+    };
+    let mut queries = JoinSet::new();
+    for member in view.members() {
+        let (transport, member) = (transport.clone(), member.clone());
+        queries.spawn(async move {
+            let answer = ask(&transport, &member.address).await;
+            answer.filter(|it| it.role == NodeRole::Member && it.node.as_bytes() == member.name)
+        });
+    }
+    let mut answers = queries.join_all().await.into_iter().flatten();
+    // Read the view again, so that only a member of another etcd can have a newer one.
+    let stored = config.stored_view().await?.map(|it| it.epoch());
+    let running = answers.find(|it| {
+        let is_ahead = it.view.as_ref().map(|view| view.epoch()) > stored;
+        it.good_for > Some(Duration::ZERO) && (is_ahead || !it.coordinator.is_connected)
+    });
+    Ok(running.map(|it| it.node))
+}
+
+async fn ask(transport: &Transport, address: &str) -> Option<MembersView> {
+    let operator = Operator::connect_over(transport, address, TIMEOUT).await;
+    let mut operator = operator.ok()?;
+    let answer = operator.ask(Query::Members).await;
+    operator.close().await;
+    match answer {
+        Ok(Answer::Members(members)) => Some(*members),
+        _ => None,
+    }
 }

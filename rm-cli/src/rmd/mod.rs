@@ -40,6 +40,8 @@ use crate::io::exit::{Exit, Failure};
 use crate::io::output::Output;
 use crate::io::signals::Signals;
 
+#[cfg(feature = "etcd")]
+mod change_lease;
 mod check;
 #[cfg(feature = "etcd")]
 mod confirm;
@@ -105,6 +107,10 @@ pub(crate) async fn run(
     #[cfg(feature = "etcd")]
     if settings.args.cluster.confirm_stopped {
         return confirm::run(&settings, output).await;
+    }
+    #[cfg(feature = "etcd")]
+    if settings.args.cluster.change_lease {
+        return change_lease::run(&settings, output).await;
     }
     // Listen for SIGHUP before reading the rules, so that a later reload request is not missed.
     let deaf = |error| Failure::system("cannot listen for signals", &error);

@@ -289,7 +289,7 @@ fn read_password(path: &std::path::Path) -> Result<String, Failure> {
 }
 
 #[cfg(feature = "tls")]
-fn transport(settings: &DaemonSettings) -> Result<Transport, Failure> {
+pub(super) fn transport(settings: &DaemonSettings) -> Result<Transport, Failure> {
     let args = &settings.args;
     let keys = [
         "tls-cert",
@@ -302,7 +302,7 @@ fn transport(settings: &DaemonSettings) -> Result<Transport, Failure> {
 }
 
 #[cfg(not(feature = "tls"))]
-fn transport(settings: &DaemonSettings) -> Result<Transport, Failure> {
+pub(super) fn transport(settings: &DaemonSettings) -> Result<Transport, Failure> {
     settings.args.tls.transport()
 }
 

@@ -1,4 +1,5 @@
-//! Tests of clusters whose members cannot reach each other or cannot reach etcd.
+//! Tests of clusters whose members cannot reach each other or cannot reach etcd, and of the
+//! commands that change a stopped cluster.
 
 use std::process::Output;
 use std::time::{Duration, Instant};
@@ -6,9 +7,15 @@ use std::time::{Duration, Instant};
 use rm_net::testing::Etcd;
 use rm_test_support::cli::{Daemon, RMD, objects};
 use rm_test_support::process::{TIMEOUT, code, finish, program, stderr, stdout};
+use rm_test_support::proxy::{Cable, Proxy};
+use rustix::process::Signal;
 
 fn start(etcd: &Etcd, name: &str, more: &[&str]) -> Daemon {
-    let coordinator = format!("etcd={}", etcd.endpoint());
+    start_at(&etcd.endpoint(), name, more)
+}
+
+fn start_at(etcd: &str, name: &str, more: &[&str]) -> Daemon {
+    let coordinator = format!("etcd={etcd}");
     let flags = [
         "--coordinator",
         &coordinator,
@@ -41,11 +48,16 @@ fn until_active(server: &Daemon, members: usize) {
     });
 }
 
-fn confirm_stopped(etcd: &Etcd) {
+/// Runs an `rmd` command that changes the cluster and exits.
+fn administer(etcd: &Etcd, flags: &[&str]) -> Output {
     let mut command = program(&RMD);
     command.arg(format!("--coordinator=etcd={}", etcd.endpoint()));
-    command.arg("--confirm-stopped");
-    let output = finish(command);
+    command.args(flags);
+    finish(command)
+}
+
+fn confirm_stopped(etcd: &Etcd) {
+    let output = administer(etcd, &["--confirm-stopped"]);
     assert_eq!(code(&output), Some(0), "{}", stderr(&output));
 }
 
@@ -127,6 +139,60 @@ fn confirmation_of_an_older_release_counts_only_for_a_waiting_server() {
     let confirm = || drop(etcd.ctl(&["put", "/rm/default/confirmed-stopped", r#"{"format":1}"#]));
     confirm();
     assert_confirmation_is_ignored(&etcd, confirm);
+}
+
+#[test]
+fn confirmation_is_refused_while_members_run_without_etcd() {
+    let Some(etcd) = Etcd::start() else { return };
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let proxy = runtime.block_on(Proxy::to(&etcd.endpoint()));
+    confirm_stopped(&etcd);
+    let servers = ["a", "b"].map(|name| start_at(&proxy.endpoint, name, &["--member-promises"]));
+    servers.iter().for_each(|server| until_active(server, 2));
+    proxy.set(Cable::Cut);
+    until(&servers[0], &["doctor", "--watch", "0"], |output| {
+        stdout(output).contains("cannot be reached")
+    });
+    let output = administer(&etcd, &["--confirm-stopped"]);
+    assert_eq!(code(&output), Some(1), "{}", stderr(&output));
+    assert!(stderr(&output).contains("is granting locks without this etcd"));
+}
+
+#[test]
+fn lease_changes_only_without_members_and_then_binds_them() {
+    let Some(etcd) = Etcd::start() else { return };
+    let change = |expected, text: &str| {
+        let output = administer(&etcd, &["--lease", "7s", "--change-lease"]);
+        assert_eq!(code(&output), Some(expected), "{}", stderr(&output));
+        assert!(stderr(&output).contains(text), "{}", stderr(&output));
+    };
+    change(1, "no record of this cluster");
+    let mut server = start(&etcd, "a", &["--drain-timeout", "30s"]);
+    until_active(&server, 1);
+    change(1, "has members (a)");
+    server.signal(Signal::TERM);
+    server.child.wait().expect("the server stops");
+    change(0, "from 6s to 7s");
+    change(0, "already 7s");
+    until(&start(&etcd, "a", &[]), &["members"], |output| {
+        stderr(output).contains("rmd --lease 6s --change-lease")
+    });
+}
+
+#[test]
+fn lease_is_not_changed_to_the_default_by_omission() {
+    let mut command = program(&RMD);
+    command.args(["--coordinator=etcd=127.0.0.1:0", "--change-lease"]);
+    assert_eq!(code(&finish(command)), Some(64));
+}
+
+#[test]
+fn member_with_wait_if_empty_does_not_create_a_cluster_immediately() {
+    let Some(etcd) = Etcd::start() else { return };
+    let server = start(&etcd, "a", &["--wait-if-empty"]);
+    until(&server, &["members"], |output| {
+        stderr(output).contains("because of --wait-if-empty")
+    });
 }
 
 #[test]

@@ -23,11 +23,12 @@ use crate::io::exit::{Exit, Failure};
 mod file;
 
 /// Flags that control a single invocation and are therefore not settings.
-const ONCE: [&str; 7] = [
+const ONCE: [&str; 8] = [
     "config",
     "check-config",
     "strict",
     "confirm-stopped",
+    "change-lease",
     "json",
     "help",
     "version",

@@ -38,7 +38,7 @@ use super::config::EtcdConfig;
 use super::detour::DetourQueue;
 use super::state::State;
 use super::value;
-use crate::data_dir::MemberDir;
+use crate::data_dir::{IfEmpty, MemberDir};
 use crate::error::etcd::CoordinatorError;
 use crate::sys::clock::BootClock;
 
@@ -97,12 +97,13 @@ impl EtcdCoordinator {
         config: EtcdConfig,
         node: NodeRecord,
     ) -> Result<(EtcdHandle, watch::Receiver<State>), CoordinatorError> {
-        Self::start_in(None, config, node)
+        Self::start_in(None, IfEmpty::Grant, config, node)
     }
 
     /// Like [`start`](Self::start), for a node that may have a data directory.
     pub(crate) fn start_in(
         dir: Option<&MemberDir>,
+        if_empty: IfEmpty,
         config: EtcdConfig,
         node: NodeRecord,
     ) -> Result<(EtcdHandle, watch::Receiver<State>), CoordinatorError> {
@@ -126,6 +127,10 @@ impl EtcdCoordinator {
             .above_epoch(dir.map_or(0, |dir| dir.standalone_epoch));
         if let Some(remembered) = dir.and_then(|dir| dir.remembered) {
             machine = machine.remembering(remembered);
+        }
+        match if_empty {
+            IfEmpty::Wait => machine = machine.wait_if_empty(),
+            IfEmpty::Grant => {}
         }
         let (state, states) = watch::channel(State {
             address: node.address,

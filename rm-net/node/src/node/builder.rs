@@ -239,6 +239,10 @@ impl NodeBuilder {
     /// An empty directory may have been lost while clients still hold locks. The server then waits
     /// for one lease and until the next minute, so that no lock gets two holders and no fencing
     /// token repeats. Holders that reconnect during the wait keep their locks.
+    ///
+    /// A cluster member waits before it creates a cluster on an empty etcd, for one lease plus the
+    /// membership lease, and until the next minute. If all earlier members have failed, it also
+    /// skips the epochs that an etcd restored from a backup may lack.
     #[must_use]
     pub const fn wait_if_empty(mut self, wait: bool) -> Self {
         self.if_empty = if wait { IfEmpty::Wait } else { IfEmpty::Grant };

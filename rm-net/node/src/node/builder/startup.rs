@@ -245,7 +245,8 @@ impl NodeBuilder {
             weight: self.weight.unwrap_or(1),
             lease: terms,
         };
-        let (handle, states) = EtcdCoordinator::start_in(dir.as_deref(), etcd.clone(), record)?;
+        let (handle, states) =
+            EtcdCoordinator::start_in(dir.as_deref(), self.if_empty, etcd.clone(), record)?;
         let executor = context.executor.clone();
         executor.spawn(tell(etcd, states.clone(), Arc::clone(&context.operators)));
         let (cluster, phase) = ClusterSessions::new(
