@@ -75,8 +75,7 @@ def test_request_after_a_failed_connection_tries_again(folder):
         (signal.SIGKILL, 0, rmlock.Unavailable),
         (signal.SIGKILL, 1, rmlock.Unavailable),
         (signal.SIGSTOP, 0, rmlock.Unavailable),
-        # The client has not noticed the failure yet.
-        (signal.SIGSTOP, 0.1, rmlock.Timeout),
+        (signal.SIGSTOP, 0.1, rmlock.Unavailable),
     ],
 )
 def test_request_to_a_failed_server_ends(fault, timeout, exception):

@@ -175,3 +175,23 @@ fn a_plain_agent_that_stops_returns_a_lock_only_after_its_holder_has_ended() {
         assert_eq!(exit_code(&mut agent), Some(0));
     }
 }
+
+#[test]
+fn noqueue_request_is_busy_during_a_grace_period() {
+    program::prepare();
+    // Unlike the port, the socket stays the same after the restart.
+    let dir = tempfile::tempdir().expect("a directory");
+    let socket = format!("unix:{}/socket", dir.path().display());
+    let flags = ["--lease", "120s", "--listen", &socket];
+    let mut server = Daemon::start_with(&flags);
+    let port = std::mem::replace(&mut server.address, socket.clone());
+    let host = host(&server);
+    server.address = port;
+    let mut program = Program::join(&host);
+    // This client never claims its lock, so the grace period lasts for a whole lease.
+    let absent = server.hold(&["x"], "read line");
+    absent.signal(Signal::STOP);
+    server.kill_and_start_again_with(&flags);
+    eventually("the agent has reconnected", || program.try_lock() == "busy");
+    absent.signal(Signal::CONT);
+}

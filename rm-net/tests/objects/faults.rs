@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use rm_net::objects::{CommitError, TransactionOutcome};
 use rm_net::{Client, Node};
+use rm_test_support::proxy::Cable;
 
-use crate::servers::{ObjectServers, address, block_database_writes, until};
+use crate::servers::{ObjectServers, Proxied, address, block_database_writes, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn server_on_a_copy_of_another_servers_directory_joins_no_transaction() {
@@ -194,4 +195,20 @@ async fn server_with_deleted_database_reports_it_and_rejects_writes() {
         panic!("{lost:?}");
     };
     assert!(text.contains("is gone or was replaced"), "{text}");
+}
+
+#[tokio::test]
+async fn snapshot_from_an_unresponsive_server_is_unavailable() {
+    let server = Proxied::start().await;
+    let client = Client::connect(&server.proxy.endpoint).await;
+    let client = client.expect("connected");
+    let object = client.object("n1:a").expect("a name");
+    client.snapshot([&object]).await.expect("read");
+    server.proxy.set(Cable::Held);
+    let read = client.snapshot([&object]);
+    let read = read.timeout(Duration::from_millis(20)).await;
+    assert!(
+        matches!(read, Err(CommitError::Unavailable { .. })),
+        "{read:?}"
+    );
 }

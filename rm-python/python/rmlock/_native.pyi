@@ -14,6 +14,7 @@ __all__ = [
     "Semaphore",
     "Tls",
     "clients",
+    "take_warnings",
 ]
 
 _T = TypeVar("_T")
