@@ -58,8 +58,8 @@ impl EtcdConfig {
     ///
     /// # Errors
     ///
-    /// Fails if `lease` is invalid, if the cluster does not exist, if it has members, or if a member
-    /// joins during the wait. Returns the last endpoint's error if no endpoint responds.
+    /// Fails if `lease` is invalid, if the cluster does not exist, if it has members, or if a
+    /// member joins during the wait. Returns the last endpoint's error if no endpoint responds.
     ///
     /// # Panics
     ///
