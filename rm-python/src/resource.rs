@@ -6,13 +6,11 @@ use std::time::Duration;
 use rm_core::id::ResourceKey;
 use rm_core::runtime::AcquireError;
 use rm_node::Client;
-use rm_node::internal::ClientExt as _;
 use rm_process::Unpoisoned as _;
 use rm_rwlock::{OwnedReadGuard, OwnedWriteGuard, RwLock};
 use rm_types::semaphore::OwnedPermit;
 
 use crate::connection::{LazyClient, ProcessConnection};
-use crate::warnings;
 
 /// A lock or semaphore. Unlike the library's handles, it stays usable after a `fork`.
 pub(crate) struct NamedResource {
@@ -98,7 +96,6 @@ impl NamedResource {
                 GrantedAccess::Write(granted!(lock.write_owned(), lock.try_write_owned()))
             }
             RequestedAccess::Units { units, total } => {
-                client.on_limit_warning(warnings::push);
                 let semaphore = client.semaphore(self.name.as_bytes(), total);
                 GrantedAccess::Units(granted!(
                     semaphore.acquire_owned(units),

@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use pyo3::prelude::*;
 use rm_core::inspect::{Answer, NodeRole, Query};
-use rm_node::internal::discover_endpoints;
+use rm_node::internal::{ClientExt as _, discover_endpoints};
 use rm_node::{Address, Client, ClientBuilder, TlsConfig, TlsFiles};
 
 use crate::arguments::checked;
 use crate::error::{ConnectFailure, invalid};
+use crate::warnings;
 
 /// The validated arguments of a client.
 pub(crate) struct ConnectSettings {
@@ -30,6 +31,14 @@ pub(crate) struct ConnectSettings {
 pub(crate) struct ConnectedClient {
     pub(crate) client: Client,
     pub(crate) caches: bool,
+}
+
+impl ConnectedClient {
+    fn new(client: Client, caches: bool) -> Self {
+        let early = client.on_warning(warnings::push);
+        early.into_iter().for_each(warnings::push);
+        Self { client, caches }
+    }
 }
 
 impl ConnectSettings {
@@ -52,14 +61,12 @@ impl ConnectSettings {
             let client = builder.clone().connect().await?;
             // In a cluster, only the member on the Unix socket would notice the exit.
             if self.cache.is_some() || !is_cluster(&client).await {
-                let caches = true;
-                return Ok(ConnectedClient { client, caches });
+                return Ok(ConnectedClient::new(client, true));
             }
             client.close().await;
         }
         let builder = builder.cache_for(Duration::ZERO);
-        let (client, caches) = (builder.connect().await?, false);
-        Ok(ConnectedClient { client, caches })
+        Ok(ConnectedClient::new(builder.connect().await?, false))
     }
 
     /// Returns the configured addresses, or else the discovered ones.

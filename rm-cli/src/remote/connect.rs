@@ -10,14 +10,14 @@ use std::time::Duration;
 use rm_core::coordination::LOST_PAST;
 use rm_node::client::DEFAULT_ENDPOINT;
 use rm_node::error::ConnectError;
-use rm_node::internal::{ClientBuilderExt as _, ConnectErrorExt as _, host_name};
+use rm_node::internal::{ClientBuilderExt as _, ClientExt as _, ConnectErrorExt as _, host_name};
 use rm_node::{Client, ClientBuilder};
 
 use super::endpoints::{addresses, transport};
 use super::servers::find_suspension;
 use super::wait_limit::CommandWait;
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::{Output, duration};
+use crate::io::output::{Output, duration, escape_text};
 
 /// Minimum connection timeout, which applies even if the command does not wait for locks.
 const CONNECT_TIMEOUT_MIN: Duration = Duration::from_secs(1);
@@ -97,6 +97,12 @@ impl SessionOptions {
                 known = addresses(endpoints)?;
             }
         };
+        // A full pipe must not block the client's thread, which renews the lease.
+        let runtime = tokio::runtime::Handle::current();
+        let notice = move |text: String| output.notice("rmctl", &escape_text(&text));
+        let early =
+            client.on_warning(move |text| drop(runtime.spawn_blocking(move || notice(text))));
+        early.into_iter().for_each(notice);
         if let Some((wanted, granted)) = self.lease.zip(client.lease())
             && let Some(notice) = lease_notice(wanted, granted)
         {

@@ -20,6 +20,7 @@ pub(crate) mod operator_state;
 pub(crate) mod peer_table;
 pub(crate) mod queries;
 pub(crate) mod types;
+mod warnings;
 
 use std::cell::{Cell, RefCell};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -49,6 +50,7 @@ use crate::context::limit_warnings::LimitWarnings;
 use crate::context::operator_state::OperatorState;
 use crate::context::peer_table::PeerTable;
 use crate::context::queries::PendingQueries;
+use crate::context::warnings::Warnings;
 use crate::peer::DISCONNECT_MAX;
 use crate::peer::node_state::SharedNodeState;
 use crate::peer::self_connections::SelfConnections;
@@ -120,7 +122,8 @@ pub(crate) struct NodeContext {
     /// The node's object server, if it stores objects.
     #[cfg(feature = "objects")]
     pub(crate) objects: Arc<OnceLock<Arc<dyn ObjectService>>>,
-    pub(crate) limit_warnings: LimitWarnings,
+    limit_warnings: LimitWarnings,
+    pub(crate) warnings: Warnings,
     /// Pending queries to peers.
     pub(crate) queries: PendingQueries,
     /// Limits the total number of pending wants (requests for credit) from all debtors.
@@ -198,6 +201,7 @@ impl NodeContext {
             #[cfg(feature = "objects")]
             objects: Arc::default(),
             limit_warnings: LimitWarnings::default(),
+            warnings: Warnings::default(),
             queries: PendingQueries::default(),
             wants: Mutex::default(),
             #[cfg(feature = "metrics")]

@@ -18,7 +18,7 @@ impl Warnings {
     fn of(client: &Client) -> Self {
         let warnings = Self::default();
         let list = Arc::clone(&warnings.0);
-        client.on_limit_warning(move |text| list.lock().expect("no panic").push(text));
+        client.on_warning(move |text| list.lock().expect("no panic").push(text));
         warnings
     }
 

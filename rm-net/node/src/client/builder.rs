@@ -373,8 +373,7 @@ impl ClientBuilder {
         match outcome {
             ClientPhase::Connected { .. } => {
                 let cluster = Arc::clone(&client.cluster);
-                let check = async move { cluster.check_services(1).await };
-                let looked = executor.run(check).await;
+                let looked = executor.run(cluster.check_services()).await;
                 looked.unwrap_or(Ok(())).map(|()| client)
             }
             ClientPhase::Connecting {

@@ -2,13 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
-use std::sync::{Mutex, OnceLock};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use rm_core::id::ResourceKey;
 use rm_core::time::Time;
 use rm_process::Unpoisoned as _;
 use rm_types::SemaphoreType;
+
+use super::NodeContext;
 
 /// Minimum interval between two warnings about the same disagreement.
 const REPEAT_AFTER: Duration = Duration::from_secs(600);
@@ -22,18 +24,16 @@ type Disagreement = (Vec<u8>, NonZeroU64, NonZeroU64);
 #[derive(Default)]
 pub(crate) struct LimitWarnings {
     logged_at: Mutex<BTreeMap<Disagreement, Time>>,
-    /// A function that also receives each warning, for programs that do not use `tracing`.
-    pub(crate) listener: OnceLock<Box<dyn Fn(String) + Send + Sync>>,
 }
 
-impl LimitWarnings {
+impl NodeContext {
     /// Warns that the semaphore `key` is also in use with the limit `other`.
-    pub(crate) fn warn(&self, now: Time, key: &ResourceKey, other: NonZeroU64) {
+    pub(crate) fn warn_of_limit(&self, now: Time, key: &ResourceKey, other: NonZeroU64) {
         let Some((name, own)) = SemaphoreType::split(key) else {
             return;
         };
         let (low, high) = (own.min(other), own.max(other));
-        if !self.admit(now, (name.to_vec(), low, high)) {
+        if !self.limit_warnings.admit(now, (name.to_vec(), low, high)) {
             return;
         }
         let name = String::from_utf8_lossy(name);
@@ -43,11 +43,11 @@ impl LimitWarnings {
             name.escape_debug()
         );
         tracing::warn!(target: "rm::lock", "{text}");
-        if let Some(listener) = self.listener.get() {
-            listener(text);
-        }
+        self.warnings.push(text);
     }
+}
 
+impl LimitWarnings {
     fn admit(&self, now: Time, disagreement: Disagreement) -> bool {
         let mut logged_at = self.logged_at.lock().unpoisoned();
         logged_at.retain(|_, at| now.since(*at) < REPEAT_AFTER);

@@ -1,17 +1,18 @@
 //! Methods of a client that only the project's own crates use.
 
+use std::sync::Arc;
+
 use crate::Client;
 
 /// Internal methods of [`Client`].
 pub trait ClientExt {
-    /// Passes each warning about a semaphore's limit to `listener`, on the client's thread. Only
-    /// the first call has an effect.
-    fn on_limit_warning(&self, listener: impl Fn(String) + Send + Sync + 'static);
+    /// Passes each later warning about mutual exclusion to `listener`, on the client's thread.
+    /// Returns the earlier warnings.
+    fn on_warning(&self, listener: impl Fn(String) + Send + Sync + 'static) -> Vec<String>;
 }
 
 impl ClientExt for Client {
-    fn on_limit_warning(&self, listener: impl Fn(String) + Send + Sync + 'static) {
-        let warnings = &self.context.limit_warnings;
-        warnings.listener.get_or_init(|| Box::new(listener));
+    fn on_warning(&self, listener: impl Fn(String) + Send + Sync + 'static) -> Vec<String> {
+        self.context.warnings.listen(Arc::new(listener))
     }
 }

@@ -270,7 +270,7 @@ impl Server {
             if notice == SemaphoreNotice::Held {
                 for other in check.held_limits {
                     let now = self.context.now();
-                    self.context.limit_warnings.warn(now, &key, other);
+                    self.context.warn_of_limit(now, &key, other);
                     self.warn_of_other_limit(&key, other);
                 }
             }

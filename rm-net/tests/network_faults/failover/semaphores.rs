@@ -26,7 +26,7 @@ async fn clients_of_different_roots_are_warned_of_their_limits() {
     let mut permits = Vec::new();
     for (client, limit) in clients.iter().zip([2, other]) {
         let tx = tx.clone();
-        client.on_limit_warning(move |text| drop(tx.send(text)));
+        client.on_warning(move |text| drop(tx.send(text)));
         permits.push(client.semaphore("slots", limit).acquire_owned(1).await);
     }
     for _ in &clients {

@@ -8,6 +8,10 @@
 //!   first gives up its loans.
 //! * Two services are running, and both would grant the same lock. The borrower gives up its loans
 //!   and stays disconnected until only one service responds.
+//!
+//! A new client surveys its endpoints too, and fails if it finds two services. The exception is a
+//! client of the oldest service behind a single endpoint. That client only reports the error, so
+//! that a replica that is added by mistake does not stop all new clients.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -75,7 +79,7 @@ impl ClusterSessions {
         let mut met = self.others.met.subscribe();
         met.mark_changed();
         // A client's builder makes the first check.
-        if self.below.is_some() && self.check_services(1).await.is_err() {
+        if self.below.is_some() && self.survey(1).await.conflict().is_some() {
             self.wait_out_conflict().await;
         }
         let mut reported: Option<Arc<View>> = None;
@@ -105,21 +109,23 @@ impl ClusterSessions {
         } else {
             tracing::warn!(target: LOG_TARGET, endpoints, "{REPLACED}");
         }
+        self.context.warnings.push(REPLACED.into());
     }
 
     /// Keeps the borrower disconnected while two services respond. Returns `false` if only one did.
     async fn wait_out_conflict(self: &Arc<Self>) -> bool {
-        let Err(error) = self.check_services(SURVEY_CONNECTIONS).await else {
+        let Some(error) = self.survey(SURVEY_CONNECTIONS).await.conflict() else {
             return false;
         };
         tracing::error!(target: LOG_TARGET, %error, "disconnecting until only one lock service responds");
         *self.others.conflict.lock().unpoisoned() = Some(error.clone());
+        self.context.warnings.push(error.to_string());
         self.give_up_loans(&error.to_string());
         loop {
             let peers = self.context.peers.all();
             (peers.iter().filter(|peer| !peer.is_creditor())).for_each(|peer| peer.hang_up());
             tokio::time::sleep(ASK_AFTER_MAX).await;
-            if self.check_services(SURVEY_CONNECTIONS).await.is_ok() {
+            if self.survey(SURVEY_CONNECTIONS).await.conflict().is_none() {
                 break;
             }
         }
@@ -134,63 +140,80 @@ impl ClusterSessions {
         }
     }
 
-    /// Checks that all servers that respond promptly belong to the same lock service. Makes
-    /// `connections` connections to each address of each endpoint.
-    pub(crate) async fn check_services(
-        self: &Arc<Self>,
-        connections: usize,
-    ) -> Result<(), ConnectError> {
-        let compared = tokio::time::timeout(SURVEY_TIMEOUT, self.survey(connections)).await;
-        compared.unwrap_or(Ok(()))
+    /// Checks that a newly connected client may use its lock service.
+    pub(crate) async fn check_services(self: Arc<Self>) -> Result<(), ConnectError> {
+        let survey = self.survey(1).await;
+        let Some(error) = survey.conflict() else {
+            return Ok(());
+        };
+        let own = self.newest.borrow().clone();
+        let has_oldest = (own.zip(survey.0.first()))
+            .is_some_and(|(own, oldest)| !own.is_of_other_service(&oldest.view));
+        if self.endpoints.len() > 1 || !has_oldest {
+            return Err(error);
+        }
+        tracing::error!(target: LOG_TARGET, %error, "using the oldest of several lock services");
+        self.context.warnings.push(error.to_string());
+        Ok(())
     }
 
-    async fn survey(self: &Arc<Self>, connections: usize) -> Result<(), ConnectError> {
-        let mut routes = Vec::new();
-        for endpoint in &self.endpoints {
-            let found = self.transport.routes_to(endpoint).await;
-            routes.extend(found.into_iter().map(|route| (endpoint.clone(), route)));
-        }
-        if routes.len() * connections < 2 {
-            return Ok(());
-        }
-        let mut queries = JoinSet::new();
-        for route in &routes {
-            for (endpoint, (name, transport)) in vec![route.clone(); connections] {
+    /// Makes `connections` connections to each address of each endpoint, unless that would be only
+    /// one connection. Returns the views of the servers that respond promptly.
+    async fn survey(&self, connections: usize) -> Survey {
+        let mut answers = Vec::new();
+        let collect = async {
+            let mut routes = Vec::new();
+            for endpoint in &self.endpoints {
+                let found = self.transport.routes_to(endpoint).await;
+                routes.extend(found.into_iter().map(|route| (endpoint.clone(), route)));
+            }
+            let count = Some(routes.len() * connections).filter(|&count| count > 1);
+            let mut queries = JoinSet::new();
+            for (endpoint, (route, transport)) in
+                routes.into_iter().cycle().take(count.unwrap_or(0))
+            {
                 let context = Arc::clone(&self.context);
                 queries.spawn(async move {
-                    let view = ask_for_view(&context, &transport, &endpoint).await;
-                    Some((name, view.ok()??))
+                    let view = ask_for_view(&context, &transport, &endpoint).await.ok()??;
+                    Some(Answer { route, view })
                 });
             }
-        }
-        let mut first: Option<(String, Arc<View>)> = None;
-        while let Some(answer) = queries.join_next().await {
-            let Ok(Some((route, view))) = answer else {
-                continue;
-            };
-            let (other_route, other) = first.get_or_insert((route.clone(), Arc::clone(&view)));
-            if view.is_of_other_service(other) {
-                return Err(two_services((route, &view), (other_route.clone(), other)));
+            while let Some(answer) = queries.join_next().await {
+                answers.extend(answer.ok().flatten());
             }
-        }
-        Ok(())
+        };
+        let _ = tokio::time::timeout(SURVEY_TIMEOUT, collect).await;
+        answers.sort_by_cached_key(|it| (it.view.origin().map(|it| it.epoch), it.route.clone()));
+        Survey(answers)
     }
 }
 
-/// Returns the error for two routes to different services. Adds the servers' names if a proxy hides
-/// both behind one address.
-fn two_services(one: (String, &View), other: (String, &View)) -> ConnectError {
-    let is_ambiguous = one.0 == other.0;
-    let [endpoint, other] = [one, other].map(|(route, view)| match view.members().first() {
-        Some(member) if is_ambiguous => {
-            format!(
-                "{route} (server {:?})",
-                String::from_utf8_lossy(&member.name)
-            )
-        }
-        _ => route,
-    });
-    ConnectError::SeveralClusters { endpoint, other }
+/// The answers to a survey, starting with those of the oldest service. Every client sorts them in
+/// the same way.
+struct Survey(Vec<Answer>);
+
+struct Answer {
+    /// The endpoint, and its IP address if it has several.
+    route: String,
+    view: Arc<View>,
+}
+
+impl Survey {
+    /// Returns an error if the answers come from more than one lock service.
+    fn conflict(&self) -> Option<ConnectError> {
+        let one = self.0.first()?;
+        let other = (self.0[1..].iter()).find(|it| it.view.is_of_other_service(&one.view))?;
+        let describe = |answer: &Answer| match answer.view.members().first() {
+            // A proxy hides both servers behind one address.
+            Some(member) if one.route == other.route => {
+                let name = String::from_utf8_lossy(&member.name);
+                format!("{} (server {name:?})", answer.route)
+            }
+            _ => answer.route.clone(),
+        };
+        let (endpoint, other) = (describe(one), describe(other));
+        Some(ConnectError::SeveralClusters { endpoint, other })
+    }
 }
 
 /// Asks an endpoint for its newest view. Returns `None` if it has none.

@@ -287,7 +287,7 @@ impl ClientHandler {
         match notice {
             SemaphoreNotice::OtherLimit(other) => {
                 let now = self.context.now();
-                self.context.limit_warnings.warn(now, key, other);
+                self.context.warn_of_limit(now, key, other);
                 if let Some(relay) = &self.server {
                     relay.warn_of_other_limit(key, other);
                 }
