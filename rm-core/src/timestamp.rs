@@ -9,7 +9,7 @@
 //! difference between two timestamps reflects the elapsed time. Request priorities rely on that
 //! difference. It is not used to measure waiting times, because an increase in the lead makes
 //! earlier requests look older than they are. The lead shrinks slowly, so it disappears once the
-//! clock that caused it has been corrected.
+//! clock that caused it has been corrected. A lead of more than [`STAMP_AHEAD_MAX`] is dropped.
 
 use core::time::Duration;
 
@@ -52,6 +52,11 @@ impl HybridClock {
     /// Returns the time on which new timestamps are based: `now` plus the offset by which
     /// timestamps currently run ahead of the local clock.
     fn read(&mut self, now: Time) -> Time {
+        if self.is_poisoned(now, self.highest, STAMP_AHEAD_MAX) {
+            // The local clock was far ahead and has been corrected. Other nodes did not adopt its
+            // timestamps, so keeping the lead would put this node's requests behind all of theirs.
+            *self = Self::default();
+        }
         let now = now.as_nanos();
         let is_set_back = now.saturating_add(DISORDER) < self.clock;
         let now = if is_set_back {
@@ -138,6 +143,14 @@ mod tests {
         let back = clock.next(Time::ZERO).0;
         let later = clock.next(Time::from_nanos(SECOND)).0;
         assert!((SECOND - SECOND / 60..=SECOND).contains(&(later - back)));
+    }
+
+    #[test]
+    fn lead_that_no_peer_adopts_ends_when_the_clock_is_corrected() {
+        let mut clock = HybridClock::default();
+        let now = Time::from_nanos(LEAD);
+        let _ = clock.next(now.after(2 * STAMP_AHEAD_MAX));
+        assert_eq!(clock.next(now), Stamp(LEAD));
     }
 
     #[test]

@@ -13,6 +13,7 @@ use rm_node::error::ConnectError;
 use rm_node::internal::{ClientBuilderExt as _, ClientExt as _, ConnectErrorExt as _, host_name};
 use rm_node::{Client, ClientBuilder};
 
+use super::contact;
 use super::endpoints::{addresses, transport};
 use super::servers::find_suspension;
 use super::wait_limit::CommandWait;
@@ -81,6 +82,9 @@ impl SessionOptions {
         let is_brief = limit.left().is_some_and(|left| left <= CONNECT_TIMEOUT_MIN);
         let mut progress = if is_brief { output.quiet() } else { output };
         let mut known = addresses(endpoints)?;
+        if let ([only], None) = (&known[..], limit.left()) {
+            contact::look_up(only).await;
+        }
         let client = loop {
             let timeout = limit.left().unwrap_or(CONNECT_TIMEOUT_MAX);
             let timeout = timeout.clamp(CONNECT_TIMEOUT_MIN, CONNECT_TIMEOUT_MAX);

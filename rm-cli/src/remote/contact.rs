@@ -6,6 +6,7 @@ use std::time::Duration;
 use rm_core::command::{Action, Command, Outcome};
 use rm_core::inspect::{Answer, MembersView, Query};
 use rm_node::Operator;
+use rm_node::internal::TransportExt as _;
 use rm_node::internal::host_name;
 
 use super::endpoints::transport;
@@ -14,11 +15,20 @@ use crate::io::output::escape_text;
 
 /// Timeout for a server's response.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(3);
+/// Timeout for a host name lookup. The system resolver waits 5 s for each name server.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum number of servers to try when a command is redirected. More redirects indicate a loop.
 const HOPS_MAX: usize = 4;
 
+/// Waits for the lookup of a host name, so that a slow name server does not use up the timeout of
+/// the connection that follows. That connection reuses the result and reports any error.
+pub(crate) async fn look_up(address: &str) {
+    let _ = tokio::time::timeout(LOOKUP_TIMEOUT, transport().routes_to(address)).await;
+}
+
 /// Connects to one server.
 pub(crate) async fn open(address: &str) -> Result<Operator, Failure> {
+    look_up(address).await;
     Ok(Operator::connect_over(transport(), address, TIMEOUT).await?)
 }
 

@@ -365,15 +365,17 @@ impl Servers {
         key: &ResourceKey,
     ) -> Result<&mut ServerConnection, Failure> {
         let root = self.view.as_ref().and_then(|view| view.root(type_id, key));
-        let Some(root) = root.filter(|_| self.all.len() > 1) else {
+        let has_many = self.view.as_ref().is_some_and(|it| it.members().len() > 1);
+        let Some(root) = root.filter(|_| has_many) else {
             return Ok(&mut self.all[0]);
         };
         let name = String::from_utf8_lossy(&root.name).into_owned();
-        let reg = root.reg;
+        let (reg, address) = (root.reg, escape_text(&root.address));
         let found = self.all.iter_mut().find(|server| server.reg == reg);
         found.ok_or_else(|| {
             let error = format_args!(
-                "{}, which serves this lock, is not responding",
+                "{}, which serves this lock, is not responding at its advertised address \
+                 {address}; a client must reach every member, or connect through a relay",
                 escape_text(&name)
             );
             Failure::new(Exit::UNAVAILABLE, error)

@@ -84,7 +84,7 @@ pub const DEFAULT_ENDPOINT: &str = "127.0.0.1:7600";
 pub struct Client {
     domain: Domain,
     pub(crate) context: Arc<NodeContext>,
-    cluster: Arc<ClusterSessions>,
+    pub(crate) cluster: Arc<ClusterSessions>,
     phase: watch::Receiver<ClientPhase>,
     #[cfg(feature = "txn")]
     objects: Arc<ObjectClient>,

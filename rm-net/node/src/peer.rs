@@ -59,6 +59,7 @@ mod reading;
 mod request_pattern;
 pub(crate) mod role;
 pub(crate) mod self_connections;
+mod sent_requests;
 mod session_task;
 mod timer;
 mod writer;
@@ -138,6 +139,7 @@ pub(crate) struct Peer {
     pub(crate) over: CancellationToken,
     /// On the creditor's side, the count of this peer's waiting wants (requests for credit).
     pub(crate) wants: Mutex<Quota>,
+    pub(crate) requests: sent_requests::SentRequests,
     /// A single permit, which limits the peer to one command at a time.
     pub(crate) commands: Arc<Semaphore>,
     /// One permit for each query from the peer that may be processed concurrently.
@@ -187,6 +189,7 @@ impl Peer {
             is_parked: AtomicBool::new(false),
             over: CancellationToken::new(),
             wants: Mutex::default(),
+            requests: sent_requests::SentRequests::default(),
             commands: Arc::new(Semaphore::new(1)),
             queries: Arc::new(Semaphore::new(QUERIES_MAX)),
             hold_checks: Semaphore::new(QUERIES_MAX * 3 / 4),
@@ -204,6 +207,9 @@ impl Peer {
 
     /// Appends a credit message to the send queue.
     pub(crate) fn queue(&self, item: Item) {
+        if matches!(item.message, Message::Want(_)) {
+            self.requests.note();
+        }
         let is_return = matches!(item.message, Message::Return { .. });
         // Relaxed: the flag only selects which task writes.
         self.ends_with_return.store(is_return, Ordering::Relaxed);

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use rm_core::message::Message;
-use rm_core::session::packet::Body;
+use rm_core::session::packet::{Body, Hello};
 use rm_net::{Client, ClientBuilder, Node};
-use rm_test_support::net::{Cluster, Raw, all, grant, item, until, welcome, within};
+use rm_test_support::net::{Cluster, Raw, all, grant, hello, item, until, welcome, within};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
@@ -105,4 +105,26 @@ async fn longest_names_do_not_overflow_the_hello() {
     cluster
         .until("eight loans", |server| server.domain().totals().loans == 8)
         .await;
+}
+
+#[tokio::test]
+async fn timestamp_far_ahead_does_not_keep_a_client_from_reconnecting() {
+    let cluster = Cluster::new(LEASE).await;
+    let mut reg = 0;
+    for (session, lead) in [(1, 0), (2, 7 * 24 * 3_600 * 1_000_000_000)] {
+        let mut client = Raw::connect(&cluster.endpoint).await;
+        client.stamp.0 += lead;
+        let hello = hello(b"web-1");
+        client
+            .say(Body::Hello(Hello {
+                session,
+                reg,
+                ..hello
+            }))
+            .await;
+        match client.hear().await {
+            Some(Body::Welcome(welcome)) => reg = welcome.reg,
+            other => panic!("session {session}: {other:?}"),
+        }
+    }
 }

@@ -4,6 +4,7 @@ mod batches;
 #[cfg(target_os = "linux")]
 mod client_crashes;
 mod first_use;
+mod forgotten_connections;
 mod handshake;
 mod idle_clients;
 mod operators;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use rm_net::dlm::CounterError;
 use rm_net::{AcquireError, Client, ConnectError, LostReason, Node, NodeBuilder};
+use rm_node::internal::ClientExt as _;
 use rm_test_support::net::{connect, until, within};
 use rm_test_support::proxy::{Cable, Proxy};
 use tempfile::TempDir;
@@ -167,6 +168,8 @@ async fn client_refuses_two_servers_with_the_same_name() {
 async fn client_takes_no_lock_while_a_proxy_leads_to_two_servers() {
     let (one, proxy, client) = behind_proxy().await;
     let other = Service::start().await;
+    let (tx, mut rx) = tokio::sync::mpsc::unbounded_channel();
+    client.on_warning(move |warning| drop(tx.send(warning)));
     let guard = client.rw_lock("x").write_owned().await.expect("free");
     let loss = async {
         while guard.is_valid() {
@@ -175,13 +178,23 @@ async fn client_takes_no_lock_while_a_proxy_leads_to_two_servers() {
         }
     };
     within("the client meets both servers", loss).await;
-    let reason = guard.release_reason().expect("a reason");
-    assert!(reason.contains("both would grant"), "{reason}");
     let lock = client.rw_lock("y");
-    let refused = lock.write().timeout(Duration::from_millis(200)).await;
-    assert!(
-        matches!(refused, Err(AcquireError::Unavailable { .. })),
-        "{refused:?}"
+    let refusal = async {
+        loop {
+            if let Err(error) = lock.write().timeout(Duration::from_millis(200)).await {
+                break error;
+            }
+            tokio::task::yield_now().await;
+        }
+    };
+    let is_conflict = |warning: &String| warning.contains("both would grant");
+    within("the report", async {
+        while !rx.recv().await.iter().any(is_conflict) {}
+    })
+    .await;
+    assert_eq!(
+        within("the refusal", refusal).await,
+        AcquireError::Unavailable
     );
 
     proxy.lead_to(&other.endpoint());

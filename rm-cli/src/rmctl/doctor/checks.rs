@@ -40,11 +40,11 @@ pub(super) fn all(
     surveyed: &[MembersView],
 ) -> Vec<Finding> {
     let mut findings = machine(here);
-    findings.extend(probes.iter().map(reach));
     let seen: Vec<(&str, &ServerFacts)> = probes
         .iter()
         .filter_map(|probe| Some((&*probe.address, probe.seen.as_ref().ok()?)))
         .collect();
+    findings.extend(probes.iter().map(|probe| reach(probe, &seen)));
     for (address, seen) in &seen {
         findings.extend(node_state::all(address, &seen.members));
         findings.extend(coordinator(address, &seen.members));
@@ -124,8 +124,23 @@ fn no_suspend(subject: &str, clock: &str) -> Finding {
     )
 }
 
-fn reach(probe: &DoctorProbe) -> Finding {
+fn reach(probe: &DoctorProbe, others: &[(&str, &ServerFacts)]) -> Finding {
+    let views = others
+        .iter()
+        .filter_map(|(_, it)| it.members.view.as_deref());
+    let member = (views.flat_map(View::members)).find(|it| it.address == probe.address);
     match &probe.seen {
+        Err(ProbeError::Absent(text)) if member.is_some() => Finding::bad(
+            Severity::Fail,
+            "reach",
+            &probe.address,
+            format!(
+                "member {} does not answer at its advertised address: {text}",
+                member.map_or_else(String::new, |it| readable(&it.name))
+            ),
+            "unless the member has just died, fix the route, the firewall or its --advertise; \
+             clients must reach every member, so put a relay (rmd --creditor) behind a load balancer",
+        ),
         Ok(seen) => {
             let name = &seen.status.name;
             let trip = duration(seen.round_trip);
@@ -328,7 +343,7 @@ fn clocks(address: &str, seen: &ServerFacts) -> Vec<Finding> {
             Severity::Fail,
             "wall clock",
             address,
-            format!("{wall}: the node that is ahead is rejected by the other"),
+            format!("{wall}: the requests of the node that is ahead can starve"),
             "synchronize the clocks with NTP or PTP",
         )
     } else if off > WALL_OFFSET_MAX {

@@ -18,7 +18,7 @@ use rustix::process::{Resource, getrlimit};
 use tokio::task::JoinSet;
 
 use super::certificates::{self, Certificate};
-use crate::remote::contact::{TIMEOUT, not_understood};
+use crate::remote::contact::{TIMEOUT, look_up, not_understood};
 use crate::remote::endpoints::transport;
 
 /// Number of consecutive samples per clock or round-trip measurement.
@@ -159,6 +159,7 @@ pub(super) async fn ask_all(addresses: impl IntoIterator<Item = String>) -> Vec<
 }
 
 async fn ask(address: &str) -> Result<ServerFacts, ProbeError> {
+    look_up(address).await;
     let mut operator = Operator::connect_over(transport(), address, TIMEOUT).await?;
     let certificate = operator.certificate();
     let certificate = certificate.map(|(subject, not_after)| Certificate {
@@ -226,6 +227,7 @@ async fn sample_clocks(probes: &[DoctorProbe]) -> Vec<Option<ClockSample>> {
 
 /// Samples a server's clocks several times and returns the sample with the shortest round trip.
 async fn sample_clock(address: &str) -> Option<ClockSample> {
+    look_up(address).await;
     let mut operator = Operator::connect_over(transport(), address, TIMEOUT)
         .await
         .ok()?;

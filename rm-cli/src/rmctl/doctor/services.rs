@@ -11,7 +11,7 @@ use rm_node::{Operator, Transport};
 use tokio::task::JoinSet;
 
 use super::finding::{Finding, Severity};
-use crate::remote::contact::TIMEOUT;
+use crate::remote::contact::{TIMEOUT, look_up};
 use crate::remote::endpoints::transport;
 
 /// Number of connections per address. A proxy that chooses between two servers at random hides one
@@ -23,6 +23,7 @@ pub(super) async fn survey(endpoints: &[String]) -> Vec<MembersView> {
     let mut surveys = JoinSet::new();
     for endpoint in endpoints.to_vec() {
         surveys.spawn(async move {
+            look_up(&endpoint).await;
             let routes = tokio::time::timeout(TIMEOUT, transport().routes_to(&endpoint)).await;
             let mut queries = JoinSet::new();
             for (_, route) in routes.unwrap_or_default() {

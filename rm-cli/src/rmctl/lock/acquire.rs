@@ -15,7 +15,7 @@ use rm_core::resource::ResourceType as _;
 use rm_core::runtime::{Domain, Holder};
 use rm_dlm::{DlmType, Mode};
 use rm_node::Client;
-use rm_node::internal::BEFORE_RESTART;
+use rm_node::internal::{BEFORE_RESTART, ClientExt as _};
 use rm_node::objects::operation::{Operation, OperationError};
 use rm_rwlock::all::{AllGuards, LOCKS_MAX, LockAllError, LostLock, Named};
 use rm_rwlock::{AcquireError, LockMode, RwLockType};
@@ -165,7 +165,10 @@ async fn explain(
     let name = output::readable(awaited.names[0].as_bytes());
     let mut cause = None;
     if why == AcquireError::Unavailable {
-        cause = causes::find(awaited, CauseFilter::Trouble).await;
+        cause = match client.describe_unreachable_root(awaited.type_id, &awaited.names[0]) {
+            Some(text) => Some(Cause::Closed(text)),
+            None => causes::find(awaited, CauseFilter::Trouble).await,
+        };
     } else if let AcquireError::Busy { holders } | AcquireError::Timeout { holders, .. } = &mut why
         // The error may name only the holder's node, so query the server for details.
         && !holders.iter().any(|one| one.kind == BlockerKind::Holder && !one.mode.is_empty())

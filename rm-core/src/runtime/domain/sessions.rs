@@ -26,6 +26,13 @@ impl Domain {
         self.count_wants(None)
     }
 
+    /// Returns `true` if any request is waiting at this node. Visits every resource.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_waiters(&self) -> bool {
+        self.tables().values().any(|table| table.has_waiters())
+    }
+
     fn count_wants(&self, of: Option<PeerId>) -> u64 {
         let mut wants = 0;
         self.each(|table| wants += table.count_wants(of));

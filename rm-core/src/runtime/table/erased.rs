@@ -41,6 +41,7 @@ pub(in crate::runtime) trait AnyTable:
     /// Reclaims a debtor's loans in one shard. Returns the number of resources affected.
     fn on_debtor_down(&self, shard: usize, peer: PeerId) -> usize;
     fn count_wants(&self, of: Option<PeerId>) -> u64;
+    fn has_waiters(&self) -> bool;
     fn doubt_values(&self);
     fn return_values(&self);
     fn needs_epoch(&self) -> bool;

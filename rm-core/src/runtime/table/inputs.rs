@@ -184,6 +184,14 @@ impl<T: ResourceType> AnyTable for Table<T> {
         wants
     }
 
+    fn has_waiters(&self) -> bool {
+        let mut has_waiters = false;
+        self.each_awake(|resource| {
+            has_waiters = has_waiters || resource.with_owner(|it| it.waiting().next().is_some());
+        });
+        has_waiters
+    }
+
     fn doubt_values(&self) {
         for shard in &self.shards {
             shard.lock().numbers.is_doubtful = true;

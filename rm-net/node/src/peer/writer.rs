@@ -11,6 +11,7 @@ use std::sync::atomic::{Ordering, fence};
 use std::sync::{Arc, MutexGuard, TryLockError};
 
 use bytes::Buf;
+use rm_core::id::Stamp;
 use rm_core::message::Message;
 use rm_core::session::packet::{Body, Item, Packet};
 use rm_core::session::{Membership, Session};
@@ -262,7 +263,11 @@ impl Peer {
                 _ if tells => output.told,
                 _ => self.node_state.epoch(),
             },
-            stamp: self.node_state.highest_stamp(),
+            stamp: match body {
+                // Older servers refuse a hello whose timestamp is far ahead of their clock.
+                Body::Hello(_) => Stamp(0),
+                _ => self.node_state.highest_stamp(),
+            },
             wall_nanos: match body {
                 Body::Renew { .. } => stamp_now().as_nanos(),
                 _ => 0,

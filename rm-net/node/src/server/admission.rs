@@ -292,9 +292,11 @@ impl Server {
                 ));
             }
         }
-        let poison = check_stamp(&domain.stamps(), stamp_now(), stamp, STAMP_AHEAD_MAX);
-        poison.map_err(refuse)?;
-        domain.observe_stamp(stamp);
+        // A client that has had a session may hold locks, so no clock may keep it from connecting.
+        if hello.reg == 0 {
+            check_stamp(&domain.stamps(), stamp_now(), stamp, STAMP_AHEAD_MAX).map_err(refuse)?;
+        }
+        self.context.node_state.observe(stamp);
         Ok(hello)
     }
 

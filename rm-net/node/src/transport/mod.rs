@@ -2,6 +2,8 @@
 //!
 //! ```text
 //! resolve   host name resolution
+//! routes    connections to the addresses of a host name
+//! stagger   concurrent connection attempts
 //! socket    a socket and its registration with a poller
 //! stream    a connection of any kind, with non-blocking I/O from any thread
 //! listener  listening sockets, and the identity of callers
@@ -29,7 +31,9 @@ use std::path::Path;
 
 use rm_process::{FixedPath, Process};
 use thiserror::Error;
-use tokio::net::{TcpStream, UnixStream};
+#[cfg(feature = "tls")]
+use tokio::net::TcpStream;
+use tokio::net::UnixStream;
 use tokio_util::sync::CancellationToken;
 
 use crate::error::{ConnectError, INHERITED};
@@ -39,7 +43,9 @@ pub(crate) mod agent;
 pub(crate) mod exit_proof;
 mod listener;
 mod resolve;
+mod routes;
 pub(crate) mod socket;
+pub(crate) mod stagger;
 mod stream;
 #[cfg(feature = "tls")]
 mod tls;
@@ -221,53 +227,6 @@ impl Transport {
                 dial_unix(fixed.map_or(path.as_path(), FixedPath::resolved)).await
             }
             Address::Abstract(name) => dial_unix(unix::abstract_path(&name)).await,
-        }
-    }
-
-    /// Returns one route for each address of `endpoint`. A route consists of a description and a
-    /// transport that dials only that address. Cancel safe.
-    pub(crate) async fn routes_to(&self, endpoint: &str) -> Vec<(String, Self)> {
-        let sockets = match endpoint.parse() {
-            Ok(Address::Tcp(address)) => resolve::resolve(&address).await.unwrap_or_default(),
-            _ => Vec::new(),
-        };
-        if sockets.len() < 2 {
-            return vec![(endpoint.into(), self.clone())];
-        }
-        let route = |socket: SocketAddr| {
-            let pinned = Some(socket);
-            let transport = Self {
-                pinned,
-                ..self.clone()
-            };
-            (format!("{endpoint} ({})", socket.ip()), transport)
-        };
-        sockets.into_iter().map(route).collect()
-    }
-
-    async fn dial_tcp(&self, address: &HostPort) -> Result<Stream, DialError> {
-        let mut sockets = match self.pinned {
-            Some(socket) => vec![socket],
-            None => resolve::resolve(address).await?,
-        };
-        #[cfg(feature = "tls")]
-        if let Some(tls) = &self.tls
-            && let Some(client) = tls.client()
-        {
-            let stream = resolve::connect(sockets).await?;
-            let _ = stream.set_nodelay(true);
-            let stream = tls.call(client, stream, address.host()).await?;
-            return Ok(Stream::tls(stream));
-        }
-        let is_allowed = |socket: &SocketAddr| {
-            self.plain == Plain::Anywhere || socket.ip().to_canonical().is_loopback()
-        };
-        let forbidden = sockets.iter().position(|socket| !is_allowed(socket));
-        sockets.truncate(forbidden.unwrap_or(usize::MAX));
-        match resolve::connect(sockets).await {
-            Ok(stream) => Ok(Stream::tcp(stream)?),
-            Err(_) if forbidden.is_some() => Err(DialError::Plain),
-            Err(error) => Err(error.into()),
         }
     }
 

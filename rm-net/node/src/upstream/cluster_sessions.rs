@@ -27,6 +27,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use self::dialing::Purpose;
 use self::services::{OtherServices, ask_for_view};
 use crate::context::NodeContext;
 use crate::server::Server;
@@ -34,6 +35,7 @@ use crate::sys::backoff::Backoff;
 use crate::transport::Transport;
 use crate::upstream::supervisor::{ATTEMPT, ClientPhase, RestoredSession, Supervisor};
 
+mod dialing;
 mod services;
 
 const LOG_TARGET: &str = "rm_net::cluster_sessions";
@@ -241,27 +243,6 @@ impl ClusterSessions {
         }
     }
 
-    /// Returns the index of the endpoint after the first that is quickest to return a view. Never
-    /// completes if none of them does.
-    pub(crate) async fn responsive_endpoint(self: &Arc<Self>) -> usize {
-        let mut queries = JoinSet::new();
-        for index in 1..self.endpoints.len() {
-            let cluster = Arc::clone(self);
-            queries.spawn(async move {
-                let endpoint = &cluster.endpoints[index];
-                let view = ask_for_view(&cluster.context, &cluster.transport, endpoint);
-                let view = tokio::time::timeout(ATTEMPT, view).await;
-                matches!(view, Ok(Ok(Some(_)))).then_some(index)
-            });
-        }
-        while let Some(answer) = queries.join_next().await {
-            if let Ok(Some(index)) = answer {
-                return index;
-            }
-        }
-        std::future::pending().await
-    }
-
     /// Waits until every creditor has received this node's claims (reports of the credit that it
     /// holds). Waits for at most half the lease or [`SETTLE_MIN`], whichever is longer. Cancel
     /// safe.
@@ -412,11 +393,6 @@ impl ClusterSessions {
     #[cfg(feature = "etcd")]
     pub(crate) fn newest(&self) -> watch::Receiver<Option<Arc<View>>> {
         self.newest.subscribe()
-    }
-
-    /// Returns the connection settings.
-    pub(crate) const fn transport(&self) -> &Transport {
-        &self.transport
     }
 
     pub(crate) const fn context(&self) -> &Arc<NodeContext> {

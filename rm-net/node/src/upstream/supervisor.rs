@@ -2,7 +2,8 @@
 //!
 //! **Connections.** A session outlives its connections. The supervisor reconnects when a connection
 //! breaks. It also reconnects after half a lease without incoming traffic, because a middlebox may
-//! have dropped the connection. One [`Backoff`] paces all attempts.
+//! have dropped the connection. While a request is pending, it [checks](liveness) the connection
+//! much sooner. One [`Backoff`] paces all attempts.
 //!
 //! **Sessions.** A new session starts only after the previous one is terminated, because opening a
 //! session tells the server that the previous one was dropped. A session cannot continue if the
@@ -39,13 +40,14 @@ use crate::peer::connection::PendingConnection;
 use crate::peer::{Peer, WINDOW};
 use crate::server::Server;
 use crate::sys::backoff::Backoff;
-use crate::transport::Stream;
-use crate::upstream::cluster_sessions::ClusterSessions;
+use crate::transport::{Stream, Transport};
+use crate::upstream::cluster_sessions::{ClusterSessions, Purpose};
 use crate::upstream::renewal_hold::RenewalHold;
 
 mod connectivity;
 mod ending;
 mod events;
+mod liveness;
 
 const LOG_TARGET: &str = "rm_net::supervisor";
 
@@ -184,15 +186,16 @@ impl Supervisor {
             let (outcome, _) = self.session(&peer, None, events, &mut backoff).await;
             self.pause_after(outcome, &mut backoff).await;
         }
-        let mut turn = 0;
+        let (mut turn, mut is_first) = (0, self.member.is_none());
         // The most significant refusal in the current pass over the endpoints.
         let mut refused = None;
+        let mut unreachable_since = Some(self.context.now());
         while !stopping.is_cancelled() && !self.has_left() {
             let endpoint = self.endpoints[turn % self.endpoints.len()].clone();
-            let mut overtaken = pin!(self.overtaken(turn));
+            let mut overtaken = pin!(self.overtaken(std::mem::take(&mut is_first)));
             turn += 1;
             let dialed = tokio::select! {
-                dialed = self.dial(&endpoint) => dialed,
+                dialed = self.dial(&endpoint, Purpose::NewSession) => dialed,
                 index = &mut overtaken => {
                     turn = index;
                     continue;
@@ -225,7 +228,9 @@ impl Supervisor {
             };
             if outcome == SessionOutcome::NeverEstablished {
                 refused = more_significant(refused, refusal);
+                unreachable_since = unreachable_since.filter(|&since| !self.warn_if_cut_off(since));
             } else {
+                unreachable_since = Some(self.context.now());
                 refused = None;
                 backoff.reset();
             }
@@ -244,8 +249,7 @@ impl Supervisor {
 
     /// Completes with the index of a responsive endpoint if the very first attempt is slow, so that
     /// a member that hangs or is switched off does not use up a short connection timeout.
-    fn overtaken(&self, turn: usize) -> impl Future<Output = usize> + use<> {
-        let is_first = turn == 0 && self.member.is_none() && self.endpoints.len() > 1;
+    fn overtaken(&self, is_first: bool) -> impl Future<Output = usize> + use<> {
         let cluster = Arc::clone(&self.cluster);
         async move {
             if is_first {
@@ -279,13 +283,17 @@ impl Supervisor {
 
     /// Makes one connection attempt. The error contains a human-readable reason and the refusal, if
     /// there was one.
-    async fn dial(&self, endpoint: &str) -> Result<Stream, (String, Option<ConnectError>)> {
+    async fn dial(
+        &self,
+        endpoint: &str,
+        purpose: Purpose,
+    ) -> Result<Stream, (String, Option<ConnectError>)> {
         if let Some(conflict) = self.cluster.conflict() {
             return Err((conflict.to_string(), None));
         }
-        match tokio::time::timeout(ATTEMPT, self.cluster.transport().dial(endpoint)).await {
+        match tokio::time::timeout(ATTEMPT, self.cluster.dial(endpoint, purpose)).await {
             Ok(dialed) => dialed.map_err(|error| (error.to_string(), error.decided(endpoint))),
-            Err(_) => Err((format!("no answer within {ATTEMPT:?}"), None)),
+            Err(_) => Err((Transport::describe_timeout(endpoint, ATTEMPT), None)),
         }
     }
 
@@ -308,7 +316,7 @@ impl Supervisor {
             backoff.reset();
             while matches!(*seen.borrow(), Connectivity::Broken(_)) {
                 tokio::time::sleep(backoff.next_pause()).await;
-                match self.dial(endpoint).await {
+                match self.dial(endpoint, Purpose::Resumption).await {
                     Ok(stream) if connectivity.send_if_modified(Connectivity::on_dialed) => {
                         peer.offer(self.pending(stream));
                         let _ = seen
@@ -404,6 +412,7 @@ impl Supervisor {
             () = peer.run(first, &mut events) => {}
             () = has_left(left.clone()) => {}
             () = self.redial(peer, &connectivity, backoff) => {}
+            () = self.check_while_waiting(peer) => {}
             () = self.watch(peer, connectivity.subscribe(), left, &mut departure) => {}
         }
         self.context.peers.remove(peer.id);

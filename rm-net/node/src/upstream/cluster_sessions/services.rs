@@ -1,11 +1,11 @@
 //! Detection of a second lock service behind a borrower's endpoints.
 //!
-//! Each view names the [origin](rm_core::view::Origin) of its service. A view with another origin
-//! means one of two things, which a survey of the endpoints tells apart:
+//! Each view names the [origin](rm_core::view::Origin) of its service. A borrower that receives a
+//! view with another origin gives up its loans, unless that service has waited for the old leases.
+//! A survey of the endpoints then tells two cases apart:
 //!
 //! * The service was replaced, for example because its data directory was lost. The borrower
-//!   follows the new service. Unless that service has waited for the old leases, the borrower
-//!   first gives up its loans.
+//!   follows the new service.
 //! * Two services are running, and both would grant the same lock. The borrower gives up its loans
 //!   and stays disconnected until only one service responds.
 //!
@@ -17,6 +17,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::BytesMut;
+use rm_core::id::Stamp;
 use rm_core::session::packet::{Body, Hello, Packet, WIRE_VERSION};
 use rm_core::view::View;
 use rm_process::Unpoisoned as _;
@@ -32,6 +33,9 @@ use crate::transport::Transport;
 
 /// How long to wait for endpoints to report which service they belong to.
 const SURVEY_TIMEOUT: Duration = Duration::from_millis(250);
+
+/// The same timeout in a survey that has cause to suspect a second service.
+const THOROUGH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Number of connections per address in a survey that has cause to suspect a second service. A
 /// proxy may choose a different server for each connection.
@@ -79,7 +83,7 @@ impl ClusterSessions {
         let mut met = self.others.met.subscribe();
         met.mark_changed();
         // A client's builder makes the first check.
-        if self.below.is_some() && self.survey(1).await.conflict().is_some() {
+        if self.below.is_some() && self.survey(1, SURVEY_TIMEOUT).await.conflict().is_some() {
             self.wait_out_conflict().await;
         }
         let mut reported: Option<Arc<View>> = None;
@@ -88,20 +92,21 @@ impl ClusterSessions {
             let Some(view) = view.filter(|view| self.is_foreign(view)) else {
                 continue;
             };
-            if self.wait_out_conflict().await {
-                // The view may belong to the service that has stopped.
-                met.mark_unchanged();
-                continue;
-            }
             let last = reported.replace(Arc::clone(&view));
             if last.is_none_or(|last| has_other_origin(&last, &view)) {
-                self.on_replaced(&view);
+                self.on_other_service(&view);
+            }
+            if self.wait_out_conflict().await {
+                // The view may belong to the service that has stopped.
+                reported = None;
+                met.mark_unchanged();
+                continue;
             }
             self.accept_view(view);
         }
     }
 
-    fn on_replaced(&self, view: &View) {
+    fn on_other_service(&self, view: &View) {
         let endpoints = self.endpoints.join(",");
         if view.origin().is_some_and(|it| it.former_lease.is_zero()) {
             tracing::error!(target: LOG_TARGET, endpoints, "{REPLACED}");
@@ -114,7 +119,11 @@ impl ClusterSessions {
 
     /// Keeps the borrower disconnected while two services respond. Returns `false` if only one did.
     async fn wait_out_conflict(self: &Arc<Self>) -> bool {
-        let Some(error) = self.survey(SURVEY_CONNECTIONS).await.conflict() else {
+        let Some(error) = self
+            .survey(SURVEY_CONNECTIONS, THOROUGH_TIMEOUT)
+            .await
+            .conflict()
+        else {
             return false;
         };
         tracing::error!(target: LOG_TARGET, %error, "disconnecting until only one lock service responds");
@@ -125,7 +134,12 @@ impl ClusterSessions {
             let peers = self.context.peers.all();
             (peers.iter().filter(|peer| !peer.is_creditor())).for_each(|peer| peer.hang_up());
             tokio::time::sleep(ASK_AFTER_MAX).await;
-            if self.survey(SURVEY_CONNECTIONS).await.conflict().is_none() {
+            if self
+                .survey(SURVEY_CONNECTIONS, THOROUGH_TIMEOUT)
+                .await
+                .conflict()
+                .is_none()
+            {
                 break;
             }
         }
@@ -142,7 +156,7 @@ impl ClusterSessions {
 
     /// Checks that a newly connected client may use its lock service.
     pub(crate) async fn check_services(self: Arc<Self>) -> Result<(), ConnectError> {
-        let survey = self.survey(1).await;
+        let survey = self.survey(1, SURVEY_TIMEOUT).await;
         let Some(error) = survey.conflict() else {
             return Ok(());
         };
@@ -158,8 +172,8 @@ impl ClusterSessions {
     }
 
     /// Makes `connections` connections to each address of each endpoint, unless that would be only
-    /// one connection. Returns the views of the servers that respond promptly.
-    async fn survey(&self, connections: usize) -> Survey {
+    /// one connection. Returns the views of the servers that respond within `timeout`.
+    async fn survey(&self, connections: usize, timeout: Duration) -> Survey {
         let mut answers = Vec::new();
         let collect = async {
             let mut routes = Vec::new();
@@ -182,7 +196,7 @@ impl ClusterSessions {
                 answers.extend(answer.ok().flatten());
             }
         };
-        let _ = tokio::time::timeout(SURVEY_TIMEOUT, collect).await;
+        let _ = tokio::time::timeout(timeout, collect).await;
         answers.sort_by_cached_key(|it| (it.view.origin().map(|it| it.epoch), it.route.clone()));
         Survey(answers)
     }
@@ -239,7 +253,7 @@ pub(super) async fn ask_for_view(
     };
     let packet = Packet {
         epoch: 0,
-        stamp: context.node_state.highest_stamp(),
+        stamp: Stamp(0),
         wall_nanos: 0,
         body: Body::Hello(hello),
     };
@@ -257,7 +271,7 @@ pub(super) async fn ask_for_view(
             });
         }
         if stream.read_buf(&mut bytes).await? == 0 {
-            return Ok(None);
+            return Err(std::io::ErrorKind::UnexpectedEof.into());
         }
     }
 }

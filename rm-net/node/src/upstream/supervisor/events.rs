@@ -22,7 +22,7 @@ use crate::context::NodeContext;
 use crate::error::ConnectError;
 use crate::peer::{Extended, Handler, Peer, ProtocolResult};
 use crate::server::{Server, commands};
-use crate::transport;
+use crate::transport::{self, Transport};
 use crate::upstream::cluster_sessions::ClusterSessions;
 use crate::upstream::renewal_hold::RenewalHold;
 
@@ -375,6 +375,11 @@ impl Handler for ClientHandler {
         for effect in fx.drain() {
             self.connectivity
                 .send_if_modified(|now| now.on_effect(&effect));
+            if let SessionEffect::Disconnected(EndReason::Unanswered)
+            | SessionEffect::Void(TerminationReason::Unanswered) = effect
+            {
+                Transport::avoid_last_route(&self.endpoint);
+            }
             if matches!(effect, SessionEffect::Silent) {
                 tracing::info!(
                     target: LOG_TARGET,

@@ -1,0 +1,136 @@
+//! The choice of an address on which a borrower's server answers.
+
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rm_core::id::{ResourceKey, TypeId};
+use rm_core::view::RootId;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::ClusterSessions;
+use super::services::ask_for_view;
+use crate::transport::{DialError, Stream};
+use crate::upstream::supervisor::ATTEMPT;
+
+/// How long a host name lookup may take before the last address that worked is tried too.
+const LOOKUP_HEAD_START: Duration = Duration::from_millis(250);
+
+/// The reason for a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    NewSession,
+    /// The session itself verifies that the server is the same process as before.
+    Resumption,
+}
+
+impl ClusterSessions {
+    /// Connects to `endpoint`. If its name cannot be resolved, connects to the last address that
+    /// worked, provided that the same lock service answers there. Cancel safe.
+    pub(crate) async fn dial(&self, endpoint: &str, purpose: Purpose) -> Result<Stream, DialError> {
+        let slow_lookup = async {
+            sleep(LOOKUP_HEAD_START).await;
+            match self.dial_last_address(endpoint, purpose).await {
+                Some(stream) => stream,
+                None => pending().await,
+            }
+        };
+        let error = tokio::select! {
+            biased;
+            dialed = self.transport.dial(endpoint) => match dialed {
+                Ok(stream) => return Ok(stream),
+                Err(error) => error,
+            },
+            stream = slow_lookup => return Ok(stream),
+        };
+        self.dial_last_address(endpoint, purpose).await.ok_or(error)
+    }
+
+    async fn dial_last_address(&self, endpoint: &str, purpose: Purpose) -> Option<Stream> {
+        let route = self.transport.fallback_route(endpoint)?;
+        let known = self.newest.borrow().clone();
+        let is_same = match known {
+            Some(known) => {
+                let view = ask_for_view(&self.context, &route, endpoint).await.ok()??;
+                !view.is_of_other_service(&known)
+            }
+            // The creditor is a relay, which has no view to compare.
+            None => purpose == Purpose::Resumption,
+        };
+        if !is_same {
+            return None;
+        }
+        route.dial(endpoint).await.ok()
+    }
+
+    /// Explains that the root of a resource is unreachable, if other members are reachable.
+    pub(crate) fn describe_unreachable_root(
+        &self,
+        type_id: TypeId,
+        key: &ResourceKey,
+    ) -> Option<String> {
+        let root = self.newest.borrow().as_ref()?.root_id(type_id, key)?;
+        self.describe_unreachable(root)
+    }
+
+    /// Explains that the member `root` is unreachable, if other members are reachable.
+    pub(crate) fn describe_unreachable(&self, root: RootId) -> Option<String> {
+        let view = self.newest.borrow().clone()?;
+        let member = view.member(root).filter(|_| self.peer(root).is_none())?;
+        let mut members = view.members().iter();
+        members.any(|other| self.peer(other.id()).is_some()).then(|| {
+            format!(
+                "the member {} is not responding at its advertised address {}; unless it has just \
+                 failed, make every member reachable, or connect through a relay",
+                String::from_utf8_lossy(&member.name).escape_debug(),
+                member.address.escape_debug()
+            )
+        })
+    }
+
+    /// Returns `true` if a server answers on a new connection to `endpoint`.
+    pub(crate) async fn answers_at(&self, endpoint: &str) -> bool {
+        let transport = self.transport.fallback_route(endpoint);
+        let transport = transport.as_ref().unwrap_or(&self.transport);
+        let answer = timeout(ATTEMPT, ask_for_view(&self.context, transport, endpoint));
+        matches!(answer.await, Ok(Ok(_)))
+    }
+
+    /// Returns the index of the endpoint that is quickest to return a view, and makes the address
+    /// that answered its first. Ignores the first address of the first endpoint. Never completes if
+    /// no other address answers.
+    pub(crate) async fn responsive_endpoint(self: &Arc<Self>) -> usize {
+        let mut queries = JoinSet::new();
+        for index in 0..self.endpoints.len() {
+            let cluster = Arc::clone(self);
+            queries.spawn(async move {
+                let endpoint = &cluster.endpoints[index];
+                let mut routes = JoinSet::new();
+                let all = cluster.transport.routes_to(endpoint).await;
+                for (_, route) in all.into_iter().skip(usize::from(index == 0)) {
+                    let (context, endpoint) = (Arc::clone(&cluster.context), endpoint.clone());
+                    routes.spawn(async move {
+                        let view = timeout(ATTEMPT, ask_for_view(&context, &route, &endpoint));
+                        matches!(view.await, Ok(Ok(Some(_)))).then_some(route)
+                    });
+                }
+                Some((index, first_answer(routes).await?))
+            });
+        }
+        let Some((index, route)) = first_answer(queries).await else {
+            return pending().await;
+        };
+        route.prefer_route(&self.endpoints[index]);
+        index
+    }
+}
+
+async fn first_answer<T: 'static>(mut queries: JoinSet<Option<T>>) -> Option<T> {
+    while let Some(answer) = queries.join_next().await {
+        if let Ok(Some(answer)) = answer {
+            return Some(answer);
+        }
+    }
+    None
+}
