@@ -4,7 +4,7 @@
 use core::time::Duration;
 use std::sync::Arc;
 
-use crate::id::{LoanId, NodeId, Order, ResourceKey, TypeId};
+use crate::id::{Boot, Incarnation, LoanId, NodeId, Order, ResourceKey, TypeId};
 use crate::view::View;
 
 /// Maximum number of resources listed in one answer.
@@ -141,7 +141,8 @@ pub struct Entry {
     pub kind: EntryKind,
     /// The name of the entry's node, if the answering node knows it.
     pub node: String,
-    /// The ID of the entry's node.
+    /// The ID of the entry's node. A server that knows the node's incarnation combines the ID with
+    /// it, so that nodes with the same name differ. See [`boot`](Self::boot).
     pub node_id: NodeId,
     /// The mode, such as `read`. For cached credit, this describes the amount.
     pub mode: String,
@@ -192,6 +193,58 @@ impl Entry {
             lease_left: None,
         }
     }
+
+    /// Returns the number that identifies the incarnation of the entry's node, if it is known.
+    #[must_use]
+    pub fn boot(&self) -> Option<Boot> {
+        if let Some(order) = self.order {
+            return boot_of(&self.node, order.party);
+        }
+        let boot = self.node_id.0 ^ NodeId::of_name(self.node.as_bytes()).0;
+        (boot != 0 && self.node_id != NodeId::default()).then_some(Boot(boot))
+    }
+
+    /// Records that the entry belongs to `incarnation`, unless the entry names another node or
+    /// already has an incarnation.
+    pub fn attribute_to(&mut self, incarnation: Incarnation) {
+        if let (None, Some(boot)) = (self.boot(), boot_of(&self.node, incarnation)) {
+            self.node_id = NodeId(incarnation.node.0 ^ boot.0);
+        }
+    }
+
+    /// Returns the entry's node.
+    #[must_use]
+    pub fn owner(&self) -> NodeRef<'_> {
+        NodeRef::new(&self.node, self.boot())
+    }
+}
+
+/// A node in a diagnostic answer. Names are not unique: containers often share a host name and a
+/// process ID.
+#[derive(Clone, Copy, Debug)]
+pub struct NodeRef<'a> {
+    name: &'a str,
+    boot: Option<Boot>,
+}
+
+impl<'a> NodeRef<'a> {
+    /// Creates a reference from the node's name and, if it is known, its incarnation.
+    #[must_use]
+    pub const fn new(name: &'a str, boot: Option<Boot>) -> Self {
+        Self { name, boot }
+    }
+
+    /// Returns `true` if both refer to one node. Only the names are compared if an incarnation is
+    /// unknown, as in the answers of older servers.
+    #[must_use]
+    pub fn is(self, other: NodeRef<'_>) -> bool {
+        let boots = self.boot.zip(other.boot);
+        self.name == other.name && boots.is_none_or(|(one, other)| one == other)
+    }
+}
+
+fn boot_of(name: &str, incarnation: Incarnation) -> Option<Boot> {
+    (incarnation.node == NodeId::of_name(name.as_bytes())).then_some(incarnation.boot)
 }
 
 /// Whether an entry describes a holder, a waiter, cached credit or an unresponsive node.
@@ -283,6 +336,20 @@ pub struct LongWait {
     /// The ordering key of the request's lock transaction, if there is one. A larger key means a
     /// younger transaction.
     pub transaction: Option<Order>,
+}
+
+impl LongWait {
+    /// Returns the number that identifies the incarnation of the request's node, if it is known.
+    #[must_use]
+    pub fn boot(&self) -> Option<Boot> {
+        boot_of(&self.node, self.order.party)
+    }
+
+    /// Returns the node that created the request.
+    #[must_use]
+    pub fn owner(&self) -> NodeRef<'_> {
+        NodeRef::new(&self.node, self.boot())
+    }
 }
 
 /// The overall status of a node.

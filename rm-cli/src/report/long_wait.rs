@@ -18,6 +18,8 @@ pub(crate) struct TopWaitLine {
     pub(crate) r#type: String,
     /// The name of the waiting node.
     pub(crate) node: String,
+    /// The ID of the node's process, which tells apart nodes with the same name. Null if unknown.
+    pub(crate) incarnation: Option<String>,
     /// The debtor that relayed the request. Empty if the node has a session directly with the
     /// server.
     pub(crate) via: String,
@@ -32,6 +34,7 @@ pub(crate) struct TopWaitLine {
 impl From<LongWait> for TopWaitLine {
     fn from(wait: LongWait) -> Self {
         Self {
+            incarnation: super::incarnation(wait.boot()),
             name: readable(wait.key.as_bytes()),
             name_hex: hex(wait.key.as_bytes()),
             r#type: wait.type_name,

@@ -5,3 +5,8 @@ pub(crate) mod members;
 pub(crate) mod resource;
 pub(crate) mod status;
 pub(crate) mod why;
+
+/// Formats the ID of a node's process for JSON.
+pub(crate) fn incarnation(boot: Option<rm_core::id::Boot>) -> Option<String> {
+    boot.map(|boot| format!("{:016x}", boot.0))
+}

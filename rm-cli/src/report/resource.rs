@@ -54,6 +54,8 @@ pub(crate) struct EntryLine {
     kind: &'static str,
     /// The node name.
     node: String,
+    /// The ID of the node's process, which tells apart nodes with the same name. Null if unknown.
+    incarnation: Option<String>,
     /// The debtor through which the node is connected. Empty if the node has a session directly
     /// with the server.
     via: String,
@@ -114,7 +116,7 @@ pub(crate) fn describe(view: &ResourceView) -> String {
 fn is_redundant(entry: &Entry, all: &[Entry]) -> bool {
     let is_below = |other: &Entry| other.via.split(" > ").next() == Some(&*entry.node);
     let is_better = |other: &Entry| {
-        let is_same = other.node == entry.node && other.kind != EntryKind::Caches;
+        let is_same = other.owner().is(entry.owner()) && other.kind != EntryKind::Caches;
         other.kind != EntryKind::Waits && (is_same || is_below(other))
     };
     entry.kind == EntryKind::Caches && all.iter().any(is_better)
@@ -193,6 +195,7 @@ impl From<&Entry> for EntryLine {
                 EntryKind::Waits => "waits",
             },
             node: entry.node.clone(),
+            incarnation: super::incarnation(entry.boot()),
             via: entry.via.clone(),
             mode: entry.mode.clone(),
             label: entry.label.clone(),

@@ -7,9 +7,10 @@
 //! The JSON output is one [`BranchLine`] per node, with parents before their children. Its format
 //! is stable.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::ffi::OsStringExt as _;
 
+use rm_core::id::Boot;
 use rm_core::inspect::{Entry, EntryKind, ResourceView, Summary};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -19,14 +20,17 @@ use crate::io::exit::{Exit, Failure};
 use crate::io::output::{self, Output, escape_text};
 use crate::remote::pages::Pages;
 use crate::remote::servers::Servers;
+use crate::report::incarnation;
 
 /// One line of `tree` output.
 #[derive(JsonSchema, Serialize)]
 pub(crate) struct BranchLine<'a> {
     /// The node name.
     node: &'a str,
+    /// The ID of the node's process, which tells apart nodes with the same name. Null if unknown.
+    incarnation: Option<String>,
     /// The node's ancestors, from the server down to its parent. Empty for the server itself.
-    above: &'a [String],
+    above: Vec<&'a str>,
     #[serde(flatten)]
     sums: Sums,
 }
@@ -47,7 +51,10 @@ struct Sums {
 
 /// Totals keyed by the path from the server to the node, so that parents sort before their
 /// children.
-type Branches = BTreeMap<Vec<String>, Sums>;
+type Branches = BTreeMap<Vec<TreeNode>, Sums>;
+
+/// A node's name and, if it is known, its incarnation.
+type TreeNode = (String, Option<Boot>);
 
 pub(crate) async fn run(
     endpoints: &[String],
@@ -59,7 +66,7 @@ pub(crate) async fn run(
     let (found, more) = find(&mut servers, &prefix, args.limit as usize).await?;
     let mut branches = Branches::new();
     for (server, summary) in found {
-        branches.entry(vec![server.clone()]).or_default();
+        branches.entry(vec![(server.clone(), None)]).or_default();
         if let Some(view) = servers.show(summary.type_id, &summary.key).await? {
             add(&mut branches, &server, &view);
         }
@@ -73,7 +80,7 @@ pub(crate) async fn run(
         );
         output.notice("rmctl", &text);
     }
-    print(&branches, output)?;
+    print(&identify(branches), output)?;
     Ok(Exit::OK)
 }
 
@@ -101,7 +108,10 @@ async fn find(
 }
 
 fn add(branches: &mut Branches, server: &str, view: &ResourceView) {
-    branches.entry(vec![server.into()]).or_default().lent += 1;
+    branches
+        .entry(vec![(server.into(), None)])
+        .or_default()
+        .lent += 1;
     for entry in &view.entries {
         let sums = branches.entry(way(server, entry)).or_default();
         match entry.kind {
@@ -114,21 +124,55 @@ fn add(branches: &mut Branches, server: &str, view: &ResourceView) {
 }
 
 /// Returns the path from the server to the entry's node.
-fn way(server: &str, entry: &Entry) -> Vec<String> {
+fn way(server: &str, entry: &Entry) -> Vec<TreeNode> {
     let between = entry.via.split(" > ").filter(|node| !node.is_empty());
-    let mut way: Vec<String> = vec![server.into()];
-    way.extend(between.map(String::from));
+    let mut way = vec![(server.to_owned(), None)];
+    way.extend(between.map(|relay| (relay.to_owned(), None)));
     if entry.node != server || way.len() > 1 {
-        way.push(entry.node.clone());
+        way.push((entry.node.clone(), entry.boot()));
     }
     way
+}
+
+/// Merges each node whose incarnation is unknown with the node of that name, if there is only one.
+/// Entries give only the names of relays, and older relays report no incarnations.
+fn identify(mut branches: Branches) -> Branches {
+    for depth in 1..branches.keys().map(Vec::len).max().unwrap_or(0) {
+        let mut known: BTreeMap<_, BTreeSet<Boot>> = BTreeMap::new();
+        for way in branches.keys() {
+            if let Some((name, Some(boot))) = way.get(depth) {
+                let place = (way[..depth].to_vec(), name.clone());
+                known.entry(place).or_default().insert(*boot);
+            }
+        }
+        for (mut way, sums) in std::mem::take(&mut branches) {
+            if let Some((name, None)) = way.get(depth) {
+                let boots = known.get(&(way[..depth].to_vec(), name.clone()));
+                let only = boots.filter(|boots| boots.len() == 1);
+                way[depth].1 = only.and_then(BTreeSet::first).copied();
+                // List the relay even if it is ambiguous, so that its debtors have a parent.
+                branches.entry(way[..=depth].to_vec()).or_default();
+            }
+            let total = branches.entry(way).or_default();
+            total.lent += sums.lent;
+            total.held += sums.held;
+            total.waiting += sums.waiting;
+            total.silent += sums.silent;
+        }
+    }
+    branches
 }
 
 fn print(branches: &Branches, output: Output) -> Result<(), Failure> {
     if output.is_json() {
         for (way, &sums) in branches {
-            let (node, above) = way.split_last().expect("a path starts with the server");
-            output::line(&output::json(&BranchLine { node, above, sums }))?;
+            let ((node, boot), above) = way.split_last().expect("a path starts with the server");
+            output::line(&output::json(&BranchLine {
+                node,
+                incarnation: incarnation(*boot),
+                above: above.iter().map(|(name, _)| name.as_str()).collect(),
+                sums,
+            }))?;
         }
         return Ok(());
     }
@@ -141,14 +185,14 @@ fn print(branches: &Branches, output: Output) -> Result<(), Failure> {
 
 fn describe(branches: &Branches) -> String {
     let header = ["NODE", "LENT", "HELD", "WAITING", ""].map(String::from);
-    let ways: Vec<&Vec<String>> = branches.keys().collect();
+    let ways: Vec<&Vec<TreeNode>> = branches.keys().collect();
     let rows = branches.iter().enumerate().map(|(index, (way, sums))| {
         let silent = match sums.silent {
             0 => String::new(),
             _ => "does not answer".into(),
         };
         vec![
-            branch(&ways, index) + &escape_text(way.last().map_or("", String::as_str)),
+            branch(&ways, index) + &escape_text(way.last().map_or("", |(name, _)| name.as_str())),
             sums.lent.to_string(),
             sums.held.to_string(),
             sums.waiting.to_string(),
@@ -165,7 +209,7 @@ fn describe(branches: &Branches) -> String {
 }
 
 /// Returns the tree-drawing prefix that connects a node to its ancestors.
-fn branch(ways: &[&Vec<String>], index: usize) -> String {
+fn branch(ways: &[&Vec<TreeNode>], index: usize) -> String {
     let way = ways[index];
     let mut text = String::new();
     for depth in 2..=way.len() {

@@ -305,3 +305,24 @@ fn wait_exits_when_lock_is_free_without_acquiring_it() {
     assert!(line.contains("\"state\":\"free\""), "{line}");
     assert_eq!(wait.end().code(), Some(0));
 }
+
+#[test]
+fn nodes_with_the_same_name_are_told_apart() {
+    let daemon = Daemon::start();
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let clients = ["x", "y", "x", "y"].map(|lock| {
+        let builder = Client::builder().endpoint(&daemon.address).name("twin");
+        let client = runtime.block_on(builder.connect()).expect("connected");
+        (client.rw_lock(lock).write_owned().into_future(), client)
+    });
+    let [(hold_x, _a), (hold_y, _b), (wait_x, _c), (wait_y, _d)] = clients;
+    let _held = [hold_x, hold_y].map(|hold| runtime.block_on(hold).expect("free"));
+    let _waits = [wait_x, wait_y].map(|wait| runtime.spawn(wait));
+    let is_blocked = |told: &Value| count(&told["waits"][0]["holders"]) == 1;
+    until(&daemon, &["--json", "why", "y"], is_blocked);
+    let told = until(&daemon, &["--json", "why", "x"], is_blocked);
+    assert_eq!(count(&told["paths"]), 0, "{told}");
+    let tree = objects(&daemon.run(&["--json", "tree"]));
+    let twins = tree.iter().filter(|branch| branch["node"] == "twin");
+    assert_eq!(twins.count(), 4, "{tree:?}");
+}

@@ -1156,7 +1156,7 @@ pub struct Entry {
     /// The name of the entry's node, if the answering node knows it.
     #[prost(string, tag = "2")]
     pub node: ::prost::alloc::string::String,
-    /// The xxh3_64 hash of that node's name.
+    /// The xxh3_64 hash of that node's name, XORed with its boot number if that is known.
     #[prost(fixed64, tag = "3")]
     pub node_id: u64,
     /// The mode, such as `read`. For cached credit, this is the amount.

@@ -7,8 +7,8 @@
 
 use std::time::Duration;
 
-use rm_core::id::{Order, ResourceKey, TypeId};
-use rm_core::inspect::{Entry, EntryKind, ResourceView};
+use rm_core::id::{Boot, Order, ResourceKey, TypeId};
+use rm_core::inspect::{Entry, EntryKind, NodeRef, ResourceView};
 use rm_node::internal::BEFORE_RESTART;
 
 /// The holders and waiting requests of one resource, and the wait-for edges between them.
@@ -46,6 +46,7 @@ pub(crate) enum Has {
 pub(crate) struct GraphHolder {
     pub(crate) has: Has,
     pub(crate) node: String,
+    pub(crate) boot: Option<Boot>,
     pub(crate) via: String,
     pub(crate) mode: String,
     pub(crate) label: String,
@@ -64,6 +65,7 @@ pub(crate) struct GraphHolder {
 #[derive(Clone, Debug)]
 pub(crate) struct GraphWait {
     pub(crate) node: String,
+    pub(crate) boot: Option<Boot>,
     pub(crate) via: String,
     pub(crate) mode: String,
     pub(crate) label: String,
@@ -83,10 +85,15 @@ impl GraphWait {
 }
 
 impl GraphHolder {
+    pub(crate) fn owner(&self) -> NodeRef<'_> {
+        NodeRef::new(&self.node, self.boot)
+    }
+
     fn of(entry: &Entry, has: Has, wanted_by: Vec<usize>, asked: Option<Duration>) -> Self {
         Self {
             has,
             node: entry.node.clone(),
+            boot: entry.boot(),
             via: entry.via.clone(),
             mode: entry.mode.clone(),
             label: entry.label.clone(),
@@ -145,6 +152,7 @@ impl Graph {
             let blocking = holders.iter().enumerate().filter(wants);
             Some(GraphWait {
                 node: entry.node.clone(),
+                boot: entry.boot(),
                 via: entry.via.clone(),
                 mode: entry.mode.clone(),
                 label: entry.label.clone(),
@@ -246,19 +254,19 @@ fn of_kind(view: &ResourceView, kind: EntryKind) -> impl Iterator<Item = &Entry>
 }
 
 /// Returns `true` if the entry's node is `debtor` or is connected through `debtor`.
-fn is_below(entry: &Entry, debtor: &str) -> bool {
+fn is_below(entry: &Entry, debtor: &Entry) -> bool {
     let first = entry.via.split(" > ").next().unwrap_or_default();
-    entry.node == debtor || first == debtor
+    entry.owner().is(debtor.owner()) || first == debtor.node
 }
 
 /// Returns `true` if other entries show how the debtor in `cache` uses its credit. Returns `false`
 /// if that credit was recalled, but the recall has not yet reached any of the debtor's own debtors
 /// that cache it. In that case, the debtor itself is the blocker.
 fn is_detailed(view: &ResourceView, cache: &Entry) -> bool {
-    let tells = |kind| of_kind(view, kind).any(|entry| is_below(entry, &cache.node));
+    let tells = |kind| of_kind(view, kind).any(|entry| is_below(entry, cache));
     let is_blocking = |entry: &Entry| !entry.wanted_by.is_empty() || entry.lease_left.is_some();
     let is_relay = |entry: &Entry| {
-        let is_below = entry.node != cache.node && is_below(entry, &cache.node);
+        let is_below = !entry.owner().is(cache.owner()) && is_below(entry, cache);
         is_below && (!is_blocking(cache) || is_blocking(entry))
     };
     tells(EntryKind::Holds)
@@ -271,7 +279,7 @@ fn is_detailed(view: &ResourceView, cache: &Entry) -> bool {
 /// or has not yet received the recall.
 fn recalled_through<'a>(view: &'a ResourceView, holder: &Entry) -> &'a [Order] {
     let mut debtors = of_kind(view, EntryKind::Caches);
-    let debtor = debtors.find(|cache| is_below(holder, &cache.node));
+    let debtor = debtors.find(|cache| is_below(holder, cache));
     debtor.map_or(&[], |cache| &cache.wanted_by)
 }
 

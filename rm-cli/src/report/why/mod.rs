@@ -8,6 +8,7 @@ use rm_types::{ByteRangeType, IdRangeType, PathType, SemaphoreType, SequenceType
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use super::incarnation;
 use crate::io::exit::Failure;
 use crate::io::output::{hex, millis, readable};
 use crate::remote::servers::Servers;
@@ -70,6 +71,8 @@ struct HolderLine {
     kind: &'static str,
     /// The node name.
     node: String,
+    /// The ID of the node's process, which tells apart nodes with the same name. Null if unknown.
+    incarnation: Option<String>,
     /// The debtor through which the node is connected. Empty if the node has a session directly
     /// with the server.
     via: String,
@@ -102,6 +105,8 @@ struct HolderLine {
 struct WaitLine {
     /// The node name.
     node: String,
+    /// The ID of the node's process, which tells apart nodes with the same name. Null if unknown.
+    incarnation: Option<String>,
     /// The debtor through which the node is connected. Multiple debtors are separated by ` > `.
     /// Empty if the node has a session directly with the server.
     via: String,
@@ -140,6 +145,8 @@ struct PathLine {
 struct LinkLine {
     /// The name of the holder's node.
     node: String,
+    /// The ID of the node's process, which tells apart nodes with the same name. Null if unknown.
+    incarnation: Option<String>,
     /// The name of the resource that is held.
     holds: String,
     /// The request's label. Empty if the request has none.
@@ -208,6 +215,7 @@ impl From<&GraphHolder> for HolderLine {
                 Has::Unknown => "silent",
             },
             node: holder.node.clone(),
+            incarnation: incarnation(holder.boot),
             via: holder.via.clone(),
             mode: holder.mode.clone(),
             label: holder.label.clone(),
@@ -226,6 +234,7 @@ impl From<&GraphWait> for WaitLine {
     fn from(wait: &GraphWait) -> Self {
         Self {
             node: wait.node.clone(),
+            incarnation: incarnation(wait.boot),
             via: wait.via.clone(),
             mode: wait.mode.clone(),
             label: wait.label.clone(),
@@ -241,6 +250,7 @@ impl From<&Path> for PathLine {
     fn from(path: &Path) -> Self {
         let links = path.links.iter().map(|link| LinkLine {
             node: link.node.clone(),
+            incarnation: incarnation(link.boot),
             holds: readable(link.held.as_bytes()),
             label: link.label.clone(),
             waits_for: readable(link.wait.key.as_bytes()),

@@ -12,8 +12,8 @@
 
 use std::collections::HashMap;
 
-use rm_core::id::{ResourceKey, TypeId};
-use rm_core::inspect::{LongWait, TOP_MAX};
+use rm_core::id::{Boot, ResourceKey, TypeId};
+use rm_core::inspect::{LongWait, NodeRef, TOP_MAX};
 
 use super::graph::{Graph, GraphHolder, Has};
 use crate::io::exit::{Exit, Failure};
@@ -38,32 +38,37 @@ pub(crate) struct WaitingHolder {
     pub(crate) held: ResourceKey,
     /// The node that holds the resource. `label` is the label of that hold.
     pub(crate) node: String,
+    pub(crate) boot: Option<Boot>,
     pub(crate) label: String,
     /// The holder's waiting request.
     pub(crate) wait: LongWait,
 }
 
 impl WaitingHolder {
+    fn owner(&self) -> NodeRef<'_> {
+        NodeRef::new(&self.node, self.boot)
+    }
+
     /// Returns `true` if the hold and the request have the same node and the same, possibly empty,
     /// label.
     pub(crate) fn is_one_task(&self) -> bool {
-        self.node == self.wait.node && self.label == self.wait.label
+        self.owner().is(self.wait.owner()) && self.label == self.wait.label
     }
 
     /// Returns `true` if the hold and the request have the same node and the same non-empty label.
     fn is_confirmed_one_task(&self) -> bool {
-        is_confirmed_same(&self.node, &self.label, &self.wait)
+        is_confirmed_same(self.owner(), &self.label, &self.wait)
     }
 }
 
-fn is_confirmed_same(node: &str, label: &str, wait: &LongWait) -> bool {
-    node == wait.node && !label.is_empty() && label == wait.label
+fn is_confirmed_same(node: NodeRef<'_>, label: &str, wait: &LongWait) -> bool {
+    node.is(wait.owner()) && !label.is_empty() && label == wait.label
 }
 
 /// Returns `true` if the holder and the request have the same node or the same non-empty label.
 fn is_same(holder: &GraphHolder, wait: &LongWait) -> bool {
     let by_label = !holder.label.is_empty() && holder.label == wait.label;
-    holder.node == wait.node || by_label
+    holder.owner().is(wait.owner()) || by_label
 }
 
 /// Returns `true` if the holder may have made the request, which closes a cycle. Different
@@ -83,9 +88,9 @@ const fn may_wait(holder: &GraphHolder) -> bool {
 #[derive(Clone, Debug)]
 pub(crate) struct Path {
     pub(crate) links: Vec<WaitingHolder>,
-    /// The node and label of the holder at the end of the path, if that holder may have made the
-    /// path's first request. The path is then a cycle.
-    pub(crate) closing: Option<(String, String)>,
+    /// The holder at the end of the path, if that holder may have made the path's first request.
+    /// The path is then a cycle.
+    pub(crate) closing: Option<GraphHolder>,
 }
 
 impl Path {
@@ -107,10 +112,10 @@ impl Path {
     /// Returns `true` if the path is a cycle, and each holder on it has the same node and non-empty
     /// label as the request that it is assumed to have made.
     pub(crate) fn is_deadlock(&self) -> bool {
-        let Some(((node, label), first)) = self.closing.as_ref().zip(self.links.first()) else {
+        let Some((last, first)) = self.closing.as_ref().zip(self.links.first()) else {
             return false;
         };
-        is_confirmed_same(node, label, &first.wait)
+        is_confirmed_same(last.owner(), &last.label, &first.wait)
             && self.links.iter().all(WaitingHolder::is_confirmed_one_task)
     }
 }
@@ -178,7 +183,7 @@ impl PathSearch<'_> {
             if self.paths.len() < FOUND_MAX {
                 self.paths.push(Path {
                     links: way[first..].to_vec(),
-                    closing: Some((holder.node.clone(), holder.label.clone())),
+                    closing: Some(holder.clone()),
                 });
             }
             return Ok(());
@@ -202,6 +207,7 @@ impl PathSearch<'_> {
             way.push(WaitingHolder {
                 held: name.1.clone(),
                 node: holder.node.clone(),
+                boot: holder.boot,
                 label: holder.label.clone(),
                 wait,
             });
@@ -285,10 +291,11 @@ mod tests {
             links: vec![WaitingHolder {
                 held: ResourceKey::new(b"y").expect("valid name"),
                 node: node.into(),
+                boot: None,
                 label: label.into(),
                 wait: wait(wait_node, wait_label),
             }],
-            closing: Some((closing.0.into(), closing.1.into())),
+            closing: Some(holder(closing.0, closing.1)),
         }
     }
 

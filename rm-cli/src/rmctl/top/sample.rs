@@ -314,6 +314,7 @@ pub(super) mod tests {
             name_hex: String::new(),
             r#type: "rw-lock".into(),
             node: "web-1".into(),
+            incarnation: None,
             via: String::new(),
             mode: "write".into(),
             label: "resize job 7".into(),

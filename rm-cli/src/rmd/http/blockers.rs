@@ -55,7 +55,7 @@ pub(super) fn of(entries: &[Entry]) -> Vec<Front> {
 fn may_hold(entry: &Entry, all: &[Entry]) -> bool {
     let says_more = |kind| {
         all.iter()
-            .any(|other| other.kind == kind && other.node == entry.node)
+            .any(|other| other.kind == kind && other.owner().is(entry.owner()))
     };
     match entry.kind {
         EntryKind::Holds | EntryKind::Silent => true,
@@ -71,7 +71,8 @@ fn converts(waiting: &Entry, held: &Entry) -> bool {
     let is_conversion = |order: Order| rm_dlm::manager::is_conversion(order, &waiting.label);
     held.kind == EntryKind::Holds
         && waiting.order.is_some_and(is_conversion)
-        && (&waiting.node, &waiting.label) == (&held.node, &held.label)
+        && waiting.owner().is(held.owner())
+        && waiting.label == held.label
 }
 
 fn are_compatible(one: &Entry, other: &Entry) -> bool {
@@ -94,7 +95,7 @@ mod tests {
         };
         Entry {
             order: (kind == EntryKind::Waits).then_some(order),
-            ..Entry::new(kind, node.into(), NodeId(1), mode.into())
+            ..Entry::new(kind, node.into(), NodeId(0), mode.into())
         }
     }
 

@@ -150,7 +150,7 @@ function fillRow(row, resource, facts) {
 }
 
 function showLongest(all) {
-  const key = (wait) => `${idOf(wait)} ${wait.node} ${wait.label} ${wait.mode}`;
+  const key = (wait) => `${idOf(wait)} ${wait.node} ${wait.incarnation} ${wait.label} ${wait.mode}`;
   sync($("longest"), all.waits, key, makeRow, (row, wait) => {
     fillRow(row, wait, `${who(wait)} is waiting ${inMode(wait.mode || "acquire it")} (${span(wait.waited_ms)})`);
   });
@@ -279,7 +279,7 @@ function showOne(shown) {
   // A holder that is itself waiting is not the root cause, so show what it is waiting for.
   const links = shown.paths.flatMap((path) => path.links).filter((link) => link.holds === shown.name);
   const ownWaits = (holder) => {
-    const own = links.filter((link) => link.node === holder.node && link.label === holder.label);
+    const own = links.filter((link) => link.node === holder.node && link.incarnation === holder.incarnation && link.label === holder.label);
     const texts = own.map((link) => `is itself waiting for ${link.waits_for} (${span(link.waited_ms)})`);
     return texts.filter((text, index) => texts.indexOf(text) === index);
   };

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rm_core::error::LostReason;
-use rm_core::id::{NAME_BYTES_MAX, NodeId, Order, PeerId, ResourceKey};
+use rm_core::id::{Incarnation, NAME_BYTES_MAX, NodeId, Order, PeerId, ResourceKey};
 use rm_core::inspect::{
-    Answer, EDGES_MAX, ENTRIES_MAX, Entry, EntryKind, Query, ResourceView, StatusView,
+    Answer, EDGES_MAX, ENTRIES_MAX, Entry, EntryKind, NodeRef, Query, ResourceView, StatusView,
 };
 use rm_core::policy::Decision;
 use rm_core::runtime::{Domain, Host as _};
@@ -128,7 +128,7 @@ impl Server {
         asker: Option<&Peer>,
         query: &Query,
     ) -> ResourceView {
-        self.note_leases(&mut view, &debtors);
+        self.note_sessions(&mut view, &debtors);
         let mut peers: Vec<_> = debtors
             .into_iter()
             .filter_map(|id| self.context.peers.get(id))
@@ -151,27 +151,37 @@ impl Server {
         }
         while let Some(Ok((peer, answer))) = asked.join_next().await {
             match answer {
-                Ok(Answer::Show(Some(theirs))) => gathered.add(&peer.name, theirs),
+                Ok(Answer::Show(Some(theirs))) => {
+                    gathered.add(&peer.name, peer.incarnation, theirs)
+                }
                 Ok(Answer::Show(None)) => {}
                 // The debtor responded but withheld the information.
                 Ok(_) | Err(InspectError::NotAllowed { .. }) => gathered.omit(1),
                 Err(_) => {
                     // A connected debtor may just be busy and may still renew its lease.
                     let left = (!peer.is_connected()).then(|| self.valid_for(peer.id));
-                    gathered.add_unresponsive(&peer.name, left);
+                    gathered.add_unresponsive(&peer.name, peer.incarnation, left);
                 }
             }
         }
         gathered.finish()
     }
 
-    /// Adds the remaining lease time to the entries of disconnected debtors.
-    fn note_leases(&self, view: &mut ResourceView, debtors: &[PeerId]) {
+    /// Adds each node's incarnation, and the remaining lease time of disconnected debtors.
+    fn note_sessions(&self, view: &mut ResourceView, debtors: &[PeerId]) {
+        for entry in &mut view.entries {
+            if entry.kind == EntryKind::Holds {
+                entry.attribute_to(self.context.incarnation);
+            }
+        }
         let is_cache = |entry: &&mut Entry| entry.kind == EntryKind::Caches;
         // Both lists come from the same snapshot of the resource's ledger and are in the same
         // order.
         for (entry, &id) in view.entries.iter_mut().filter(is_cache).zip(debtors) {
             let peer = self.context.peers.get(id);
+            if let Some(peer) = &peer {
+                entry.attribute_to(peer.incarnation);
+            }
             if peer.is_none_or(|peer| !peer.is_connected()) {
                 entry.lease_left = Some(self.valid_for(id));
             }
@@ -253,9 +263,12 @@ impl PartialAnswer {
     }
 
     /// Adds the holders and requests that a debtor reports for itself and its own debtors.
-    fn add(&mut self, debtor: &str, theirs: ResourceView) {
+    fn add(&mut self, debtor: &str, incarnation: Incarnation, theirs: ResourceView) {
         self.view.omitted = self.view.omitted.saturating_add(theirs.omitted);
-        for entry in theirs.entries {
+        for mut entry in theirs.entries {
+            if entry.kind == EntryKind::Holds && entry.via.is_empty() {
+                entry.attribute_to(incarnation);
+            }
             let known = match (entry.kind, entry.order) {
                 (EntryKind::Waits, Some(order)) => self.waits.get(&order),
                 _ => None,
@@ -273,20 +286,27 @@ impl PartialAnswer {
                 continue;
             }
             self.push(Entry {
-                via: way(debtor, &entry),
+                via: way(debtor, incarnation, &entry),
                 ..entry
             });
         }
     }
 
     /// Records that a debtor did not respond in time.
-    fn add_unresponsive(&mut self, debtor: &str, lease_left: Option<Duration>) {
-        let is_its = |e: &&Entry| e.kind == EntryKind::Caches && e.node == debtor;
+    fn add_unresponsive(
+        &mut self,
+        debtor: &str,
+        incarnation: Incarnation,
+        lease_left: Option<Duration>,
+    ) {
+        let node = NodeRef::new(debtor, Some(incarnation.boot));
+        let is_its = |e: &&Entry| e.kind == EntryKind::Caches && e.owner().is(node);
         let cache = self.view.entries.iter().find(is_its).cloned();
-        let entry = cache.unwrap_or_else(|| {
+        let mut entry = cache.unwrap_or_else(|| {
             let id = NodeId::of_name(debtor.as_bytes());
             Entry::new(EntryKind::Caches, debtor.into(), id, String::new())
         });
+        entry.attribute_to(incarnation);
         self.push(Entry {
             kind: EntryKind::Silent,
             lease_left,
@@ -334,8 +354,11 @@ impl PartialAnswer {
 }
 
 /// Returns the chain of debtors through which an entry was reported.
-fn way(debtor: &str, entry: &Entry) -> String {
-    if entry.node == debtor {
+fn way(debtor: &str, incarnation: Incarnation, entry: &Entry) -> String {
+    if entry
+        .owner()
+        .is(NodeRef::new(debtor, Some(incarnation.boot)))
+    {
         return String::new();
     }
     let below = [debtor, &entry.via].join(" > ");
@@ -374,7 +397,7 @@ pub(crate) fn totals_by_name(totals: &rm_core::runtime::Totals) -> Vec<(String, 
 
 #[cfg(test)]
 mod tests {
-    use rm_core::id::{Class, Incarnation, Stamp, TypeId};
+    use rm_core::id::{Class, Stamp, TypeId};
 
     use super::*;
 
@@ -411,7 +434,11 @@ mod tests {
         let caches = vec![entry(EntryKind::Caches, "c"); ENTRIES_MAX];
         for crowd in [waits, caches] {
             let mut gathered = PartialAnswer::new(view(crowd));
-            gathered.add("a", view(vec![entry(EntryKind::Holds, "a")]));
+            gathered.add(
+                "a",
+                Incarnation::default(),
+                view(vec![entry(EntryKind::Holds, "a")]),
+            );
             let told = gathered.finish();
             assert_eq!(told.entries.len(), ENTRIES_MAX);
             assert_eq!(told.entries[0].kind, EntryKind::Holds);
@@ -424,7 +451,7 @@ mod tests {
         let mut gathered = PartialAnswer::new(view(vec![wait(0)]));
         for debtor in 0..64 {
             let theirs = (0..256).map(|number| wait(debtor * 256 + number));
-            gathered.add("hostile", view(theirs.collect()));
+            gathered.add("hostile", Incarnation::default(), view(theirs.collect()));
             assert!(gathered.view.entries.len() < 2 * ENTRIES_MAX);
         }
         let told = gathered.finish();
@@ -438,8 +465,8 @@ mod tests {
         theirs.omitted = u32::MAX;
         let mut gathered = PartialAnswer::new(view(Vec::new()));
         gathered.omit(1);
-        gathered.add("a", theirs);
-        gathered.add_unresponsive("b", None);
+        gathered.add("a", Incarnation::default(), theirs);
+        gathered.add_unresponsive("b", Incarnation::default(), None);
         let told = gathered.finish();
         assert_eq!(told.omitted, u32::MAX);
         assert_eq!(
