@@ -123,8 +123,8 @@ pub(crate) struct Rmd {
     #[cfg(feature = "http")]
     #[arg(long, env = "RM_HTTP", value_name = "ADDR", value_parser = parse_whole_address)]
     pub(crate) http: Option<String>,
-    /// Serve only /healthz, /readyz and /metrics at this address, such as 0.0.0.0:7681. They show
-    /// no lock names, so any address is allowed without --insecure
+    /// Serve only /healthz, /readyz, /routez and /metrics at this address, such as 0.0.0.0:7681.
+    /// They show no lock names, so any address is allowed without --insecure
     #[cfg(feature = "http")]
     #[arg(long, env = "RM_HTTP_MONITORING", value_name = "ADDR", value_parser = parse_whole_address)]
     pub(crate) http_monitoring: Option<String>,

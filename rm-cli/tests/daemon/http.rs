@@ -436,3 +436,31 @@ fn monitoring_listener_serves_no_other_path() {
     }
     assert_eq!(request(&address, "PUT", "/log", "", "debug").status, 404);
 }
+
+#[test]
+fn recovering_server_is_routable_on_both_listeners() {
+    let (daemon, page) = http::daemon(&["--wait-if-empty", "--http-monitoring", "127.0.0.1:0"]);
+    let event: Value = serde_json::from_str(&daemon.line().expect("an event")).unwrap();
+    for address in [&page, event["address"].as_str().expect("an address")] {
+        assert_eq!(get(address, "/readyz").status, 503);
+        assert_eq!(get(address, "/routez").status, 200);
+    }
+}
+
+#[test]
+fn stopping_server_is_routable() {
+    let (daemon, page) = http::daemon(&["--drain-timeout", "1h"]);
+    let _holder = daemon.hold(&["a"], "sleep 600");
+    daemon.signal(Signal::TERM);
+    until(&page, "/readyz", |answer| answer.status == 503);
+    assert_eq!(get(&page, "/routez").status, 200);
+}
+
+#[cfg(feature = "etcd")]
+#[test]
+fn member_outside_its_cluster_is_not_routable() {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("bound");
+    let etcd = format!("etcd={}", silent.local_addr().expect("an address"));
+    let (_daemon, page) = http::daemon(&["--coordinator", &etcd]);
+    assert_eq!(get(&page, "/routez").status, 503);
+}

@@ -180,6 +180,19 @@ pub(super) async fn readiness(state: &Arc<HttpState>) -> HttpReply {
     HttpReply::json(status, &readiness)
 }
 
+/// Handles `/routez`. Holders must reach a server even while it cannot grant locks, to claim, renew
+/// and release theirs. Only a member that is outside its cluster has nothing to offer them.
+pub(super) async fn routability(state: &Arc<HttpState>) -> HttpReply {
+    let Some(members) = ask_members(state).await else {
+        return silent();
+    };
+    if members.standing == rm_core::inspect::NodeState::Outside {
+        let error = "the server is not a member of its cluster";
+        return HttpReply::refuse(StatusCode::SERVICE_UNAVAILABLE, error, "see /readyz");
+    }
+    HttpReply::text(StatusCode::OK, "routable\n")
+}
+
 pub(super) async fn metrics(state: &Arc<HttpState>) -> HttpReply {
     let (Some(status), Some(members)) = (ask_status(state).await, ask_members(state).await) else {
         return silent();

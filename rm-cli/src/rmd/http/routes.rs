@@ -24,7 +24,7 @@ const JSON: &str = "application/json";
 const EXPOSITION: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// The only paths that the monitoring listener serves.
-const MONITORING_PATHS: [&str; 3] = ["/healthz", "/readyz", "/metrics"];
+const MONITORING_PATHS: [&str; 4] = ["/healthz", "/readyz", "/routez", "/metrics"];
 
 /// The static files of the status page: path, content type and content.
 const FILES: [(&str, &str, &str); 4] = [
@@ -139,7 +139,7 @@ async fn route(
     let (head, body) = request.into_parts();
     let path = head.uri.path();
     if site.paths == PathSet::Monitoring && !MONITORING_PATHS.contains(&path) {
-        let hint = "this address serves only /healthz, /readyz and /metrics";
+        let hint = "this address serves only /healthz, /readyz, /routez and /metrics";
         return HttpReply::refuse(StatusCode::NOT_FOUND, "unknown path", hint);
     }
     let is_reading = matches!(head.method, Method::GET | Method::HEAD);
@@ -178,6 +178,7 @@ async fn route(
     match path {
         "/healthz" => handlers::health(state).await,
         "/readyz" => handlers::readiness(state).await,
+        "/routez" => handlers::routability(state).await,
         "/metrics" => handlers::metrics(state).await,
         "/status" => handlers::status(state).await,
         "/resources" => handlers::resources(state, head.uri.query()).await,
@@ -189,7 +190,7 @@ async fn route(
             StatusCode::NOT_FOUND,
             "unknown path",
             "the valid paths are: /, /metrics, /status, /waits, /why, /resources, /resource, \
-             /healthz, /readyz, /log",
+             /healthz, /readyz, /routez, /log",
         ),
     }
 }
