@@ -2,7 +2,11 @@
 //!
 //! This module implements the `sd_notify` protocol. Without a service manager, it does nothing.
 
+#[cfg(target_os = "linux")]
+use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
+use std::{env, io};
 
 use sd_notify::NotifyState;
 
@@ -46,7 +50,23 @@ pub(super) fn watchdog_interval() -> Option<Duration> {
 }
 
 fn tell(state: &[NotifyState<'_>]) {
-    if let Err(error) = sd_notify::notify(state) {
+    if let Err(error) = send(state) {
         tracing::warn!(target: LOG_TARGET, %error, "cannot notify the service manager");
     }
+}
+
+/// Sends one notification. `sd_notify::notify` is not used, because it takes the name of an
+/// abstract socket for a path.
+fn send(state: &[NotifyState<'_>]) -> io::Result<()> {
+    let Some(socket) = env::var_os("NOTIFY_SOCKET") else {
+        return Ok(());
+    };
+    let address = match socket.as_encoded_bytes() {
+        #[cfg(target_os = "linux")]
+        [b'@', name @ ..] => SocketAddr::from_abstract_name(name)?,
+        _ => SocketAddr::from_pathname(&socket)?,
+    };
+    let lines: Vec<_> = state.iter().map(|line| format!("{line}\n")).collect();
+    let sent = UnixDatagram::unbound()?.send_to_addr(lines.concat().as_bytes(), &address);
+    sent.map(drop)
 }

@@ -64,6 +64,12 @@ impl ServePlan {
             settings.locate("listen", refuse_untrusted(&args.listen))?;
         }
         settings.locate("listen", reject_address_conflicts(&args.listen, &[]))?;
+        #[cfg(target_os = "linux")]
+        if args.serving.dlm {
+            let socket = format!("unix:{}", args.serving.dlm_socket.display());
+            let checked = reject_address_conflicts(&args.listen, &[("dlm-socket", &socket)]);
+            settings.locate("dlm-socket", checked)?;
+        }
         #[cfg(feature = "http")]
         check_http_addresses(settings)?;
         settings.locate(
@@ -241,7 +247,7 @@ impl Coordinator {
         })?;
         if let (Some(user), Some(file)) = (&cluster.etcd_user, &cluster.etcd_password_file) {
             let password = settings.locate("etcd-password-file", read_password(file))?;
-            config = config.with_user(user, &password);
+            config = config.with_user(user, &password).with_password_file(file);
         }
         Ok(Self::Etcd(Box::new(config)))
     }
@@ -330,7 +336,12 @@ fn check_http_addresses(settings: &DaemonSettings) -> Result<(), Failure> {
         settings.locate("http", reject_public_http(http))?;
     }
     let all: Vec<_> = args.http_addresses().collect();
-    for (index, (key, _)) in all.iter().enumerate() {
+    for (index, (key, address)) in all.iter().enumerate() {
+        if !matches!(address.parse(), Ok(Address::Tcp(_))) {
+            let error = format_args!("cannot serve HTTP at {address}, which is not a TCP address");
+            let failure = Failure::new(Exit::CONFIG, error).hint("specify HOST:PORT");
+            return settings.locate(key, Err(failure));
+        }
         settings.locate(key, reject_address_conflicts(&args.listen, &all[..=index]))?;
     }
     Ok(())
@@ -364,7 +375,11 @@ fn reject_address_conflicts(listen: &[String], http: &[(&str, &str)]) -> Result<
                 "--{key} {address} conflicts with --{other_key} {other}: only one listener \
                  can use an address"
             );
-            return Err(Failure::new(Exit::CONFIG, error).hint("use a different port for each"));
+            let hint = match [address, other].iter().any(|it| it.starts_with("[::]:")) {
+                true => "use a different port for each, or only [::], which also covers IPv4",
+                false => "use a different port for each",
+            };
+            return Err(Failure::new(Exit::CONFIG, error).hint(hint));
         }
     }
     Ok(())
@@ -377,7 +392,7 @@ fn is_same(one: &str, other: &str) -> bool {
         port.parse::<u16>().ok()
     };
     match (port(one), port(other)) {
-        (None, None) => return one == other,
+        (None, None) => return socket_path(one) == socket_path(other),
         // Port 0 makes the operating system choose a free port.
         (one, other) if one != other || one == Some(0) => return false,
         _ => {}
@@ -388,16 +403,34 @@ fn is_same(one: &str, other: &str) -> bool {
         resolved.map(|it| it.ip().to_canonical()).collect()
     };
     let (ones, others) = (ips(one), ips(other));
-    // Whether `[::]` also binds the IPv4 port depends on a system setting.
-    let clash = |one: &IpAddr, other: &IpAddr| {
-        let is_any = one.is_unspecified() || other.is_unspecified();
-        one == other || is_any && one.is_ipv4() == other.is_ipv4()
+    let covers = |any: &IpAddr, other: &IpAddr| {
+        any.is_unspecified()
+            && (any.is_ipv4() == other.is_ipv4() || any.is_ipv6() && is_dual_stack())
     };
+    let clash =
+        |one: &IpAddr, other: &IpAddr| one == other || covers(one, other) || covers(other, one);
     !ones.is_empty()
         && !others.is_empty()
         && ones
             .iter()
             .all(|one| others.iter().all(|it| clash(one, it)))
+}
+
+/// Returns `true` if a listener on `[::]` also binds the IPv4 port, which is a system setting.
+fn is_dual_stack() -> bool {
+    use rustix::net::{AddressFamily, SocketType, socket, sockopt};
+
+    let socket = socket(AddressFamily::INET6, SocketType::STREAM, None);
+    socket.and_then(sockopt::ipv6_v6only) == Ok(false)
+}
+
+/// Returns the path of a Unix socket address, with its directory resolved if that exists.
+fn socket_path(address: &str) -> PathBuf {
+    let path = address.strip_prefix("unix:").unwrap_or(address);
+    let path = std::path::absolute(path).unwrap_or_else(|_| path.into());
+    let dir = path.parent().and_then(|dir| dir.canonicalize().ok());
+    let resolved = dir.zip(path.file_name()).map(|(dir, name)| dir.join(name));
+    resolved.unwrap_or(path)
 }
 
 /// Returns `true` if `address` resolves only to loopback addresses.
@@ -507,7 +540,7 @@ mod tests {
             (&["127.0.0.1:7600"][..], Some("127.0.0.1:7680")),
             (&["127.0.0.1:0"], Some("127.0.0.1:0")),
             (&["127.0.0.1:7600", "[::1]:7600"], Some("127.0.0.2:7600")),
-            (&["0.0.0.0:7600", "[::]:7600"], None),
+            (&["0.0.0.0:7600", "[::1]:7600"], None),
             (&["127.0.0.1:7600", "unix:/run/rmd.sock"], None),
         ] {
             assert_eq!(code(listen, http), Ok(()), "{listen:?} {http:?}");

@@ -12,7 +12,7 @@ use std::path::Path;
 
 use rm_node::Address;
 use rm_node::error::StartError;
-use rm_node::internal::check_directory;
+use rm_node::internal::{check_data_dir, check_directory};
 use rustix::fs::{Access, access};
 use tokio::net::TcpSocket;
 
@@ -63,6 +63,7 @@ pub(super) fn check(settings: &DaemonSettings, plan: &ServePlan) -> Result<Vec<S
             StartError::DataDir { path, source }.into()
         });
         settings.locate("data-dir", checked)?;
+        settings.locate("data-dir", check_data_dir(path).map_err(Failure::from))?;
     }
     Ok(warnings)
 }

@@ -121,3 +121,10 @@ fn transaction_outcomes_are_counted() {
     }
     until(&page, "rm_txn_pending", 0.0);
 }
+
+#[test]
+fn cpu_time_has_fractions_of_a_second() {
+    let (_daemon, page) = http::daemon(&[]);
+    let has_fraction = |_| value(&page, "process_cpu_seconds_total").fract() > 0.0;
+    assert!((0..3).any(has_fraction));
+}

@@ -118,3 +118,28 @@ async fn builders_and_their_errors_mask_passwords() {
         assert!(!texts.concat().contains(WORD), "{texts:#?}");
     }
 }
+
+#[cfg(feature = "etcd")]
+#[test]
+fn changed_etcd_password_file_is_read_again() {
+    let Some(etcd) = rm_net::testing::Etcd::start() else {
+        return;
+    };
+    for command in [
+        "user add root:second",
+        "user grant-role root root",
+        "auth enable",
+    ] {
+        let _ = etcd.ctl(&command.split(' ').collect::<Vec<_>>());
+    }
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(&file, "first\n").expect("written");
+    let daemon = rm_test_support::cli::Daemon::start_with(&[
+        &format!("--coordinator=etcd={}", etcd.endpoint()),
+        "--etcd-user=root",
+        &format!("--etcd-password-file={}", file.path().display()),
+    ]);
+    std::fs::write(&file, "second\n").expect("written");
+    let output = daemon.run(&["lock", "-w", "60", "a", "--", "true"]);
+    assert!(output.status.success(), "{output:?}");
+}

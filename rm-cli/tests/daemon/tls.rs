@@ -268,3 +268,72 @@ fn certificate_flag_combines_with_key_variable() {
         stderr(&output)
     );
 }
+
+#[test]
+fn certificate_for_another_name_lists_its_names_in_words() {
+    let pki = pki();
+    let daemon = daemon(&pki, &[]);
+    let args = ["--tls-server-name", "other", "status"];
+    let told = stderr(&finish(secured(&pki, &daemon.address, &args)));
+    assert!(told.contains("but for 127.0.0.1, localhost:"), "{told}");
+}
+
+#[test]
+fn connections_that_send_nothing_are_not_logged() {
+    use std::io::{Read as _, Write as _};
+
+    let pki = pki();
+    let mut server = program(&RMD);
+    server.args(["--json", "--log", "info", "--listen", "127.0.0.1:0"]);
+    server.arg("--data-dir").arg(pki.path("data"));
+    server.arg("--tls-cert").arg(pki.path("server.pem"));
+    server.arg("--tls-key").arg(pki.path("server.key"));
+    let server = Running::start(server);
+    let event = server.lines.next().expect("an event");
+    let event: serde_json::Value = serde_json::from_str(&event).expect("an object");
+    for text in ["", "GET / HTTP/1.0\r\n\r\n"] {
+        let address = event["address"].as_str().expect("an address");
+        let mut stream = std::net::TcpStream::connect(address).expect("connected");
+        stream.write_all(text.as_bytes()).expect("sent");
+        let _ = stream.shutdown(std::net::Shutdown::Write);
+        let _ = stream.read_to_end(&mut Vec::new());
+    }
+    let first = server.errors.find("handshake failed").expect("a line");
+    assert!(first.contains("not TLS"), "{first}");
+}
+
+#[test]
+fn doctor_warns_about_a_certificate_that_the_server_does_not_present() {
+    let pki = pki();
+    let authority = CertificateAuthority::new("old");
+    pki.issue("late", &authority, &["late"], Good::Until2020);
+    let late = pki.path("late.pem").display().to_string();
+    let daemon = daemon(&pki, &["--tls-ca", &late]);
+    let output = finish(secured(&pki, &daemon.address, &["doctor", "--watch", "1s"]));
+    let told = stdout(&output);
+    assert!(told.contains("late.pem expired on 2020-01-02"), "{told}");
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn health_check_of_the_image_passes_with_tls() {
+    let pki = pki();
+    let socket = pki.path("rmd.sock").display().to_string();
+    let image = include_str!("../../../packaging/Containerfile");
+    assert!(image.contains("RM_LISTEN=0.0.0.0:7600,unix:/dev/shm/rmd.sock "));
+    let image = image.replace("/dev/shm/rmd.sock", &socket);
+    let line = image.lines().find(|line| line.starts_with("HEALTHCHECK"));
+    let (_, words) = line.and_then(|it| it.split_once("CMD")).expect("a check");
+    let words: Vec<String> = serde_json::from_str(words).expect("a list");
+    let daemon = daemon(&pki, &["--listen", &format!("unix:{socket}")]);
+    let programs = std::path::Path::new(&*RMD).parent().expect("a directory");
+    let mut check = Command::new(&words[0]);
+    check
+        .args(&words[1..])
+        .env("PATH", format!("{}:/usr/bin:/bin", programs.display()))
+        .env("RM_ENDPOINTS", daemon.address.split(',').next().unwrap())
+        .env("RM_TLS_CERT", pki.path("server.pem"))
+        .env("RM_TLS_KEY", pki.path("server.key"));
+    let output = finish(check);
+    assert_eq!(code(&output), Some(0), "{}", stderr(&output));
+}

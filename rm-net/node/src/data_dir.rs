@@ -308,6 +308,22 @@ impl Store {
 
 /// Converts a lease to milliseconds. Rounds up, so that a server never waits less than the full
 /// lease.
+/// Checks the files in `dir` that a server cannot start without, and changes nothing.
+///
+/// # Errors
+///
+/// Fails as a start would if the lock file is not writable, or a state file is unreadable or
+/// damaged.
+pub fn check_contents(dir: &Path) -> Result<(), StartError> {
+    let writable = rustix::fs::access(dir.join(LockedDir::LOCK), rustix::fs::Access::WRITE_OK);
+    found(writable.map_err(io::Error::from)).map_err(|source| StartError::DataDir {
+        path: dir.into(),
+        source,
+    })?;
+    membership::seen_view(dir)?;
+    read(&dir.join(STATE)).map(drop)
+}
+
 fn millis(lease: Duration) -> u64 {
     u64::try_from(lease.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
 }

@@ -13,6 +13,8 @@ use crate::address::AddressError;
 
 #[cfg(feature = "etcd")]
 pub(crate) mod etcd;
+#[cfg(any(feature = "etcd", feature = "tls"))]
+pub(crate) mod tls_text;
 
 /// The error message for a client, node or operator that a forked child has inherited.
 pub(crate) const INHERITED: &str = "the connection was inherited through fork and belongs to the parent process: connect again in this process";

@@ -1,19 +1,17 @@
 //! Expiry checks for this process's certificates and for those that servers present.
 //!
 //! A server's certificate is taken from the TLS handshake, so the check sees the same certificate
-//! as clients do.
+//! as clients do. The server itself warns about its other certificates.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use rm_node::internal::is_loopback;
+use rm_node::internal::{RENEW_WITHIN, is_loopback};
 
 use super::finding::{Finding, Severity};
 use super::probe::{MachineFacts, ServerFacts};
 
 const CHECK: &str = "tls";
-/// A certificate that expires within this time should be renewed.
-const SOON: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
 /// A certificate and its expiry time.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -88,7 +86,7 @@ pub(super) fn of(subject: &str, certificate: &Certificate, now: SystemTime) -> F
             "renew it (the files are reloaded when they change); if it should still be \
              valid, correct this machine's clock",
         ),
-        Ok(left) if left < SOON => Finding::bad(
+        Ok(left) if left < RENEW_WITHIN => Finding::bad(
             Severity::Warn,
             CHECK,
             subject,

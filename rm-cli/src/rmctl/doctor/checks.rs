@@ -9,7 +9,7 @@ use rm_core::session::lease::{DRIFT_PER_MILLE, LeaseTerms};
 use rm_core::session::packet::WIRE_VERSION;
 use rm_core::timestamp::STAMP_AHEAD_MAX;
 use rm_core::view::View;
-use rm_node::internal::{BROKEN_LINK, WRONG_CLOCK, for_clients};
+use rm_node::internal::{BROKEN_LINK, CERTIFICATE_EXPIRY, WRONG_CLOCK, for_clients};
 
 use super::finding::{Finding, Severity};
 use super::probe::{DoctorProbe, MachineFacts, ProbeError, ServerFacts};
@@ -234,6 +234,8 @@ fn faults(seen: &[(&str, &ServerFacts)]) -> Vec<Finding> {
     let finding = |warning: &String| {
         let (what, advice) = if warning.starts_with(WRONG_CLOCK) {
             ("wall clock", "synchronize the clock with NTP or PTP")
+        } else if warning.starts_with(CERTIFICATE_EXPIRY) {
+            ("tls", "renew it (the files are reloaded when they change)")
         } else if warning.starts_with(BROKEN_LINK) {
             (
                 "link",

@@ -14,7 +14,7 @@ use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use rm_core::inspect::{HealthView, MembersView, NodeState, StatusView};
 use rm_core::policy::Decision;
 use rm_core::wait_histogram::Waits;
-use rm_node::internal::{KEEPS_OBJECTS, OBJECTS_SUSPENDED, for_clients};
+use rm_node::internal::{CERTIFICATE_EXPIRY, KEEPS_OBJECTS, OBJECTS_SUSPENDED, for_clients};
 use rm_node::telemetry;
 
 use super::certificates::Expiry;
@@ -76,6 +76,9 @@ const fn counter_of(name: &'static str, help: &'static str) -> ServerMetric {
         help,
     }
 }
+
+/// The CPU time. It is rendered here, because the recorder's counters are integers.
+const CPU: ServerMetric = counter_of("process_cpu_seconds_total", "CPU time used by the process");
 
 /// Histogram of how long clients wait for a grant. The recorder would buffer one sample per grant
 /// until the next scrape, so the samples are bucketed at grant time and rendered here instead.
@@ -237,7 +240,7 @@ pub(crate) const ALL: [ServerMetric; 42] = [
         "seconds",
         "start time of the process, as Unix time",
     ),
-    counter_of("process_cpu_seconds_total", "CPU time used by the process"),
+    CPU,
     gauge_of(
         "process_resident_memory_bytes",
         "bytes",
@@ -330,7 +333,9 @@ impl Metrics {
         }
         counter!("rmd_log_lines_dropped_total").absolute(inspect.log_dropped);
         self.0.run_upkeep();
-        self.0.render() + &histogram(&WAITS, &inspect.waits)
+        let (ServerMetric { name, help, .. }, seconds) = (CPU, inspect.usage.cpu.as_secs_f64());
+        let cpu = format!("# HELP {name} {help}\n# TYPE {name} counter\n{name} {seconds}\n\n");
+        self.0.render() + &cpu + &histogram(&WAITS, &inspect.waits)
     }
 }
 
@@ -429,10 +434,9 @@ fn of_cluster(members: &MembersView, is_ready: bool) {
     let coordinator = &members.coordinator;
     set_switch("rmd_coordinator_connected", coordinator.is_connected);
     set_seconds("rmd_coordinator_latency_seconds", coordinator.latency);
-    set(
-        "rmd_coordinator_warnings",
-        coordinator.warnings.len() as u64,
-    );
+    // Certificates have their own metric.
+    let warnings = (coordinator.warnings.iter()).filter(|it| !it.starts_with(CERTIFICATE_EXPIRY));
+    set("rmd_coordinator_warnings", warnings.count() as u64);
 }
 
 fn of_machine(health: &HealthView) {
@@ -450,7 +454,6 @@ fn of_machine(health: &HealthView) {
 }
 
 fn of_process(usage: &Usage) {
-    counter!("process_cpu_seconds_total").absolute(usage.cpu.as_secs());
     set_seconds("process_start_time_seconds", usage.started);
     set("process_resident_memory_bytes", usage.resident_bytes);
     set("process_virtual_memory_bytes", usage.virtual_bytes);

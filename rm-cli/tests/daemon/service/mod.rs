@@ -98,6 +98,46 @@ fn service_manager_is_notified_when_server_listens() {
     assert!(running.end().success());
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn service_manager_is_notified_at_an_abstract_socket() {
+    use std::os::linux::net::SocketAddrExt as _;
+
+    let dir = tempfile::tempdir().expect("a directory");
+    let name = dir.path().display().to_string();
+    let address = std::os::unix::net::SocketAddr::from_abstract_name(&name).expect("a name");
+    let socket = UnixDatagram::bind_addr(&address).expect("bound");
+    socket.set_read_timeout(Some(TIMEOUT)).expect("set");
+    let mut command = rmd(dir.path());
+    command.env("NOTIFY_SOCKET", format!("@{name}"));
+    let manager = Manager { socket, dir };
+    let _running = Running::start(command);
+    assert!(manager.told().starts_with("READY=1\n"));
+}
+
+#[test]
+fn check_fails_like_the_start() {
+    let dir = tempfile::tempdir().expect("a directory");
+    std::fs::create_dir(dir.path().join("damaged")).expect("created");
+    std::fs::write(dir.path().join("damaged/state.json"), "{").expect("written");
+    for (data, flags) in [
+        ("damaged", &[][..]),
+        ("new", &["--listen", "unix:a.sock,unix:./a.sock"]),
+        #[cfg(feature = "http")]
+        ("new", &["--http-monitoring", "unix:b.sock"]),
+        #[cfg(feature = "objects")]
+        ("new", &["--objects", "--name", "a:b"]),
+    ] {
+        let [check, start] = [&["--check-config"][..], &[]].map(|mode| {
+            let mut command = rmd(&dir.path().join(data));
+            command.current_dir(dir.path()).args(flags).args(mode);
+            code(&finish(command))
+        });
+        assert_ne!(check, Some(0), "{data} {flags:?}");
+        assert_eq!(check, start, "{data} {flags:?}");
+    }
+}
+
 #[test]
 fn busy_polling_is_turned_off_by_its_setting() {
     assert_busy_polling("busy-poll = true\nno-busy-poll = true", "false");

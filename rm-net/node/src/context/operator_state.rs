@@ -18,6 +18,11 @@ pub const KEEPS_OBJECTS: &str = "keeps_objects";
 /// Name of the status counter that is 1 while access to the server's objects is suspended.
 pub const OBJECTS_SUSPENDED: &str = "objects_suspended";
 
+/// The start of a warning about a certificate that has expired or expires soon.
+pub const CERTIFICATE_EXPIRY: &str = "the certificate ";
+/// A certificate that expires within this time should be renewed.
+pub const RENEW_WITHIN: Duration = Duration::from_secs(30 * 24 * 60 * 60);
+
 /// A node's status information, counters and pending drain command, shared by all parts of the
 /// node.
 #[derive(Debug, Default)]
@@ -36,6 +41,9 @@ pub(crate) struct OperatorState {
     /// The timeout of the drain command, if one was received.
     drain: watch::Sender<Option<Duration>>,
     pub(crate) data_dir: OnceLock<DataDirMonitor>,
+    /// The TLS files that the node uses, including those for etcd.
+    #[cfg(feature = "tls")]
+    certificates: Mutex<Vec<crate::transport::TlsConfig>>,
     keeps_objects: AtomicBool,
     objects_suspended: AtomicBool,
 }
@@ -53,6 +61,22 @@ impl OperatorState {
     pub(crate) fn set_coordinator(&self, view: CoordinatorView) {
         let mut present = self.coordinator.lock().unpoisoned();
         *present = Some(view);
+    }
+
+    /// Includes the certificates of `files` in the expiry warnings.
+    #[cfg(feature = "tls")]
+    pub(crate) fn monitor_certificates(&self, files: crate::transport::TlsConfig) {
+        self.certificates.lock().unpoisoned().push(files);
+    }
+
+    /// Returns a warning for each certificate of the node called `node` that should be renewed.
+    #[cfg(feature = "tls")]
+    pub(crate) fn expiry_warnings(&self, node: &str) -> Vec<String> {
+        let limit = std::time::SystemTime::now() + RENEW_WITHIN;
+        let all = self.certificates.lock().unpoisoned();
+        let expiring = all.iter().flat_map(|files| files.expiring_before(limit));
+        let warning = |text| format!("{CERTIFICATE_EXPIRY}{text}, and {node} uses it");
+        expiring.map(warning).collect()
     }
 
     pub(crate) fn count_view(&self) {

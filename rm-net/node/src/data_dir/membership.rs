@@ -85,23 +85,31 @@ fn read_registration(dir: &LockedDir) -> Result<Option<RegistrationFile>, StartE
     Ok(parsed.filter(|file| file.format == FORMAT))
 }
 
+/// Returns the last view that a member recorded in `dir`, if any.
+pub(super) fn seen_view(dir: &std::path::Path) -> Result<Option<SeenView>, StartError> {
+    let path = dir.join(CLUSTER);
+    let Some(bytes) = read_file(&path)? else {
+        return Ok(None);
+    };
+    let file: ClusterFile =
+        serde_json::from_slice(&bytes).map_err(|error| damaged(&path, error.to_string()))?;
+    super::check_format(&path, file.format)?;
+    Ok(Some(SeenView {
+        epoch: file.epoch,
+        founded: file.founded,
+        origin: file.origin.map(Origin::from),
+        lease: check_lease(&path, file.lease_ms)?,
+    }))
+}
+
 /// Returns the cluster information that is stored in the directory, if any. `lease` is the
 /// configured lease duration.
 pub(super) fn remembered(
     dir: &LockedDir,
     lease: Duration,
 ) -> Result<Option<Remembered>, StartError> {
-    let path = dir.file(CLUSTER);
-    if let Some(bytes) = read_file(&path)? {
-        let file: ClusterFile =
-            serde_json::from_slice(&bytes).map_err(|error| damaged(&path, error.to_string()))?;
-        super::check_format(&path, file.format)?;
-        return Ok(Some(Remembered::View(SeenView {
-            epoch: file.epoch,
-            founded: file.founded,
-            origin: file.origin.map(Origin::from),
-            lease: check_lease(&path, file.lease_ms)?,
-        })));
+    if let Some(view) = seen_view(dir.path())? {
+        return Ok(Some(Remembered::View(view)));
     }
     let path = dir.file(MEMBER);
     let written = found(fs::metadata(&path).and_then(|file| file.modified()));

@@ -31,8 +31,10 @@ use tonic_prost::ProstCodec;
 
 use super::config::EtcdConfig;
 use super::keys::KeyLayout;
+use super::password::Password;
 use super::{generated as pb, value};
 use crate::error::etcd::CoordinatorError;
+use crate::error::tls_text::in_plain_words;
 
 const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
 const COMPACT: &str = "/etcdserverpb.KV/Compact";
@@ -52,7 +54,7 @@ const RESPONSE_BYTES_MAX: usize = 80 << 20;
 /// An etcd auth token and the credentials that are used to obtain it.
 #[derive(Debug)]
 struct Login {
-    user: (String, String),
+    user: (String, Password),
     token: Mutex<Option<AsciiMetadataValue>>,
 }
 
@@ -418,7 +420,21 @@ impl EtcdConnection {
         let Some(login) = &self.login else {
             return Ok(());
         };
-        let (name, password) = login.user.clone();
+        let mut outcome = Ok(());
+        for password in login.user.1.candidates().await {
+            outcome = self.authenticate(login, password.clone()).await;
+            match outcome {
+                Ok(()) => login.user.1.on_accepted(password),
+                Err(CoordinatorError::Authentication { .. }) => continue,
+                Err(_) => {}
+            }
+            break;
+        }
+        outcome
+    }
+
+    async fn authenticate(&self, login: &Login, password: String) -> Result<(), CoordinatorError> {
+        let name = login.user.0.clone();
         // Clear the old token, which would cause the request to be rejected.
         *login.token.lock().unpoisoned() = None;
         let request = pb::AuthenticateRequest { name, password };
@@ -475,7 +491,7 @@ impl EtcdConnection {
                 if is_tls_error(&text) {
                     CoordinatorError::Tls {
                         endpoint,
-                        what: text,
+                        what: in_plain_words(&text),
                     }
                 } else if self.is_secure && text.contains("closed") {
                     // A server rejects a client certificate after the handshake by closing the
@@ -519,7 +535,7 @@ fn unreachable(endpoint: &str, what: String) -> CoordinatorError {
 fn reach_error(endpoint: &str, url: &str, error: &dyn Error) -> CoordinatorError {
     let what = chain(&error.to_string(), error.source());
     if url.starts_with("https://") && is_tls_error(&what) {
-        let endpoint = endpoint.into();
+        let (endpoint, what) = (endpoint.into(), in_plain_words(&what));
         CoordinatorError::Tls { endpoint, what }
     } else {
         unreachable(endpoint, what)

@@ -4,7 +4,7 @@
 //! Without compaction, etcd fills up after a few weeks and rejects writes.
 //!
 //! If all keys in etcd belong to the cluster, one member requests the compaction. If other
-//! applications share the etcd, or the cluster's user may not read all keys, the etcd operator must
+//! applications share the etcd, or the cluster's user lacks the root role, the etcd operator must
 //! set `--auto-compaction-retention=1h`.
 
 use std::time::Duration;

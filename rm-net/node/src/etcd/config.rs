@@ -3,6 +3,9 @@
 use std::fmt;
 use std::path::PathBuf;
 
+use rm_process::FixedPath;
+
+use super::password::Password;
 use crate::error::etcd::{CLUSTER_BYTES_MAX, CoordinatorError, ENDPOINTS_MAX};
 
 /// The endpoints, key prefix, TLS settings and credentials for connecting to etcd.
@@ -21,7 +24,7 @@ pub struct EtcdConfig {
     pub(super) endpoints: Vec<String>,
     pub(super) prefix: String,
     pub(super) tls: Option<EtcdTls>,
-    pub(super) user: Option<(String, String)>,
+    pub(super) user: Option<(String, Password)>,
     pub(crate) wants_promises: bool,
 }
 
@@ -133,8 +136,25 @@ impl EtcdConfig {
     /// Sets the user name and password for authenticating to etcd.
     #[must_use]
     pub fn with_user(mut self, name: &str, password: &str) -> Self {
-        self.user = Some((name.into(), password.into()));
+        self.user = Some((name.into(), Password::new(password)));
         self
+    }
+
+    /// Reads the password from the first line of `file` for each login, so that it can be rotated.
+    /// Call this method after [`with_user`](Self::with_user).
+    ///
+    /// If the file is unreadable or etcd rejects its password, the previous password is tried.
+    #[must_use]
+    pub fn with_password_file(mut self, file: impl Into<PathBuf>) -> Self {
+        if let Some((_, password)) = &mut self.user {
+            password.file = Some(FixedPath::new(file));
+        }
+        self
+    }
+
+    #[cfg(feature = "tls")]
+    pub(crate) const fn tls_files(&self) -> Option<&EtcdTls> {
+        self.tls.as_ref()
     }
 
     /// Lets the cluster keep granting locks while etcd is unavailable, as long as all members reach

@@ -82,6 +82,7 @@ mod generated;
 mod health;
 mod keys;
 mod mirror;
+mod password;
 mod state;
 mod status;
 #[doc(hidden)]

@@ -32,13 +32,16 @@ pub mod objects {
 
 // Names and limits that are needed to interpret a server's status and health reports.
 pub use crate::context::BEFORE_RESTART;
-pub use crate::context::operator_state::{KEEPS_OBJECTS, OBJECTS_SUSPENDED};
+pub use crate::context::operator_state::{
+    CERTIFICATE_EXPIRY, KEEPS_OBJECTS, OBJECTS_SUSPENDED, RENEW_WITHIN,
+};
 pub use crate::server::clock_skew::WARNING as WRONG_CLOCK;
 pub use crate::server::fd_budget::{for_clients, is_short};
 pub use crate::server::lending::links::BROKEN_LINK;
 
 // System helpers that `rmd` and `rmctl` share with the library so that they behave the same way.
 pub use crate::address::{is_loopback, mask_password};
+pub use crate::data_dir::check_contents as check_data_dir;
 pub use crate::sys::durable::sync_dir;
 pub use crate::sys::executor::available;
 pub use crate::sys::process_identity::host_name;

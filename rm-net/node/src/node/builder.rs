@@ -441,6 +441,12 @@ impl NodeBuilder {
         if let Some(name) = &self.name {
             BadName::check(name.as_bytes())?;
         }
+        #[cfg(feature = "objects")]
+        if self.objects.is_some() && self.name.as_ref().is_some_and(|name| name.contains(':')) {
+            let text = "the name of a node that stores objects must not contain a colon, because \
+                 objects are named NODE:KEY";
+            return Err(std::io::Error::other(text).into());
+        }
         Listeners::parse(&self.listen)?;
         for address in self.creditors.iter().chain(&self.advertise) {
             address.parse::<Address>()?;

@@ -46,7 +46,9 @@ impl Server {
         let until = Instant::now() + self.hello_timeout;
         let (stream, identity) = match timeout_at(until, caller.open()).await {
             Ok(Ok(opened)) => opened,
-            Ok(Err(Unopened { why, stream })) => {
+            #[cfg(feature = "tls")]
+            Ok(Err(Unopened::Unused)) => return,
+            Ok(Err(Unopened::Failed { why, stream })) => {
                 if let Some(suppressed) = self.refusals.note(self.context.now()) {
                     tracing::info!(target: LOG_TARGET, %from, why, suppressed, unsaid = suppressed, "handshake failed");
                 }

@@ -38,6 +38,8 @@ impl Server {
         let warnings = &mut members.coordinator.warnings;
         warnings.extend(lender.iter().flat_map(|it| self.broken_links(it, now)));
         warnings.extend(self.wrong_clocks.warnings(now));
+        #[cfg(feature = "tls")]
+        warnings.extend(self.context.operators.expiry_warnings(&self.context.name));
         warnings.truncate(WARNINGS_MAX);
         match lender {
             Some(lender) => {

@@ -99,10 +99,15 @@ pub(crate) enum CallerAddress {
 
 /// The error returned when an accepted connection cannot be set up.
 #[derive(Debug)]
-pub(crate) struct Unopened {
-    pub(crate) why: String,
-    /// The stream on which to send the error message, if the caller would be able to read it.
-    pub(crate) stream: Option<Stream>,
+pub(crate) enum Unopened {
+    /// The caller disconnected without sending anything, as a TCP health check does.
+    #[cfg(feature = "tls")]
+    Unused,
+    Failed {
+        why: String,
+        /// The stream on which to send the error message, if the caller would be able to read it.
+        stream: Option<Stream>,
+    },
 }
 
 impl Display for CallerAddress {
@@ -224,7 +229,7 @@ impl Caller {
     /// Completes the TLS handshake, if any, and returns the stream and the peer's authenticated
     /// identity. This method has no overall timeout, so the calling code must apply one.
     pub(crate) async fn open(self) -> Result<(Stream, Identity), Unopened> {
-        let failed = |error: io::Error| Unopened {
+        let failed = |error: io::Error| Unopened::Failed {
             why: error.to_string(),
             stream: None,
         };
@@ -249,19 +254,19 @@ async fn open_tls(
     stream: TcpStream,
     transport: &Transport,
 ) -> Result<(Stream, Identity), Unopened> {
-    let unopened = |why: String| Unopened { why, stream: None };
+    let unopened = |why: String| Unopened::Failed { why, stream: None };
     let _ = stream.set_nodelay(true);
     // Peek at the first byte before allocating any TLS state.
     let mut first = [0];
-    let peeked = stream.peek(&mut first).await;
-    match peeked.map_err(|error| unopened(error.to_string()))? {
-        0 => return Err(unopened("the connection ended before a handshake".into())),
+    match stream.peek(&mut first).await {
+        // Some load balancers end their checks with a reset.
+        Ok(0) | Err(_) => return Err(Unopened::Unused),
         // A plaintext `Hello` packet starts with a zero byte, because its length is below 2^24. No
         // TLS record starts with zero.
         _ if first[0] == 0 => {
             let why = "this port speaks TLS: specify the CA that signed its certificate with --tls-ca, \
              and a client certificate with --tls-cert and --tls-key";
-            return Err(Unopened {
+            return Err(Unopened::Failed {
                 why: why.into(),
                 stream: Stream::tcp(stream).ok(),
             });

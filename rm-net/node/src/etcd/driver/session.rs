@@ -206,9 +206,13 @@ impl EtcdSession {
                 core.detours.on_written();
                 Ok(())
             }
+            TaskOutcome::Compacted(Err(CoordinatorError::Permission { what, .. })) => {
+                tracing::warn!(target: LOG_TARGET, what, "etcd does not let this user compact its history: etcd fills up unless it runs with --auto-compaction-retention=1h");
+                Ok(())
+            }
             TaskOutcome::Compacted(outcome) => {
-                // Failure is harmless. The user may lack permission, or etcd may have compacted the
-                // revision already.
+                // Failure is harmless. etcd may have compacted the revision already, and the next
+                // compaction includes this one.
                 tracing::debug!(target: LOG_TARGET, ?outcome, "requested compaction of etcd's history");
                 Ok(())
             }

@@ -96,11 +96,6 @@ impl NodeBuilder {
             return Ok(());
         };
         let dir = self.data_dir.clone().ok_or(StartError::NoDataDir)?;
-        if context.name.contains(':') {
-            let text = "the name of a node that stores objects must not contain a colon, because \
-                 objects are named NODE:KEY";
-            return Err(std::io::Error::other(text).into());
-        }
         settings.address = self.advertise.clone().unwrap_or_else(|| first(addresses));
         let (transport, context) = (self.transport.clone(), Arc::clone(context));
         let opened = tokio::task::spawn_blocking(move || {
@@ -131,6 +126,10 @@ impl NodeBuilder {
             .set_knows_callers(self.transport.knows_callers());
         self.transport
             .spawn_reloader(&context.executor, &context.ended);
+        #[cfg(feature = "tls")]
+        if let Some(files) = self.transport.tls_config() {
+            context.operators.monitor_certificates(files.clone());
+        }
         context
     }
 
@@ -248,6 +247,8 @@ impl NodeBuilder {
         let (handle, states) =
             EtcdCoordinator::start_in(dir.as_deref(), self.if_empty, etcd.clone(), record)?;
         let executor = context.executor.clone();
+        #[cfg(feature = "tls")]
+        monitor_etcd_certificates(&context, &etcd).await;
         executor.spawn(tell(etcd, states.clone(), Arc::clone(&context.operators)));
         let (cluster, phase) = ClusterSessions::new(
             Arc::clone(&context),
@@ -357,6 +358,23 @@ impl NodeBuilder {
                 ..WINDOW
             },
         }
+    }
+}
+
+/// Includes the TLS files for etcd in the node's expiry warnings. The etcd client reports any file
+/// that cannot be loaded.
+#[cfg(all(feature = "etcd", feature = "tls"))]
+async fn monitor_etcd_certificates(context: &NodeContext, etcd: &EtcdConfig) {
+    use crate::transport::{TlsConfig, TlsFiles};
+
+    let Some(tls) = etcd.tls_files() else { return };
+    let mut files = TlsFiles::default().ca(&tls.ca);
+    if let Some((certificate, key)) = &tls.identity {
+        files = files.identity(certificate, key);
+    }
+    if let Ok(Ok(files)) = tokio::task::spawn_blocking(|| TlsConfig::load(files)).await {
+        context.operators.monitor_certificates(files.clone());
+        context.executor.spawn(files.watch(context.ended.clone()));
     }
 }
 

@@ -1,6 +1,7 @@
 //! Human-readable explanations of TLS errors, which identify the certificate at fault and suggest a
 //! remedy.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::time::SystemTime;
 
@@ -11,6 +12,7 @@ use x509_parser::time::ASN1Time;
 use super::super::DialError;
 use super::Loaded;
 use super::files::{CertificateRole, Validity};
+use crate::error::tls_text::in_plain_words;
 
 /// The local side of a TLS connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,9 +65,10 @@ pub(super) fn explain(error: &Error, side: TlsSide, loaded: &Loaded) -> String {
         Error::AlertReceived(alert) => ours(*alert, side, loaded),
         Error::NoApplicationProtocol => OTHER_PROTOCOL.into(),
         Error::PeerIncompatible(why) => {
-            format!("the {other} does not support a compatible TLS 1.3 configuration: {why:?}")
+            let why = in_plain_words(&format!("{why:?}"));
+            format!("the {other} does not support a compatible TLS 1.3 configuration: {why}")
         }
-        why => format!("the {other} violated the TLS protocol: {why}"),
+        why => in_plain_words(&format!("the {other} violated the TLS protocol: {why}")),
     }
 }
 
@@ -95,6 +98,12 @@ fn theirs(why: &CertificateError, side: TlsSide, loaded: &Loaded) -> String {
                  with {flag}"
             )
         }
+        CertificateError::NotValidForNameContext { presented, .. } if presented.is_empty() => {
+            format!(
+                "{whose} has no subject alternative name: issue it with the server's host name \
+                 or IP address as one"
+            )
+        }
         CertificateError::NotValidForNameContext {
             expected,
             presented,
@@ -106,7 +115,7 @@ fn theirs(why: &CertificateError, side: TlsSide, loaded: &Loaded) -> String {
             format!(
                 "{whose} is not for {expected} but for {}: connect using one of those names, \
                  or specify one with --tls-server-name",
-                presented.join(", ")
+                in_plain_words(&presented.join(", "))
             )
         }
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
@@ -116,7 +125,7 @@ fn theirs(why: &CertificateError, side: TlsSide, loaded: &Loaded) -> String {
             )
         }
         CertificateError::Revoked => format!("{whose} is revoked: issue a new one"),
-        why => format!("{whose} cannot be used: {why}"),
+        why => in_plain_words(&format!("{whose} cannot be used: {why}")),
     }
 }
 
@@ -170,7 +179,7 @@ fn ours(alert: AlertDescription, side: TlsSide, loaded: &Loaded) -> String {
             format!("the {other} does not support TLS 1.3, which is the only supported version")
         }
         AlertDescription::NoApplicationProtocol => OTHER_PROTOCOL.into(),
-        alert => format!("the {other} ended the TLS connection: {alert:?}"),
+        alert => in_plain_words(&format!("the {other} ended the TLS connection: {alert:?}")),
     }
 }
 
@@ -200,6 +209,24 @@ pub(super) fn out_of_date(span: &Validity, now: SystemTime) -> Option<String> {
              that is wrong"
         )
     })
+}
+
+/// Describes each loaded certificate that expires before `limit`.
+pub(super) fn expiring_before(loaded: &Loaded, limit: SystemTime) -> Vec<String> {
+    let chain = (loaded.chain.iter()).map(|it| (it.not_after, &it.subject, &it.file));
+    let others = (loaded.certificates.iter()).map(|it| (it.not_after, &it.subject, &it.file));
+    let all: BTreeSet<_> = chain.chain(others).collect();
+    let expiring = all.into_iter().filter(|(not_after, ..)| *not_after < limit);
+    let texts = expiring.map(|(not_after, subject, file)| {
+        let verb = match not_after < SystemTime::now() {
+            true => "expired",
+            false => "expires",
+        };
+        let since = not_after.duration_since(SystemTime::UNIX_EPOCH);
+        let at = utc(since.map_or(0, |since| since.as_secs()));
+        format!("{subject} in {} {verb} on {at}", file.display())
+    });
+    texts.collect()
 }
 
 /// Formats a Unix timestamp as a UTC date and time.

@@ -18,21 +18,23 @@ use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{X509Certificate, X509Version};
 
 use super::{TlsError, hints};
+use crate::error::tls_text::in_plain_words;
 
 /// Maximum file size in bytes.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 /// Maximum number of certificates in a file.
 const CERTIFICATES_MAX: usize = 512;
 
-/// The metadata used to detect that a file has changed: modification time, size, device and inode.
-pub(super) type Stamp = (i64, i64, u64, u64, u64);
+/// The metadata used to detect that a file has changed: modification time, status change time,
+/// size, device and inode.
+pub(super) type Stamp = ([i64; 2], [i64; 2], u64, u64, u64);
 
 /// Returns the file's change-detection metadata, or `None` if it cannot be read.
 pub(super) fn stamp(file: &Path) -> Option<Stamp> {
     let file = fs::metadata(file).ok()?;
     Some((
-        file.mtime(),
-        file.mtime_nsec(),
+        [file.mtime(), file.mtime_nsec()],
+        [file.ctime(), file.ctime_nsec()],
         file.len(),
         file.dev(),
         file.ino(),
@@ -81,7 +83,7 @@ impl OwnCertificate {
         let file = self.spans.first().map(|span| span.file.clone());
         TlsError::Useless {
             file: file.unwrap_or_default(),
-            why: error.to_string(),
+            why: in_plain_words(&error.to_string()),
         }
     }
 }
@@ -178,7 +180,10 @@ pub(super) fn authorities(
         added.map_err(|error| {
             useless(
                 file,
-                format!("it contains no usable CA certificate: {error}"),
+                format!(
+                    "it contains no usable CA certificate: {}",
+                    in_plain_words(&error.to_string())
+                ),
             )
         })?;
     }

@@ -10,9 +10,10 @@
 //!
 //! **Rotation.** A [`TlsConfig`] is loaded from files and reloaded when they change
 //! ([`TlsConfig::reload`]). All later handshakes use the new configuration, and established
-//! connections stay open. If the new files are invalid, the previous configuration is kept. TLS
-//! session resumption and early data are disabled, so every connection performs a full handshake. A
-//! certificate whose CA was removed from the file is therefore rejected from the next handshake on.
+//! connections stay open. If the new files are invalid, the previous configuration is kept and
+//! the reload is retried at every check. TLS session resumption and early data are disabled, so
+//! every connection performs a full handshake. A certificate whose CA was removed from the file is
+//! therefore rejected from the next handshake on.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, Once, RwLock};
@@ -134,9 +135,17 @@ struct TlsState {
     files: TlsFiles,
     name: Option<ServerName<'static>>,
     loaded: RwLock<Arc<Loaded>>,
-    /// The files' metadata at the last load attempt. The lock is held while the files are read, so
-    /// only blocking tasks take it.
-    stamps: Mutex<Vec<Option<Stamp>>>,
+    /// The lock is held while the files are read, so only blocking tasks take it.
+    attempt: Mutex<LoadAttempt>,
+}
+
+/// The outcome of the last attempt to load the files.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum LoadAttempt {
+    /// The files were loaded with this metadata.
+    Succeeded(Vec<Option<Stamp>>),
+    /// The files could not be used, for this reason.
+    Failed(String),
 }
 
 /// The parsed contents of the files.
@@ -234,7 +243,7 @@ impl TlsConfig {
             files,
             name,
             loaded: RwLock::new(Arc::new(loaded)),
-            stamps: Mutex::new(stamps),
+            attempt: Mutex::new(LoadAttempt::Succeeded(stamps)),
         });
         Ok(Self { shared })
     }
@@ -249,13 +258,15 @@ impl TlsConfig {
     /// Fails for the same reasons as [`load`](Self::load). The previous configuration then stays in
     /// use.
     pub fn reload(&self) -> Result<(), TlsError> {
-        let mut stamps = self.shared.stamps.lock().unpoisoned();
+        let mut attempt = self.shared.attempt.lock().unpoisoned();
         // Record the metadata before reading, so that a concurrent change triggers another reload.
-        *stamps = self.stamps();
-        let loaded = Arc::new(Loaded::read(&self.shared.files)?);
+        *attempt = LoadAttempt::Succeeded(self.stamps());
+        let loaded = Loaded::read(&self.shared.files)
+            .inspect_err(|error| *attempt = LoadAttempt::Failed(error.to_string()));
+        let loaded = Arc::new(loaded?);
         let place = self.shared.loaded.write();
         *place.unpoisoned() = loaded;
-        drop(stamps);
+        drop(attempt);
         self.remark();
         Ok(())
     }
@@ -290,6 +301,11 @@ impl TlsConfig {
         remarks.into_iter().map(|(_, text)| text).collect()
     }
 
+    /// Describes each certificate, intermediate and CA that expires before `limit`.
+    pub(crate) fn expiring_before(&self, limit: SystemTime) -> Vec<String> {
+        diagnosis::expiring_before(&self.loaded(), limit)
+    }
+
     /// The path of the key file, if it is world-readable.
     pub(crate) fn open_key(&self) -> Option<PathBuf> {
         self.loaded().open_key.clone()
@@ -318,7 +334,7 @@ impl TlsConfig {
     }
 
     /// Checks the files periodically and reloads them when they change, until `ended` is canceled.
-    pub(super) async fn watch(self, ended: CancellationToken) {
+    pub(crate) async fn watch(self, ended: CancellationToken) {
         loop {
             tokio::select! {
                 () = tokio::time::sleep(POLL_INTERVAL) => {}
@@ -330,14 +346,15 @@ impl TlsConfig {
         }
     }
 
-    /// Reloads the files if they have changed.
+    /// Reloads the files if they have changed, or if the last reload failed.
     pub(crate) fn look(&self) {
-        let known = self.shared.stamps.lock();
-        if *known.unpoisoned() == self.stamps() {
+        let last = self.shared.attempt.lock().unpoisoned().clone();
+        if last == LoadAttempt::Succeeded(self.stamps()) {
             return;
         }
         match self.reload() {
             Ok(()) => tracing::info!(target: LOG_TARGET, "new certificates are in use"),
+            Err(error) if last == LoadAttempt::Failed(error.to_string()) => {}
             Err(error) => {
                 tracing::error!(target: LOG_TARGET, %error, "the new certificates are not used")
             }
