@@ -32,6 +32,7 @@ use crate::transport::Listeners;
 mod accept;
 mod access;
 mod admission;
+mod clock_rate;
 pub(crate) mod clock_skew;
 pub(crate) mod commands;
 mod events;
@@ -339,6 +340,7 @@ impl Server {
             server: self,
             peer,
             exit_watch: None,
+            clock_rate: clock_rate::ClockRate::Unknown,
         }
     }
 

@@ -10,6 +10,7 @@ use rm_core::session::{SessionEffect, SessionEffects, TerminationReason};
 use rm_core::time::Time;
 
 use super::Server;
+use super::clock_rate::ClockRate;
 use crate::peer::role::is_operator;
 use crate::peer::{Handler, Peer, ProtocolResult};
 use crate::sys::clock::stamp_now;
@@ -23,6 +24,7 @@ pub(super) struct ServerHandler<'a> {
     pub(super) peer: &'a Arc<Peer>,
     /// The task that waits for the exit of a local debtor. Each connection replaces it.
     pub(super) exit_watch: Option<AbortOnDrop<()>>,
+    pub(super) clock_rate: ClockRate,
 }
 
 impl Handler for ServerHandler<'_> {
@@ -34,6 +36,12 @@ impl Handler for ServerHandler<'_> {
     fn on_head(&mut self, now: Time, packet: &Packet) {
         let Self { server, peer, .. } = *self;
         server.context.node_state.observe(packet.stamp);
+        if let Body::Renew { sent, .. } = packet.body
+            && let Some((on_client, on_server)) =
+                (self.clock_rate).note(Time::from_nanos(sent), now, server.config.terms.length())
+        {
+            tracing::error!(target: LOG_TARGET, name = peer.name, ?on_client, ?on_server, "the client's clock and this server's run at different rates, so leases are not safe: run 'rmctl doctor' on both machines");
+        }
         if packet.wall_nanos != 0 {
             let walls = (Time::from_nanos(packet.wall_nanos), stamp_now());
             if let Some(off) = server.wrong_clocks.note(now, &peer.name, walls) {
