@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use rm_core::inspect::{Answer, MembersView, NodeRole, Query};
+use rm_core::view::View;
 use rm_node::internal::TransportExt as _;
 use rm_node::{Operator, Transport};
 use tokio::task::JoinSet;
@@ -21,7 +22,8 @@ const CONNECTIONS: usize = 16;
 /// Returns the answers of all servers that can be reached through `endpoints`.
 pub(super) async fn survey(endpoints: &[String]) -> Vec<MembersView> {
     let mut surveys = JoinSet::new();
-    for endpoint in endpoints.to_vec() {
+    for endpoint in endpoints {
+        let endpoint = endpoint.clone();
         surveys.spawn(async move {
             look_up(&endpoint).await;
             let routes = tokio::time::timeout(TIMEOUT, transport().routes_to(&endpoint)).await;
@@ -52,14 +54,15 @@ async fn ask_repeatedly(route: Transport, endpoint: String) -> Vec<MembersView> 
 
 /// Returns a failure if `servers` belong to more than one lock service.
 pub(super) fn check<'a>(servers: impl Iterator<Item = &'a MembersView>) -> Option<Finding> {
-    let (mut standalone, mut clusters) = (BTreeSet::new(), Vec::new());
+    let mut standalone = BTreeSet::new();
+    let mut clusters: Vec<(&String, &View)> = Vec::new();
     for server in servers {
         match (server.role, &server.view) {
             (NodeRole::Standalone, _) => drop(standalone.insert((&server.node, server.reg))),
             (NodeRole::Member, Some(view)) => {
                 let mut known = clusters.iter();
-                if known.all(|(_, other)| view.is_of_other_service(*other)) {
-                    clusters.push((&server.node, &**view));
+                if known.all(|(_, other)| view.is_of_other_service(other)) {
+                    clusters.push((&server.node, view));
                 }
             }
             _ => {}

@@ -1,6 +1,6 @@
 //! Tests of the data directory across restarts, failed writes, copies and changes of role.
 
-use rm_core::coordination::{EPOCH_MARGIN, Remembered, SeenView};
+use rm_core::coordination::{EPOCH_MARGIN, SeenView};
 
 use super::membership::MemberDir;
 use super::*;
@@ -226,7 +226,7 @@ fn only_the_original_directory_proves_a_death_and_only_in_the_same_cluster() {
     drop(first);
     let second = open_member(dir.path());
     assert!(second.proves_death_of(5, &SEEN));
-    let origin = Some(rm_core::view::Origin {
+    let origin = Some(Origin {
         run: 1,
         epoch: SEEN.epoch + 1,
         former_lease: SEEN.lease,
