@@ -114,6 +114,11 @@ async fn builders_and_their_errors_mask_passwords() {
                     .await
                     .expect_err("invalid")
             ),
+            #[cfg(feature = "etcd")]
+            format!(
+                "{:?}",
+                rm_net::etcd::EtcdConfig::new("c", address).expect_err("invalid")
+            ),
         ];
         assert!(!texts.concat().contains(WORD), "{texts:#?}");
     }

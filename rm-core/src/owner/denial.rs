@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::Owner;
 use super::hold_index::extent_of;
-use super::outage::Source;
+use super::outage::CreditSource;
 use super::request::{Asker, Waiting};
 use crate::credit::{Credit as _, Level as _};
 use crate::effect::{Effect, Effects, Undecided};
@@ -41,7 +41,7 @@ impl<T: ResourceType> Owner<T> {
         let is_conflict = matches!(why, Refusal::Busy | Refusal::Deadline);
         if is_conflict {
             let source = self.source_for(item);
-            if source == Source::Holders {
+            if source == CreditSource::Holders {
                 // The creditor has reported an outage, but the request would have failed anyway.
                 known.retain(|one| one.kind != BlockerKind::Rule);
             }

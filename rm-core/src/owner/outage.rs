@@ -31,7 +31,7 @@ pub(crate) enum CreditorHealth {
 
 /// Where the credit for a request would have to come from, from the easiest source to the hardest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Source {
+pub(super) enum CreditSource {
     Cache,
     UnclaimedLoans,
     Creditor,
@@ -41,9 +41,9 @@ pub(super) enum Source {
 
 impl<T: ResourceType> Owner<T> {
     /// Returns the hardest source that `item`, or the oldest request that blocks it, depends on.
-    pub(super) fn source_for(&self, item: &Waiting<T::Level>) -> Source {
+    pub(super) fn source_for(&self, item: &Waiting<T::Level>) -> CreditSource {
         let own = self.own_source(item);
-        if own == Source::Holders {
+        if own == CreditSource::Holders {
             return own;
         }
         let mut older = self.waiting.iter().take_while(|it| it.order < item.order);
@@ -51,7 +51,7 @@ impl<T: ResourceType> Owner<T> {
         first.map_or(own, |first| own.max(self.own_source(first)))
     }
 
-    fn own_source(&self, item: &Waiting<T::Level>) -> Source {
+    fn own_source(&self, item: &Waiting<T::Level>) -> CreditSource {
         let wide = self.widened(&item.level);
         let level = wide.as_ref().unwrap_or(&item.level);
         let has = match item.asker {
@@ -63,7 +63,7 @@ impl<T: ResourceType> Owner<T> {
             miss = miss.beyond(&has);
         }
         if miss.is_zero() {
-            return Source::Cache;
+            return CreditSource::Cache;
         }
         let source = if self.is_root() {
             for (_, debtor) in self.debtors.loan_holders() {
@@ -71,16 +71,16 @@ impl<T: ResourceType> Owner<T> {
                     miss = miss.beyond(&T::Level::of(&debtor.loan));
                 }
             }
-            Source::UnclaimedLoans
+            CreditSource::UnclaimedLoans
         } else {
             let all = Self::narrowed(&T::Level::of(&self.capital), &miss);
             miss = miss.beyond(&all.beyond(&T::Level::of(&self.borrowed)));
-            Source::Creditor
+            CreditSource::Creditor
         };
         if miss.is_zero() {
             source
         } else {
-            Source::Holders
+            CreditSource::Holders
         }
     }
 
@@ -89,7 +89,7 @@ impl<T: ResourceType> Owner<T> {
     pub(super) fn why_undecided(
         &self,
         item: &Waiting<T::Level>,
-        source: Source,
+        source: CreditSource,
     ) -> Option<Undecided> {
         if self.is_inactive() || (item.asker.debtor().is_some() && !self.may_lend()) {
             return Some(Undecided::Stalled);
@@ -99,10 +99,10 @@ impl<T: ResourceType> Owner<T> {
             return None;
         }
         match source {
-            Source::Holders => None,
-            Source::UnclaimedLoans => Some(Undecided::Unclaimed),
-            Source::Cache if self.is_root() => None,
-            Source::Cache | Source::Creditor => Some(Undecided::Unasked),
+            CreditSource::Holders => None,
+            CreditSource::UnclaimedLoans => Some(Undecided::Unclaimed),
+            CreditSource::Cache if self.is_root() => None,
+            CreditSource::Cache | CreditSource::Creditor => Some(Undecided::Unasked),
         }
     }
 

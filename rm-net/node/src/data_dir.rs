@@ -48,7 +48,7 @@ pub(crate) use self::counters::{COUNTER_TYPE, NameChange};
 use self::directory::LockIdentity;
 pub(crate) use self::directory::{LockedDir, record_name};
 use self::inheritance::Inheritance;
-pub(crate) use self::inheritance::{IfEmpty, Past};
+pub(crate) use self::inheritance::{DirectoryPast, IfEmpty};
 use self::ledgers::SavedBy;
 pub(crate) use self::loan_notes::LoanNotes;
 #[cfg(feature = "etcd")]
@@ -76,7 +76,7 @@ pub(crate) struct Store {
     /// Whether `state` is known to be on disk and synced. If not, the last write failed at an
     /// unknown point.
     is_on_disk: bool,
-    past: Past,
+    past: DirectoryPast,
     /// The lease length that this process is configured with.
     lease: Duration,
     borrowers: BorrowerList,
@@ -226,7 +226,7 @@ impl Store {
         ledgers::save(&self.dir, SavedBy::Standalone, saved);
     }
 
-    pub(crate) const fn past(&self) -> Past {
+    pub(crate) const fn past(&self) -> DirectoryPast {
         self.past
     }
 

@@ -23,7 +23,7 @@ pub(crate) use self::refusals::RefusalLog;
 use self::semaphores::SemaphoreWatch;
 use crate::context::NodeContext;
 use crate::data_dir::handover::SavedPeer;
-use crate::data_dir::{LoanNotes, Past, Store};
+use crate::data_dir::{DirectoryPast, LoanNotes, Store};
 use crate::peer::Peer;
 use crate::peer::connection::PendingConnection;
 use crate::sys::heap::HeapTrimmer;
@@ -132,7 +132,7 @@ pub(crate) struct Server {
     /// Rate limiter for logging the clients of another lock service.
     foreign: RefusalLog,
     /// For a standalone server, whether its data directory was used before.
-    past: Option<Past>,
+    past: Option<DirectoryPast>,
     /// The role that this node reports to others.
     role: NodeRole,
     /// Human-readable description of the cluster coordinator.

@@ -19,7 +19,7 @@ use super::acquire::Taken;
 use super::descendants::{Descendants, Survivors, sweep_pause};
 use super::environment;
 use super::exec::{self, StartReport};
-use super::lineage::Lineage;
+use super::lineage::CommandLineage;
 use super::terminal::Terminal;
 use super::watchdog::{Watchdog, WatchedCommand};
 use crate::args::OnLost;
@@ -37,7 +37,7 @@ const DESCENDANTS_WAIT_MAX: Duration = Duration::from_secs(2);
 pub(crate) struct Supervision {
     pub(crate) signals: Signals,
     pub(crate) watchdog: Watchdog,
-    lineage: Lineage,
+    lineage: CommandLineage,
     /// The task that reaps orphans until the command starts, if this process is PID 1.
     early_reaper: Option<AbortHandle>,
 }
@@ -52,7 +52,7 @@ impl Supervision {
         Ok(Self {
             signals,
             watchdog: Watchdog::default(),
-            lineage: Lineage::new(),
+            lineage: CommandLineage::new(),
             early_reaper: early_reaper.map(|task| task.abort_handle()),
         })
     }

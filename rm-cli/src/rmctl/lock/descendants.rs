@@ -21,7 +21,7 @@ use std::time::Duration;
 use nix::unistd::getppid;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
-use super::lineage::{Adoption, Lineage};
+use super::lineage::{CommandLineage, OrphanAdoption};
 use super::process_table::{self, ProcessActivity, ProcessEntry};
 
 /// The first argument of a watchdog process.
@@ -32,7 +32,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(1);
 /// A tracker of the command's descendants, for use in `rmctl` or in its watchdog.
 #[derive(Debug)]
 pub(super) struct Descendants {
-    lineage: Lineage,
+    lineage: CommandLineage,
     /// This process, which is older than the command.
     own: ProcessEntry,
     /// The result of the latest scan, by process ID.
@@ -59,7 +59,7 @@ pub(super) enum Survivors {
 
 impl Descendants {
     /// Creates a tracker. Returns `None` if the system's processes cannot be listed.
-    pub(super) fn new(lineage: Lineage) -> Option<Self> {
+    pub(super) fn new(lineage: CommandLineage) -> Option<Self> {
         Some(Self {
             lineage,
             own: ProcessEntry::own()?,
@@ -142,7 +142,7 @@ impl Descendants {
     /// Returns the process that adopts the command's orphans, unless it is unknown or exiting. The
     /// watchdog is adopted by the same process.
     fn reaper(&self) -> Option<i32> {
-        if self.lineage.adoption == Adoption::Unsupported {
+        if self.lineage.adoption == OrphanAdoption::Unsupported {
             return None;
         }
         if self.own.id == self.lineage.rmctl {
@@ -202,7 +202,7 @@ impl Descendants {
         }
         if reaper == Some(process.parent) {
             let is_adopted = process.parent == self.lineage.rmctl
-                && self.lineage.adoption == Adoption::Exclusive;
+                && self.lineage.adoption == OrphanAdoption::Exclusive;
             return is_adopted.then_some(Kinship::Descendant);
         }
         match self.known.get(&process.parent)?.1 {
@@ -289,8 +289,8 @@ mod tests {
         }
     }
 
-    fn watchdog(adoption: Adoption) -> Descendants {
-        let mut lineage = Lineage::new();
+    fn watchdog(adoption: OrphanAdoption) -> Descendants {
+        let mut lineage = CommandLineage::new();
         (lineage.rmctl, lineage.adoption) = (RMCTL, adoption);
         let (own, known) = (process(11, RMCTL), BTreeMap::new());
         Descendants {
@@ -317,20 +317,20 @@ mod tests {
             (Some(INIT), Uncertain),
             (None, Uncertain),
         ] {
-            let tracker = &mut watchdog(Adoption::Exclusive);
+            let tracker = &mut watchdog(OrphanAdoption::Exclusive);
             assert_eq!(kinship(tracker, reaper, process(20, INIT)), expected);
         }
     }
 
     #[test]
     fn adoption_is_no_evidence_if_rmctl_has_other_children() {
-        let tracker = &mut watchdog(Adoption::Shared);
+        let tracker = &mut watchdog(OrphanAdoption::Shared);
         assert_eq!(kinship(tracker, Some(RMCTL), process(20, RMCTL)), Uncertain);
     }
 
     #[test]
     fn a_descendant_is_remembered_until_its_id_is_reused() {
-        let tracker = &mut watchdog(Adoption::Exclusive);
+        let tracker = &mut watchdog(OrphanAdoption::Exclusive);
         assert_eq!(
             kinship(tracker, Some(RMCTL), process(20, RMCTL)),
             Descendant

@@ -22,17 +22,17 @@ const CALL_MASK: u64 = (1 << CALL_BITS) - 1;
 
 /// The evidence for the command of one `rmctl` call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Lineage {
+pub(super) struct CommandLineage {
     /// The process ID of `rmctl`.
     pub(super) rmctl: i32,
-    pub(super) adoption: Adoption,
+    pub(super) adoption: OrphanAdoption,
     /// The random ID of this call.
     call: u64,
 }
 
 /// The orphans that `rmctl` adopts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Adoption {
+pub(super) enum OrphanAdoption {
     /// Only the descendants of the command.
     Exclusive,
     /// Other processes too, because `rmctl` is PID 1 or has inherited children through `exec`.
@@ -41,7 +41,7 @@ pub(super) enum Adoption {
     Unsupported,
 }
 
-impl Lineage {
+impl CommandLineage {
     /// Creates the evidence. Call this before the process starts any child.
     pub(super) fn new() -> Self {
         let any_child = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
@@ -49,9 +49,9 @@ impl Lineage {
         Self {
             rmctl: getpid().as_raw_pid(),
             adoption: if is_childless && !getpid().is_init() {
-                Adoption::Exclusive
+                OrphanAdoption::Exclusive
             } else {
-                Adoption::Shared
+                OrphanAdoption::Shared
             },
             call: fastrand::u64(..=CALL_MASK),
         }
@@ -63,7 +63,7 @@ impl Lineage {
         if rustix::process::set_child_subreaper(Some(getpid())).is_ok() {
             return;
         }
-        self.adoption = Adoption::Unsupported;
+        self.adoption = OrphanAdoption::Unsupported;
     }
 
     /// Calls `spawn`, and makes the process that it starts inherit the marker.

@@ -40,7 +40,7 @@ use serde::{Deserialize, Serialize};
 
 use super::descendants::{Descendants, Survivors, WATCHDOG, sweep_pause};
 use super::exec::own_program;
-use super::lineage::Lineage;
+use super::lineage::CommandLineage;
 use crate::args::SessionArgs;
 use crate::host::lease_watch::{CHECK_INTERVAL_MAX, SignalDelays};
 use crate::io::exit::{Exit, Failure};
@@ -61,7 +61,7 @@ const SCAN_PAUSE_MAX: Duration = Duration::from_secs(10);
 /// and sends `null` once the command has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct WatchedCommand {
-    lineage: Lineage,
+    lineage: CommandLineage,
     /// The command's process group, once it is known.
     group: Option<i32>,
     /// When to send SIGTERM, in nanoseconds of the [`BootClock`].
@@ -73,7 +73,7 @@ pub(super) struct WatchedCommand {
 impl WatchedCommand {
     /// Describes a command whose signals are due after `delays`, counted from `now`.
     pub(super) fn new(
-        lineage: Lineage,
+        lineage: CommandLineage,
         group: Option<Pid>,
         now: Time,
         delays: SignalDelays,

@@ -37,12 +37,12 @@ pub(super) struct Inheritance {
     pub(super) counters: Option<BTreeSet<ResourceKey>>,
     /// The identity of the lock service, if this server continues one.
     pub(super) origin: Option<Origin>,
-    pub(super) past: Past,
+    pub(super) past: DirectoryPast,
 }
 
 /// Whether a server has used the directory before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Past {
+pub(crate) enum DirectoryPast {
     /// The directory has the record of an earlier server.
     Recorded,
     /// The directory was empty, and is assumed to be new.
@@ -66,7 +66,7 @@ impl Inheritance {
             borrowers: Some(BTreeSet::new()),
             counters: Some(BTreeSet::new()),
             origin: None,
-            past: Past::Recorded,
+            past: DirectoryPast::Recorded,
         };
         if let Some(former) = read(&dir.file(STATE))? {
             let lease = Duration::from_millis(former.lease_ms);
@@ -98,7 +98,7 @@ impl Inheritance {
             (Some(_), IfEmpty::Grant) => {}
             // A server may have run on an empty directory while this one was missing.
             (Some(epoch), IfEmpty::Wait) => inherited.epoch = Some(epoch.max(first_epoch() - 1)),
-            (None, IfEmpty::Grant) => inherited.past = Past::None,
+            (None, IfEmpty::Grant) => inherited.past = DirectoryPast::None,
             (None, IfEmpty::Wait) => inherited.assume_lost(lease, SystemTime::now()),
         }
         Ok(inherited)
@@ -125,6 +125,6 @@ impl Inheritance {
         let seconds = now
             .duration_since(SystemTime::UNIX_EPOCH)
             .unwrap_or_default();
-        self.past = Past::MaybeLost(Duration::from_secs(60 - seconds.as_secs() % 60));
+        self.past = DirectoryPast::MaybeLost(Duration::from_secs(60 - seconds.as_secs() % 60));
     }
 }

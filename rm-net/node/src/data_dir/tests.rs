@@ -249,7 +249,7 @@ fn waiting_start_on_an_empty_directory_takes_the_next_minute_and_waits_for_it() 
     let dir = tempfile::tempdir().expect("a directory");
     let lost_epoch = first_epoch();
     let (store, trusted) = open_waiting(dir.path());
-    let Past::MaybeLost(wait) = store.past() else {
+    let DirectoryPast::MaybeLost(wait) = store.past() else {
         panic!("{:?}", store.past());
     };
     assert!(store.epoch() > lost_epoch);
@@ -265,7 +265,7 @@ fn directory_that_returns_catches_up_with_a_server_that_ran_without_it() {
     run_older_version(dir.path(), 7);
     let (store, trusted) = open_waiting(dir.path());
     assert!(store.epoch() > stand_in_epoch);
-    assert_eq!((store.past(), trusted), (Past::Recorded, None));
+    assert_eq!((store.past(), trusted), (DirectoryPast::Recorded, None));
 }
 
 #[test]

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use rm_process::FixedPath;
 
 use super::password::Password;
+use crate::address::mask_password;
 use crate::error::etcd::{CLUSTER_BYTES_MAX, CoordinatorError, ENDPOINTS_MAX};
 
 /// The endpoints, key prefix, TLS settings and credentials for connecting to etcd.
@@ -60,7 +61,7 @@ impl EtcdConfig {
             let cluster = cluster.into();
             return Err(CoordinatorError::BadCluster { cluster });
         }
-        let endpoints: Vec<String> = endpoints
+        let endpoints: Vec<String> = mask_password(endpoints)
             .split(',')
             .map(str::trim)
             .filter(|endpoint| !endpoint.is_empty())

@@ -15,7 +15,7 @@ use rm_core::time::Time;
 
 use super::Server;
 use crate::context::first_loans::FirstLoans;
-use crate::data_dir::{COUNTER_TYPE, NameChange, Past, first_epoch};
+use crate::data_dir::{COUNTER_TYPE, DirectoryPast, NameChange, first_epoch};
 
 const LOG_TARGET: &str = "rm_net::server";
 
@@ -97,7 +97,10 @@ impl Server {
         epoch: u32,
     ) -> io::Result<()> {
         let is_ahead = epoch >= self.context.node_state.epoch();
-        let Some(past) = self.past.filter(|&past| is_ahead || past != Past::Recorded) else {
+        let Some(past) = self
+            .past
+            .filter(|&past| is_ahead || past != DirectoryPast::Recorded)
+        else {
             return Ok(());
         };
         let is_waiting = !self.context.owns_epoch();
@@ -145,20 +148,20 @@ impl Server {
 }
 
 /// Explains how a client of another lock service can have reached this server.
-const fn diagnosis(past: Past, is_waiting: bool) -> &'static str {
+const fn diagnosis(past: DirectoryPast, is_waiting: bool) -> &'static str {
     match past {
-        Past::MaybeLost(_) if is_waiting => {
+        DirectoryPast::MaybeLost(_) if is_waiting => {
             "a client of an earlier server connected, but the data directory was empty: holders \
              keep their locks, and counters are in doubt; keep the data directory on a persistent \
              volume, and run only one standalone server at this address"
         }
-        Past::None => {
+        DirectoryPast::None => {
             "a client of an earlier server connected, but the data directory was empty, so a lock \
              may have had two holders with the same fencing token: keep the data directory on a \
              persistent volume, pass --wait-if-empty, and run only one standalone server at this \
              address"
         }
-        Past::MaybeLost(_) | Past::Recorded => {
+        DirectoryPast::MaybeLost(_) | DirectoryPast::Recorded => {
             "a client of another lock service connected, so a lock may have had two holders: run \
              only one standalone server at this address, and always on the same data directory"
         }

@@ -17,7 +17,7 @@ use crate::context::{NodeContext, maintenance};
 #[cfg(feature = "etcd")]
 use crate::data_dir::MemberDir;
 use crate::data_dir::handover::Handover;
-use crate::data_dir::{DataDirMonitor, Past, Store, record_name};
+use crate::data_dir::{DataDirMonitor, DirectoryPast, Store, record_name};
 use crate::error::StartError;
 #[cfg(feature = "etcd")]
 use crate::etcd::{EtcdConfig, EtcdCoordinator, NodeRecord, tell};
@@ -167,7 +167,7 @@ impl NodeBuilder {
         let _ = context.first_loans.set(first_loans);
         let domain = start(&context, settings, role, &self.types);
         let ledgers = store.take_ledgers();
-        if store.past() == Past::Recorded && ledgers.is_none() {
+        if store.past() == DirectoryPast::Recorded && ledgers.is_none() {
             domain.doubt_values();
         }
         let (view, me) = only_member(&context, terms, &addresses, &store, trusted.is_none())?;
@@ -386,8 +386,8 @@ fn spawn_maintenance(server: &Arc<Server>) {
 
 /// Returns the time until which a standalone server waits because its data directory may have been
 /// lost.
-fn end_of_wait(context: &NodeContext, past: Past, terms: LeaseTerms) -> Time {
-    let Past::MaybeLost(until_epoch) = past else {
+fn end_of_wait(context: &NodeContext, past: DirectoryPast, terms: LeaseTerms) -> Time {
+    let DirectoryPast::MaybeLost(until_epoch) = past else {
         return Time::ZERO;
     };
     let wait = until_epoch.max(terms.length());

@@ -189,7 +189,7 @@ impl ClusterSessions {
                 let context = Arc::clone(&self.context);
                 queries.spawn(async move {
                     let view = ask_for_view(&context, &transport, &endpoint).await.ok()??;
-                    Some(Answer { route, view })
+                    Some(SurveyAnswer { route, view })
                 });
             }
             while let Some(answer) = queries.join_next().await {
@@ -204,9 +204,9 @@ impl ClusterSessions {
 
 /// The answers to a survey, starting with those of the oldest service. Every client sorts them in
 /// the same way.
-struct Survey(Vec<Answer>);
+struct Survey(Vec<SurveyAnswer>);
 
-struct Answer {
+struct SurveyAnswer {
     /// The endpoint, and its IP address if it has several.
     route: String,
     view: Arc<View>,
@@ -217,7 +217,7 @@ impl Survey {
     fn conflict(&self) -> Option<ConnectError> {
         let one = self.0.first()?;
         let other = (self.0[1..].iter()).find(|it| it.view.is_of_other_service(&one.view))?;
-        let describe = |answer: &Answer| match answer.view.members().first() {
+        let describe = |answer: &SurveyAnswer| match answer.view.members().first() {
             // A proxy hides both servers behind one address.
             Some(member) if one.route == other.route => {
                 let name = String::from_utf8_lossy(&member.name);
