@@ -1,6 +1,6 @@
 //! Tests of the data directory across restarts, failed writes, copies and changes of role.
 
-use rm_core::coordination::{EPOCH_MARGIN, SeenView};
+use rm_core::coordination::{Remembered, SeenView};
 
 use super::membership::MemberDir;
 use super::*;

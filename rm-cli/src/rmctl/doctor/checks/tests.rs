@@ -167,7 +167,7 @@ fn access_denied_is_distinguished_from_unreachable() {
             address: endpoint.clone(),
             seen: Err(unseen),
         };
-        let finding = reach(&probe);
+        let finding = reach(&probe, &[]);
         assert_eq!(finding.level, Severity::Fail);
         assert!(finding.advice.contains(advice), "{finding:?}");
     }
