@@ -286,7 +286,7 @@ async fn a_server_stores_values_up_to_its_limit() {
         .write()
         .await
         .expect("granted")
-        .set_value(&[7; 2000])
+        .set_value([7; 2000])
         .expect("written");
     let value = read.read().await.expect("granted").value();
     assert_eq!(value.expect("held").expect("a value").bytes.len(), 2000);
