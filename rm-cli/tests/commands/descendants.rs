@@ -181,6 +181,18 @@ fn a_signal_that_ends_the_command_also_ends_work_in_another_group() {
 }
 
 #[test]
+fn a_trapped_or_user_signal_also_ends_work_in_another_group() {
+    let server = Daemon::start();
+    let trapping = r#"trap 'exit 1' TERM; timeout 100 sh -c "$WORK" & wait"#;
+    for (script, signal) in [(trapping, Signal::TERM), (UNDER_TIMEOUT, Signal::USR1)] {
+        let (holder, work) = start(&server, &["lock", "x"], script, PLAIN);
+        holder.signal(signal);
+        assert!(is_granted(&server, "20", &[]));
+        assert!(!is_alive(&work), "{script}");
+    }
+}
+
+#[test]
 fn a_command_that_ends_normally_leaves_its_background_jobs() {
     let server = Daemon::start();
     let script = "set -m; sleep 100 >&- 2>&- & echo $!";

@@ -100,6 +100,7 @@ pub(crate) async fn supervise(
     let mut terminal = Terminal::new(guard.group);
     // The terminal sends these signals directly to the command's group.
     let mut interruptions = vec![Signal::INT, Signal::QUIT];
+    let mut request_to_end = None;
     let status = loop {
         if let Some(status) = guard.reap().transpose() {
             break status;
@@ -118,7 +119,8 @@ pub(crate) async fn supervise(
                 Signal::CONT => is_resumed = true,
                 signal => {
                     send(guard.group, signal);
-                    if ENDING.contains(&signal) && !interruptions.contains(&signal) {
+                    request_to_end = ENDING.contains(&signal).then_some(signal).or(request_to_end);
+                    if !interruptions.contains(&signal) {
                         interruptions.push(signal);
                     }
                 }
@@ -139,7 +141,10 @@ pub(crate) async fn supervise(
     }
     let fatal = status.as_ref().ok().and_then(ExitStatus::signal);
     let interruption = interruptions.iter().find(|it| Some(it.as_raw()) == fatal);
-    guard.stop_descendants(interruption.copied()).await;
+    // A command that traps the signal and then exits has not ended normally either.
+    guard
+        .stop_descendants(interruption.copied().or(request_to_end))
+        .await;
     if guard.end() {
         return Ok(Exit::LOST);
     }
