@@ -81,6 +81,18 @@ impl Coordination {
         }
     }
 
+    /// Returns `true` if this node must not join `members` yet, because none of them has shown that
+    /// it is alive. As a member, the node would later evict them without skipping epochs.
+    pub(super) fn may_all_be_restored(&self, members: &[Member]) -> bool {
+        let is_alive = |it: &Member| (self.liveness.entry(it.reg)).is_some_and(|it| it.has_changed);
+        let has_promises = (self.stored.as_ref()).is_some_and(|it| it.value.has_promises());
+        self.cold_start != ColdStart::Immediate
+            && !has_promises
+            && !self.is_member()
+            && !members.is_empty()
+            && !members.iter().any(is_alive)
+    }
+
     /// Returns the highest epoch that a lost cluster may have used, or 0 if a view of `members`
     /// need not account for a lost cluster.
     pub(super) fn lost_epoch(&self, members: &[Member], first_epoch: u32) -> u32 {

@@ -28,6 +28,8 @@ pub(super) struct LastHeartbeat {
     /// Whether the node has rewritten its registration record at least once, which proves that the
     /// node knows its registration number.
     pub(super) is_confirmed: bool,
+    /// Whether this node has seen the record change, so that it cannot come from a backup.
+    pub(super) has_changed: bool,
     /// The time at which the last heartbeat was observed.
     pub(super) since: Time,
 }
@@ -59,6 +61,7 @@ impl Liveness {
                 record: stored.value.clone(),
                 modified: stored.modified,
                 is_confirmed: stored.modified > stored.created,
+                has_changed: known.is_some(),
                 since: now,
             };
             self.entries.insert(stored.created, entry);

@@ -113,6 +113,9 @@ impl Coordination {
                 return None;
             }
         }
+        if self.may_all_be_restored(&members) {
+            return None;
+        }
         let stays = members.clone();
         let compares = 1 + members.len() + evicted.len();
         let room = (MEMBERS_MAX - members.len()).min(COMPARES_MAX.saturating_sub(compares));
