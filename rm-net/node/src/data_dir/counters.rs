@@ -137,7 +137,7 @@ impl CounterList {
         }
         // The list is valid under either name, so the rename needs no sync.
         let version = self.version.wrapping_add(1);
-        fs::rename(self.path(), path_of(&self.dir, version))?;
+        fs::rename(self.path(), path_of(&self.dir, version)).inspect_err(|_| self.file = None)?;
         self.version = version;
         Ok(())
     }

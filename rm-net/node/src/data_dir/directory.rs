@@ -116,10 +116,12 @@ impl LockedDir {
             return Err(io::Error::other(text));
         }
         let (locked, named) = (self.handle.metadata()?, found(fs::metadata(self.path()))?);
-        if named.is_some_and(|it| (it.dev(), it.ino()) == (locked.dev(), locked.ino())) {
+        let is_same = named.is_some_and(|it| (it.dev(), it.ino()) == (locked.dev(), locked.ino()));
+        // A deleted directory cannot become out of date.
+        if is_same || locked.nlink() == 0 {
             return Ok(());
         }
-        let text = "the data directory was renamed, removed or replaced while the server was \
+        let text = "the data directory was renamed or replaced while the server was \
                     running: move it back, or restart the server";
         Err(io::Error::other(text))
     }

@@ -75,7 +75,11 @@ impl Inheritance {
             inherited.origin = former.origin.map(Origin::from);
             let counters = former.lists_counters.then(|| CounterList::read(dir.path()));
             inherited.counters = counters.flatten();
-            if lock.is_some_and(|lock| dir.identity.is_copy_of(lock)) {
+            // A backup that is restored in place keeps the lock file, but not a valid list.
+            let is_restored = former.lists_counters && inherited.counters.is_none();
+            if lock.is_some_and(|lock| dir.identity.is_copy_of(lock))
+                || (is_restored && if_empty == IfEmpty::Wait)
+            {
                 tracing::warn!(target: LOG_TARGET, "the data directory is a copy: waiting out the original's leases");
                 let epoch = former.epoch.max(first_epoch());
                 inherited.add_unknown(epoch.saturating_add(EPOCH_MARGIN), lease);

@@ -299,3 +299,17 @@ fn renamed_directory_admits_no_borrower_even_if_its_path_exists_again() {
     fs::rename(&renamed, &path).expect("renamed");
     notes.set_lent().expect("the directory is back");
 }
+
+#[test]
+fn waiting_start_treats_a_backup_that_is_restored_in_place_as_a_copy() {
+    let dir = tempfile::tempdir().expect("a directory");
+    drop(open(dir.path(), LEASE));
+    let files = [STATE, "counters-0"].map(|name| dir.path().join(name));
+    let backup = files.clone().map(|path| fs::read(path).expect("readable"));
+    let later = open(dir.path(), LEASE).0.epoch();
+    for (path, bytes) in files.iter().zip(backup) {
+        fs::write(path, bytes).expect("written");
+    }
+    let (store, trusted) = open_waiting(dir.path());
+    assert!(store.epoch() > later && trusted == Some(LEASE));
+}
