@@ -51,8 +51,9 @@ pub(crate) struct PutArgs {
     /// Commit only if the object has this version; 0 means that it must not exist
     #[arg(long = "if", value_name = "NODE:KEY@VERSION")]
     pub(crate) expected: Vec<OsString>,
-    /// Set this object to VALUE. The key is taken whole, so it may contain '='
-    #[arg(long, num_args = 2, allow_hyphen_values = true, value_names = ["NODE:KEY", "VALUE"])]
+    /// Set this object to VALUE. The key is taken whole, so it may contain '='. For a value that
+    /// starts with '-' and is not a number, use --escaped and \x2d
+    #[arg(long, num_args = 2, allow_negative_numbers = true, value_names = ["NODE:KEY", "VALUE"])]
     pub(crate) set: Vec<OsString>,
     /// Delete this object
     #[arg(long, value_name = "NODE:KEY")]

@@ -116,6 +116,8 @@ fn lock_of_a_paused_server_is_not_busy() {
 #[test]
 fn lock_is_not_busy_during_a_grace_period() {
     let mut server = Daemon::start_with_lease("1h");
+    // A counter that is known to be new needs no grace period.
+    assert_eq!(code(&server.run(&["counter", "c", "--add", "1"])), Some(0));
     let holder = start(&server.address, "hold h");
     assert!(holder.lines.find("held").is_some());
     holder.signal(Signal::STOP);

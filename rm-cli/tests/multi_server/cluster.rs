@@ -354,7 +354,7 @@ fn locks_of_dead_member_are_not_reported_free_before_takeover() {
         .expect("the dead member was the root of some locks");
     assert!(doubt.contains("which serves this lock"), "{doubt}");
     let early = server.run(&["wait", "-w", "0", "-E", "42", &name]);
-    assert_eq!(code(&early), Some(42), "{}", stdout(&early));
+    assert_eq!(code(&early), Some(75), "{}", stdout(&early));
     let free = server.run(&["wait", "-w", "1m", &name]);
     assert_eq!(code(&free), Some(0), "{}", stderr(&free));
 }

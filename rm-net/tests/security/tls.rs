@@ -451,7 +451,13 @@ async fn another_identity_cannot_resume_a_session() {
     let welcomed = stream.read_u8().await;
     assert_eq!(welcomed.expect("a welcome"), 0);
     // A plain TCP peer is anonymous, regardless of the name in its hello.
-    hello.reg = u64::from(cluster.server.status().epoch);
+    let view = cluster
+        .client("other")
+        .await
+        .domain()
+        .view()
+        .expect("a view");
+    hello.reg = view.members()[0].reg;
     raw.say(Body::Hello(hello)).await;
     let (code, text) = raw.refusal().await;
     assert_eq!(code, RefuseCode::Denied);

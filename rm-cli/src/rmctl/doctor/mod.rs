@@ -43,7 +43,8 @@ pub(crate) async fn run(
 ) -> Result<Exit, Failure> {
     let given = addresses(endpoints)?;
     let asked = probe::ask_all(given.iter().cloned());
-    let (mut probes, surveyed) = tokio::join!(asked, services::survey(&given));
+    let (mut probes, mut surveyed) = tokio::join!(asked, services::survey(&given));
+    surveyed.extend(services::survey(&services::creditors(&surveyed)).await);
     let named = additional_members(&probes, &given);
     probes.extend(probe::ask_all(named).await);
     probe::watch_clocks(&mut probes, args.watch).await;

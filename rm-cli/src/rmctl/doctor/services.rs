@@ -37,6 +37,17 @@ pub(super) async fn survey(endpoints: &[String]) -> Vec<MembersView> {
     surveys.join_all().await.concat()
 }
 
+/// Returns the endpoints from which the relays among `servers` borrow.
+pub(super) fn creditors(servers: &[MembersView]) -> Vec<String> {
+    let endpoints = servers
+        .iter()
+        .flat_map(|it| it.creditor.split_terminator(','));
+    BTreeSet::from_iter(endpoints)
+        .into_iter()
+        .map(String::from)
+        .collect()
+}
+
 async fn ask_repeatedly(route: Transport, endpoint: String) -> Vec<MembersView> {
     let mut answers = Vec::new();
     for _ in 0..CONNECTIONS {
@@ -79,7 +90,11 @@ pub(super) fn check<'a>(servers: impl Iterator<Item = &'a MembersView>) -> Optio
             .collect();
         Finding::bad(
             Severity::Fail,
-            "cluster",
+            if standalone.is_empty() {
+                "view"
+            } else {
+                "cluster"
+            },
             "all",
             format!(
                 "{} are {kind}: each would lend the same lock",
