@@ -227,12 +227,16 @@ async fn stalled_holder_keeps_its_lock_despite_many_recalls() {
 async fn client_without_holds_fails_over_to_another_server() {
     let (first, second) = (Cluster::new(LONG).await, Cluster::new(LONG).await);
     let proxy = Proxy::to(&first.endpoint).await;
+    // A client refuses two standalone servers that respond at the same time.
+    let standby = Proxy::to(&second.endpoint).await;
+    standby.set(Cable::Cut);
     let client = Client::builder()
         .endpoint(&proxy.endpoint)
-        .endpoint(&second.endpoint);
+        .endpoint(&standby.endpoint);
     let client = client.connect().await.expect("connected");
     drop(client.rw_lock("x").write().await.expect("free"));
     proxy.set(Cable::Cut);
+    standby.set(Cable::Good);
     second
         .until("the client connects to the second server", |server| {
             server.status().sessions == 1
