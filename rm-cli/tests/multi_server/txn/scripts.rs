@@ -206,7 +206,23 @@ fn a_value_may_contain_the_separator() {
 fn set_takes_its_key_whole() {
     let servers = ObjectServers::start(1);
     let claim = |by| servers.run(&["txn", "put", "--set", "n1:YQ==", by, "--if", "n1:YQ==@0"]);
-    ok(&claim("-ann"));
+    ok(&claim("-7"));
     failed(&claim("ben"), 1);
-    assert_eq!(servers.value(1, "n1:YQ=="), "-ann");
+    assert_eq!(servers.value(1, "n1:YQ=="), "-7");
+}
+
+#[test]
+fn set_without_a_value_does_not_store_the_next_option() {
+    let servers = ObjectServers::start(1);
+    failed(
+        &servers.run(&["txn", "put", "--set", "n1:k", "--if=n1:k@0"]),
+        64,
+    );
+}
+
+#[test]
+fn set_writes_an_escaped_leading_dash() {
+    let servers = ObjectServers::start(1);
+    ok(&servers.run(&["txn", "put", "--escaped", "--set", "n1:k", r"\x2dann"]));
+    assert_eq!(servers.value(1, "n1:k"), "-ann");
 }
