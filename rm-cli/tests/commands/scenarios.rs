@@ -3,7 +3,7 @@
 //! process, so that the tests can inspect its ledger (its record of credit).
 //!
 //! The tests observe the server's ledger and the output of `rmctl`, and never rely on elapsed time.
-//! `rm-tests` runs the same scenarios and counts every message (`docs/internals/conformance.md`
+//! `rm-tests` runs the same scenarios and counts every message (`tests/conformance.md`
 //! lists them).
 
 use std::process::Command;

@@ -1,7 +1,7 @@
 //! Black-box tests of the guarantees in the manual that no other test target covers.
 //!
-//! Every test uses only the public API or the real programs. The section "Promises" of
-//! `docs/internals/verification.md` maps each promise to its test.
+//! Every test uses only the public API or the real programs. `tests/promises.md` maps each promise
+//! to its test.
 
 #[cfg(feature = "etcd")]
 mod cluster;

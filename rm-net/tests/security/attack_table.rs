@@ -1,5 +1,4 @@
-//! Checks that the attack tables in `docs/internals/threat-model.md` refer only to tests that
-//! exist.
+//! Checks that the tables in `tests/attacks.md` refer only to tests that exist.
 
 use std::fs;
 use std::path::Path;
@@ -19,8 +18,7 @@ fn named(text: &str) -> Vec<(String, String)> {
 
 #[test]
 fn each_attack_has_the_test_that_the_list_names() {
-    let text = fs::read_to_string(Path::new(ROOT).join("docs/internals/threat-model.md"))
-        .expect("it is there");
+    let text = fs::read_to_string(Path::new(ROOT).join("tests/attacks.md")).expect("it is there");
     let named = named(&text);
     assert!(named.len() >= 40, "only {} tests are named", named.len());
     let missing: Vec<_> = named
@@ -35,11 +33,8 @@ fn each_attack_has_the_test_that_the_list_names() {
 
 #[test]
 fn every_row_about_an_attack_names_one() {
-    let text = fs::read_to_string(Path::new(ROOT).join("docs/internals/threat-model.md"))
-        .expect("it is there");
-    let attacks = text.split("## Attacks").nth(1).expect("the list");
-    let attacks = attacks.split("\n## ").next().expect("its end");
-    let rows = attacks.lines().filter(|line| line.starts_with("| "));
+    let text = fs::read_to_string(Path::new(ROOT).join("tests/attacks.md")).expect("it is there");
+    let rows = text.lines().filter(|line| line.starts_with("| "));
     let rows = rows.filter(|row| !row.starts_with("| Attack |")).count();
-    assert_eq!(rows, named(attacks).len(), "a row without a test");
+    assert_eq!(rows, named(&text).len(), "a row without a test");
 }

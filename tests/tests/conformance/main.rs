@@ -1,7 +1,7 @@
 //! The classic scenarios of a credit manager, checked against tables of expected ledgers.
 //!
 //! The scenario numbers refer to the tests and known bugs of Motr's resource manager.
-//! `docs/internals/conformance.md` lists them all and explains where this project differs. The
+//! `tests/conformance.md` lists them all and explains where this project differs. The
 //! scenarios use the production lock, which has 2^32 shares and one intent unit for upgrades. They
 //! run under the `Exact` policy, so that every unit and message can be counted.
 //!

@@ -1,7 +1,7 @@
 //! Group D of the scenarios from the VMS-style lock manager (`dlm`): the lock value block,
 //! restricted to the null, shared and exclusive modes.
 //!
-//! The numbers refer to the distributed lock manager scenarios in `docs/internals/conformance.md`. One rule
+//! The numbers refer to the distributed lock manager scenarios in `tests/conformance.md`. One rule
 //! differs from the classic mode table. There, a value is written when a mode is released. Here,
 //! the holder writes explicitly and may do so several times. In both cases, others see the value
 //! after the hold ends.

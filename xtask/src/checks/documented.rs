@@ -10,7 +10,7 @@ use clap::CommandFactory as _;
 use clap::error::ErrorKind;
 use rm_test_support::built;
 
-use super::links::manual_pages;
+use super::links::{TEST_LISTS, manual_pages};
 use crate::Cli;
 use crate::packages::{self, Package};
 use crate::workspace::Workspace;
@@ -21,6 +21,7 @@ fn every_documented_command_is_valid() {
     let packages = packages::all(&workspace).expect("cargo reads the manifests");
     let mut files = manual_pages(workspace.root());
     files.push(workspace.root().join("README.md"));
+    files.extend(TEST_LISTS.map(|list| workspace.root().join(list)));
     files.sort();
 
     let mut seen = Vec::new();

@@ -5,8 +5,12 @@ use std::path::{Path, PathBuf};
 
 use crate::workspace::Workspace;
 
-/// Maximum number of non-empty lines in a stub page, which only links to the page that replaced it.
-const POINTER_LINES_MAX: usize = 3;
+/// The pages outside the manual that map guarantees, attacks and scenarios to their tests.
+pub(super) const TEST_LISTS: [&str; 3] = [
+    "tests/attacks.md",
+    "tests/conformance.md",
+    "tests/promises.md",
+];
 
 /// Returns all files below `directory`, except build output and hidden directories.
 fn files_below(directory: &Path) -> Vec<PathBuf> {
@@ -152,6 +156,7 @@ fn relative_links_anchors_and_images_resolve() {
     let mut pages = manual_pages(workspace.root());
     pages.push(workspace.root().join("README.md"));
     pages.push(workspace.root().join("CHANGELOG.md"));
+    pages.extend(TEST_LISTS.map(|list| workspace.root().join(list)));
     let mut problems = Vec::new();
     for page in &pages {
         for target in link_targets(&read(page)) {
@@ -171,10 +176,8 @@ fn summary_lists_every_page() {
     let targets = link_targets(&read(&summary));
     let mut problems = Vec::new();
     for page in manual_pages(workspace.root()) {
-        let lines = read(&page).lines().filter(|line| !line.is_empty()).count();
-        let is_pointer = page.parent() == Some(docs.as_path()) && lines <= POINTER_LINES_MAX;
         let is_listed = targets.iter().any(|target| docs.join(target) == page);
-        if page != summary && !is_pointer && !is_listed {
+        if page != summary && !is_listed {
             problems.push(format!("SUMMARY.md does not list {}", page.display()));
         }
     }
@@ -228,7 +231,7 @@ fn missing_files_and_headings_are_reported() {
 
 #[test]
 fn page_paths_are_found_in_source_text() {
-    let source = "See docs/README.md. Copy docs/*.md and `../docs/internals/promises.md#shell`.";
-    let expected = ["README.md", "internals/promises.md"];
+    let source = "See docs/README.md. Copy docs/*.md and `../docs/internals/protocol.md#values`.";
+    let expected = ["README.md", "internals/protocol.md"];
     assert_eq!(mentioned_pages(source), expected);
 }

@@ -1,4 +1,4 @@
-//! Checks that every table row in `docs/internals/promises.md` names tests that exist.
+//! Checks that every table row in `tests/promises.md` names tests that exist.
 
 use std::fs;
 
@@ -48,7 +48,7 @@ fn check_reference(reference: &str, read: impl Fn(&str) -> Option<String>) -> Re
 fn every_promise_names_tests_that_exist() {
     let workspace = Workspace::locate().expect("cargo runs this test");
     let read = |file: &str| fs::read_to_string(workspace.root().join(file)).ok();
-    let page = read("docs/internals/promises.md").expect("the page exists");
+    let page = read("tests/promises.md").expect("the page exists");
     let problems = problems(&page, read);
     assert!(problems.is_empty(), "{}", problems.join("\n"));
 }

@@ -3,7 +3,7 @@
 //! and etcd is real.
 //!
 //! If a test covers a known scenario, its name starts with the scenario's number.
-//! `docs/internals/conformance.md` lists the scenarios and their sources. If etcd is missing, these
+//! `tests/conformance.md` lists the scenarios and their sources. If etcd is missing, these
 //! tests print a notice and pass, unless `CI` is set. The tests in `standalone` do not need etcd.
 //!
 //! Tests that wait for a lease to expire use a short lease. Tests that must not wait for one use a
