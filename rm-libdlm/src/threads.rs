@@ -3,6 +3,16 @@
 //! `pthread_cancel` unwinds the stack at a cancellation point, which includes most system calls.
 //! That unwinding must not pass a Rust frame that owns a value with a destructor. Each call therefore
 //! disables cancellation, and a waiting lock call checks for it where no frame owns anything.
+//!
+//! An unresponsive agent delays a cancellation in these cases:
+//!
+//! - The call is the first use of the handle, which registers the process with the agent.
+//! - The request is not acknowledged, and the handle was open during a `fork`. The other process
+//!   could otherwise receive the acknowledgment.
+//! - The thread is delivering a completion or callback while another request is not acknowledged.
+//!
+//! A child that is forked while a canceled request is unacknowledged gets `ENOTCONN` from the
+//! handle.
 
 #![expect(unsafe_code, reason = "calls the C library's thread functions")]
 

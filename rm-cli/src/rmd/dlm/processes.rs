@@ -3,6 +3,11 @@
 //! A forked child shares its parent's connection. The child announces itself with a registration
 //! packet, and the agent identifies it by the attached credentials. A child that uses an older
 //! library sends no such packet, and is identified by its first call instead.
+//!
+//! A process registers when it first uses a handle, other than to close it. Registration needs four
+//! free descriptors and keeps one, the kill switch. If the agent may not signal a process that has
+//! no kill switch, `--dlm-on-lost kill` refuses its requests with `EACCES`. With an on-lost
+//! command, the agent accepts them and relies on that command.
 
 use std::os::fd::OwnedFd;
 use std::sync::{Mutex, MutexGuard};

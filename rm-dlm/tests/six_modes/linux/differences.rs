@@ -1,5 +1,21 @@
 //! The manual's table of differences from Linux (`docs/reference/libdlm.md`), as conditions on the
 //! reference model. A script replaces each step that meets a condition.
+//!
+//! The differences that are not deliberate have these causes:
+//!
+//! - A host does not know of other hosts' requests, and only the host that has credit knows whether
+//!   it is in use. A host cannot tell a conversion that passed the queue from a late one.
+//! - A host learns whether its credit allows CW or PR only when the credit arrives.
+//! - A want has one mode and one position, so the agent polls for alternate modes and `NOORDER`.
+//! - Only a waiting request that needs more credit reaches a holder. Requests below EX need the
+//!   same credit from a holder in CW or PR.
+//! - Recalls are sent immediately. Recalls, credit and values arrive separately.
+//! - A downgrade sends no message.
+//! - An unresponsive or older agent may have an NL lock, and an older agent keeps its own order.
+//! - Leases replace corosync and fencing, and membership in a lockspace is a lock.
+//! - Agents have no devices and no connections to each other.
+//! - Calls, callbacks, wakeups and the kill switch each need a descriptor. A call must finish its
+//!   exchange with the agent before its thread can be canceled.
 
 use rm_dlm::Mode::{self, Cr, Cw, Ex, Nl, Pr};
 use rm_dlm::manager::{Flags, GrantFlags, Status};

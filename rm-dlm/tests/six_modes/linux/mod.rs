@@ -1,6 +1,14 @@
 //! Tests of the manager's Linux rules, which compare it with a reference model of the kernel.
 //!
 //! `RM_DLM_SCRIPTS` sets the number of random scripts. A failure prints its seed and its script.
+//!
+//! - **Model against kernel.** `kernel/run` boots Linux 6.1 as a single node in QEMU, and replays
+//!   1,000 random scripts. A test checks the model against the recorded checksum of the results.
+//!   The scripts and the model leave out the kernel's defects.
+//! - **Manager against model.** Random scripts of 50 calls run on one to six simulated hosts. Each
+//!   lock's errors, callbacks, status flags and values are compared after every call. A call that
+//!   would run into a documented difference is replaced, and the test prints how many were. The
+//!   separate callbacks of a new holder that blocks several modes are tolerated instead.
 
 mod cases;
 mod differences;

@@ -142,6 +142,8 @@ impl ClientBuilder {
     ///
     /// The client loses its locks whenever it is paused or disconnected for about three quarters of
     /// the lease. In particular, its locks do not survive a failover that takes longer than that.
+    /// With the default server lease, a client needs a lease of 8 s to survive one. After a
+    /// failover or a server restart, a crashed client blocks its locks for the server's full lease.
     ///
     /// A server never grants more than its own lease. A server that predates this option grants its
     /// own lease, and the client logs a warning. [`Client::lease`] returns the granted duration.
@@ -157,6 +159,7 @@ impl ClientBuilder {
     /// With [`Duration::ZERO`], nothing is cached and every acquisition needs a round trip. A
     /// release then writes the credit to the socket before it completes, so the process can exit
     /// immediately afterward. If the connection is broken or congested, the credit is sent later.
+    /// Reserved ranges of IDs always stay cached, because they block no other client.
     #[must_use]
     pub const fn cache_for(mut self, duration: Duration) -> Self {
         self.cache_for = Some(duration);
@@ -169,6 +172,16 @@ impl ClientBuilder {
     /// Pass `false` if work under a lock can outlive this process and relies on
     /// [`valid_for`](rm_rwlock::Guard::valid_for), as a child process may. The server then waits
     /// for the lease to expire, even if a successor uses the same [state file](Self::state_file).
+    ///
+    /// The server also waits for the lease in these cases:
+    ///
+    /// - The process is paused, or only its connection was closed.
+    /// - A proxy is between the client and the server, or the server predates this option.
+    /// - The client has created a DLM manager, whose persistent locks outlive their owners.
+    /// - The server uses more than half of its file descriptors.
+    /// - The server was restarted, and the client exited before it had reconnected.
+    ///
+    /// In a cluster, only the member on the Unix socket sees the exit, so use an agent.
     #[must_use]
     pub fn reclaim_on_exit(mut self, is_enabled: bool) -> Self {
         self.exit_proof = is_enabled.then_some(ExitProof::OwnProcess);
@@ -186,6 +199,10 @@ impl ClientBuilder {
     /// The client creates the file and locks it until it is closed. Obtaining that lock proves that
     /// the previous client has ended. The proof counts only on Linux, for the same file on a local
     /// file system, and until the next reboot. Give each client its own file.
+    ///
+    /// Both processes must connect with the same identity. A client that has created a DLM manager
+    /// leaves no proof, and a server that predates this option ignores the proof. The file contains
+    /// a secret, so the client restricts it to its owner.
     ///
     /// If the file is locked, [`connect`](Self::connect) waits for up to the connection timeout. A
     /// forked child of a crashed process keeps the lock until the child exits or calls `exec`.

@@ -9,6 +9,23 @@
 //! Whenever a database may have missed transactions, its version counter skips ahead to the current
 //! time in microseconds. No earlier database can have reached that number, because the counter
 //! increases by only one per transaction.
+//!
+//! # Limits of the detection
+//!
+//! Only peers can detect a blank directory or a file system that was rolled back.
+//!
+//! - A server with an empty database waits up to 2 s for its peers. If none that knows its name
+//!   answers, it starts at version 1, and suspends its objects when such a peer returns. Peers of
+//!   older releases report nothing.
+//! - A peer learns a server's highest version only in a transaction that involves both. A copy goes
+//!   undetected if it lacks only later single-server transactions, or a commit whose acknowledgment
+//!   never arrived.
+//! - Peers save the versions that they know every 10 s, so a restarted peer may forget the latest.
+//! - A copy serves its objects until a peer that knows a newer state connects. The peer misses the
+//!   copy if the original had prepared a transaction of another coordinator, the copy acknowledged
+//!   that commit first, and the commit's version is at least the one that the peer knows.
+//! - A directory that is rolled back or overwritten in place does not count as a copy. Its versions
+//!   do not skip ahead, and a peer detects it only while its version is below the known one.
 
 use std::collections::BTreeMap;
 use std::fs;
