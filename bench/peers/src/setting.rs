@@ -32,9 +32,9 @@ pub(crate) enum Setting {
 impl Setting {
     pub(crate) const fn title(self) -> &'static str {
         match self {
-            Self::Idle => "Idle cores",
-            Self::Busy => "Busy cores",
-            Self::Delayed => "500 µs link",
+            Self::Idle => "Idle CPUs",
+            Self::Busy => "Busy CPUs",
+            Self::Delayed => "500 µs network round trip",
         }
     }
 

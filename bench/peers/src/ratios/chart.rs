@@ -4,21 +4,25 @@
 //! on a dark page.
 
 use super::{Row, Spread, ratio};
+use crate::results::Measure;
 use crate::setting::Setting;
+use crate::workload::Workload;
 
 /// Width of the labels to the left of the bars. All lengths are in pixels.
 const LEFT: f64 = 330.0;
 pub(super) const PLOT_WIDTH: f64 = 420.0;
-const WIDTH: f64 = LEFT + PLOT_WIDTH + 60.0;
+const WIDTH: f64 = LEFT + PLOT_WIDTH + 120.0;
 /// Height of the title and the legend.
-const TOP: f64 = 76.0;
+const TOP: f64 = 92.0;
 /// Distance between the bars of a group, and between lines of text.
 const LINE: f64 = 16.0;
+const EXPLANATION: &str = "Time to acquire and release a lock. A bar shows the median of the runs, \
+                           and its line shows their range.";
 
 pub(super) fn draw(settings: &[Setting], rows: &[Row]) -> String {
     let cells = rows.iter().flat_map(|row| &row.cells);
     let scale = PLOT_WIDTH / cells.map(|cell| cell.ratio.max).fold(1.0, f64::max);
-    let group = (settings.len().max(2) + 1) as f64 * LINE;
+    let group = (settings.len().max(3) + 1) as f64 * LINE;
     let bottom = TOP + rows.len() as f64 * group;
     let (height, parity) = (bottom + 1.5 * LINE, LEFT + scale);
     let title = "rm's time divided by the other service's time (lower is better)";
@@ -30,29 +34,33 @@ pub(super) fn draw(settings: &[Setting], rows: &[Row]) -> String {
         format!("<title>{title}</title>"),
         "<rect width='100%' height='100%' fill='white'/>".to_owned(),
         text(LINE, LINE, "font-size='15' font-weight='bold'", title),
-        text(
-            LINE,
-            44.0,
-            "fill='#555'",
-            "Bars: median of the runs. Lines: range.",
-        ),
+        text(LINE, 38.0, "fill='#555'", EXPLANATION),
         format!(
             "<path d='M{parity:.1} {}V{bottom}' stroke='#999' stroke-dasharray='4'/>",
             TOP - 6.0
         ),
-        text(parity - 3.0, bottom, "", "1 = equal"),
+        text(parity - 20.0, bottom, "text-anchor='end'", "← rm is faster"),
+        text(parity, bottom, "text-anchor='middle'", "1"),
+        text(parity + 20.0, bottom, "", "rm is slower →"),
         text(LEFT, bottom, "text-anchor='middle'", "0"),
     ];
     for (index, &setting) in settings.iter().enumerate() {
         let x = LEFT + 130.0 * index as f64;
-        svg.push(bar(x, 44.0, 13.0, setting));
-        svg.push(text(x + 18.0, 44.0, "", setting.title()));
+        svg.push(bar(x, 62.0, 13.0, setting));
+        svg.push(text(x + 18.0, 62.0, "", setting.title()));
     }
     for (index, row) in rows.iter().enumerate() {
         let top = TOP + index as f64 * group;
-        let subtitle = format!("{} vs. {}", row.measure.title(), row.rival);
-        svg.push(text(LINE, top, "font-weight='bold'", row.workload.title()));
-        svg.push(text(LINE, top + LINE, "fill='#555'", &subtitle));
+        let (name, detail) = describe(row.workload);
+        let name = if matches!(row.measure, Measure::CpuTime) {
+            format!("CPU time: {}", name.to_lowercase())
+        } else {
+            name.to_owned()
+        };
+        let rival = format!("Compared with {}", row.rival);
+        svg.push(text(LINE, top, "font-weight='bold'", &name));
+        svg.push(text(LINE, top + LINE, "fill='#555'", detail));
+        svg.push(text(LINE, top + 2.0 * LINE, "fill='#555'", &rival));
         for (index, (cell, &setting)) in row.cells.iter().zip(settings).enumerate() {
             let Spread { min, median, max } = cell.ratio;
             let y = top + index as f64 * LINE;
@@ -66,6 +74,44 @@ pub(super) fn draw(settings: &[Setting], rows: &[Row]) -> String {
         }
     }
     svg.join("\n") + "\n</svg>\n"
+}
+
+/// Returns a name and a description of `workload` for a reader who does not know the benchmark.
+const fn describe(workload: Workload) -> (&'static str, &'static str) {
+    match workload {
+        Workload::WriteAgain => ("The same write lock again", "One client, one lock"),
+        Workload::ReadAgain => ("The same read lock again", "One client, one lock"),
+        Workload::Zipf => (
+            "Mostly reads",
+            "4 clients, 1,000 locks, 95% reads, 5% writes",
+        ),
+        Workload::Hot => ("One popular lock", "8 clients, 90% reads, 10% writes"),
+        Workload::PingPong => (
+            "Two writers in one process",
+            "Time to pass the lock to the other writer",
+        ),
+        Workload::PingPongProcesses => (
+            "Two writers in separate processes",
+            "Time to pass the lock to the other writer",
+        ),
+        Workload::Starve => (
+            "A writer among 8 readers",
+            "Each reader holds the lock for 1 ms",
+        ),
+        Workload::FirstUse => (
+            "First use of a lock",
+            "One client takes new locks, one at a time",
+        ),
+        Workload::FirstUseMany => (
+            "First use of many locks",
+            "One client takes new locks, 64 at a time",
+        ),
+        Workload::Elsewhere => (
+            "A lock that another client used last",
+            "The other client has already released it",
+        ),
+        Workload::FirstGrant => ("A new client's first lock", "The client connects first"),
+    }
 }
 
 fn bar(x: f64, y: f64, width: f64, setting: Setting) -> String {
