@@ -1,7 +1,8 @@
 //! Measurement and reporting code shared by the benchmark programs.
 //!
-//! The programs are in `src/bin`. Run them with `cargo xtask bench`; docs/reference/performance.md describes
-//! each one. The comparison with other lock services is a separate package, in `peers`.
+//! The programs are in `src/bin`. Run them with `cargo xtask bench`. Each program documents its
+//! method, and docs/reference/performance.md has the results. The comparison with other lock
+//! services is a separate package, in `peers`.
 
 pub mod baseline;
 pub mod delay;

@@ -2,6 +2,11 @@
 
 Needs release builds of `rmlock` and `rmd`, and `redis-server`, redis-py and tooz. The cases take
 turns, so that a change in load affects all of them. Each result is the median of its batches.
+Requests follow each other closely, and redis-py runs without hiredis.
+
+    rm-python/check tools && . target/python/tools/bin/activate
+    pip install --force-reinstall ./rm-python ./rm-python/server
+    python rm-python/tests/benchmark.py
 """
 
 import asyncio

@@ -195,7 +195,7 @@ mod tests {
         };
         assert_eq!(changed("tests/chaos/src/main.rs"), ["rm-chaos"]);
         assert_eq!(changed("tests/src/lib.rs"), ["rm-tests"]);
-        assert_eq!(changed("docs/internals/style.md"), ["xtask"]);
+        assert_eq!(changed("docs/internals/protocol.md"), ["xtask"]);
     }
 
     #[test]

@@ -2,6 +2,9 @@
 //!
 //! The holder is a second instance of this program. It is killed just after it has acquired the
 //! lock, which is the worst case for a lease. All services with a lease use the same duration.
+//!
+//! With a state file, the successor connects after the kill, and the time to start its process is
+//! not included. PostgreSQL frees a lock when the connection closes, even if its holder still runs.
 
 use std::path::PathBuf;
 use std::pin::pin;

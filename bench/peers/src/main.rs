@@ -7,16 +7,39 @@
 //! cargo xtask peers --runs 5 --chart peers.svg
 //! ```
 //!
-//! docs/reference/performance.md has the results, the recipes and their sources. The `peer` module
-//! defines the client interface, which `ours`, `etcd`, `redis`, `zookeeper` and `postgres`
-//! implement with one or two recipes each. `workload` defines the workloads, and `exclusion` checks
-//! mutual exclusion. `server` starts the servers, `contest` combines these parts, and `results`
-//! prints the results. `setting` adds CPU load or network latency, and `ratios` summarizes several
-//! runs.
+//! docs/reference/performance.md has the results. The `peer` module defines the client interface,
+//! which `ours`, `etcd`, `redis`, `zookeeper` and `postgres` implement with one or two recipes
+//! each. `workload` defines the workloads, and `exclusion` checks mutual exclusion. `server` starts
+//! the servers, `contest` combines these parts, and `results` prints the results. `setting` adds
+//! CPU load or network latency, and `ratios` summarizes several runs.
 //!
 //! The compared services (the *peers*) take turns round by round, so that background load affects
 //! them equally. The median round is reported. All servers stay up throughout, so each is warm when
 //! it is measured and idle otherwise.
+//!
+//! # Requirements
+//!
+//! On Debian, run `apt-get install etcd-server redis-server zookeeper postgresql`. Each service is
+//! optional. The benchmark needs Linux and `setpriv`, which makes the servers exit with it. If you
+//! are root, PostgreSQL runs as an unprivileged user.
+//!
+//! # Method
+//!
+//! * Each client keeps its connections and its session open, with `TCP_NODELAY` if its library
+//!   allows that.
+//! * Each service gets a warm-up round, and an initial workload lets ZooKeeper's JIT compiler
+//!   finish. In the Zipf workload, rm warms up for ten rounds to fill its cache.
+//! * `acquire p50` and `acquire p99` exclude the release, and have a resolution of 1%. For
+//!   alternating writers, only an acquire that changes the holder counts. A client sends its next
+//!   request when the previous one is complete, so a stall counts once.
+//! * CPU time is that of the server and the client together.
+//! * For memory, one client of a new server holds 20,000 write locks (`--locks`). Server memory is
+//!   the growth in proportional set size, and client memory is the bytes allocated. Released locks
+//!   are measured a few seconds after the release.
+//! * The first grant goes through a proxy with a 100 ms round trip. The result is the number of
+//!   whole round trips, without the TCP handshake.
+//! * A `×` value is the other service's time divided by rm's. With `--runs`, every run has new
+//!   servers, and each ratio is rm's figure divided by the other service's.
 
 mod clients;
 mod contest;

@@ -3,6 +3,9 @@
 //!
 //! A waiting session is blocked, so each client has its own connection, as is usual with advisory
 //! locks. Lock names are hashed to the 64-bit keys that the server expects.
+//!
+//! The server runs with `max_locks_per_transaction = 2048`, because its default allows only about
+//! 6,400 locks. Every statement gets slower as its session holds more locks.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 

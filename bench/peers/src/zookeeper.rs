@@ -4,6 +4,9 @@
 //! immediate predecessor, and a reader waits for the first preceding writer. The waiter watches
 //! that node and lists the children again when it changes. The lock's node is a container that is
 //! created on first use.
+//!
+//! Unlike Curator, this recipe does not search for a node that a lost reply may have left behind.
+//! The client crate does not set `TCP_NODELAY`, which may delay some concurrent requests.
 
 use zookeeper_client::{Acls, Client, CreateMode, Error};
 

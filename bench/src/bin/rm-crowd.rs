@@ -12,6 +12,8 @@
 //! While the clients are idle, two more processes run a bare echo server and its clients, with the
 //! same number of connections and the same message rate. Both servers therefore see the same load
 //! on the machine.
+//!
+//! The target is at most 1.5 times the CPU use of the echo server.
 
 use std::io::{BufRead as _, BufReader, Lines, Write as _};
 use std::process::{Child, ChildStdout, Command, Stdio};

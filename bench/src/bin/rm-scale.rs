@@ -4,9 +4,14 @@
 //! cargo xtask scale
 //! ```
 //!
-//! docs/reference/performance.md has the tables and explains the columns. Message and hop counts
+//! docs/reference/performance.md has a summary of the results. Message and hop counts
 //! come from a simulation, so they are the same on every machine. The last table uses wall-clock
 //! time to show how the work of one node grows with the number of its debtors.
+//!
+//! *Hops* are the sequential messages between a request and its grant. The policy is `Slice(16)`,
+//! except that flat trees use `Exact` while their caches are being filled. A root that adds a slice
+//! to each grant runs out of free credit after several hundred debtors, and must then recall credit
+//! to serve another reader.
 
 use std::time::{Duration, Instant};
 

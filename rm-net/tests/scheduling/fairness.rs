@@ -1,7 +1,7 @@
 //! Real-time tests of starvation freedom. Separate processes flood a lock with reads or writes,
 //! while one client repeatedly requests the other mode and measures its wait.
 //!
-//! The simulator checks the exact bound on waiting time (`docs/concepts/barrier-pins.md`). These
+//! The simulator checks the exact bound on waiting time (`docs/concepts/credit-model.md`). These
 //! tests hold the lock for 50 ms at a time, which may take longer on a busy machine, so they allow
 //! a wait of ten times that. A lock that admits readers as they arrive would keep a writer waiting
 //! far longer.

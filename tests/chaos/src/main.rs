@@ -27,6 +27,27 @@
 //! and in the healed phase every client must acquire locks again. The seed determines the fault
 //! schedule and the clients' requests, but not how processes and packets interleave. Reproducing a
 //! failure may therefore take several runs. All records of a failed run are kept.
+//!
+//! # Clients
+//!
+//! | Client | Count | Behavior |
+//! |---|---|---|
+//! | worker | 10 (`--clients`), every fifth behind the agent | Polls its guards, writes to registers that reject stale fencing tokens, and waits for locks that other clients hold. |
+//! | listener | 2, one behind the agent | Holds locks for several leases and awaits only `lost()` or `wanted()`. |
+//! | shell | 2, one behind the agent | Runs `rmctl hold` and `rmctl lock`. Each command is a short-lived client with a new session. |
+//!
+//! # Faults
+//!
+//! | Target | Faults |
+//! |---|---|
+//! | processes | Servers, clients and the agent are killed, restarted or paused. etcd is killed or paused. |
+//! | links | A server, a client or the agent is isolated from all hosts. Alternatively, one pair is partitioned: client and server, agent and server, two servers, or server and etcd. A partition affects one or both directions. |
+//! | disks | A data directory returns I/O errors or becomes read-only, or a sync reports failure although the data was written. Each fault also occurs during a server restart. A preloaded library, `tests/chaos/src/disk_faults.c`, injects them. |
+//! | combinations | Two servers are partitioned and a third is killed. Holders are partitioned from one server and another is killed. A client connects while the disk is read-only, and the server then crashes. |
+//!
+//! In a cluster, the only individual link that proxies can cut is the one between a server and
+//! etcd. A server may exit with code 73 after a disk fault. Any other unexpected exit fails the
+//! run.
 
 mod client;
 mod cluster;

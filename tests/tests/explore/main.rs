@@ -7,6 +7,10 @@
 //! `RM_EXPLORE=long` tries more orders and larger scenarios. `RM_REDUCTION=none` disables the
 //! partial-order reduction and visits every interleaving. Run with `--nocapture` to see the results
 //! table. A violation prints the request order and the shortest trace that leads to it.
+//!
+//! Each scenario also runs with and without message merging, in which a newer want or recall
+//! replaces an older one that is still queued, and with and without fencing counters in the
+//! explored state.
 
 mod adaptive;
 mod deadlocks;

@@ -2,6 +2,63 @@
 //! standalone servers restart.
 //!
 //! `RM_SEED=n` runs only that seed. `cargo xtask simulate` runs many more schedules.
+//!
+//! # Faults
+//!
+//! A cluster has two clients and either one standalone server or three to four members. It serves
+//! two or three resources, each with a few shares and a value.
+//!
+//! Domains, lenders, sessions, leases and coordination are the production code. The driver, clocks,
+//! connections, cluster coordinator, disks and callers are simulated. Clock rates vary within 1 ±
+//! 0.02, and half of the schedules use the extremes. The lease is 15 s. A schedule injects the
+//! following faults for two to five leases and then repairs them all:
+//!
+//! * Connections break and lose the messages in flight.
+//! * Nodes or groups are partitioned from each other or from the cluster coordinator, in one or
+//!   both directions.
+//! * The cluster coordinator is slow or unavailable.
+//! * Processes pause for up to two leases.
+//! * Processes exit, with or without disconnecting first. A restarted member may or may not be able
+//!   to prove that its previous process has exited.
+//! * Members join late, drain, lose their membership record and rejoin.
+//! * The lease duration changes between restarts, and send windows are small.
+//! * Operators release locks by force.
+//!
+//! # Invariants
+//!
+//! | When | Invariant |
+//! |---|---|
+//! | after every event | No two conflicting holds are both valid according to their holders' clocks. Usable credit never exceeds the capital. No view omits a node that considers itself a member. No packet arrives before the view that it belongs to. |
+//! | after every event, for half of the holds | In a running process, `lost()` and `wanted()` complete by the hold's deadline and never report a valid hold as lost. `wanted()` has completed if the node knows of a waiter. The futures are polled only after a wakeup. |
+//! | at each grant | The token exceeds those of all earlier conflicting holds. A value that is reported as current is the most recently written one. |
+//! | after the faults | Every request is granted within four leases, and every lender is active. |
+//! | when no lock is held | All credit is cached at the roots. No loan, orphaned loan or pseudo debtor remains. |
+//!
+//! # Seeds
+//!
+//! Run thousands of schedules of each kind. Most bugs appear within a few schedules, but some need
+//! several thousand.
+//!
+//! Changing the messages between nodes changes the schedule that a seed produces. After such a
+//! change, run the mutants named `failover-NAME` and `recovery-NAME`. If the simulation no longer
+//! detects a mutant, find a seed that detects it and add the seed to `FOUND`.
+//!
+//! # Cases that are not covered
+//!
+//! Each of these cases can occur only during a very short time window:
+//!
+//! * A debtor's claim does not count as a renewal of its lease.
+//! * An orphaned loan (one that a new root has not yet confirmed) outlives the session in which it
+//!   was claimed.
+//! * A debtor loses an orphaned loan and then sends no claim for it.
+//! * A debtor returns the credit that is mentioned in the response to an earlier claim.
+//! * A claim causes the root to close a newer loan to the same debtor.
+//! * A grant arrives from an older view or under an older loan ID.
+//! * A new root counts its grace period from the view change instead of from the last report that
+//!   another member sent.
+//! * A server restarts with a shorter lease duration, which affects how long it waits for old
+//!   leases to expire.
+//! * A view is announced after the first packet that belongs to it.
 
 use rm_core::testing::failover::{Counts, Extra, Failure, Kind};
 use rm_core::testing::simulate::seeds;

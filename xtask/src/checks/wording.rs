@@ -1,7 +1,7 @@
 //! Checks source files and documentation for retired words and spelling mistakes.
 //!
-//! `xtask/retired-words.txt` holds patterns for words that the style guide replaces with standard
-//! terms. Aliases and released names still contain some of them, so
+//! `xtask/retired-words.txt` holds patterns for words that `xtask/retired-words.md` replaces with
+//! standard terms. Aliases and released names still contain some of them, so
 //! `xtask/retired-words-allowed.txt` records how many lines of each file may match.
 
 use std::collections::BTreeMap;
@@ -72,7 +72,7 @@ fn differences(found: &BTreeMap<&str, usize>, allowed: &BTreeMap<&str, usize>) -
             errors.push(format!(
                 "{file}: {count} lines have retired words, and the limit is {limit}; list \
                  them with `git grep -niwE -f {PATTERNS} {file}`, and see \
-                 docs/internals/style.md"
+                 xtask/retired-words.md"
             ));
         }
     }

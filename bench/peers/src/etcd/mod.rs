@@ -11,6 +11,8 @@
 //! **Exclusive.** The transaction that creates the key also reads the oldest key, so an uncontended
 //! acquire is one request. The key is named after the session, so a session can have only one
 //! request per lock at a time.
+//!
+//! Each wait opens a separate watch stream, whereas the Go client shares one stream.
 
 mod session;
 mod wire;

@@ -7,7 +7,7 @@
 //! cargo xtask bench growth          with many tasks, sessions, locks and members
 //! ```
 //!
-//! docs/reference/performance.md describes the method. `subject` defines the locks and `workload`
+//! docs/reference/performance.md has the results. `subject` defines the locks and `workload`
 //! the operations. `times` and `instructions` are the two ways to measure them.
 
 mod growth;

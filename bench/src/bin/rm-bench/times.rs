@@ -7,6 +7,10 @@
 //! Contending threads must overlap, so multi-threaded rounds last longer than thread startup. Each
 //! thread needs its own core. On a busy machine the threads run sequentially, and the results mean
 //! little.
+//!
+//! Criterion and Divan finish one benchmark before they start the next, so a change in the
+//! machine's speed would distort their comparison. Each thread polls its own future with
+//! `pollster`, so the figures include no runtime scheduler.
 
 use std::thread::available_parallelism;
 

@@ -6,8 +6,8 @@
 //!
 //! For each lock count, a client holds that many read locks and a member is killed. The benchmark
 //! measures the time until requests for that member's locks are served again.
-//! docs/reference/performance.md has the results and explains the columns. `rmd` must be in the
-//! same directory as this program.
+//! docs/reference/performance.md has the results. `rmd` must be in the same directory as this
+//! program.
 
 mod probes;
 mod servers;

@@ -4,6 +4,14 @@
 //! cargo xtask bench growth      runs every workload, after those of `rm-bench growth`
 //! rm-growth ranges 10000        runs one workload, optionally at another size
 //! ```
+//!
+//! | Name | Workload | Result |
+//! |---|---|---|
+//! | `waiters` | 250 and 4,000 readers, writers or both wait for one lock on one client. The run fails if another client loses its 2 s lease. | CPU time per request, cancellation and grant |
+//! | `ranges` | One or 100 clients hold 10,000 and 100,000 disjoint or overlapping byte ranges of one lock. Then 256 and 1,024 different ranges wait, under a 2 s lease. | CPU time per range |
+//! | `orphans` | A process adopts 10,000 and 100,000 orphaned DLM locks. | CPU time per lock |
+//! | `deadlocks` | Transfers between accounts, one long cycle, 1,000 concurrent cycles, and the same lock twice | Elapsed time |
+//! | `memory` | Clients use a million names and then close. | The share of the server's memory that is returned |
 
 mod deadlocks;
 mod fixture;

@@ -1,8 +1,9 @@
 //! Learns for each resource type whether a client should cache credit after its first use.
 //!
-//! A client starts by caching. If most credit that was used once is then recalled or evicted, the
-//! client returns such credit on release instead. It records the returned names, and caches a name
-//! that it requests again. If many returned names are requested again, it resumes caching.
+//! A client starts by caching. If three quarters of its first uses end in a recall or an eviction
+//! without a second use, the client returns such credit on release instead. It records the returned
+//! names, and caches a name that it requests again. If about a quarter of the returned names are
+//! requested again, it resumes caching.
 //!
 //! The history affects only when idle credit is returned, so a hash collision is harmless.
 

@@ -7,6 +7,9 @@
 //!
 //! CI checks the exponents at smaller sizes with instruction counts, which do not depend on machine
 //! load (see [`check`]).
+//!
+//! The check allows an exponent of 1.2, or 0.2 for work that concerns a single session. CPU time
+//! grows slightly faster than the work once the data no longer fits in the CPU caches.
 
 mod fake_host;
 mod row;
@@ -72,7 +75,7 @@ pub(crate) fn check() -> Result<(), String> {
     match too_fast[..] {
         [] => Ok(()),
         _ => Err(format!(
-            "cost grows faster than allowed for: {}; see docs/reference/performance.md, Growth",
+            "cost grows faster than allowed for: {}; see bench/src/bin/rm-bench/growth/row.rs",
             too_fast.join("; ")
         )),
     }
