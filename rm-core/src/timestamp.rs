@@ -1,79 +1,143 @@
 //! A hybrid logical clock, which determines the age of requests.
 //!
-//! A new timestamp is later than every timestamp that its node has seen, and every packet carries
-//! its sender's highest timestamp. Requests from a node with a slow clock therefore do not always
-//! win, and they do not starve either. Safety never depends on timestamps.
+//! All nodes of a lock service share one *service time*. A wrong wall clock can move the service
+//! time, but cannot give one node a different time than the others, so it does not affect the
+//! order of requests. Safety never depends on timestamps.
 //!
-//! If another node's clock is ahead, local timestamps run ahead of the local clock by the same
-//! offset, called the *lead*. Timestamps still advance at the rate of the local clock, so the
-//! difference between two timestamps reflects the elapsed time. Request priorities rely on that
-//! difference. It is not used to measure waiting times, because an increase in the lead makes
-//! earlier requests look older than they are. The lead shrinks slowly, so it disappears once the
-//! clock that caused it has been corrected. A lead of more than [`STAMP_AHEAD_MAX`] is dropped.
+//! * A root starts at its wall clock. A debtor starts at the time that its creditor sends with the
+//!   handshake.
+//! * Every packet carries its sender's highest timestamp, and the receiver adopts it if it is
+//!   later. The time never goes back, so a waiting request eventually becomes the oldest.
+//! * Between packets, the time advances with the monotonic clock. The difference between two
+//!   timestamps therefore reflects the elapsed time, which request priorities rely on. It is not
+//!   used to measure waiting times, because an adopted timestamp makes earlier requests look older.
+//! * The time follows the wall clock as long as that clock is slightly ahead. Synchronized wall
+//!   clocks thus order requests more precisely than packets could, whose delay is unknown.
 
 use core::time::Duration;
 
 use crate::id::Stamp;
 use crate::time::{Time, saturating_nanos};
 
-/// The default limit on how far a new peer's timestamp may be ahead of the local clock.
+/// Maximum forward step of a root's wall clock that the service time follows. Clients of earlier
+/// releases ignore timestamps that are further ahead of their own clocks.
 pub const STAMP_AHEAD_MAX: Duration = Duration::from_secs(60 * 60);
 
-/// If timestamps run ahead of the local clock, the offset shrinks by `1/SHRINK` of the elapsed
-/// time, which is about one second per minute.
-const SHRINK: u64 = 64;
+/// Maximum forward step of a debtor's wall clock that the service time follows.
+const DEBTOR_STEP_MAX: Duration = Duration::from_secs(1);
 
-/// The tolerance for out-of-order clock readings from different threads, in nanoseconds. A larger
-/// step backward means that the clock was set back.
-const DISORDER: u64 = 1_000_000_000;
+/// The latest time to which a debtor can advance the service time, in the year 2079. The margin
+/// keeps timestamps from overflowing.
+pub const STAMP_MAX: Stamp = Stamp(3 << 60);
 
-/// A hybrid logical clock, which tracks the highest timestamp seen and how far timestamps run ahead
-/// of the local clock.
+/// The time advances more slowly than the monotonic clock by `1/DRIFT`, which exceeds the error of
+/// any oscillator. A correct wall clock therefore keeps catching up with the time.
+const DRIFT: u64 = 1024;
+
+/// The distance from the last reading at which a peer's timestamp is worth a clock read, in
+/// nanoseconds.
+const RESOLUTION: u64 = 1_000_000;
+
+/// A reading of a node's two clocks.
+///
+/// Read the wall clock first. A delay between the two reads then cannot advance the time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "constructed by the host")]
+pub struct Clocks {
+    /// The time since an epoch that all nodes share. It may be wrong, and it may jump.
+    pub wall: Time,
+    /// The time on a clock that does not jump.
+    pub monotonic: Time,
+}
+
+impl From<Time> for Clocks {
+    /// Uses one clock that does not jump for both purposes.
+    fn from(now: Time) -> Self {
+        Self {
+            wall: now,
+            monotonic: now,
+        }
+    }
+}
+
+/// A hybrid logical clock, which tracks the service time and the highest timestamp seen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct HybridClock {
     highest: Stamp,
-    /// How far timestamps were ahead of the local clock at the last reading, in nanoseconds.
-    lead: u64,
-    /// The last clock reading.
-    clock: u64,
+    /// `None` until the clock has started.
+    last: Option<Reading>,
+}
+
+/// The service time at one moment. All fields are in nanoseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct Reading {
+    time: u64,
+    monotonic: u64,
+    /// Maximum forward step of the wall clock that the time follows.
+    step_max: u64,
+}
+
+impl Reading {
+    fn first(time: u64, now: Clocks, step_max: Duration) -> Self {
+        Self {
+            time,
+            monotonic: now.monotonic.as_nanos(),
+            step_max: saturating_nanos(step_max),
+        }
+    }
+
+    fn advance(&mut self, now: Clocks) {
+        // Readings from different threads can arrive out of order.
+        let elapsed = now.monotonic.as_nanos().saturating_sub(self.monotonic);
+        let least = self.time.saturating_add(elapsed - elapsed / DRIFT);
+        let most = least.saturating_add(2 * (elapsed / DRIFT) + self.step_max);
+        let wall = now.wall.as_nanos();
+        self.time = if (least..=most).contains(&wall) {
+            wall
+        } else {
+            least
+        };
+        self.monotonic += elapsed;
+    }
 }
 
 impl HybridClock {
-    /// Returns the timestamp for a new request. `now` is the node's best estimate of the time since
-    /// an epoch that all nodes share. Using real clocks keeps the request order close to the order
-    /// of creation.
+    /// Returns the timestamp for a new request. Starts the clock at the wall clock if necessary.
     #[must_use]
-    pub fn next(&mut self, now: Time) -> Stamp {
-        let next = self.read(now).as_nanos();
-        self.highest = Stamp(next.max(self.highest.0.saturating_add(1)));
+    pub fn next(&mut self, now: impl Into<Clocks>) -> Stamp {
+        let time = self.read(now.into()).time;
+        self.highest = Stamp(time.max(self.highest.0.saturating_add(1)));
         self.highest
     }
 
-    /// Returns the time on which new timestamps are based: `now` plus the offset by which
-    /// timestamps currently run ahead of the local clock.
-    fn read(&mut self, now: Time) -> Time {
-        if self.is_poisoned(now, self.highest, STAMP_AHEAD_MAX) {
-            // The local clock was far ahead and has been corrected. Other nodes did not adopt its
-            // timestamps, so keeping the lead would put this node's requests behind all of theirs.
-            *self = Self::default();
-        }
-        let now = now.as_nanos();
-        let is_set_back = now.saturating_add(DISORDER) < self.clock;
-        let now = if is_set_back {
-            now
-        } else {
-            now.max(self.clock)
-        };
-        let passed = now.saturating_sub(self.clock);
-        let left = self.lead.saturating_sub(passed / SHRINK);
-        self.lead = left.max(self.highest.0.saturating_sub(now));
-        self.clock = now;
-        Time::from_nanos(now.saturating_add(self.lead))
+    fn read(&mut self, now: Clocks) -> &mut Reading {
+        let first = || Reading::first(now.wall.as_nanos(), now, STAMP_AHEAD_MAX);
+        let last = self.last.get_or_insert_with(first);
+        last.advance(now);
+        last
     }
 
-    /// Records a peer's highest timestamp.
+    /// Makes new timestamps higher than `other`, without advancing the service time.
     pub fn observe(&mut self, other: Stamp) {
         self.highest = self.highest.max(other);
+    }
+
+    /// Adopts the highest timestamp of a peer. Calls `now` only if the time may have to advance.
+    pub fn adopt(&mut self, other: Stamp, now: impl FnOnce() -> Clocks) {
+        self.observe(other);
+        let lags = |last: Reading| other.0.saturating_sub(last.time) > RESOLUTION;
+        if self.last.is_some_and(lags) {
+            self.follow(other, now());
+        }
+    }
+
+    /// Adopts the current time of a creditor. Starts the clock at that time if necessary.
+    pub fn follow(&mut self, time: Stamp, now: Clocks) {
+        self.observe(time);
+        let first = || Reading::first(time.0, now, DEBTOR_STEP_MAX);
+        self.last.get_or_insert_with(first);
+        let last = self.read(now);
+        last.time = last.time.max(time.0);
     }
 
     /// Returns the highest timestamp seen.
@@ -82,11 +146,7 @@ impl HybridClock {
         self.highest
     }
 
-    /// Returns `true` if a peer's timestamp is so far ahead that adopting it would distort the
-    /// request order.
-    ///
-    /// The peer's timestamp is compared with the local clock rather than with the highest timestamp
-    /// seen. Otherwise each packet could raise the limit further.
+    /// Returns `true` if `other` is more than `ahead_max` ahead of the wall clock `now`.
     #[must_use]
     pub fn is_poisoned(&self, now: Time, other: Stamp, ahead_max: Duration) -> bool {
         other.0 > now.as_nanos().saturating_add(saturating_nanos(ahead_max))
@@ -97,9 +157,44 @@ impl HybridClock {
 mod tests {
     use super::*;
 
-    const SECOND: u64 = 1_000_000_000;
-    /// How far the other node's clock is ahead.
-    const LEAD: u64 = 600 * SECOND;
+    const MS: u64 = 1_000_000;
+    const SECOND: u64 = 1_000 * MS;
+    const HOUR: u64 = 3_600 * SECOND;
+    /// The correct time at the start of a test.
+    const START: u64 = 1_000 * HOUR;
+
+    /// Returns the clocks after `elapsed`, with a wall clock that is `off` ahead.
+    fn at(elapsed: u64, off: i64) -> Clocks {
+        Clocks {
+            wall: Time::from_nanos((START + elapsed).saturating_add_signed(off)),
+            monotonic: Time::from_nanos(elapsed),
+        }
+    }
+
+    /// Returns the clock of a debtor whose creditor has the correct time.
+    fn debtor(off: i64) -> HybridClock {
+        let mut clock = HybridClock::default();
+        clock.follow(Stamp(START), at(0, off));
+        clock
+    }
+
+    /// Asserts that `stamp` is `time`, apart from the drift of ten seconds.
+    #[track_caller]
+    fn assert_near(stamp: Stamp, time: u64) {
+        assert!((time - 10 * MS..=time).contains(&stamp.0), "{stamp:?}");
+    }
+
+    const OFFSETS: [i64; 6] = {
+        let (second, hour) = (SECOND as i64, HOUR as i64);
+        [
+            -2 * hour,
+            -hour / 2,
+            -second,
+            2 * second,
+            hour / 2,
+            2 * hour,
+        ]
+    };
 
     #[test]
     fn timestamp_exceeds_all_seen_even_if_clock_is_behind() {
@@ -110,53 +205,74 @@ mod tests {
     }
 
     #[test]
-    fn timestamps_track_elapsed_time_when_peer_clock_is_ahead() {
-        let mut clock = HybridClock::default();
-        let _ = clock.next(Time::ZERO);
-        clock.observe(Stamp(LEAD));
-        let first = clock.next(Time::ZERO).0;
-        assert!(first > LEAD);
-        let minute = 60 * SECOND;
-        let later = clock.next(Time::from_nanos(minute)).0 - first;
-        // The offset by which timestamps run ahead of the local clock has shrunk a little.
-        assert!((minute - minute / 60..minute).contains(&later), "{later}");
-    }
-
-    #[test]
-    fn lead_decays_when_no_peer_is_ahead() {
-        let mut clock = HybridClock::default();
-        clock.observe(Stamp(LEAD));
-        assert_eq!(clock.read(Time::ZERO), Time::from_nanos(LEAD));
-        let late = Time::from_nanos(SHRINK * LEAD);
-        assert_eq!(clock.read(late), late);
-    }
-
-    #[test]
-    fn clock_handles_being_set_back_and_out_of_order_readings() {
-        let mut clock = HybridClock::default();
-        let at = |nanos| Time::from_nanos(LEAD + nanos);
-        assert_eq!(clock.next(at(0)), Stamp(LEAD));
-        for _ in 0..1_000 {
-            assert_eq!(clock.read(at(10)), at(10));
-            assert_eq!(clock.read(at(0)), at(10));
+    fn debtor_with_a_wrong_wall_clock_uses_the_time_of_its_creditor() {
+        for off in OFFSETS {
+            assert_near(debtor(off).next(at(SECOND, off)), START + SECOND);
         }
-        let back = clock.next(Time::ZERO).0;
-        let later = clock.next(Time::from_nanos(SECOND)).0;
-        assert!((SECOND - SECOND / 60..=SECOND).contains(&(later - back)));
     }
 
     #[test]
-    fn lead_that_no_peer_adopts_ends_when_the_clock_is_corrected() {
+    fn jump_of_a_debtors_wall_clock_has_no_effect_during_or_after_it() {
+        for off in OFFSETS {
+            let mut clock = debtor(0);
+            assert_near(clock.next(at(SECOND, off)), START + SECOND);
+            assert_eq!(clock.next(at(2 * SECOND, 0)), Stamp(START + 2 * SECOND));
+        }
+    }
+
+    #[test]
+    fn correct_wall_clock_makes_up_for_the_delay_of_the_handshake() {
         let mut clock = HybridClock::default();
-        let now = Time::from_nanos(LEAD);
-        let _ = clock.next(now.after(2 * STAMP_AHEAD_MAX));
-        assert_eq!(clock.next(now), Stamp(LEAD));
+        clock.follow(Stamp(START), at(80 * MS, 0));
+        assert_eq!(clock.next(at(90 * MS, 0)), Stamp(START + 90 * MS));
+    }
+
+    #[test]
+    fn correct_wall_clock_is_still_followed_after_an_idle_day() {
+        let day = 24 * HOUR;
+        // The oscillator is 100 ppm off in either direction.
+        for off in [-8_640 * MS as i64, 8_640 * MS as i64] {
+            assert_eq!(debtor(0).next(at(day, off)).0, at(day, off).wall.as_nanos());
+        }
+    }
+
+    #[test]
+    fn root_follows_its_wall_clock_only_forward_and_by_at_most_an_hour() {
+        let hour = HOUR as i64;
+        for (off, followed) in [(-hour / 2, 0), (hour / 2, HOUR / 2), (2 * hour, 0)] {
+            let mut clock = HybridClock::default();
+            assert_eq!(clock.next(at(0, 0)), Stamp(START));
+            assert_near(clock.next(at(SECOND, off)), START + SECOND + followed);
+        }
+    }
+
+    #[test]
+    fn adopted_time_advances_from_the_moment_of_its_arrival() {
+        let mut clock = debtor(0);
+        clock.adopt(Stamp(START + 2 * HOUR), || at(SECOND, 0));
+        assert_near(clock.next(at(9 * SECOND, 0)), START + 2 * HOUR + 8 * SECOND);
+    }
+
+    #[test]
+    fn old_timestamp_of_a_peer_does_not_start_the_clock() {
+        let mut clock = HybridClock::default();
+        clock.adopt(Stamp(START - HOUR), || at(0, 0));
+        assert_eq!(clock.next(at(0, 0)), Stamp(START));
+    }
+
+    #[test]
+    fn readings_out_of_order_do_not_advance_the_time() {
+        let mut clock = debtor(0);
+        for _ in 0..1_000 {
+            assert_eq!(clock.read(at(SECOND, 0)).time, START + SECOND);
+            assert_eq!(clock.read(at(0, 0)).time, START + SECOND);
+        }
     }
 
     #[test]
     fn timestamp_a_week_ahead_is_rejected() {
         let clock = HybridClock::default();
-        let week = Stamp(7 * 24 * 3_600 * 1_000_000_000);
+        let week = Stamp(7 * 24 * HOUR);
         assert!(clock.is_poisoned(Time::ZERO, week, STAMP_AHEAD_MAX));
         assert!(!clock.is_poisoned(Time::ZERO, Stamp(1), STAMP_AHEAD_MAX));
     }
@@ -164,8 +280,7 @@ mod tests {
     #[test]
     fn bound_does_not_move_with_observed_timestamps() {
         let mut clock = HybridClock::default();
-        let most = STAMP_AHEAD_MAX.as_nanos() as u64;
-        clock.observe(Stamp(most));
-        assert!(clock.is_poisoned(Time::ZERO, Stamp(most + 1), STAMP_AHEAD_MAX));
+        clock.observe(Stamp(HOUR));
+        assert!(clock.is_poisoned(Time::ZERO, Stamp(HOUR + 1), STAMP_AHEAD_MAX));
     }
 }

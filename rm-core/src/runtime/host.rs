@@ -10,6 +10,7 @@ use crate::deadlock::Probe;
 use crate::id::{Incarnation, PeerId, ResourceKey, TypeId};
 use crate::session::packet::Item;
 use crate::time::Time;
+use crate::timestamp::Clocks;
 
 /// The services that a node provides to its domain, chiefly clocks and the send queues of its
 /// sessions.
@@ -28,6 +29,12 @@ pub trait Host: Send + Sync + 'static {
     /// Returns the node's best estimate of the time since an epoch common to all nodes. This
     /// affects only the ordering of requests, never safety.
     fn stamp_now(&self) -> Time;
+
+    /// Reads the clocks that timestamp requests. Override this method if
+    /// [`stamp_now`](Self::stamp_now) can jump.
+    fn clocks(&self) -> Clocks {
+        self.stamp_now().into()
+    }
 
     /// Appends a message to a peer's send queue. A message to a disconnected peer is dropped.
     ///

@@ -33,8 +33,9 @@ pub struct Packet {
     pub epoch: u32,
     /// The highest timestamp that the sender has seen.
     pub stamp: Stamp,
-    /// The sender's wall-clock time in nanoseconds since the Unix epoch, or 0 if omitted. It is
-    /// sent with renewals and is used only to diagnose wrong clocks.
+    /// The sender's wall-clock time in nanoseconds since the Unix epoch, or 0 if omitted. A
+    /// debtor sends it with renewals, to diagnose wrong clocks. A creditor sends it to indicate
+    /// that `stamp` is its current time.
     pub wall_nanos: u64,
     /// The contents of the packet.
     pub body: Body,

@@ -36,6 +36,7 @@ use rm_core::runtime::{Domain, Host, Quota};
 use rm_core::session::Ticket;
 use rm_core::session::packet::{Body, Item};
 use rm_core::time::Time;
+use rm_core::timestamp::Clocks;
 use rm_process::Unpoisoned as _;
 use smallvec::SmallVec;
 use tokio::sync::Notify;
@@ -386,6 +387,11 @@ impl Host for NodeContext {
 
     fn stamp_now(&self) -> Time {
         stamp_now()
+    }
+
+    fn clocks(&self) -> Clocks {
+        let (wall, monotonic) = (stamp_now(), read_lease_clock());
+        Clocks { wall, monotonic }
     }
 
     fn queue(&self, to: PeerId, item: Item) {

@@ -3,6 +3,7 @@
 mod batches;
 #[cfg(target_os = "linux")]
 mod client_crashes;
+mod clocks;
 mod first_use;
 mod forgotten_connections;
 mod handshake;

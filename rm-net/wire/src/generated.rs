@@ -12,7 +12,8 @@ pub struct Packet {
     #[prost(fixed64, tag = "2")]
     pub stamp: u64,
     /// The sender's wall-clock time in nanoseconds since the Unix epoch, or 0 if omitted. A debtor
-    /// sends it with each `Renew`. It helps to diagnose wrong clocks and must not affect any decision.
+    /// sends it with each `Renew`. It helps to diagnose wrong clocks, and its value must not affect any
+    /// decision. A creditor sends it to indicate that `stamp` is its current time.
     #[prost(fixed64, tag = "16")]
     pub wall_nanos: u64,
     #[prost(oneof = "packet::Body", tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 32, 33, 34, 35, 37")]

@@ -190,3 +190,22 @@ fn grant_that_crosses_a_return_costs_a_request_its_position_for_one_round_trip()
     ",
     );
 }
+
+#[test]
+fn wall_clock_jumps_neither_starve_a_writer_nor_let_one_overtake() {
+    let writers = || Clients::at_leaves().asking(|_| LOCK.write()).holding(MS);
+    for seed in some_seeds(12) {
+        for hours in [0.5, 2.0, 24.0 * 365.0] {
+            // Six writers take turns, and a turn takes 3 ms.
+            let report = Simulation::new(&LOCK, Tree::star(6))
+                .clients(writers().called("writers"))
+                .clock_jumps(70 * MS, Duration::from_secs_f64(hours * 3_600.0))
+                .bounding_wait("writers", 3 * 6 * 3 * MS)
+                .until(500 * MS)
+                .seed(seed)
+                .run()
+                .unwrap_or_else(|failure| panic!("jumps of {hours} h: {failure}"));
+            assert!(report.granted() > 100);
+        }
+    }
+}

@@ -150,7 +150,7 @@ impl DomainContext {
     /// Returns the position in the global request order for a request made now. The request is
     /// backdated by `priority`.
     pub(super) fn next_order(&self, class: Class, priority: Duration) -> Order {
-        let now = self.host.stamp_now();
+        let now = self.host.clocks();
         // Do not lock the clock in a forked child. The child gets here because it can create a lock
         // transaction, although it cannot use one.
         let stamp = if self.is_inherited() {
@@ -159,9 +159,14 @@ impl DomainContext {
             self.stamps.lock().next(now)
         };
         let shift = priority.min(self.priority_max).as_nanos() as u64;
+        self.order_at(class, Stamp(stamp.0.saturating_sub(shift)))
+    }
+
+    /// Returns a unique position in the global request order with the given timestamp.
+    pub(super) fn order_at(&self, class: Class, stamp: Stamp) -> Order {
         Order {
             class,
-            stamp: Stamp(stamp.0.saturating_sub(shift)),
+            stamp,
             party: self.owner_settings.party,
             // Relaxed: the value only needs to be unique.
             seq: self.seq.fetch_add(1, Ordering::Relaxed),

@@ -380,7 +380,23 @@ impl Domain {
     /// Advances the hybrid clock to account for a peer's highest timestamp.
     #[doc(hidden)]
     pub fn observe_stamp(&self, stamp: Stamp) {
-        self.context().stamps.lock().observe(stamp);
+        let context = self.context();
+        context.stamps.lock().adopt(stamp, || context.host.clocks());
+    }
+
+    /// Advances the hybrid clock to a creditor's [`current_stamp`](Self::current_stamp).
+    #[doc(hidden)]
+    pub fn follow_stamp(&self, stamp: Stamp) {
+        let now = self.context().host.clocks();
+        self.context().stamps.lock().follow(stamp, now);
+    }
+
+    /// Returns the current time of the hybrid clock.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn current_stamp(&self) -> Stamp {
+        let now = self.context().host.clocks();
+        self.context().stamps.lock().next(now)
     }
 
     /// Returns a copy of the hybrid clock, which reflects all timestamps seen so far.

@@ -3,11 +3,9 @@
 //! To the creditor, a prefetch is a `try` request that is withdrawn after one round trip. The debtor
 //! keeps no state for it. A grant is cached, like the late grant of any canceled request.
 
-use core::time::Duration;
-
 use super::Domain;
 use crate::credit::Opaque;
-use crate::id::{Class, ResourceKey, TypeId, Version};
+use crate::id::{Class, ResourceKey, Stamp, TypeId, Version};
 use crate::message::{Message, Want};
 use crate::resource::ResourceType;
 use crate::session::packet::Item;
@@ -41,7 +39,9 @@ impl Prefetch {
             level,
         } = self;
         let table = domain.table(type_id)?;
-        let order = domain.context().next_order(Class::New, Duration::ZERO);
+        // The service time is unknown before the handshake. As the youngest request, a prefetch
+        // overtakes no waiter, whatever this host's wall clock says.
+        let order = domain.context().order_at(Class::New, Stamp(u64::MAX / 2));
         let item = |message, capital| Item {
             type_id,
             key: key.clone(),

@@ -85,6 +85,7 @@
 mod actions;
 mod checks;
 mod clients;
+mod clocks;
 mod duration;
 mod fairness;
 mod oracle;
@@ -102,6 +103,7 @@ use std::sync::Arc;
 pub use self::DurationRange as Span;
 pub use self::clients::Clients;
 use self::clients::Place;
+use self::clocks::ClockFaults;
 pub use self::duration::DurationRange;
 pub use self::report::{Failure, Group, Report};
 pub use self::tree::{NODES_MAX, Tree};
@@ -151,8 +153,7 @@ struct Plan<T: ResourceType> {
     delay: DurationRange,
     /// How often a link stalls (once in this many messages), and for how long.
     stall: (u64, DurationRange),
-    /// Maximum clock skew of a node, in nanoseconds.
-    skew: u64,
+    clock_faults: ClockFaults,
     until: u64,
     events_max: u64,
     /// The maximum allowed wait for each named group of clients, in nanoseconds.
@@ -195,7 +196,7 @@ impl<T: ResourceType> Simulation<T> {
                 clients: Vec::new(),
                 delay: Duration::from_millis(1).into(),
                 stall: (0, DurationRange::NONE),
-                skew: 0,
+                clock_faults: ClockFaults::default(),
                 until: 1_000_000_000,
                 events_max: EVENTS_MAX,
                 waits_max: Vec::new(),
@@ -250,7 +251,15 @@ impl<T: ResourceType> Simulation<T> {
 
     /// Sets the maximum skew, in either direction, of the clocks that timestamp requests.
     pub fn skew(mut self, most: Duration) -> Self {
-        self.plan.skew = saturating_nanos(most);
+        self.plan.clock_faults.skew = saturating_nanos(most);
+        self
+    }
+
+    /// Makes the wall clock of each node jump once in each `interval`, either to the correct time
+    /// or to a time that is wrong by up to `most` in either direction.
+    pub fn clock_jumps(mut self, interval: Duration, most: Duration) -> Self {
+        let interval = saturating_nanos(interval).max(1);
+        self.plan.clock_faults.jumps = Some((interval, saturating_nanos(most)));
         self
     }
 

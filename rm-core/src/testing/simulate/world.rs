@@ -13,6 +13,7 @@ use slab::Slab;
 
 use super::actions::{Act, Client};
 use super::clients::{Clients, Place};
+use super::clocks::WallClock;
 use super::fairness::Fairness;
 use super::oracle::{Fault, Oracle};
 use super::report::{Group, Report};
@@ -27,11 +28,7 @@ use crate::resource::{Lending, ResourceType};
 use crate::testing::random::Random;
 use crate::testing::render;
 use crate::time::Time;
-use crate::timestamp::HybridClock;
-
-/// The initial reading of the clocks that timestamp requests. It is large so that a clock can run
-/// behind without underflowing.
-const CLOCK_START: u64 = 1 << 60;
+use crate::timestamp::{Clocks, HybridClock};
 
 const FIRST_EPOCH: u32 = 1;
 
@@ -109,7 +106,7 @@ pub(super) struct Node<T: ResourceType> {
     /// toward the debtor.
     clear: [u64; 2],
     clock: HybridClock,
-    skew: u64,
+    wall: WallClock,
     /// The time of the node's next scheduled deadline event.
     timer: u64,
     pub(super) first_client: u32,
@@ -171,7 +168,7 @@ impl<'a, T: ResourceType> World<'a, T> {
             in_flight: T::Credit::empty(),
             clear: [0; 2],
             clock: HybridClock::default(),
-            skew: CLOCK_START - plan.skew + random.below(2 * plan.skew + 1),
+            wall: WallClock::new(plan.clock_faults, &mut random),
             timer: u64::MAX,
             first_client: 0,
             returned_at: None,
@@ -219,12 +216,30 @@ impl<'a, T: ResourceType> World<'a, T> {
             trace_from,
             trace: String::new(),
         };
+        if plan.clock_faults.jumps.is_some() {
+            world.exchange_handshakes();
+        }
         world.settle_clients();
         world.fairness.limit(world.clients.len());
         for &(node, at) in &plan.shutdowns {
             world.schedule(at, Event::WindUp { node });
         }
         world
+    }
+
+    /// Starts the clock of each debtor at the root's time.
+    fn exchange_handshakes(&mut self) {
+        let now = self.clocks(0);
+        let time = self.nodes[0].clock.next(now);
+        for node in 1..self.nodes.len() {
+            let now = self.clocks(node);
+            self.nodes[node].clock.follow(time, now);
+        }
+    }
+
+    fn clocks(&self, node: usize) -> Clocks {
+        let seed = self.report.seed.wrapping_add(node as u64);
+        (self.nodes[node].wall).read(self.plan.clock_faults, seed, self.now)
     }
 
     /// Creates the clients and schedules their first requests. Clients at the same node get
@@ -347,7 +362,8 @@ impl<'a, T: ResourceType> World<'a, T> {
             link.in_flight = link.in_flight.less(credit);
         }
         self.used.push(debtor as u32);
-        self.nodes[to].clock.observe(stamp);
+        let now = self.clocks(to);
+        self.nodes[to].clock.adopt(stamp, || now);
         let peer = PeerId(from as u64);
         self.input(to, cause, |owner, now, fx| {
             owner.on_message(now, peer, message, fx)
@@ -520,11 +536,10 @@ impl<'a, T: ResourceType> World<'a, T> {
 
     /// Returns the ordering key for an operation that starts now at `node`.
     pub(super) fn order_at(&mut self, node: usize, class: Class, seq: u64) -> Order {
-        let place = &mut self.nodes[node];
-        let clock = Time::from_nanos(self.now.saturating_add(place.skew));
+        let now = self.clocks(node);
         Order {
             class,
-            stamp: place.clock.next(clock),
+            stamp: self.nodes[node].clock.next(now),
             party: Incarnation {
                 node: NodeId(node as u64),
                 boot: Boot(0),

@@ -8,14 +8,15 @@ use std::sync::{Arc, OnceLock, RwLock};
 
 use rm_core::id::{PeerId, Stamp};
 use rm_core::runtime::{Domain, WeakDomain};
+use rm_core::session::packet::{Body, Packet};
 use rm_core::session::{LeaseTerms, Membership};
 use rm_core::time::Time;
-use rm_core::timestamp::STAMP_AHEAD_MAX;
+use rm_core::timestamp::STAMP_MAX;
 use rm_core::view::View;
 use rm_process::Unpoisoned as _;
 use tokio::sync::watch;
 
-use crate::sys::clock::{read_lease_clock, recent_stamp};
+use crate::sys::clock::{read_lease_clock, stamp_now};
 
 /// The runtimes on which a client may read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -120,15 +121,17 @@ impl SharedNodeState {
         view.as_ref().filter(|view| view.epoch() > epoch).cloned()
     }
 
-    /// Advances the local timestamp to `stamp`, which comes from a packet header, unless `stamp` is
-    /// implausibly far ahead.
+    /// Advances the service time to `stamp`, which comes from a packet header.
     pub(crate) fn observe(&self, stamp: Stamp) {
-        let Some(domain) = self.domain() else {
-            return;
-        };
-        let stamps = domain.stamps();
-        if !stamps.is_poisoned(recent_stamp(), stamp, STAMP_AHEAD_MAX) {
-            domain.observe_stamp(stamp);
+        if let Some(domain) = self.domain() {
+            domain.observe_stamp(stamp.min(STAMP_MAX));
+        }
+    }
+
+    /// Adopts the current service time of a creditor.
+    pub(crate) fn follow(&self, time: Stamp) {
+        if let Some(domain) = self.domain() {
+            domain.follow_stamp(time);
         }
     }
 
@@ -183,9 +186,33 @@ impl SharedNodeState {
         self.good_until.store(until.as_nanos(), Ordering::Release);
     }
 
-    /// Returns the highest timestamp seen, which is sent in each packet.
+    /// Returns the highest timestamp seen.
     pub(crate) fn highest_stamp(&self) -> Stamp {
         self.domain()
             .map_or(Stamp(0), |domain| domain.stamps().highest())
+    }
+
+    /// Wraps `body` in a packet of `epoch`. Handshakes and renewals carry the current time, and
+    /// other packets carry the highest timestamp seen, which needs no clock read.
+    pub(crate) fn packet(&self, epoch: u32, body: Body) -> Packet {
+        let (stamp, wall_nanos) = match (&body, self.domain()) {
+            // Older servers refuse a hello whose timestamp is far ahead of their clock.
+            (Body::Hello(_), _) | (_, None) => (Stamp(0), 0),
+            (
+                Body::Welcome(_)
+                | Body::View(_)
+                | Body::Renew { .. }
+                | Body::RenewIdle { .. }
+                | Body::RenewAck { .. },
+                Some(domain),
+            ) => (domain.current_stamp(), stamp_now().as_nanos().max(1)),
+            (_, Some(domain)) => (domain.stamps().highest(), 0),
+        };
+        Packet {
+            epoch,
+            stamp,
+            wall_nanos,
+            body,
+        }
     }
 }

@@ -156,6 +156,10 @@ impl Peer {
                 break;
             }
             let now = read_lease_clock();
+            // Servers of earlier releases send no wall-clock time, and their timestamp may be old.
+            if packet.wall_nanos != 0 && !self.is_creditor() {
+                self.node_state.follow(packet.stamp);
+            }
             handler.on_head(now, &packet);
             if is_out_of_band(&packet.body) {
                 conduct = handler.on_out_of_band(packet.body).and(conduct);

@@ -11,9 +11,8 @@ use std::sync::atomic::{Ordering, fence};
 use std::sync::{Arc, MutexGuard, TryLockError};
 
 use bytes::Buf;
-use rm_core::id::Stamp;
 use rm_core::message::Message;
-use rm_core::session::packet::{Body, Item, Packet};
+use rm_core::session::packet::{Body, Item};
 use rm_core::session::{Membership, Session};
 use rm_process::Unpoisoned as _;
 use tokio::runtime::Handle;
@@ -21,7 +20,7 @@ use tokio_util::codec::Encoder as _;
 
 use super::Peer;
 use crate::peer::connection::{Connection, WriteBuffer};
-use crate::sys::clock::{read_lease_clock, stamp_now};
+use crate::sys::clock::read_lease_clock;
 use crate::sys::executor::{self, Executor};
 
 const LOG_TARGET: &str = "rm_net::peer::writing";
@@ -254,26 +253,15 @@ impl Peer {
     }
 
     fn encode(&self, body: Body, tells: bool, output: &mut WriteBuffer) {
-        let packet = Packet {
-            // A creditor uses the epoch of the last view that it sent.
-            epoch: match &body {
-                // Use at least the report's epoch, so that the receiver holds the report back until
-                // it has adopted that view.
-                Body::Report(report) => output.told.max(report.epoch),
-                _ if tells => output.told,
-                _ => self.node_state.epoch(),
-            },
-            stamp: match body {
-                // Older servers refuse a hello whose timestamp is far ahead of their clock.
-                Body::Hello(_) => Stamp(0),
-                _ => self.node_state.highest_stamp(),
-            },
-            wall_nanos: match body {
-                Body::Renew { .. } => stamp_now().as_nanos(),
-                _ => 0,
-            },
-            body,
+        // A creditor uses the epoch of the last view that it sent.
+        let epoch = match &body {
+            // Use at least the report's epoch, so that the receiver holds the report back until it
+            // has adopted that view.
+            Body::Report(report) => output.told.max(report.epoch),
+            _ if tells => output.told,
+            _ => self.node_state.epoch(),
         };
+        let packet = self.node_state.packet(epoch, body);
         if let Err(error) = output.codec.encode(&packet, &mut output.bytes) {
             // Only a query response can be too large. The requester then times out and can ask for
             // less.

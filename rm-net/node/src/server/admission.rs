@@ -147,12 +147,8 @@ impl Server {
 
     /// Wraps `body` in a packet for a connection that has no session.
     fn packet(&self, body: Body) -> Packet {
-        Packet {
-            epoch: self.context.node_state.epoch(),
-            stamp: self.context.node_state.highest_stamp(),
-            wall_nanos: 0,
-            body,
-        }
+        let node_state = &self.context.node_state;
+        node_state.packet(node_state.epoch(), body)
     }
 
     /// Decides whether to admit a connection, based on its first packet.

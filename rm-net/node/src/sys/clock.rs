@@ -2,8 +2,8 @@
 //!
 //! * [`BootClock`] measures elapsed time, including time spent suspended. Leases, deadlines and
 //!   ages depend on it. Its values are meaningless on other machines.
-//! * [`stamp_now`] is the wall clock. It affects only the ordering of requests. If it is wrong, the
-//!   node's requests are merely served earlier or later than they should be.
+//! * [`stamp_now`] is the wall clock. It refines the order of requests while it agrees with the
+//!   [service time](rm_core::timestamp), and is ignored otherwise.
 //!
 //! `std::time::Instant`, and therefore every runtime timer, may stop while the machine is
 //! suspended. Timers are thus used only for wakeups, and deadlines are always checked against
@@ -154,15 +154,6 @@ pub fn stamp_now() -> Time {
     Time::ZERO.after(since_1970)
 }
 
-/// Returns [`stamp_now`] as of the last kernel tick, on systems where that avoids a hardware clock
-/// read.
-pub(crate) fn recent_stamp() -> Time {
-    #[cfg(any(target_os = "android", target_os = "linux"))]
-    return Time::from_nanos(nanos(ClockId::RealtimeCoarse));
-    #[cfg(not(any(target_os = "android", target_os = "linux")))]
-    stamp_now()
-}
-
 #[cfg(any(target_os = "android", target_os = "linux"))]
 const CLOCK: ClockId = ClockId::MonotonicRaw;
 #[cfg(any(target_os = "fuchsia", target_os = "openbsd"))]
@@ -212,11 +203,5 @@ mod tests {
     fn timestamps_count_from_unix_epoch() {
         let start_of_2020 = 1_577_836_800_000_000_000;
         assert!(stamp_now().as_nanos() > start_of_2020);
-    }
-
-    #[test]
-    fn recent_timestamp_follows_wall_clock() {
-        let (before, recent, after) = (stamp_now(), recent_stamp(), stamp_now());
-        assert!(recent <= after && before.since(recent).as_secs() == 0);
     }
 }
