@@ -34,6 +34,32 @@ use crate::scenarios::{conversion, lock, pair, shut_down};
 /// as much.
 ///
 /// Put `#![cfg(any(rm_loom, rm_shuttle))]` on the test crate that invokes this macro.
+///
+/// # Models
+///
+/// The cases are combinations of modes from [`matrix`]. A model reports that it has
+/// no cases if no combination applies, as `late_comer_waits` does for a single exclusive mode.
+///
+/// | Model | Checks that | Cases |
+/// |---|---|---|
+/// | `exclusion_of_two` | Conflicting holders are never in the critical section together, and the later one sees the earlier one's writes. | Each pair |
+/// | `exclusion_of_three`, `.._alike` | The same holds with three threads. | The weakest and strongest modes; three mutually exclusive requests |
+/// | `hand_over`, `hand_over_to_two` | A release wakes every waiter that can proceed. | Each conflicting pair; the weakest and strongest modes, with three threads |
+/// | `cancel_while_queued` | A request that is queued behind a canceled request proceeds. | Each triple of held, canceled and queued modes |
+/// | `cancel_races_grant` | A request that is dropped while being granted leaks nothing, and the next waiter is woken. | Each conflicting pair |
+/// | `ask_and_give_up` | The same holds for a request that is dropped after one or two polls. | Each conflicting pair |
+/// | `guard_dropped_elsewhere` | A guard can be dropped on another thread. | Each conflicting pair |
+/// | `try_never_waits` | A try request completes on its first poll. | Each conflicting pair |
+/// | `try_races_request` | A try request and a normal request that race for a free lock do not both get it. | Each conflicting pair |
+/// | `late_comer_waits` | A new request does not overtake a conflicting waiter. | Each triple of held, waiting and new modes |
+/// | `upgrade_races_release`, `upgrade_given_up_races_grant` | A conversion is woken by the release that it waits for, and canceling it leaves the hold unchanged. | Each triple of held mode, other holder's mode and target mode |
+/// | `rival_upgrades_end` | If two upgrades wait for each other, one fails and the other succeeds. | Both holders have the same mode |
+/// | `downgrade_admits` | A downgrade admits compatible waiters. | Each triple of held, reduced and waiting modes |
+/// | `shut_down_races_request`, `.._waiter`, `.._release` | A shutdown notifies every request, and nothing is granted afterward. | Each mode; each conflicting pair |
+/// | `recall_races_cached_take` | A recall can safely race with two acquisitions from the debtor's cache. | Each conflicting pair |
+/// | `recall_races_release`, `want_races_release` | A recall or a want can safely race with a release. | Each conflicting pair |
+/// | `grant_races_cancel`, `spare_return_races_cached_take` | A grant can safely race with a cancellation, and a return with a new request. | Each mode |
+/// | `crowd_on_one_node`, `crowd_on_two_nodes` | Eight threads can acquire, try and cancel concurrently. These run only under shuttle. | One |
 #[macro_export]
 macro_rules! models {
     (mod $name:ident for table $table:ty) => {

@@ -17,6 +17,24 @@
 //!   if the head leaves the lock free for any other reason.
 //! * A reader that runs under a lock on the same file bypasses the queue, because the writers in
 //!   the queue may be waiting for that reader to finish.
+//!
+//! # Other requests that bypass the queue
+//!
+//! * The lock is free and the request cannot wait, because it is a try or its timeout has expired.
+//! * The queue file cannot be used. The directory is read-only, an unrelated file has the name, or
+//!   the lock file's permission bits deny access to the queue file's owner.
+//! * The lock has no queue. This applies to descriptors, `fcntl` locks, devices and pipes.
+//!
+//! A reader counts as nested if it inherited the locked descriptor, or if an ancestor in its PID
+//! namespace holds the lock. A call through `ssh` or a daemon is not recognized. Without `/proc`,
+//! every reader counts as nested.
+//!
+//! # Limits
+//!
+//! A suspended waiter keeps its place only if it resumes before it becomes the head. Links to one
+//! file from different directories have separate queues. In a sticky directory, the queue file
+//! remains until a waiter has the permission to remove it. A forked child of a killed waiter keeps
+//! that waiter's place until the child calls `exec` or exits.
 
 use std::fs;
 use std::io::{self, ErrorKind};

@@ -1,4 +1,4 @@
-"""The example program and every program in the guide."""
+"""The example program and every program in the Python and shell guides."""
 
 import os
 import re
@@ -12,7 +12,8 @@ import rmlock
 from processes import finish, python, running
 
 PACKAGE = Path(__file__).parent.parent
-GUIDE = (PACKAGE.parent / "docs/guides/python.md").read_text()
+GUIDES = PACKAGE.parent / "docs/guides"
+GUIDE = (GUIDES / "python.md").read_text() + (GUIDES / "shell.md").read_text()
 
 
 def blocks(language):

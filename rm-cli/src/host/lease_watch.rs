@@ -10,6 +10,12 @@
 //!
 //! A command started by `rmctl op run` can also have a time limit. The command gets SIGTERM at the
 //! limit, never earlier, and SIGKILL after a grace period, during which the locks are still held.
+//!
+//! That grace period is one eighth of the limit or of the lease, whichever is shorter.
+//!
+//! A lock from an agent is valid for no longer than the agent's own lease. If the server's lease is
+//! much shorter than the agent's, SIGTERM arrives when about a quarter of the server's lease
+//! remains.
 
 use std::time::Duration;
 

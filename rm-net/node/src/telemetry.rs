@@ -9,6 +9,21 @@
 //!
 //! **Locks.** The recorder is external code, so it is never called while a resource lock is held.
 //! Concurrent calls to `publish_metrics` are serialized.
+//!
+//! # Interpreting the metrics
+//!
+//! - The cache hit ratio is the rate of `rm_lock_cached_acquires_total`, divided by the sum of that
+//!   rate and the rate of `rm_lock_requests_total`.
+//! - Holds on the fast path are not timed, because timing would cost more than the lock itself. A
+//!   hold is timed if it had to wait, has a label or is upgradable. A lost hold appears only in
+//!   `rm_lock_lost_total`.
+//! - All fast-path holders of a lock count as one hold. `rm_lock_oldest_hold_seconds` may therefore
+//!   be too high if readers follow each other without a pause.
+//! - Wait times are measured on the local node, and do not depend on any wall clock.
+//! - In a process with several clients, counters are summed, and gauges come from the client that
+//!   published last.
+//! - The outcome of an object transaction is `committed`, `changed`, `fenced`, `busy`, `timeout`,
+//!   `too_many`, `rejected`, `forgotten` (too old to be remembered) or `read` (it changed nothing).
 
 pub mod names;
 #[cfg(feature = "opentelemetry")]

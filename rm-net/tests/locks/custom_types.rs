@@ -3,12 +3,10 @@
 
 use std::process::Command;
 
-use rm_test_support::built::example;
-use rm_test_support::process::Listening;
-
-// The tutorial on custom resource types quotes the following imports as one block.
 use rm_core::testing::script::Language;
 use rm_net::Node;
+use rm_test_support::built::example;
+use rm_test_support::process::Listening;
 use rm_types::id_range::Count;
 
 use crate::journal::{APPEND, Journal, READ};

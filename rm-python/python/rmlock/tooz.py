@@ -1,6 +1,10 @@
 """A tooz driver with exclusive and shared locks. It has no groups and no leader election.
 
 The URL is `rm://HOST:PORT`, `rm:///PATH/TO/SOCKET`, or `rm://` for the host's agent.
+
+The URL can keep the timeouts of other drivers. `timeout` is an alias of `connect_timeout`, and
+`lock_timeout` is an alias of `lease`. `membership_timeout` and `leader_timeout` have no effect.
+Names longer than 255 bytes are shortened with a hash.
 """
 
 from __future__ import annotations

@@ -21,6 +21,20 @@
 //! an older holder is still accepted. If you read data and act on it, raise the mark *first* and
 //! read afterward.
 //!
+//! # Why tokens keep increasing
+//!
+//! A token is `epoch << 32 | counter`. Tokens skip values, so the size of a gap has no meaning.
+//!
+//! - The counter travels with the credit. If a holder fails, the server advances the counter past
+//!   every token that the holder could have issued.
+//! - Each server start and each change of root begins a new epoch, which is stored before any
+//!   credit is lent. A new epoch also begins after 2^31 exclusive holds of one lock.
+//! - A server remembers the highest counter among the locks that it has evicted.
+//! - If etcd loses its data, the members choose an epoch above those in their data directories.
+//!   This requires that a member with a current directory starts first.
+//! - An empty data directory uses the number of minutes since 2020 as its first epoch. This exceeds
+//!   all earlier epochs unless they advanced faster than one per minute.
+//!
 //! # Examples
 //!
 //! ```

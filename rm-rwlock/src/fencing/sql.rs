@@ -28,6 +28,8 @@
 //!
 //! On MySQL, the single-row `UPDATE` also reports no changed row if the same lock holder writes the
 //! same values again, unless the connection counts matched rows (`CLIENT_FOUND_ROWS`).
+//! A conditional upsert (`ON DUPLICATE KEY UPDATE`) does not work either. On some connections, it
+//! reports one row whether or not the token was accepted.
 //!
 //! **Never delete** a row of `rm_fence`, or a protected row that stores its own high-water mark.
 //! Without the mark, stale writes are accepted again. Keep the row and flag it as deleted instead.

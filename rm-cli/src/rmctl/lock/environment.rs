@@ -9,6 +9,10 @@
 //! ```
 //!
 //! An empty field is written as `-`. Names and endpoints are [escaped](crate::io::escape).
+//!
+//! Calls with `--file` have no line. If the list exceeds [`HOLDS_BYTES_MAX`], the variable starts
+//! with `overflow` and `--fenced` is rejected. If a script sets `RM_LOCK` and `RM_FENCE` to other
+//! locks, those locks fence the transaction too.
 
 use std::env;
 use std::ffi::{OsStr, OsString};

@@ -1,4 +1,25 @@
 //! Confirms that the locks of a fenced transaction are still held.
+//!
+//! 1. The transaction coordinator locks the objects on all servers, and then asks the client for
+//!    confirmation. If none arrives within 3 s, it unlocks the objects and the client starts over.
+//! 2. The client asks the lock's root whether the hold is still in effect. The root forwards the
+//!    query to the process that issued the token, because successive holders in one process share
+//!    one loan. The query needs permission to acquire the lock, but not `inspect`.
+//! 3. If the hold is in effect, the transaction commits. The next holder can acquire the lock only
+//!    after that answer. The objects are already locked by then, so its reads wait.
+//!
+//! A shared hold is in effect while any holder with its token has the lock, provided that there has
+//! been no conflicting holder in between. A six-mode lock in NL cannot fence a write. Each hold
+//! counts toward the limit on changes and conditions per server. Tokens of 2^63 and above are
+//! invalid.
+//!
+//! # When only the high-water marks apply
+//!
+//! * The client is of release `878391e3`. A coordinator of that release checks the hold before it
+//!   locks the objects, which only narrows the race. A lock server of that release answers only
+//!   callers with `inspect`, and a relay of that release knows only its own clients.
+//! * The token is of unknown origin, and the lock service knows of no newer holder. The token may
+//!   come from another service, or the server may have restarted or evicted the idle lock.
 
 use std::time::Duration;
 

@@ -7,6 +7,23 @@
 //! an `rmd --objects` process or a node built with
 //! [`NodeBuilder::objects`](crate::NodeBuilder::objects).
 //!
+//! # Failures
+//!
+//! The server of the first changed object is the transaction coordinator. The other servers are
+//! participants, which are *prepared* once they have locked their objects and recorded that on
+//! disk.
+//!
+//! | Failure | Effect on the transaction |
+//! |---|---|
+//! | The client | The servers decide without it. |
+//! | A participant that is not prepared | It aborts when its timeout expires. |
+//! | A prepared participant | The participant relocks its objects at restart, and asks for the outcome. |
+//! | The coordinator, before its decision is on disk | It aborts, and the client resubmits it. |
+//! | The coordinator, afterward | The coordinator notifies the participants at restart. |
+//! | The network | Each side treats the other as failed until the network recovers. |
+//!
+//! Every server in a transaction that uses `add` must run a release that supports that step.
+//!
 //! # Examples
 //!
 //! ```no_run

@@ -3,6 +3,9 @@
 //! Journal writes are not checked with the lock service, so a finished operation can remove its
 //! entries during a failover. A delayed write still cannot harm a later operation: each write
 //! checks object versions and fencing tokens, and never replaces a later operation's entry.
+//!
+//! An update is atomic for up to [`BATCH_MAX`] entities. A crash during a larger update can leave
+//! entries on only some of them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -14,6 +14,10 @@
 //!
 //! This module only decides what to write. Every [`CellWrite`] is conditional on the object's
 //! current version, so it never overwrites a user's concurrent write.
+//!
+//! Older releases do not check the journal for shared entities, and they overwrite a user's object
+//! at the primary key. A copy that such a release leaves behind becomes an entry again if a user
+//! later creates an object at the primary key. `rmctl op end` removes that entry.
 
 use rm_txn::Version;
 
