@@ -46,6 +46,32 @@
 //!
 //! [`Domain`]: rm_core::runtime::Domain
 //! [`Domain::with_type`]: rm_core::runtime::Domain::with_type
+//!
+//! # Requests and guards
+//!
+//! Set a request's options, and then await it or call `blocking`. Every request below accepts
+//! `timeout` and `deadline`.
+//!
+//! | Request | `label` | `transaction` | `priority`, `yields_within`, `trace` |
+//! |---|---|---|---|
+//! | Read-write lock, `Guarded`, `lock_all` | yes | yes | yes |
+//! | `resource::<T>`, path lock, six-mode lock | yes | yes | yes |
+//! | Semaphore, byte range, ID range, sequence | yes | yes | yes |
+//! | `convert`, and `upgrade` of a byte range | the guard's | yes | |
+//! | `upgrade` of a read-write lock | the guard's | the guard's | |
+//! | Counter (except for `flush`), object transaction | yes | | |
+//! | Operation | its name | | |
+//! | Snapshot, file lock | | | |
+//!
+//! All guards and permits have `fence`, `is_valid`, `why_lost`, `valid_for`, `lost`, `loss_signal`,
+//! `is_wanted`, `wanted` and `release`, which a permit calls `release_all`. The result of
+//! `lock_all` has `is_valid`, `valid_for`, `lost`, `loss_signal` and `release`.
+//!
+//! Readers on one node can share a hold. A reader's `loss_signal` then reports the release when the
+//! last of those readers has finished, and new readers take the slow path until then.
+//!
+//! A request's trace context reaches the holder through `wanted`, and the traces of its blockers
+//! appear in its error. Labels and traces do not affect locking decisions.
 
 pub mod byte_range;
 #[doc(hidden)]

@@ -1,5 +1,5 @@
-//! Compile-time checks of the tables in docs/reference/requests.md. Apart from file locks, they
-//! name only items of `rm-net`.
+//! Compile-time checks of "Requests and guards" in the documentation of `rm-types`. Apart from file
+//! locks, they name only items of `rm-net`.
 
 #![expect(dead_code, reason = "the functions only have to compile")]
 

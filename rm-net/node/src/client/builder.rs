@@ -47,6 +47,45 @@ const STATE_FILE_RETRY: Duration = Duration::from_millis(20);
 ///
 /// Created by [`Client::builder`].
 ///
+/// # Threads
+///
+/// A background thread named `rm-net` runs the sessions of a process, and a server uses several
+/// threads named `rm-serve`. These threads block all signals. The library holds no lock while it
+/// calls a `tracing` subscriber, so a subscriber may acquire locks.
+///
+/// Heavy contention on a byte-range lock can delay lease renewals, because a waiting request
+/// occupies the background thread for about 15 µs per guard that it overlaps. With 100,000 guards
+/// on one lock, use a lease of at least 5 s. If thousands of transactions of one process deadlock
+/// on one such lock, a 3 s lease can expire, so acquire their ranges in a fixed order.
+///
+/// # Forking
+///
+/// A client or node belongs to the process that created it. A forked child can create its own at
+/// any time. Dropping or closing an inherited value has no effect on the parent.
+///
+/// | Inherited value | Behavior in the child |
+/// |---|---|
+/// | A guard or permit | It is lost with `LostReason::Inherited`. The parent keeps the lock. |
+/// | A lock, counter, lock transaction or pending request | Requests fail with `Inherited`. |
+/// | A `Client`, `Operator` or `Node` | It is not connected. Closing or stopping it does nothing. |
+/// | An object transaction or snapshot | It fails with `Inherited`, or `Unknown` if it was in flight. |
+/// | An operation | It counts as ended. |
+///
+/// No call on an inherited client or node waits for a mutex. The child does not free the memory or
+/// close the sockets that it inherited. Some limits remain:
+///
+/// - Forks are detected with `pthread_atfork`, which a raw `clone` and `_Fork` bypass.
+/// - A child must not run an inherited tokio runtime, which would consume the parent's I/O events.
+/// - Other code, such as a `tracing` subscriber, can hold its own mutex during the fork. The child
+///   of a multithreaded program may then block in that code when it creates a client.
+/// - Until a child exits or calls `exec`, it keeps its parent's abstract socket names bound. If the
+///   parent is killed, the child also keeps the parent's ports bound.
+///
+/// # Relative paths
+///
+/// A relative path is resolved once, so a later `chdir` does not change its meaning. This happens
+/// when a client connects, when a node starts, or when a file is added to `TlsFiles`.
+///
 /// # Examples
 ///
 /// ```no_run
