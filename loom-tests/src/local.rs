@@ -110,7 +110,7 @@ impl<S: Subject> ModelLock for Local<S> {
                 return false;
             };
             left = left.less(&part);
-            classes.extend(S::Type::colour_of(&level));
+            classes.extend(S::Type::class_of(&level));
             drawn.push(part);
         }
         let is_alone = |(index, a): (usize, &CreditOf<S>)| {

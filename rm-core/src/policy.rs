@@ -9,9 +9,12 @@
 //!
 //! An owner uses the first of these policies that is set:
 //!
-//! 1. The operator's policy for the resource type ([`DomainSettings::policies`]).
+//! 1. The domain's policy for the resource type ([`DomainSettings::policies`]).
 //! 2. The resource type's policy for the resource ([`ResourceType::policy`]).
 //! 3. The domain's default policy ([`Settings::policy`]).
+//!
+//! Only a program that creates its own domain can set the first and the last. With `rmd` or
+//! `NodeBuilder`, the resource type chooses the policy.
 //!
 //! [`DomainSettings::policies`]: crate::runtime::DomainSettings::policies
 //! [`ResourceType::policy`]: crate::resource::ResourceType::policy

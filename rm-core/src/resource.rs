@@ -96,7 +96,8 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
     const PROTECTS_VALUE: bool = false;
 
     /// The amounts that take turns on the fast path, in place of [`shared`](Self::shared) and
-    /// [`sole`](Self::sole). [`lock_type!`](crate::lock_type) lists the amount of each mode here.
+    /// [`exclusive`](Self::exclusive). [`lock_type!`](crate::lock_type) lists the amount of each
+    /// mode here.
     #[doc(hidden)]
     const MODE_LEVELS: &'static [Self::Level] = &[];
 
@@ -114,9 +115,9 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
     /// Returns the credit that a root may lend when it enters `epoch`. The default is `capital`,
     /// the resource's total credit.
     ///
-    /// Two incarnations of a root must never lend the same [consumable](Lending::UsedUp) credit, so
-    /// a consumable type must give each epoch its own part of the capital. For other types, every
-    /// epoch has the entire capital.
+    /// Two incarnations of a root must never lend the same [consumable](Lending::Consumable)
+    /// credit, so a consumable type must give each epoch its own part of the capital. For other
+    /// types, every epoch has the entire capital.
     fn opening(capital: &Self::Credit, epoch: u32) -> Self::Credit {
         let _ = epoch;
         capital.clone()
@@ -150,7 +151,7 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
     /// write the value, it needs all of that credit. Override this method if writers can coexist
     /// with readers that ignore the value, as in a six-mode lock. Return the credit that makes
     /// writers conflict with the readers that do use the value. It must consist of whole components
-    /// of the capital (total credit), as for [`coloured`](Self::coloured).
+    /// of the capital (total credit), as for [`classified_credit`](Self::classified_credit).
     fn written_with(capital: &Self::Credit) -> Self::Credit {
         capital.clone()
     }
@@ -160,18 +161,21 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
     ///
     /// Returning `true` unnecessarily only wastes a token. Wrongly returning `false` lets two
     /// conflicting holders share a token. This method is not called for
-    /// [consumable](Lending::UsedUp) credit, which never has a second holder.
-    fn ticks(held: &Self::Credit, capital: &Self::Credit) -> bool {
-        held.conflicts(held, capital)
+    /// [consumable](Lending::Consumable) credit, which never has a second holder.
+    #[doc(alias = "ticks")]
+    #[inline]
+    fn advances_fence(held: &Self::Credit, capital: &Self::Credit) -> bool {
+        Self::ticks(held, capital)
     }
 
     /// Returns `true` if a debtor with `loan` could have granted a hold that advances the fencing
-    /// counter (see [`ticks`](Self::ticks)).
+    /// counter (see [`advances_fence`](Self::advances_fence)).
     ///
     /// Returning `true` is always safe. The default is `true` for any non-empty loan.
-    fn may_tick(loan: &Self::Credit, capital: &Self::Credit) -> bool {
-        let _ = capital;
-        !loan.is_empty()
+    #[doc(alias = "may_tick")]
+    #[inline]
+    fn may_advance_fence(loan: &Self::Credit, capital: &Self::Credit) -> bool {
+        Self::may_tick(loan, capital)
     }
 
     /// Returns the amount that a shared hold, such as a read lock, requests. Any number of holders
@@ -180,7 +184,7 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
     /// Requests for the shared amount that [opt in](crate::runtime::Ask::fast_path) take a
     /// lock-free fast path while the credit is cached and no request is waiting. Holds of this
     /// amount must not conflict with each other, and so must not [advance the fencing
-    /// counter](Self::ticks).
+    /// counter](Self::advances_fence).
     fn shared(capital: &Self::Credit) -> Option<Self::Level> {
         let _ = capital;
         None
@@ -192,9 +196,10 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
     ///
     /// As with [`shared`](Self::shared), requests for the exclusive amount can opt in to the
     /// lock-free fast path.
-    fn sole(capital: &Self::Credit) -> Option<Self::Level> {
-        let _ = capital;
-        None
+    #[doc(alias = "sole")]
+    #[inline]
+    fn exclusive(capital: &Self::Credit) -> Option<Self::Level> {
+        Self::sole(capital)
     }
 
     /// Returns the fast path that a handle uses to request the amount `ask`.
@@ -204,7 +209,7 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
         if Self::shared(capital)? == *ask {
             return Some(FastPath::Shared);
         }
-        (Self::sole(capital)? == *ask).then_some(FastPath::Sole)
+        (Self::exclusive(capital)? == *ask).then_some(FastPath::Sole)
     }
 
     /// Returns the part of `capital`, the resource's total credit, that compatibility classes apply
@@ -219,10 +224,11 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
     ///
     /// The returned part must consist of whole components of the capital: each component is either
     /// included entirely or left out. The portion of any credit that is subject to classes is
-    /// [`restrict`](Credit::restrict)`(credit, coloured)`.
-    fn coloured(capital: &Self::Credit) -> Self::Credit {
-        let _ = capital;
-        Self::Credit::empty()
+    /// [`restrict`](Credit::restrict)`(credit, classified_credit)`.
+    #[doc(alias = "coloured")]
+    #[inline]
+    fn classified_credit(capital: &Self::Credit) -> Self::Credit {
+        Self::coloured(capital)
     }
 
     /// Returns the compatibility class that a request needs, or `None` if any class is acceptable.
@@ -230,16 +236,18 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
     /// Comparisons between requested amounts ignore the compatibility class. The laws of [`Level`]
     /// apply to the amount without its class, and the methods of that trait must preserve the class
     /// of `self`.
-    fn colour_of(ask: &Self::Level) -> Option<CompatibilityClass> {
-        let _ = ask;
-        None
+    #[doc(alias = "colour_of")]
+    #[inline]
+    fn class_of(ask: &Self::Level) -> Option<CompatibilityClass> {
+        Self::colour_of(ask)
     }
 
     /// Returns the requested amount `level` with the given compatibility class. If no request ever
     /// uses that class, the result may be any amount.
-    fn in_colour(level: Self::Level, class: CompatibilityClass) -> Self::Level {
-        let _ = class;
-        level
+    #[doc(alias = "in_colour")]
+    #[inline]
+    fn in_class(level: Self::Level, class: CompatibilityClass) -> Self::Level {
+        Self::in_colour(level, class)
     }
 
     /// Returns the permission that a request needs under the access rules. Return
@@ -260,6 +268,45 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
     fn mode_name(ask: &Self::Level, capital: &Self::Credit) -> &'static str {
         let _ = (ask, capital);
         Self::NAME
+    }
+
+    // The former names follow. The framework calls only the current names, which default to the
+    // former ones, so a type may implement either. The built-in types implement the former names,
+    // so that callers of both names get the same result.
+
+    #[doc(hidden)]
+    fn ticks(held: &Self::Credit, capital: &Self::Credit) -> bool {
+        held.conflicts(held, capital)
+    }
+
+    #[doc(hidden)]
+    fn may_tick(loan: &Self::Credit, capital: &Self::Credit) -> bool {
+        let _ = capital;
+        !loan.is_empty()
+    }
+
+    #[doc(hidden)]
+    fn sole(capital: &Self::Credit) -> Option<Self::Level> {
+        let _ = capital;
+        None
+    }
+
+    #[doc(hidden)]
+    fn coloured(capital: &Self::Credit) -> Self::Credit {
+        let _ = capital;
+        Self::Credit::empty()
+    }
+
+    #[doc(hidden)]
+    fn colour_of(ask: &Self::Level) -> Option<CompatibilityClass> {
+        let _ = ask;
+        None
+    }
+
+    #[doc(hidden)]
+    fn in_colour(level: Self::Level, class: CompatibilityClass) -> Self::Level {
+        let _ = class;
+        level
     }
 }
 
@@ -288,4 +335,10 @@ pub enum Lending {
     /// holder releases it. Credit of a failed debtor is skipped permanently. Use this for unique
     /// identifiers.
     UsedUp,
+}
+
+#[expect(non_upper_case_globals, reason = "used like a variant")]
+impl Lending {
+    /// The standard name of [`UsedUp`](Self::UsedUp), for expressions and patterns.
+    pub const Consumable: Self = Self::UsedUp;
 }

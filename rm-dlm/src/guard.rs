@@ -265,8 +265,13 @@ impl<R: ResourceRef<DlmType>> Guard<R> {
     ///
     /// Returns a [`WriteError`], such as [`WriteError::NotExclusive`] if the mode is not PW or EX.
     /// The value is unchanged.
+    pub fn mark_value_stale(&self) -> Result<(), WriteError> {
+        self.held.mark_value_stale()
+    }
+
+    #[doc(hidden)]
     pub fn doubt_value(&self) -> Result<(), WriteError> {
-        self.held.doubt_value()
+        self.mark_value_stale()
     }
 
     /// Returns the fencing token. The token is nonzero and greater than that of every conflicting

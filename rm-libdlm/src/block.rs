@@ -176,7 +176,7 @@ pub(crate) struct Routine {
 
 /// Applies a notice to its status block and returns the callback. The caller must run the callback
 /// without holding any mutex.
-pub(crate) fn tell(notice: &Notice, status: c_int) -> Routine {
+pub(crate) fn apply_notice(notice: &Notice, status: c_int) -> Routine {
     let callback = &notice.callback;
     let is_outcome = notice.code != 0;
     if is_outcome {

@@ -125,7 +125,7 @@ impl CallExchange {
         let notice = notice.or_else(|| state.outstanding.fail_next());
         let notice = notice.filter(|_| !state.is_closed).ok_or(Errno::NOTCONN)?;
         state.outstanding.on_notice(&notice);
-        Ok(tell(&notice, socket::status(Code::of(notice.code))))
+        Ok(apply_notice(&notice, socket::status(Code::of(notice.code))))
     }
 
     /// Returns `true` if the agent has closed the connection.

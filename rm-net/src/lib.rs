@@ -19,6 +19,28 @@
 //!
 //! By default, connections are allowed only within one machine. See [`Transport`] for TLS.
 //!
+//! # Features
+//!
+//! The default features include the daemon and its dependencies. A program that only takes locks
+//! should set `default-features = false` and add the features that it needs, such as `tls`.
+//!
+//! | Feature | Default | Adds |
+//! |---|---|---|
+//! | `tls` | yes | TLS connections |
+//! | `metrics` | yes | Wait and hold times, reported to the program's metrics recorder |
+//! | `dlm` | yes | Six-mode locks and counters |
+//! | `txn` | yes | Transactions on objects |
+//! | `etcd` | yes | Cluster membership through etcd, for servers |
+//! | `cli` | yes | `Daemon`, which builds an `rmd` with custom resource types |
+//! | `http` | yes | The web page, metrics and health checks of `rmd` |
+//! | `top` | yes | The live view of `rmctl top` |
+//! | `objects` | no | Object servers |
+//! | `tower` | no | A layer for `tower` services |
+//! | `opentelemetry` | no | Links from a request's span to the spans of its blockers |
+//! | `programs` | no | The programs `rmd` and `rmctl` |
+//! | `verify` | no | Tests of custom resource types, for dev-dependencies |
+//! | `testing` | no | etcd servers for tests |
+//!
 //! # Examples
 //!
 //! Start a server and take a write lock through a client:

@@ -71,7 +71,7 @@ mod imp {
         }
 
         #[inline]
-        pub(crate) const fn silent(self) -> Self {
+        pub(crate) const fn without_warning(self) -> Self {
             self
         }
 
@@ -183,7 +183,7 @@ mod imp {
 
         /// Suppresses the nested-read warning. This is used for requests that do not wait, and for
         /// members of a group or a lock transaction.
-        pub(crate) const fn silent(mut self) -> Self {
+        pub(crate) const fn without_warning(mut self) -> Self {
             self.is_silent = true;
             self
         }

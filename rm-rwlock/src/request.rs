@@ -142,7 +142,7 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Request<M, R> {
             }),
             site: match wait {
                 // A request that never waits cannot deadlock.
-                WaitLimit::Never => site.silent(),
+                WaitLimit::Never => site.without_warning(),
                 WaitLimit::Forever | WaitLimit::Within(_) | WaitLimit::Until(_) => site,
             },
         }
@@ -159,7 +159,7 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Request<M, R> {
     /// accesses. A member that needs a stronger mode than the group already holds is served before
     /// new requests.
     pub fn group(mut self, group: GroupId) -> Self {
-        self.site = self.site.silent();
+        self.site = self.site.without_warning();
         self.with_options(|options| options.group = Some(group))
     }
 
@@ -193,7 +193,7 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Request<M, R> {
     /// ```
     pub fn transaction(mut self, of: &LockTransaction) -> Self {
         // Deadlock detection covers this request, so the nested-read warning is not needed.
-        self.site = self.site.silent();
+        self.site = self.site.without_warning();
         self.state = match self.state {
             LockRequestState::New(new) => LockRequestState::Member(Box::new((new, of.clone()))),
             LockRequestState::Member(member) => {

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use self::coordinator::Running;
-use self::participant::{Guest, GuestState};
+use self::participant::{ParticipantPart, ParticipantState};
 use crate::id::{Attempt, Key, PartId, ServerId, TransactionId, Version};
 use crate::locks::{Locks, ObjectMode, Wanted};
 use crate::message::{Effect, Message, Say};
@@ -46,7 +46,7 @@ pub struct ObjectServer {
     /// The parts that this server executes for transactions that other servers coordinate. Also
     /// contains the local parts of transactions that this server coordinates, while they are
     /// committed but not yet applied.
-    guests: BTreeMap<PartId, Guest>,
+    guests: BTreeMap<PartId, ParticipantPart>,
     /// An index of the transaction parts in the `guests` field that have been applied, by
     /// coordinator and commit attempt.
     done: BTreeSet<(ServerId, Attempt, TransactionId)>,
@@ -216,23 +216,23 @@ impl ObjectServer {
         for record in records.parts {
             let (id, attempt) = (record.id, record.attempt);
             let (state, part) = match record.state {
-                StoredState::Prepared(part) => (GuestState::Prepared, Some(part)),
-                StoredState::Applying(part) => (GuestState::Applying, Some(part)),
-                StoredState::Done => (GuestState::Done, None),
+                StoredState::Prepared(part) => (ParticipantState::Prepared, Some(part)),
+                StoredState::Applying(part) => (ParticipantState::Applying, Some(part)),
+                StoredState::Done => (ParticipantState::Done, None),
             };
             if let Some(part) = part {
                 let wanted = part.wanted(|key| storage.version(key));
                 let is_free = server.locks.ask(Locker::Part(id), wanted);
                 debug_assert!(is_free, "all stored parts held their locks concurrently");
             }
-            if state == GuestState::Done {
+            if state == ParticipantState::Done {
                 server
                     .done
                     .insert((id.coordinator, attempt, id.transaction));
-            } else if state == GuestState::Prepared {
+            } else if state == ParticipantState::Prepared {
                 reminders.push(Reminder::Ask(id, attempt));
             }
-            server.guests.insert(id, Guest { attempt, state });
+            server.guests.insert(id, ParticipantPart { attempt, state });
         }
         for record in records.commits {
             reminders.push(Reminder::Commit(record.attempt));

@@ -5,3 +5,4 @@ mod released;
 mod renamed;
 mod requests;
 mod traits;
+mod type_names;

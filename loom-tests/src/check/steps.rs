@@ -34,13 +34,13 @@ const STEPS_MAX: usize = 200;
 /// The number of the current execution, starting at 1.
 static EXECUTION: AtomicU64 = AtomicU64::new(0);
 static IS_TRACING: AtomicBool = AtomicBool::new(false);
-static HEARD: Mutex<Heard> = Mutex::new(Heard {
+static RECORDED: Mutex<RecordedSteps> = Mutex::new(RecordedSteps {
     thread: String::new(),
     steps: Vec::new(),
 });
 
 /// The recorded steps of one execution.
-struct Heard {
+struct RecordedSteps {
     /// The thread that performs the next step. Empty for the main thread.
     thread: String,
     steps: Vec<String>,
@@ -96,32 +96,32 @@ fn tell() {
     eprintln!("{FAILED}{number}");
     IS_TRACING.store(false, Ordering::Relaxed);
     // If the mutex is locked, this thread holds it, so blocking would deadlock.
-    let Ok(heard) = HEARD.try_lock() else {
+    let Ok(recorded) = RECORDED.try_lock() else {
         return;
     };
-    let skipped = heard.steps.len().saturating_sub(STEPS_MAX);
+    let skipped = recorded.steps.len().saturating_sub(STEPS_MAX);
     if skipped > 0 {
         eprintln!("{STEP}.. {skipped} earlier steps omitted");
     }
-    for (index, step) in heard.steps.iter().enumerate().skip(skipped) {
+    for (index, step) in recorded.steps.iter().enumerate().skip(skipped) {
         eprintln!("{STEP}{:>4}  {step}", index + 1);
     }
 }
 
 /// Returns the case and the steps of the failing execution with the fewest preemptions.
-pub(super) fn shortest(name: &str, said: &str) -> Option<String> {
+pub(super) fn shortest(name: &str, fields: &str) -> Option<String> {
     // A run that was truncated or never started has no failing execution.
-    failed_in(said)?;
+    failed_in(fields)?;
     (0..=PREEMPTIONS_MAX).find_map(|preemptions| {
         let bound = (PREEMPTIONS_VARIABLE, preemptions.to_string());
-        let Ended { said, .. } = run(name, core::slice::from_ref(&bound));
-        let (case, execution) = failed_in(&said)?;
+        let Ended { fields, .. } = run(name, core::slice::from_ref(&bound));
+        let (case, execution) = failed_in(&fields)?;
         let number = case.split(':').next()?;
         let hear = (TRACE_VARIABLE, format!("{number}:{execution}"));
-        let Ended { said, .. } = run(name, &[bound, hear]);
+        let Ended { fields, .. } = run(name, &[bound, hear]);
         let mut text =
             format!("shortest failing execution (preemptions: {preemptions}), on case {case}\n");
-        for step in said.lines().filter_map(|line| line.strip_prefix(STEP)) {
+        for step in fields.lines().filter_map(|line| line.strip_prefix(STEP)) {
             writeln!(text, "  {step}").expect("writing to a string cannot fail");
         }
         Some(text)
@@ -129,9 +129,9 @@ pub(super) fn shortest(name: &str, said: &str) -> Option<String> {
 }
 
 /// Returns the case and the execution in which a search failed.
-fn failed_in(said: &str) -> Option<(&str, &str)> {
-    let mut cases = said.lines().filter_map(|line| line.strip_prefix(CASE));
-    let execution = said.lines().find_map(|line| line.strip_prefix(FAILED))?;
+fn failed_in(fields: &str) -> Option<(&str, &str)> {
+    let mut cases = fields.lines().filter_map(|line| line.strip_prefix(CASE));
+    let execution = fields.lines().find_map(|line| line.strip_prefix(FAILED))?;
     Some((cases.next_back()?, execution))
 }
 
@@ -161,19 +161,19 @@ impl Subscriber for StepRecorder {
     fn record_follows_from(&self, _: &Id, _: &Id) {}
 
     fn event(&self, event: &Event<'_>) {
-        let mut said = Said::default();
-        event.record(&mut said);
-        let mut heard = HEARD.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(switch) = said.message.strip_prefix("~~~~~~~~ THREAD ") {
-            heard.thread = switch.trim_end_matches([' ', '~']).into();
-        } else if let Some(step) = said.describe() {
-            let thread = if heard.thread.is_empty() {
+        let mut fields = EventFields::default();
+        event.record(&mut fields);
+        let mut recorded = RECORDED.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(switch) = fields.message.strip_prefix("~~~~~~~~ THREAD ") {
+            recorded.thread = switch.trim_end_matches([' ', '~']).into();
+        } else if let Some(step) = fields.describe() {
+            let thread = if recorded.thread.is_empty() {
                 "0"
             } else {
-                &heard.thread
+                &recorded.thread
             };
             let step = format!("thread {thread} {step}");
-            heard.steps.push(step);
+            recorded.steps.push(step);
         }
     }
 
@@ -184,14 +184,14 @@ impl Subscriber for StepRecorder {
 
 /// The fields of one event.
 #[derive(Default)]
-struct Said {
+struct EventFields {
     message: String,
     /// The ID of the atomic or thread.
     what: String,
     how: String,
 }
 
-impl Visit for Said {
+impl Visit for EventFields {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         match field.name() {
             "message" => self.message = format!("{value:?}"),
@@ -207,7 +207,7 @@ impl Visit for Said {
     }
 }
 
-impl Said {
+impl EventFields {
     /// Describes the step, or returns `None` if the event is irrelevant.
     fn describe(&self) -> Option<String> {
         let Self { what, how, .. } = self;

@@ -100,7 +100,7 @@ async fn hold(
                 .hint("keep standard input open for as long as you need the locks"));
         }
     };
-    say(&held(&taken), output)?;
+    print_event(&held(&taken), output)?;
     let loss = tokio::select! {
         reason = taken.lost() => Some(reason),
         _ = &mut closed => None,
@@ -109,13 +109,13 @@ async fn hold(
     // If this process was suspended, it may learn of a lost lock and of a request to release the
     // locks at the same time. The loss takes precedence.
     if let Some(reason) = loss.or_else(|| taken.why_lost()) {
-        say(&HoldEvent::Lost { reason }, output)?;
+        print_event(&HoldEvent::Lost { reason }, output)?;
         return Ok(Exit::LOST);
     }
     drop(taken);
     // Disconnect first, so that the locks are already free when the caller reads the event.
     client.close().await;
-    say(&HoldEvent::Released, output)?;
+    print_event(&HoldEvent::Released, output)?;
     Ok(Exit::OK)
 }
 
@@ -132,7 +132,7 @@ fn held(taken: &Taken) -> HoldEvent {
     }
 }
 
-fn say(event: &HoldEvent, output: Output) -> Result<(), Failure> {
+fn print_event(event: &HoldEvent, output: Output) -> Result<(), Failure> {
     output.print(event, || match event {
         HoldEvent::Held { mode, locks } => {
             let lines = locks.iter();

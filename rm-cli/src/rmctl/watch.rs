@@ -16,7 +16,7 @@ use super::poller::ChangePoller;
 use crate::args::{Until, WatchArgs};
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{Output, hex, millis, readable};
-use crate::report::why::graph::{Graph, Has};
+use crate::report::why::graph::{Graph, Possession};
 use crate::report::why::render;
 
 /// One line of `watch` output.
@@ -34,16 +34,16 @@ pub(crate) struct WatchLine<'a> {
     /// that may know of holders did not respond).
     state: &'static str,
     /// The holders, and the nodes whose credit blocks a request.
-    holders: &'a [WatchedParty],
+    holders: &'a [WatchedNode],
     /// The waiting requests.
-    waits: &'a [WatchedParty],
+    waits: &'a [WatchedNode],
 }
 
 /// A holder or a waiter. Values that change continuously, such as durations, are omitted so that
 /// they do not count as changes.
 #[derive(Clone, Debug, PartialEq, Eq, JsonSchema, Serialize)]
 #[schemars(rename = "Party")]
-struct WatchedParty {
+struct WatchedNode {
     /// The node name.
     node: String,
     /// The mode, such as `read` or `write`. For cached credit, this is the amount. Empty if
@@ -64,8 +64,8 @@ struct WatchedParty {
 struct WatchedResource {
     type_name: String,
     is_complete: bool,
-    holders: Vec<WatchedParty>,
-    waits: Vec<WatchedParty>,
+    holders: Vec<WatchedNode>,
+    waits: Vec<WatchedNode>,
 }
 
 pub(crate) async fn run(
@@ -110,9 +110,9 @@ fn describe(graph: &Graph, at_ms: u64) -> String {
 
 impl WatchedResource {
     fn of(graph: &Graph) -> Self {
-        let holders = graph.holders.iter().map(|holder| WatchedParty {
+        let holders = graph.holders.iter().map(|holder| WatchedNode {
             node: holder.node.clone(),
-            mode: if holder.has == Has::Held {
+            mode: if holder.has == Possession::Held {
                 holder.mode.clone()
             } else {
                 String::new()
@@ -120,9 +120,9 @@ impl WatchedResource {
             label: holder.label.clone(),
             fence: holder.fence,
             fence_text: holder.fence.map(|fence| fence.to_string()),
-            silent: holder.has == Has::Unknown,
+            silent: holder.has == Possession::Unknown,
         });
-        let waits = graph.waits.iter().map(|wait| WatchedParty {
+        let waits = graph.waits.iter().map(|wait| WatchedNode {
             node: wait.node.clone(),
             mode: wait.mode.clone(),
             label: wait.label.clone(),

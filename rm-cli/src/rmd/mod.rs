@@ -138,7 +138,7 @@ pub(crate) async fn run(
     let page = page.map(|page| page.serve(&node, &logs, plan.certificates()));
     #[cfg(target_os = "linux")]
     let programs = serve_programs(&node, &settings.args.serving, output).await?;
-    let status = tell(&node, &settings.args, &plan, output)?;
+    let status = announce(&node, &settings.args, &plan, output)?;
     #[cfg(feature = "http")]
     for event in page.iter().flat_map(http::HttpServer::events) {
         output.print(&event, || event.describe())?;
@@ -293,7 +293,7 @@ fn builder(args: &Rmd, plan: &ServePlan, types: TypeList) -> NodeBuilder {
 }
 
 /// Prints the startup event, and returns a short status line for the service manager.
-fn tell(node: &Node, args: &Rmd, plan: &ServePlan, output: Output) -> Result<String, Failure> {
+fn announce(node: &Node, args: &Rmd, plan: &ServePlan, output: Output) -> Result<String, Failure> {
     let status = node.status();
     let addresses = node.addresses().iter().map(ToString::to_string);
     let address = addresses.collect::<Vec<_>>().join(",");

@@ -15,13 +15,13 @@ const LOG_TARGET: &str = "rm_net::cli::serve::notify";
 /// Reports that the server is accepting connections, and is granting locks or will do so as soon as
 /// it is allowed to.
 pub(super) fn ready(status: &str) {
-    tell(&[NotifyState::Ready, NotifyState::Status(status)]);
+    send_state(&[NotifyState::Ready, NotifyState::Status(status)]);
 }
 
 /// Reports that a reload has started. Call [`ready`] when it has finished.
 pub(super) fn reloading() {
     match NotifyState::monotonic_usec_now() {
-        Ok(now) => tell(&[NotifyState::Reloading, now]),
+        Ok(now) => send_state(&[NotifyState::Reloading, now]),
         Err(error) => {
             tracing::warn!(target: LOG_TARGET, %error, "cannot notify the service manager of the reload")
         }
@@ -31,7 +31,7 @@ pub(super) fn reloading() {
 /// Reports that the server is shutting down, which may take up to `within`.
 pub(super) fn stopping(within: Duration) {
     let within = u32::try_from(within.as_micros()).unwrap_or(u32::MAX);
-    tell(&[
+    send_state(&[
         NotifyState::Stopping,
         NotifyState::ExtendTimeoutUsec(within),
     ]);
@@ -39,7 +39,7 @@ pub(super) fn stopping(within: Duration) {
 
 /// Sends a watchdog notification.
 pub(super) fn alive() {
-    tell(&[NotifyState::Watchdog]);
+    send_state(&[NotifyState::Watchdog]);
 }
 
 /// Returns the interval between watchdog notifications, or `None` if the watchdog is disabled.
@@ -49,7 +49,7 @@ pub(super) fn watchdog_interval() -> Option<Duration> {
     sd_notify::watchdog_enabled().map(|every| every / 2)
 }
 
-fn tell(state: &[NotifyState<'_>]) {
+fn send_state(state: &[NotifyState<'_>]) {
     if let Err(error) = send(state) {
         tracing::warn!(target: LOG_TARGET, %error, "cannot notify the service manager");
     }

@@ -90,13 +90,13 @@ impl Reload<'_> {
         if newer.args.log != settings.args.log {
             self.logs.change(&newer.args.log)?;
         }
-        tell(settings, &newer);
+        log_changes(settings, &newer);
         Ok(newer)
     }
 }
 
 /// Logs the settings that have changed, and which of them require a restart.
-fn tell(settings: &DaemonSettings, newer: &DaemonSettings) {
+fn log_changes(settings: &DaemonSettings, newer: &DaemonSettings) {
     let mut changes = 0;
     for told in settings.changed(newer) {
         changes += 1;

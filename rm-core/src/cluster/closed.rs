@@ -86,7 +86,12 @@ impl ClosedLog {
 
     /// Returns the batch to send to member `to` now, if any. An unacknowledged batch is
     /// retransmitted after the interval `again`.
-    pub(super) fn say(&mut self, now: Time, to: RootId, again: Duration) -> Option<MemberNote> {
+    pub(super) fn next_to_send(
+        &mut self,
+        now: Time,
+        to: RootId,
+        again: Duration,
+    ) -> Option<MemberNote> {
         self.send_time(self.cursors.get(&to)?)
             .filter(|&at| at <= now)?;
         let cursor = self.cursors.get_mut(&to)?;

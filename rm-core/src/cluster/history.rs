@@ -66,7 +66,7 @@ pub(crate) enum MissingLedger {
 
 /// A view that this member has adopted.
 #[derive(Clone, Debug)]
-struct Past {
+struct AdoptedView {
     view: Arc<View>,
     activation: Option<Arc<Activation>>,
 }
@@ -100,7 +100,7 @@ struct MemberHistory {
 }
 
 /// The information about one resource that can be derived from one member's handover report.
-struct Testimony {
+struct ReportEvidence {
     /// The epoch of the newest view in which the reporting member served the resource as its root.
     version: u32,
     absent: MissingLedger,
@@ -112,7 +112,7 @@ struct Testimony {
 #[derive(Clone, Debug)]
 pub(crate) struct History {
     me: RootId,
-    past: Vec<Past>,
+    past: Vec<AdoptedView>,
 }
 
 impl History {
@@ -131,7 +131,7 @@ impl History {
             self.past.remove(0);
         }
         let activation = None;
-        self.past.push(Past { view, activation });
+        self.past.push(AdoptedView { view, activation });
     }
 
     /// Records that this member's predecessor process was the only root in `view`.
@@ -149,7 +149,7 @@ impl History {
             MissingValues::Doubted(types) => Some(activation(MissingLedger::Free, types.clone())),
         };
         let activation = activation.map(Arc::new);
-        self.past.push(Past { view, activation });
+        self.past.push(AdoptedView { view, activation });
     }
 
     /// Returns the known state of resources without a ledger. Returns `None` unless this member was
@@ -210,7 +210,7 @@ impl History {
         let since = known_since(&told, &view);
         let activation = Activation {
             may_be_lost: since.is_none(),
-            lost: if since == Some(Since::Founding) {
+            lost: if since == Some(HistoryStart::Founding) {
                 MissingLedger::Free
             } else {
                 MissingLedger::Unknown(pseudo_debtors.add(LoanHolder::Unknown, until), until)
@@ -301,7 +301,7 @@ impl History {
 
     /// Returns this member's root status for a resource.
     pub(crate) fn root_status(&self, now: Time, type_id: TypeId, key: &ResourceKey) -> RootStatus {
-        let mine = |past: &&Past| past.view.root_id(type_id, key) == Some(self.me);
+        let mine = |past: &&AdoptedView| past.view.root_id(type_id, key) == Some(self.me);
         let mut opened = None;
         let mut is_mine = false;
         for past in self.past.iter().rev().take_while(mine) {
@@ -432,8 +432,8 @@ impl MemberHistory {
 
     /// Returns what this member's report implies about a resource, if the member was ever its
     /// active root.
-    fn word(&self, type_id: TypeId, key: &ResourceKey) -> Option<Testimony> {
-        let mut word: Option<Testimony> = None;
+    fn word(&self, type_id: TypeId, key: &ResourceKey) -> Option<ReportEvidence> {
+        let mut word: Option<ReportEvidence> = None;
         let mut is_active = false;
         for (view, absent) in &self.past {
             let root = view.root_id(type_id, key);
@@ -453,7 +453,7 @@ impl MemberHistory {
                     absent = MissingLedger::Doubtful;
                 }
                 is_active = true;
-                word = Some(Testimony {
+                word = Some(ReportEvidence {
                     version: view.epoch(),
                     absent,
                     given: Vec::new(),
@@ -467,7 +467,7 @@ impl MemberHistory {
 /// The kind of view at which a complete history starts. From that view on, the members' reports
 /// account for every resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Since {
+enum HistoryStart {
     /// The first view of the cluster, before which nothing was lent.
     Founding,
     /// A view in which every member became active.
@@ -481,9 +481,9 @@ enum Since {
 /// members of every later view that was adopted. A view that no reporting member adopted can be
 /// ignored. It cannot have become active, because that requires all its members to adopt it,
 /// including the members of the starting view.
-fn known_since(told: &[MemberHistory], present: &View) -> Option<Since> {
+fn known_since(told: &[MemberHistory], present: &View) -> Option<HistoryStart> {
     if present.is_founding() {
-        return Some(Since::Founding);
+        return Some(HistoryStart::Founding);
     }
     let past_of = |id: RootId| told.iter().find(|told| told.by == id);
     let has_opened = |id: RootId, epoch: u32| {
@@ -506,10 +506,10 @@ fn known_since(told: &[MemberHistory], present: &View) -> Option<Since> {
             return None;
         }
         if view.is_founding() && is_young {
-            return Some(Since::Founding);
+            return Some(HistoryStart::Founding);
         }
         if roots.all(|id| has_opened(id, epoch)) {
-            return Some(Since::Opened);
+            return Some(HistoryStart::Opened);
         }
     }
     None

@@ -522,7 +522,7 @@ impl Lender {
     /// that a leaving member may exit.
     #[must_use]
     pub fn is_handed_over(&self) -> bool {
-        self.is_active() && self.copies.is_empty() && self.reporting.is_heard()
+        self.is_active() && self.copies.is_empty() && self.reporting.is_acknowledged()
     }
 
     /// Returns how long loans unknown to this lender may remain valid. Zero means that the lender

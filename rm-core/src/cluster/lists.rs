@@ -83,9 +83,9 @@ pub(super) struct Lists {
     /// The progress of sending this member's borrower list to other members. `None` if sending has
     /// not started in this view.
     told: Option<AnnouncedList>,
-    kept: BTreeMap<RootId, Kept>,
+    kept: BTreeMap<RootId, ListReplica>,
     /// The copies of other members' borrower lists from the previous view.
-    former: BTreeMap<RootId, Kept>,
+    former: BTreeMap<RootId, ListReplica>,
 }
 
 /// The replication state of this member's borrower list.
@@ -117,14 +117,14 @@ struct Reader {
 
 /// A copy of another member's borrower list.
 #[derive(Clone, Debug, Default)]
-struct Kept {
+struct ListReplica {
     /// The sequence number of the next expected change. `None` if no changes have arrived.
     next: Option<u64>,
     initial: u64,
     parties: BTreeSet<Incarnation>,
 }
 
-impl Kept {
+impl ListReplica {
     fn is_complete(&self) -> bool {
         self.next.is_some_and(|next| next >= self.initial)
     }
@@ -232,7 +232,7 @@ impl Lists {
 
     /// Returns the borrower list changes to send to member `to` now, if any. Unacknowledged changes
     /// are retransmitted after the interval `again`.
-    pub(super) fn say(
+    pub(super) fn next_to_send(
         &mut self,
         now: Time,
         to: RootId,
@@ -381,8 +381,8 @@ mod tests {
     }
 
     /// Delivers the pending changes from `from` to `to`, and the acknowledgments back.
-    fn tell(now: u64, (from, from_id): (&mut Lists, RootId), (to, to_id): (&mut Lists, RootId)) {
-        while let Some(changes) = from.say(at(now), to_id, AGAIN) {
+    fn deliver(now: u64, (from, from_id): (&mut Lists, RootId), (to, to_id): (&mut Lists, RootId)) {
+        while let Some(changes) = from.next_to_send(at(now), to_id, AGAIN) {
             let next = to.on_changes(from_id, changes);
             from.on_ack(to_id, next);
         }
@@ -404,11 +404,11 @@ mod tests {
         );
         assert!(!one.enter(at(0), incarnation(2)));
         assert!(!one.is_stuck(at(900), 2 * AGAIN) && one.is_stuck(at(1_100), 2 * AGAIN));
-        tell(0, (&mut one, ids[0]), (&mut two, ids[1]));
+        deliver(0, (&mut one, ids[0]), (&mut two, ids[1]));
         assert!(one.is_listed(incarnation(2)));
         one.open(incarnation(2));
         one.close(incarnation(1));
-        tell(1, (&mut one, ids[0]), (&mut two, ids[1]));
+        deliver(1, (&mut one, ids[0]), (&mut two, ids[1]));
         two.adopt(true);
         let lists = two.of_gone(|id| id == ids[1]);
         assert_eq!(union(ids[0], lists.iter()), Some([incarnation(2)].into()));
@@ -429,7 +429,7 @@ mod tests {
             one.leave(incarnation(number));
         }
         assert!(one.is_stuck(at(900), AGAIN));
-        tell(900, (&mut one, ids[0]), (&mut two, ids[1]));
+        deliver(900, (&mut one, ids[0]), (&mut two, ids[1]));
         assert!(!one.is_stuck(at(9_000), Duration::ZERO));
     }
 
@@ -443,10 +443,10 @@ mod tests {
         let (me, other) = (member(1), member(2));
         one.begin([other].into_iter());
         let mut two = Lists::default();
-        let first = one.say(at(0), other, AGAIN).unwrap();
-        assert_eq!(one.say(at(0), other, AGAIN), None);
+        let first = one.next_to_send(at(0), other, AGAIN).unwrap();
+        assert_eq!(one.next_to_send(at(0), other, AGAIN), None);
         assert_eq!(one.next_send_time(AGAIN, |_| true), Some(at(500)));
-        assert_eq!(one.say(at(500), other, AGAIN), Some(first.clone()));
+        assert_eq!(one.next_to_send(at(500), other, AGAIN), Some(first.clone()));
         let next = two.on_changes(me, first.clone());
         assert_eq!(
             two.on_changes(me, first),
@@ -460,7 +460,7 @@ mod tests {
         };
         assert_eq!(union(me, halfway.iter()), None);
         one.on_ack(other, next);
-        tell(501, (&mut one, me), (&mut two, other));
+        deliver(501, (&mut one, me), (&mut two, other));
         two.adopt(true);
         let whole = two.of_gone(|_| false);
         assert_eq!(union(me, whole.iter()).unwrap().len(), RUNS_MAX + 1);
@@ -471,7 +471,7 @@ mod tests {
         let [mut one, mut two] = [Lists::default(), Lists::default()];
         let (me, other) = (member(1), member(2));
         one.begin([other].into_iter());
-        tell(0, (&mut one, me), (&mut two, other));
+        deliver(0, (&mut one, me), (&mut two, other));
         two.adopt(true);
         let list = two.of_gone(|_| false);
         assert_eq!(union(me, list.iter()), Some(BTreeSet::new()));

@@ -163,7 +163,7 @@ impl Reporting {
 
     /// Returns the part of the report to send to member `to` now, if any. The last part is
     /// retransmitted until that member confirms that it is serving the new view.
-    pub(crate) fn say(&mut self, now: Time, to: RootId) -> Option<Report> {
+    pub(crate) fn next_to_send(&mut self, now: Time, to: RootId) -> Option<Report> {
         let outgoing = self.outgoing.get_mut(&to)?;
         if outgoing.next_send_time(self.again)? > now {
             return None;
@@ -184,7 +184,7 @@ impl Reporting {
 
     /// Returns `true` if every other member has acknowledged all parts of this member's report and
     /// is active.
-    pub(crate) fn is_heard(&self) -> bool {
+    pub(crate) fn is_acknowledged(&self) -> bool {
         let mut outgoing = self.outgoing.values();
         outgoing.all(|outgoing| outgoing.next == outgoing.parts.len() && outgoing.is_active)
     }

@@ -97,14 +97,14 @@ impl Liveness {
 
     /// Returns the time since which registration `reg` has been unresponsive, or `None` if it is
     /// unknown.
-    pub(super) fn silent_since(&self, reg: u64) -> Option<Time> {
+    pub(super) fn unresponsive_since(&self, reg: u64) -> Option<Time> {
         let entry = self.entries.get(&reg).map(|entry| entry.since);
         entry.or_else(|| self.gone.get(&reg).copied())
     }
 
     /// Returns `true` if no heartbeat from `reg` has been observed for at least `duration`.
     pub(super) fn is_unresponsive(&self, reg: u64, now: Time, duration: Duration) -> bool {
-        self.silent_since(reg)
+        self.unresponsive_since(reg)
             .is_some_and(|since| now >= since.after(duration))
     }
 }

@@ -33,7 +33,7 @@ impl Coordination {
     /// Returns a proposal for a new view, if one is due.
     pub(super) fn propose(&mut self, now: Time, first_epoch: u32) -> Option<Command> {
         self.proposing.at = None;
-        if self.proposing.is_in_flight || self.recovery.needs_reset || !self.hears(now) {
+        if self.proposing.is_in_flight || self.recovery.needs_reset || !self.is_in_contact(now) {
             return None;
         }
         self.check_seal(now);
@@ -68,7 +68,7 @@ impl Coordination {
         let stored = self.stored.as_ref()?;
         let members = stored.value.members().iter();
         let ends = members.filter_map(|member| {
-            let since = self.liveness.silent_since(member.reg)?;
+            let since = self.liveness.unresponsive_since(member.reg)?;
             Some(since.after(wait).max(self.promised_until(member.reg)))
         });
         ends.filter(|&end| end > self.checked_at).min()
@@ -81,7 +81,7 @@ impl Coordination {
 
     /// Returns `true` if this node is registered and has recently reached the cluster coordinator.
     /// Only then is the absence of other nodes' heartbeats meaningful.
-    pub(super) fn hears(&self, now: Time) -> bool {
+    pub(super) fn is_in_contact(&self, now: Time) -> bool {
         let lately = self.record.lease.member_length() / 2;
         match self.phase {
             MembershipPhase::In(life) => {

@@ -115,7 +115,7 @@ impl Coordination {
             self.on_promise(from.reg, message.sent, view.members().len() - 1);
         }
         let is_overdue =
-            self.hears(now) && self.liveness.is_unresponsive(from.reg, now, self.wait());
+            self.is_in_contact(now) && self.liveness.is_unresponsive(from.reg, now, self.wait());
         if message.requester != from.reg || is_overdue {
             return None;
         }

@@ -161,7 +161,7 @@ fn unresponsive_member_is_evicted_only_after_timeout() {
     room.pass(M / 4);
     let heard = room.nodes[0]
         .liveness
-        .silent_since(room.nodes[1].reg().unwrap())
+        .unresponsive_since(room.nodes[1].reg().unwrap())
         .unwrap();
     room.silent.push(1);
     let wait = LeaseTerms::wait(M);

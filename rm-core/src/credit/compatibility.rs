@@ -8,9 +8,9 @@ use super::{CompatibilityClass, Credit, Level, Malformed};
 ///
 /// A resource type with compatibility classes uses this struct as its
 /// [`Level`](crate::resource::ResourceType::Level), the type of requested amounts. It also
-/// implements [`coloured`](crate::resource::ResourceType::coloured),
-/// [`colour_of`](crate::resource::ResourceType::colour_of) and
-/// [`in_colour`](crate::resource::ResourceType::in_colour).
+/// implements [`classified_credit`](crate::resource::ResourceType::classified_credit),
+/// [`class_of`](crate::resource::ResourceType::class_of) and
+/// [`in_class`](crate::resource::ResourceType::in_class).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[expect(
     clippy::exhaustive_structs,
@@ -43,10 +43,16 @@ impl<C> InClass<C> {
         }
     }
 
+    /// Returns the compatibility class, or `None` if any class is acceptable.
+    #[must_use]
+    pub const fn class(&self) -> Option<CompatibilityClass> {
+        self.colour
+    }
+
     const fn with(&self, amount: C) -> Self {
         Self {
             amount,
-            colour: self.colour,
+            colour: self.class(),
         }
     }
 }
@@ -92,7 +98,7 @@ impl<C: Credit> Level<C> for InClass<C> {
 
     fn write(&self, out: &mut Vec<u8>) {
         self.amount.encode(out);
-        match self.colour {
+        match self.class() {
             Some(class) => out.extend([class.0, HAS_CLASS]),
             None => out.push(PLAIN),
         }

@@ -314,8 +314,8 @@ pub(crate) fn interval_count<C: Credit>(credit: &C) -> usize {
 ///
 /// Requests in the same class are compatible, and requests in different classes always conflict.
 /// Counts alone cannot express this. See
-/// [`ResourceType::coloured`](crate::resource::ResourceType::coloured). The resource type defines
-/// the meaning of each number.
+/// [`ResourceType::classified_credit`](crate::resource::ResourceType::classified_credit). The
+/// resource type defines the meaning of each number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[expect(
     clippy::exhaustive_structs,
@@ -359,15 +359,15 @@ impl Opaque {
     fn written(write: impl FnOnce(&mut Vec<u8>)) -> Self {
         thread_local! {
             /// A reusable buffer, so that encoding a small credit does not allocate.
-            static ROOM: core::cell::Cell<Vec<u8>> = const { core::cell::Cell::new(Vec::new()) };
+            static BUFFER: core::cell::Cell<Vec<u8>> = const { core::cell::Cell::new(Vec::new()) };
         }
         // The buffer is unavailable while the thread is being torn down.
-        let mut bytes = ROOM.try_with(core::cell::Cell::take).unwrap_or_default();
+        let mut bytes = BUFFER.try_with(core::cell::Cell::take).unwrap_or_default();
         bytes.clear();
         write(&mut bytes);
         let written = Self(smallvec::SmallVec::from_slice(&bytes));
         if !written.0.spilled() {
-            let _ = ROOM.try_with(|room| room.set(bytes));
+            let _ = BUFFER.try_with(|buffer| buffer.set(bytes));
         }
         written
     }

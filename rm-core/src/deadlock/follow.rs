@@ -186,7 +186,7 @@ pub fn follow<G: NodeView>(
     if probe.initiator().is_none() || probe.path.len() > PATH_MAX {
         return None;
     }
-    let mut way = Way {
+    let mut way = Traversal {
         node_view,
         open: vec![(from, probe)],
         out,
@@ -200,14 +200,14 @@ pub fn follow<G: NodeView>(
 }
 
 /// The working state of a deadlock probe while it traverses one node.
-struct Way<'a, G> {
+struct Traversal<'a, G> {
     node_view: &'a G,
     /// Probes that remain to be processed on this node.
     open: Vec<(Option<PeerId>, Probe)>,
     out: &'a mut Vec<(PeerId, Probe)>,
 }
 
-impl<G: NodeView> Way<'_, G> {
+impl<G: NodeView> Traversal<'_, G> {
     fn visit(&mut self, from: Option<PeerId>, probe: &Probe) -> Option<Vec<Link>> {
         if let Some(older) = probe.behind {
             return match self.node_view.older(probe, older) {

@@ -49,19 +49,19 @@ const RETURNS_MAX: u8 = 8;
 
 /// The usage pattern that an owner has learned for its resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Learned {
+pub(super) struct UsagePattern {
     /// At a creditor, the number of grants to a sole debtor that remain before that debtor gets all
     /// free credit again, rather than a fraction.
     shared: u8,
     /// Debtor state: the current strategy for unused credit.
-    habit: Habit,
+    strategy: CachingStrategy,
     /// Debtor state: whether cached credit has been reused since the last recall.
     was_used: bool,
 }
 
 /// A debtor's strategy for unused credit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Habit {
+enum CachingStrategy {
     /// Keep the credit cached. It was requested once and has never been recalled.
     FirstUse,
     /// Keep the credit cached. See [`SCORE_START`].
@@ -72,25 +72,25 @@ enum Habit {
 }
 
 const _: () = assert!(
-    size_of::<Learned>() <= 4,
+    size_of::<UsagePattern>() <= 4,
     "must stay small: every owner has one"
 );
 
-impl Default for Learned {
+impl Default for UsagePattern {
     fn default() -> Self {
         Self {
             shared: 0,
-            habit: Habit::Cache { score: SCORE_START },
+            strategy: CachingStrategy::Cache { score: SCORE_START },
             was_used: false,
         }
     }
 }
 
-impl Learned {
+impl UsagePattern {
     /// Returns `true` if the debtor currently returns its credit as soon as its last hold is
     /// released.
     pub(super) const fn returns_with_release(self) -> bool {
-        matches!(self.habit, Habit::Return { .. })
+        matches!(self.strategy, CachingStrategy::Return { .. })
     }
 
     /// Records that this creditor has sent the recall `steps` to a debtor. Any recall marks the
@@ -109,24 +109,28 @@ impl Learned {
     /// Records that a debtor that currently does not cache credit has released its last hold.
     /// Returns `true` if it should again return the credit, or `false` if it should try caching.
     const fn note_release(&mut self) -> bool {
-        self.habit = match self.habit {
-            Habit::Return { times } if times < RETURNS_MAX => Habit::Return { times: times + 1 },
-            Habit::Cache { .. } | Habit::FirstUse | Habit::Return { .. } => {
-                Habit::Cache { score: 1 }
+        self.strategy = match self.strategy {
+            CachingStrategy::Return { times } if times < RETURNS_MAX => {
+                CachingStrategy::Return { times: times + 1 }
             }
+            CachingStrategy::Cache { .. }
+            | CachingStrategy::FirstUse
+            | CachingStrategy::Return { .. } => CachingStrategy::Cache { score: 1 },
         };
         self.returns_with_release()
     }
 
     /// Records a recall of idle credit.
     fn note_idle_recall(&mut self) {
-        self.habit = match self.habit {
-            Habit::Cache { score } if self.was_used => Habit::Cache {
+        self.strategy = match self.strategy {
+            CachingStrategy::Cache { score } if self.was_used => CachingStrategy::Cache {
                 score: SCORE_MAX.min(score + 1),
             },
-            Habit::Cache { score } if score > 1 => Habit::Cache { score: score - 1 },
-            Habit::Cache { .. } => Habit::Return { times: 0 },
-            habit @ (Habit::FirstUse | Habit::Return { .. }) => habit,
+            CachingStrategy::Cache { score } if score > 1 => {
+                CachingStrategy::Cache { score: score - 1 }
+            }
+            CachingStrategy::Cache { .. } => CachingStrategy::Return { times: 0 },
+            strategy @ (CachingStrategy::FirstUse | CachingStrategy::Return { .. }) => strategy,
         };
     }
 }
@@ -143,15 +147,15 @@ impl<T: ResourceType> Owner<T> {
 
     /// Starts tracking whether the credit for the next request is used a second time.
     pub(crate) const fn begin_first_use(&mut self) {
-        self.learned.habit = Habit::FirstUse;
+        self.learned.strategy = CachingStrategy::FirstUse;
     }
 
     /// Stops that tracking. Returns `true` if the credit is idle and was used only once.
     pub(crate) fn end_first_use(&mut self) -> bool {
-        if self.learned.habit != Habit::FirstUse {
+        if self.learned.strategy != CachingStrategy::FirstUse {
             return false;
         }
-        self.learned.habit = Habit::Cache { score: SCORE_START };
+        self.learned.strategy = CachingStrategy::Cache { score: SCORE_START };
         !self.learned.was_used && self.is_unused()
     }
 

@@ -33,9 +33,9 @@
 use std::collections::VecDeque;
 
 use super::intervals::is_fragmented;
-use super::notice::Missed;
-use super::walk::{Asking, PendingGrant, Walk};
-use super::{Asker, Owner, RecallStep, Spare, Waiting, sum};
+use super::notice::Shortfall;
+use super::walk::{PendingGrant, RecallCause, Walk};
+use super::{Owner, RecallStep, Requester, Spare, Waiting, sum};
 use crate::credit::{Credit, Level};
 use crate::effect::{Effect, Effects};
 use crate::id::{Class, PeerId};
@@ -99,7 +99,7 @@ impl<T: ResourceType> Owner<T> {
 
     /// Removes debtors that have neither a loan nor a pending request for credit.
     pub(super) fn forget_idle_debtors(&mut self) {
-        if self.debtors.has_askers() {
+        if self.debtors.has_requesters() {
             let done = self.waiting.take_done();
             let waiting = &self.waiting;
             self.debtors
@@ -199,7 +199,7 @@ impl<T: ResourceType> Owner<T> {
         walk.note_unmet(None, &miss);
         walk.note_convert(step.order, None, &miss);
         if !step.try_only && !self.holds.is_empty() {
-            walk.note_missed(Missed {
+            walk.note_missed(Shortfall {
                 order: step.order,
                 level: miss.clone(),
                 note: step.note.clone(),
@@ -207,7 +207,7 @@ impl<T: ResourceType> Owner<T> {
                 group: None,
             });
         }
-        let asking = Asking {
+        let asking = RecallCause {
             debtor: None,
             order: step.order,
             try_only: step.try_only,
@@ -247,7 +247,7 @@ impl<T: ResourceType> Owner<T> {
         mut item: Box<Waiting<T::Level>>,
         fx: &mut Effects<T>,
     ) -> Option<Box<Waiting<T::Level>>> {
-        let debtor = item.asker.debtor();
+        let debtor = item.requester.debtor();
         let is_unreachable = |peer| self.debtors[peer].cannot_accept_grants() || !self.may_lend();
         if debtor.is_some_and(is_unreachable) || self.is_barred(item.order) {
             return Some(item);
@@ -271,8 +271,8 @@ impl<T: ResourceType> Owner<T> {
                 level = &item.level;
                 taken = self.need(walk, &item, level).0.draw(&taken);
             }
-            match item.asker {
-                Asker::Debtor(peer, version) => {
+            match item.requester {
+                Requester::Debtor(peer, version) => {
                     let tail = walk.take_from_reserved(self, peer, &tail);
                     let total = tail.as_ref().map(|tail| sum(&taken, tail));
                     if let (Some(tail), Some(delta)) = (tail, total)
@@ -289,9 +289,9 @@ impl<T: ResourceType> Owner<T> {
                         return None;
                     }
                 }
-                Asker::Local(_) | Asker::Convert(_) => {
+                Requester::Local(_) | Requester::Convert(_) => {
                     let credit = self.held_then(&item, level, &taken);
-                    let ticks = self.ticks(&credit);
+                    let ticks = self.advances_fence(&credit);
                     if !ticks || self.fence.has_room() {
                         if reclassifies {
                             self.reclassify(level);
@@ -328,25 +328,25 @@ impl<T: ResourceType> Owner<T> {
         have: &T::Credit,
         need: &T::Level,
     ) {
-        let debtor = item.asker.debtor();
+        let debtor = item.requester.debtor();
         let miss = need.beyond(&T::Level::of(have));
         walk.pin_barrier(have);
         let group = self.group_of(item);
         walk.note_convert(item.order, group, &miss);
         if !miss.is_zero() && !item.try_only && !self.holds.is_empty() {
-            walk.note_missed(Missed {
+            walk.note_missed(Shortfall {
                 order: item.order,
                 level: miss.clone(),
                 note: item.note.clone(),
-                converts: match item.asker {
-                    Asker::Convert(token) => Some(token),
-                    Asker::Debtor(..) | Asker::Local(_) => None,
+                converts: match item.requester {
+                    Requester::Convert(token) => Some(token),
+                    Requester::Debtor(..) | Requester::Local(_) => None,
                 },
                 group,
             });
         }
         walk.note_unmet(debtor, &miss);
-        let asking = Asking {
+        let asking = RecallCause {
             debtor,
             order: item.order,
             try_only: item.try_only,
@@ -378,7 +378,7 @@ impl<T: ResourceType> Owner<T> {
     /// request in that part can be granted immediately.
     fn deny_tries(&mut self, unseen: &mut VecDeque<Box<Waiting<T::Level>>>, fx: &mut Effects<T>) {
         let hears = |item: &Waiting<_>| {
-            let debtor = item.asker.debtor();
+            let debtor = item.requester.debtor();
             debtor.is_none_or(|peer| !self.debtors[peer].cannot_accept_grants())
         };
         let all = core::mem::take(unseen).into_iter();
@@ -397,7 +397,7 @@ impl<T: ResourceType> Owner<T> {
         if walk.convert_missed.is_empty() || item.order.class != Class::Convert {
             return false;
         }
-        let has = self.has_already(item.asker, item.group);
+        let has = self.has_already(item.requester, item.group);
         let own = self.group_of(item);
         let mut others = walk.convert_missed.iter();
         others.any(|(group, miss)| {
@@ -415,22 +415,22 @@ impl<T: ResourceType> Owner<T> {
         level: &T::Level,
     ) -> (T::Level, T::Level) {
         let nothing = || T::Level::of(&T::Credit::empty());
-        match item.asker {
-            Asker::Debtor(peer, _) => {
+        match item.requester {
+            Requester::Debtor(peer, _) => {
                 let plan = walk.plan(self, peer);
                 let need = level.beyond(&plan.projected);
                 let tail = level.beyond(&T::Level::of(&plan.keep)).beyond(&need);
                 (need, tail)
             }
-            Asker::Convert(_) => {
-                let has = T::Level::of(&self.has_already(item.asker, item.group));
+            Requester::Convert(_) => {
+                let has = T::Level::of(&self.has_already(item.requester, item.group));
                 (level.beyond(&has), nothing())
             }
-            Asker::Local(_) if item.group.is_some() => {
-                let has = T::Level::of(&self.has_already(item.asker, item.group));
+            Requester::Local(_) if item.group.is_some() => {
+                let has = T::Level::of(&self.has_already(item.requester, item.group));
                 (level.beyond(&has), nothing())
             }
-            Asker::Local(_) => (level.clone(), nothing()),
+            Requester::Local(_) => (level.clone(), nothing()),
         }
     }
 
@@ -441,10 +441,10 @@ impl<T: ResourceType> Owner<T> {
         level: &T::Level,
         taken: &T::Credit,
     ) -> T::Credit {
-        match (item.asker, item.group) {
-            (Asker::Local(_), None) | (Asker::Debtor(..), _) => taken.clone(),
-            (Asker::Convert(_), _) | (Asker::Local(_), Some(_)) => {
-                let has = self.has_already(item.asker, item.group);
+        match (item.requester, item.group) {
+            (Requester::Local(_), None) | (Requester::Debtor(..), _) => taken.clone(),
+            (Requester::Convert(_), _) | (Requester::Local(_), Some(_)) => {
+                let has = self.has_already(item.requester, item.group);
                 level.draw(&sum(&has, taken))
             }
         }
@@ -511,13 +511,13 @@ impl<T: ResourceType> Owner<T> {
     ) {
         self.cached = self.cached.less(taken);
         walk.groups.extend(self.group_of(&item));
-        let fence = if self.ticks(&credit) {
+        let fence = if self.advances_fence(&credit) {
             self.fence.tick()
         } else {
             self.fence.now()
         };
-        let token = match item.asker {
-            Asker::Convert(token) => {
+        let token = match item.requester {
+            Requester::Convert(token) => {
                 let hold = self
                     .holds
                     .get_mut(token)
@@ -540,7 +540,7 @@ impl<T: ResourceType> Owner<T> {
                 self.take_back(&back);
                 token
             }
-            Asker::Local(token) => {
+            Requester::Local(token) => {
                 let part = if item.group.is_some() { taken } else { &credit };
                 self.holds
                     .insert(token, part.clone(), fence, now, item.note);
@@ -555,7 +555,7 @@ impl<T: ResourceType> Owner<T> {
                 }
                 token
             }
-            Asker::Debtor(..) => {
+            Requester::Debtor(..) => {
                 unreachable!("a debtor's want results in a loan, not a local hold")
             }
         };

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 
 use smallvec::SmallVec;
 
-use super::{Asker, Owner, Upstream, Waiting, WaitingView, sum};
+use super::{Owner, Requester, Upstream, Waiting, WaitingView, sum};
 use crate::credit::{CompatibilityClass, Credit, Level};
 use crate::deadlock::{DEBTORS_MAX, HOLDERS_MAX};
 use crate::id::{GroupId, Order, PeerId, Token};
@@ -38,7 +38,7 @@ pub(crate) struct Blocked<'a, L> {
     /// may belong to an older request that asks for at least as much.
     pub(crate) want: Order,
     /// The origin of the query.
-    pub(crate) from: AskedFrom,
+    pub(crate) from: QueryOrigin,
     /// Selects which blockers to report if there are too many. Each value selects a different
     /// subset.
     pub(crate) turn: u64,
@@ -46,13 +46,13 @@ pub(crate) struct Blocked<'a, L> {
 
 /// The origin of a query about a request's blockers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum AskedFrom {
+pub(crate) enum QueryOrigin {
     /// The query comes from the creditor, and the request is queued on another node.
     Creditor,
     /// The request is a want from this debtor.
     Debtor(PeerId),
     /// The request is local.
-    Here,
+    Local,
 }
 
 /// The blockers of a request at one owner.
@@ -92,19 +92,19 @@ impl<T: ResourceType> Owner<T> {
         }
         let stands = || self.waiting.find(of.want).ok().map(|at| &self.waiting[at]);
         let (own, asks_debtor) = match of.from {
-            AskedFrom::Creditor => (None, None),
-            AskedFrom::Debtor(peer) => match stands() {
-                Some(item) if item.asker.debtor() == Some(peer) => (None, Some(peer)),
+            QueryOrigin::Creditor => (None, None),
+            QueryOrigin::Debtor(peer) => match stands() {
+                Some(item) if item.requester.debtor() == Some(peer) => (None, Some(peer)),
                 _ => return found,
             },
-            AskedFrom::Here => match stands() {
+            QueryOrigin::Local => match stands() {
                 Some(item) => (Some(item), None),
                 None => return found,
             },
         };
         let asked = self.asked_for(of.level);
         let group = own.and_then(|item| self.group_of(item));
-        let own_token = own.and_then(|item| item.asker.token());
+        let own_token = own.and_then(|item| item.requester.token());
         found.holds = self.holding_blockers(&of, &asked, (group, own_token), transaction_of);
         // Older requests in this queue can block the request too. For a request from the creditor's
         // side, that is so only if credit is being recalled for it, or for an older request that
@@ -112,14 +112,14 @@ impl<T: ResourceType> Owner<T> {
         // A merged step for intervals has the order of a newer request.
         let mut steps = self.recall.iter().map(|recalled| recalled.step.order);
         let mut is_recalled = || steps.any(|at| at <= of.want || T::Credit::INTERVALS.is_some());
-        if of.from != AskedFrom::Creditor || is_recalled() {
+        if of.from != QueryOrigin::Creditor || is_recalled() {
             found.older = self.older_blockers(&of, &asked, (group, asks_debtor));
         }
         let loan_holders = self.debtors.loan_holders().filter(|(peer, debtor)| {
             Some(*peer) != asks_debtor && self.may_exclude(&debtor.loan, &asked)
         });
         found.debtors = select(loan_holders.map(|(peer, _)| peer), of.turn, DEBTORS_MAX);
-        if of.from != AskedFrom::Creditor
+        if of.from != QueryOrigin::Creditor
             && matches!(self.upstream, Upstream::Debtor { peer: Some(_), .. })
         {
             // Find the want that was sent to the creditor for this request, or an older want that
@@ -148,7 +148,7 @@ impl<T: ResourceType> Owner<T> {
             };
             let held = ClassedCredit {
                 credit: hold.asked().clone(),
-                class: T::colour_of(&self.level_held(hold.asked())),
+                class: T::class_of(&self.level_held(hold.asked())),
             };
             if self.exclude(&held, asked) {
                 blocking.insert(transaction, token);
@@ -188,10 +188,10 @@ impl<T: ResourceType> Owner<T> {
         // Wants for other intervals are too numerous to check. If such a request conflicts, the
         // probe reaches it through the debtor's loan or an older want for the common positions.
         let is_partial = |item: &Waiting<T::Level>| {
-            item.asker.debtor().is_some() && item.level.only_where(of.level).is_zero()
+            item.requester.debtor().is_some() && item.level.only_where(of.level).is_zero()
         };
         let is_blocking = |item: &&Waiting<T::Level>| {
-            let is_elsewhere = item.asker.debtor().is_some_and(|peer| {
+            let is_elsewhere = item.requester.debtor().is_some_and(|peer| {
                 // Skip the requests of the debtor that asked for the blockers, because it has
                 // checked them itself. Also skip unresponsive debtors, for which no credit is
                 // reserved.
@@ -210,11 +210,11 @@ impl<T: ResourceType> Owner<T> {
 
     /// Returns the origin of a waiting request: its token if it is local, or else the debtor that
     /// sent it.
-    pub(crate) fn asker_of(&self, request: Order) -> Option<Result<Token, PeerId>> {
+    pub(crate) fn requester_of(&self, request: Order) -> Option<Result<Token, PeerId>> {
         let at = self.waiting.find(request).ok()?;
-        Some(match self.waiting[at].asker {
-            Asker::Debtor(peer, _) => Err(peer),
-            Asker::Convert(token) | Asker::Local(token) => Ok(token),
+        Some(match self.waiting[at].requester {
+            Requester::Debtor(peer, _) => Err(peer),
+            Requester::Convert(token) | Requester::Local(token) => Ok(token),
         })
     }
 
@@ -227,7 +227,7 @@ impl<T: ResourceType> Owner<T> {
         let places = self.waiting.ahead_of(orders.start)..self.waiting.ahead_of(orders.end);
         let older = places.take(ITEMS_MAX).map(|at| &self.waiting[at]);
         let rivals = older.filter(|item| !item.try_only && self.do_conflict(&item.level, level));
-        let tokens = rivals.filter_map(|item| item.asker.token());
+        let tokens = rivals.filter_map(|item| item.requester.token());
         tokens.take(OLDER_MAX).collect()
     }
 
@@ -245,7 +245,7 @@ impl<T: ResourceType> Owner<T> {
     fn asked_for(&self, level: &T::Level) -> ClassedCredit<T::Credit> {
         ClassedCredit {
             credit: level.draw(&self.capital),
-            class: T::colour_of(level),
+            class: T::class_of(level),
         }
     }
 
@@ -261,15 +261,19 @@ impl<T: ResourceType> Owner<T> {
     /// Returns `true` if the debtor with `loan` could have a hold that blocks the request. Such a
     /// hold may conflict by amount, or by a compatibility class that only the debtor knows.
     fn may_exclude(&self, loan: &T::Credit, asked: &ClassedCredit<T::Credit>) -> bool {
-        let has_classified = || !loan.restrict(&T::coloured(&self.capital)).is_empty();
+        let has_classified = || {
+            !loan
+                .restrict(&T::classified_credit(&self.capital))
+                .is_empty()
+        };
         loan.conflicts(&asked.credit, &self.capital) || (asked.class.is_some() && has_classified())
     }
 
     /// Returns `true` if every request that conflicts with `other` also conflicts with a request
     /// for `level`.
     fn covers(&self, level: &T::Level, other: &T::Level) -> bool {
-        let class = T::colour_of(other);
-        level.reaches(other) && (class.is_none() || class == T::colour_of(level))
+        let class = T::class_of(other);
+        level.reaches(other) && (class.is_none() || class == T::class_of(level))
     }
 }
 

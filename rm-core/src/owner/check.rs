@@ -1,6 +1,6 @@
 //! Assertions of the owner's invariants, which must hold after every input.
 
-use super::{Asker, Owner, Spare, Upstream, sum};
+use super::{Owner, Requester, Spare, Upstream, sum};
 use crate::credit::{Credit, interval_count};
 use crate::effect::{Effect, Effects};
 use crate::message::Message;
@@ -161,20 +161,20 @@ impl<T: ResourceType> Owner<T> {
             "no request may wait during a graceful shutdown"
         );
         for waiting in self.waiting.iter() {
-            match waiting.asker {
-                Asker::Convert(token) => {
+            match waiting.requester {
+                Requester::Convert(token) => {
                     assert!(
                         self.holds.get(token).is_some(),
                         "a converting token has a hold"
                     );
                 }
-                Asker::Debtor(peer, _) => {
+                Requester::Debtor(peer, _) => {
                     assert!(
                         self.debtors.contains(peer),
                         "a waiting debtor must be in the ledger"
                     );
                 }
-                Asker::Local(token) => {
+                Requester::Local(token) => {
                     assert!(
                         self.holds.get(token).is_none(),
                         "a waiting request must not have a hold"

@@ -6,7 +6,7 @@
 use core::time::Duration;
 use std::sync::Arc;
 
-use super::{Asker, Conversion, CreditorHealth, Owner, Request, Spare, Waiting, sum};
+use super::{Conversion, CreditorHealth, Owner, Request, Requester, Spare, Waiting, sum};
 use crate::credit::{Credit, Level};
 use crate::effect::{Effect, Effects};
 use crate::error::{Denied, LostReason};
@@ -43,7 +43,7 @@ impl<T: ResourceType> Owner<T> {
             wide.draw_all(&self.cached)?;
         }
         let credit = ask.draw_all(&self.cached)?;
-        let ticks = self.ticks(&credit) || wide.is_some();
+        let ticks = self.advances_fence(&credit) || wide.is_some();
         // If fencing tokens are running low, leave the request to `acquire`, which can send the
         // message that asks for more.
         if ticks && (!self.fence.has_room() || self.fence.should_ask()) {
@@ -125,7 +125,7 @@ impl<T: ResourceType> Owner<T> {
             note,
             group,
             gives_way: yields_within,
-            ..Waiting::new(now, order, Asker::Local(token), ask, try_limit)
+            ..Waiting::new(now, order, Requester::Local(token), ask, try_limit)
         });
         if self.joins_tail(&waiting) {
             self.join_tail(waiting, fx);
@@ -225,7 +225,7 @@ impl<T: ResourceType> Owner<T> {
             ..Waiting::new(
                 now,
                 Order { class, ..order },
-                Asker::Convert(token),
+                Requester::Convert(token),
                 to,
                 try_limit,
             )
@@ -258,7 +258,7 @@ impl<T: ResourceType> Owner<T> {
             self.waiting.order_of(token).is_none(),
             "cannot reduce a hold during a conversion"
         );
-        let (fence, ticks) = (self.fence.now(), self.ticks(keep));
+        let (fence, ticks) = (self.fence.now(), self.advances_fence(keep));
         let hold = self
             .holds
             .get_mut(token)
@@ -359,8 +359,8 @@ impl<T: ResourceType> Owner<T> {
         // A hold that did not advance the fencing counter may share its token with other holds.
         let is_own = [one, other]
             .iter()
-            .any(|hold| hold.fence == fence && self.ticks(&hold.credit));
-        if self.ticks(&credit) && !is_own {
+            .any(|hold| hold.fence == fence && self.advances_fence(&hold.credit));
+        if self.advances_fence(&credit) && !is_own {
             if !self.fence.has_room() {
                 return None;
             }
@@ -409,7 +409,7 @@ impl<T: ResourceType> Owner<T> {
         let Some(order) = self.waiting.order_of(token) else {
             return false;
         };
-        let is_in_tail = self.waiting.is_in_tail(order, Asker::Local(token));
+        let is_in_tail = self.waiting.is_in_tail(order, Requester::Local(token));
         // A request that an older one has displaced can be parked before its want is withdrawn.
         let has_want = || {
             self.wants
@@ -447,7 +447,7 @@ impl<T: ResourceType> Owner<T> {
             });
         }
         for waiting in self.waiting.extract(|_| true) {
-            if let Asker::Local(token) = waiting.asker {
+            if let Requester::Local(token) = waiting.requester {
                 fx.push(Effect::Deny {
                     token,
                     why: Denied::ShuttingDown,
@@ -510,7 +510,7 @@ impl<T: ResourceType> Owner<T> {
         let intruder = self.waiting.take(waiting.order);
         if let Some(intruder) = &intruder {
             assert!(
-                intruder.asker.debtor().is_some(),
+                intruder.requester.debtor().is_some(),
                 "the order of a request must be unique"
             );
             self.deny(intruder, Refusal::Refused, fx);

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use super::adaptive::Learned;
+use super::adaptive::UsagePattern;
 use super::takeover::{RootStage, RootTerm};
 use super::{Debtor, LoanName, Owner, Settings, Upstream, sum};
 use crate::credit::{CompatibilityClass, Credit};
@@ -57,7 +57,7 @@ pub(crate) struct CompactHold<C> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum CompactUpstream<C> {
     Debtor {
-        learned: Learned,
+        learned: UsagePattern,
         class: Option<CompatibilityClass>,
         /// The session with the creditor.
         peer: PeerId,
@@ -66,14 +66,14 @@ enum CompactUpstream<C> {
         borrowed: C,
     },
     Root {
-        learned: Learned,
+        learned: UsagePattern,
         class: Option<CompatibilityClass>,
         value: Option<Arc<Value>>,
     },
     /// A root in the most common state: it has no value and no compatibility class, and only its
     /// most recent loan is outstanding.
     Lent {
-        learned: Learned,
+        learned: UsagePattern,
         peer: PeerId,
         credit: C,
         limit: u64,
@@ -236,7 +236,9 @@ impl<T: ResourceType> Owner<T> {
     /// Returns the fencing token of a hold on the credit `held`, assuming that it was the most
     /// recent grant.
     fn last_token(&self, held: &T::Credit) -> u64 {
-        self.fence.now().saturating_sub(self.ticks(held).into())
+        self.fence
+            .now()
+            .saturating_sub(self.advances_fence(held).into())
     }
 
     /// Compacts everything except the holds. Destructures every field, so that adding a field
@@ -279,7 +281,7 @@ impl<T: ResourceType> Owner<T> {
             shutting_down,
             last_loan,
         } = self;
-        let happens = !self.is_settled() || debtors.has_askers() || debtors.owes_limits();
+        let happens = !self.is_settled() || debtors.has_requesters() || debtors.owes_limits();
         let asks = fence.is_asked() || fence.is_low();
         // Consumable credit outlives its session and its loan, so its ledger has no compact form.
         let is_lasting = T::LENDING == Lending::UsedUp;

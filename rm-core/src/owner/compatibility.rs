@@ -1,8 +1,8 @@
 //! Compatibility classes, which model modes that conflict with each other but not with themselves.
 //!
-//! A resource type can declare part of its credit as *class-tagged* ([`ResourceType::coloured`]).
-//! The class is not part of the credit amounts. Each owner stores it in one field, and sends it
-//! with every grant or return of class-tagged credit.
+//! A resource type can declare part of its credit as *class-tagged*
+//! ([`ResourceType::classified_credit`]). The class is not part of the credit amounts. Each owner
+//! stores it in one field, and sends it with every grant or return of class-tagged credit.
 //!
 //! **Invariant.** All class-tagged credit of a resource has the same compatibility class, or has
 //! not been assigned one yet. An owner can change the class only if all of that credit is free
@@ -27,7 +27,7 @@
 //! has no effect.
 
 use super::walk::Walk;
-use super::{Asker, Owner, Waiting};
+use super::{Owner, Requester, Waiting};
 use crate::credit::{CompatibilityClass, Credit, Level};
 use crate::error::PeerMisbehaved;
 use crate::resource::ResourceType;
@@ -39,10 +39,10 @@ pub(crate) fn level_in<T: ResourceType>(
     class: Option<CompatibilityClass>,
     capital: &T::Credit,
 ) -> T::Level {
-    let (level, all) = (T::Level::of(credit), T::coloured(capital));
+    let (level, all) = (T::Level::of(credit), T::classified_credit(capital));
     let has_some = !all.is_empty() && !credit.restrict(&all).is_empty();
     match class {
-        Some(class) if has_some && !credit.covers(&all) => T::in_colour(level, class),
+        Some(class) if has_some && !credit.covers(&all) => T::in_class(level, class),
         Some(_) | None => level,
     }
 }
@@ -56,7 +56,7 @@ impl<T: ResourceType> Owner<T> {
 
     /// Returns `true` if any part of `credit` is subject to compatibility classes.
     fn is_classified(&self, credit: &T::Credit) -> bool {
-        let all = T::coloured(&self.capital);
+        let all = T::classified_credit(&self.capital);
         !all.is_empty() && !credit.restrict(&all).is_empty()
     }
 
@@ -69,12 +69,12 @@ impl<T: ResourceType> Owner<T> {
     /// Returns the amount needed to switch to the compatibility class of `ask`, which is `ask` plus
     /// all credit that the classes apply to. Returns `None` if no switch is needed.
     pub(super) fn widened(&self, ask: &T::Level) -> Option<T::Level> {
-        let asked = T::colour_of(ask)?;
+        let asked = T::class_of(ask)?;
         let is_other = match self.class {
             Some(known) => known != asked,
             None => self.has_classified(),
         };
-        is_other.then(|| ask.at_least(&T::Level::of(&T::coloured(&self.capital))))
+        is_other.then(|| ask.at_least(&T::Level::of(&T::classified_credit(&self.capital))))
     }
 
     /// Returns the amount needed to switch compatibility classes, like `widened`, but accounts for
@@ -87,10 +87,10 @@ impl<T: ResourceType> Owner<T> {
         item: &Waiting<T::Level>,
     ) -> Option<T::Level> {
         let wide = self.widened(&item.level)?;
-        let all = T::Level::of(&T::coloured(&self.capital));
+        let all = T::Level::of(&T::classified_credit(&self.capital));
         let left = T::Level::of(&self.borrowed).beyond(&walk.owed);
         let is_here_then = !left.only_where(&all).is_zero();
-        let has = || self.is_classified(&self.has_already(item.asker, item.group));
+        let has = || self.is_classified(&self.has_already(item.requester, item.group));
         (is_here_then || has()).then_some(wide)
     }
 
@@ -107,34 +107,34 @@ impl<T: ResourceType> Owner<T> {
         item: &Waiting<T::Level>,
         tail: &T::Level,
     ) -> bool {
-        match item.asker {
-            Asker::Convert(token) => {
+        match item.requester {
+            Requester::Convert(token) => {
                 let hold = self.holds.get(token);
                 hold.is_some_and(|hold| hold.group().is_none())
             }
-            Asker::Debtor(peer, _) => {
+            Requester::Debtor(peer, _) => {
                 tail.is_zero() && !self.is_classified(&walk.plan(self, peer).keep)
             }
-            Asker::Local(_) => item.group.is_none(),
+            Requester::Local(_) => item.group.is_none(),
         }
     }
 
     /// Switches to the compatibility class of `ask`. All credit that is subject to classes must be
     /// free here, and the caller must advance the fencing counter.
     pub(super) fn reclassify(&mut self, ask: &T::Level) {
-        self.class = T::colour_of(ask);
+        self.class = T::class_of(ask);
     }
 
     /// Returns `level`, the amount to request from the creditor, tagged with the compatibility
     /// class of `ask`. The tag is omitted if the classes apply to none of that credit.
     pub(super) fn with_class_of(&self, level: T::Level, ask: &T::Level) -> T::Level {
-        match T::colour_of(ask) {
+        match T::class_of(ask) {
             Some(class) => {
-                let all = T::Level::of(&T::coloured(&self.capital));
+                let all = T::Level::of(&T::classified_credit(&self.capital));
                 if level.only_where(&all).is_zero() {
                     level
                 } else {
-                    T::in_colour(level, class)
+                    T::in_class(level, class)
                 }
             }
             None => level,
@@ -185,7 +185,7 @@ impl<T: ResourceType> Owner<T> {
     }
 
     fn can_know_class(&self) -> bool {
-        let all = T::coloured(&self.capital);
+        let all = T::classified_credit(&self.capital);
         self.is_classified(&self.borrowed)
             && !self
                 .debtors

@@ -19,7 +19,7 @@ pub(super) struct Debtors<C> {
     /// Debtors that have a loan.
     loan_holders: Map<C>,
     /// Debtors without a loan. The next `balance` removes those that have no pending request.
-    askers: Option<Box<Askers<C>>>,
+    requesters: Option<Box<Requesters<C>>>,
     /// Debtors that have a loan and are still waiting for more fencing tokens.
     #[expect(
         clippy::box_collection,
@@ -30,13 +30,13 @@ pub(super) struct Debtors<C> {
 
 /// Debtors without a loan.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Askers<C> {
+struct Requesters<C> {
     debtors: Map<C>,
     /// Debtors whose loan has ended.
     ended: Vec<PeerId>,
 }
 
-impl<C> Default for Askers<C> {
+impl<C> Default for Requesters<C> {
     fn default() -> Self {
         Self {
             debtors: Map::new(),
@@ -49,7 +49,7 @@ impl<C: Credit> Debtors<C> {
     pub(super) const fn new() -> Self {
         Self {
             loan_holders: Map::new(),
-            askers: None,
+            requesters: None,
             owed: None,
         }
     }
@@ -87,29 +87,29 @@ impl<C: Credit> Debtors<C> {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.loan_holders.is_empty() && !self.has_askers()
+        self.loan_holders.is_empty() && !self.has_requesters()
     }
 
-    pub(super) fn has_askers(&self) -> bool {
-        self.askers.is_some()
+    pub(super) fn has_requesters(&self) -> bool {
+        self.requesters.is_some()
     }
 
     pub(super) fn get(&self, peer: PeerId) -> Option<&Debtor<C>> {
-        let asker = || self.askers.as_ref()?.debtors.get(&peer);
+        let requester = || self.requesters.as_ref()?.debtors.get(&peer);
         self.loan_holders
             .get(&peer)
-            .or_else(asker)
+            .or_else(requester)
             .map(|debtor| &**debtor)
     }
 
     /// Returns a mutable reference to a debtor. After opening or ending its loan, call
     /// [`place`](Self::place).
     pub(super) fn get_mut(&mut self, peer: PeerId) -> Option<&mut Debtor<C>> {
-        let asker = self
-            .askers
+        let requester = self
+            .requesters
             .as_mut()
-            .and_then(|askers| askers.debtors.get_mut(&peer));
-        let debtor = self.loan_holders.get_mut(&peer).or(asker);
+            .and_then(|requesters| requesters.debtors.get_mut(&peer));
+        let debtor = self.loan_holders.get_mut(&peer).or(requester);
         debtor.map(|debtor| &mut **debtor)
     }
 
@@ -120,9 +120,9 @@ impl<C: Credit> Debtors<C> {
     /// Returns the entry for `peer`, inserting one without a loan if necessary.
     pub(super) fn get_or_insert(&mut self, peer: PeerId, room: u64) -> &mut Debtor<C> {
         if !self.loan_holders.contains_key(&peer) {
-            let askers = self.askers.get_or_insert_default();
+            let requesters = self.requesters.get_or_insert_default();
             let new = || Box::new(Debtor::new(room));
-            return askers.debtors.entry(peer).or_insert_with(new);
+            return requesters.debtors.entry(peer).or_insert_with(new);
         }
         self.get_mut(peer).expect("the debtor has a loan")
     }
@@ -147,31 +147,31 @@ impl<C: Credit> Debtors<C> {
                 .remove(&peer)
                 .expect("its presence was checked above");
             self.pay_limit(peer);
-            let askers = self.askers.get_or_insert_default();
-            askers.debtors.insert(peer, debtor);
-            askers.ended.push(peer);
-        } else if let Some(askers) = &mut self.askers
-            && askers
+            let requesters = self.requesters.get_or_insert_default();
+            requesters.debtors.insert(peer, debtor);
+            requesters.ended.push(peer);
+        } else if let Some(requesters) = &mut self.requesters
+            && requesters
                 .debtors
                 .get(&peer)
                 .is_some_and(|debtor| debtor.id.is_some())
         {
-            let debtor = askers
+            let debtor = requesters
                 .debtors
                 .remove(&peer)
                 .expect("its presence was checked above");
             self.loan_holders.insert(peer, debtor);
-            self.drop_askers();
+            self.drop_requesters();
         }
     }
 
     /// Marks every debtor as having no loan. Call this after all loans have ended.
     pub(super) fn place_all(&mut self) {
-        let askers = self.askers.get_or_insert_default();
-        askers.ended.extend(self.loan_holders.keys());
-        askers.debtors.append(&mut self.loan_holders);
+        let requesters = self.requesters.get_or_insert_default();
+        requesters.ended.extend(self.loan_holders.keys());
+        requesters.debtors.append(&mut self.loan_holders);
         self.owed = None;
-        self.drop_askers();
+        self.drop_requesters();
     }
 
     /// Removes debtors that have neither a loan nor a pending request. `done` lists the debtors
@@ -182,28 +182,28 @@ impl<C: Credit> Debtors<C> {
         done: Option<Vec<PeerId>>,
         wants: impl Fn(PeerId) -> bool,
     ) {
-        let Some(askers) = &mut self.askers else {
+        let Some(requesters) = &mut self.requesters else {
             return;
         };
-        let ended = core::mem::take(&mut askers.ended);
+        let ended = core::mem::take(&mut requesters.ended);
         match done {
             Some(done) => {
                 for peer in done.into_iter().chain(ended).filter(|&peer| !wants(peer)) {
-                    askers.debtors.remove(&peer);
+                    requesters.debtors.remove(&peer);
                 }
             }
-            None => askers.debtors.retain(|&peer, _| wants(peer)),
+            None => requesters.debtors.retain(|&peer, _| wants(peer)),
         }
-        self.drop_askers();
+        self.drop_requesters();
     }
 
-    fn drop_askers(&mut self) {
+    fn drop_requesters(&mut self) {
         if self
-            .askers
+            .requesters
             .as_ref()
-            .is_some_and(|askers| askers.debtors.is_empty())
+            .is_some_and(|requesters| requesters.debtors.is_empty())
         {
-            self.askers = None;
+            self.requesters = None;
         }
     }
 
@@ -216,18 +216,21 @@ impl<C: Credit> Debtors<C> {
 
     /// Returns all debtors.
     pub(super) fn iter(&self) -> impl Iterator<Item = (PeerId, &Debtor<C>)> {
-        let askers = self.askers.iter().flat_map(|askers| &askers.debtors);
+        let requesters = self
+            .requesters
+            .iter()
+            .flat_map(|requesters| &requesters.debtors);
         self.loan_holders()
-            .chain(askers.map(|(&peer, debtor)| (peer, &**debtor)))
+            .chain(requesters.map(|(&peer, debtor)| (peer, &**debtor)))
     }
 
     /// Returns mutable references to all debtors. The caller must not open or end a loan.
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (PeerId, &mut Debtor<C>)> {
-        let askers = self
-            .askers
+        let requesters = self
+            .requesters
             .iter_mut()
-            .flat_map(|askers| &mut askers.debtors);
-        let all = self.loan_holders.iter_mut().chain(askers);
+            .flat_map(|requesters| &mut requesters.debtors);
+        let all = self.loan_holders.iter_mut().chain(requesters);
         all.map(|(&peer, debtor)| (peer, &mut **debtor))
     }
 }
@@ -248,11 +251,12 @@ impl<C: Credit> Debtors<C> {
             self.loan_holders.values().all(|debtor| has_loan(debtor)),
             "every loan holder must have a loan"
         );
-        let Some(askers) = &self.askers else {
+        let Some(requesters) = &self.requesters else {
             return;
         };
         assert!(
-            !askers.debtors.is_empty() && !askers.debtors.values().any(|debtor| has_loan(debtor)),
+            !requesters.debtors.is_empty()
+                && !requesters.debtors.values().any(|debtor| has_loan(debtor)),
             "a debtor with a loan is in the wrong map"
         );
     }

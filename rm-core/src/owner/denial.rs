@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::Owner;
 use super::hold_index::extent_of;
 use super::outage::CreditSource;
-use super::request::{Asker, Waiting};
+use super::request::{Requester, Waiting};
 use crate::credit::{Credit as _, Level as _};
 use crate::effect::{Effect, Effects, Undecided};
 use crate::error::Denied;
@@ -55,12 +55,12 @@ impl<T: ResourceType> Owner<T> {
         let level = wide.as_ref().unwrap_or(&item.level);
         let miss = level.beyond(&T::Level::of(&self.cached));
         let asks = (item.order, level);
-        let blockers = self.blockers(known, asks, &miss, item.asker.token());
+        let blockers = self.blockers(known, asks, &miss, item.requester.token());
         if is_conflict {
-            self.report_borrowers(&blockers, &miss, item.asker.debtor(), fx);
+            self.report_borrowers(&blockers, &miss, item.requester.debtor(), fx);
         }
-        let token = match item.asker {
-            Asker::Debtor(to, version) => {
+        let token = match item.requester {
+            Requester::Debtor(to, version) => {
                 fx.send(
                     to,
                     Message::Deny {
@@ -72,7 +72,7 @@ impl<T: ResourceType> Owner<T> {
                 );
                 return;
             }
-            Asker::Convert(token) | Asker::Local(token) => token,
+            Requester::Convert(token) | Requester::Local(token) => token,
         };
         let ahead = self.waiting.ahead_of(item.order);
         let why = match why {
@@ -98,7 +98,7 @@ impl<T: ResourceType> Owner<T> {
         &self,
         known: &Blockers,
         miss: &T::Level,
-        asker: Option<PeerId>,
+        requester: Option<PeerId>,
         fx: &mut Effects<T>,
     ) {
         if known.iter().any(|one| one.kind == BlockerKind::Holder) {
@@ -107,7 +107,7 @@ impl<T: ResourceType> Owner<T> {
         let others = self
             .debtors
             .loan_holders()
-            .filter(|(peer, debtor)| Some(*peer) != asker && debtor.absent.is_none());
+            .filter(|(peer, debtor)| Some(*peer) != requester && debtor.absent.is_none());
         let blocking = others.filter(|(_, debtor)| !miss.draw(&debtor.loan).is_empty());
         for (peer, _) in blocking.take(BLOCKERS_MAX) {
             fx.borrowed_by(peer);

@@ -24,7 +24,7 @@ impl<T: ResourceType> Owner<T> {
         self.is_quiet()
             && self.widened(ask).is_none()
             && ask.draw_all(&self.cached).is_some_and(|credit| {
-                !self.ticks(&credit) || self.fast_path_fence_bound() > self.fence.now()
+                !self.advances_fence(&credit) || self.fast_path_fence_bound() > self.fence.now()
             })
     }
 
@@ -64,7 +64,7 @@ impl<T: ResourceType> Owner<T> {
         let taken = need.draw_all(&self.cached)?;
         let all = sum(&hold.credit, &taken);
         let credit = to.draw(&all);
-        let ticks = self.ticks(&credit);
+        let ticks = self.advances_fence(&credit);
         if ticks && !self.fence.has_room() {
             return None;
         }

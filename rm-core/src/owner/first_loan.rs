@@ -40,7 +40,7 @@ impl<T: ResourceType> Owner<T> {
         let lends = self.is_root()
             && T::LENDING == Lending::Loaned
             && self.settings.wants_per_debtor_max > 0;
-        let has_class = self.class.is_some() || T::colour_of(&want.level).is_some();
+        let has_class = self.class.is_some() || T::class_of(&want.level).is_some();
         if !lends
             || has_class
             || !self.is_idle()

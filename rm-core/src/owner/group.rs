@@ -12,7 +12,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Asker, Owner, Waiting, sum};
+use super::{Owner, Requester, Waiting, sum};
 use crate::credit::Credit;
 use crate::effect::Effects;
 use crate::id::{Class, GroupId, Token};
@@ -27,10 +27,10 @@ impl<T: ResourceType> Owner<T> {
 
     /// Returns the credit that a local request already has: the hold being converted, or its
     /// group's hold.
-    pub(super) fn has_already(&self, asker: Asker, group: Option<GroupId>) -> T::Credit {
-        let own = match asker {
-            Asker::Convert(token) => self.holds.get(token),
-            Asker::Debtor(..) | Asker::Local(_) => None,
+    pub(super) fn has_already(&self, requester: Requester, group: Option<GroupId>) -> T::Credit {
+        let own = match requester {
+            Requester::Convert(token) => self.holds.get(token),
+            Requester::Debtor(..) | Requester::Local(_) => None,
         };
         match (own.and_then(|hold| hold.group()).or(group), own) {
             (Some(group), _) => self.held_by(group),
@@ -41,9 +41,9 @@ impl<T: ResourceType> Owner<T> {
 
     /// Returns the group that a waiting request belongs to.
     pub(super) fn group_of(&self, item: &Waiting<T::Level>) -> Option<GroupId> {
-        match item.asker {
-            Asker::Convert(token) => self.holds.get(token)?.group(),
-            Asker::Debtor(..) | Asker::Local(_) => item.group,
+        match item.requester {
+            Requester::Convert(token) => self.holds.get(token)?.group(),
+            Requester::Debtor(..) | Requester::Local(_) => item.group,
         }
     }
 

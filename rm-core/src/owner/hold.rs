@@ -32,12 +32,12 @@ pub struct Hold<C> {
     /// A human-readable description of the holder.
     pub note: Option<Arc<Note>>,
     generation: u32,
-    ties: Option<Box<Ties<C>>>,
+    ties: Option<Box<HoldExtras<C>>>,
 }
 
 /// Rarely used attributes of a hold. A hold taken directly from the cache has none.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Ties<C> {
+pub(super) struct HoldExtras<C> {
     /// The hold's group, and the credit that this member requested. Together, the members hold the
     /// smallest credit that covers all of their requests.
     pub(super) group: Option<(GroupId, C)>,
@@ -49,7 +49,7 @@ pub(super) struct Ties<C> {
     pub(super) overdue_at: Option<Time>,
 }
 
-impl<C: Credit> Ties<C> {
+impl<C: Credit> HoldExtras<C> {
     pub(super) fn none() -> Self {
         Self {
             group: None,
@@ -60,7 +60,7 @@ impl<C: Credit> Ties<C> {
     }
 }
 
-impl<C: Credit> Ties<C> {
+impl<C: Credit> HoldExtras<C> {
     /// Returns the attributes for a part that is split off the hold.
     fn of_part(&self, part: &C) -> Self {
         let Self {
@@ -161,12 +161,13 @@ impl<C: Credit> Hold<C> {
         )
     }
 
-    pub(super) fn ties(&self) -> Option<&Ties<C>> {
+    pub(super) fn ties(&self) -> Option<&HoldExtras<C>> {
         self.ties.as_deref()
     }
 
-    pub(super) fn ties_mut(&mut self) -> &mut Ties<C> {
-        self.ties.get_or_insert_with(|| Box::new(Ties::none()))
+    pub(super) fn ties_mut(&mut self) -> &mut HoldExtras<C> {
+        self.ties
+            .get_or_insert_with(|| Box::new(HoldExtras::none()))
     }
 }
 

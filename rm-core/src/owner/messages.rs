@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use super::value::check_size;
 use super::{
-    Asker, Decides, LoanName, Owner, PendingWant, RecallStep, STEPS_MAX, Upstream, Waiting, sum,
+    BalanceNeed, LoanName, Owner, PendingWant, RecallStep, Requester, STEPS_MAX, Upstream, Waiting,
+    sum,
 };
 use crate::access::Access;
 use crate::credit::{CompatibilityClass, Credit, Level};
@@ -115,20 +116,20 @@ impl<T: ResourceType> Owner<T> {
             } => {
                 self.on_return(from, loan, &delta, (fence, value, class))?;
                 self.return_revoked(fx);
-                if self.after_return(now, from) == Decides::Nothing {
+                if self.after_return(now, from) == BalanceNeed::Unneeded {
                     return Ok(());
                 }
             }
             Message::Revoke { loan, reason } => self.on_revoke(loan, &reason, fx),
             Message::Unclaimed { epoch, old, why } => self.on_unclaimed((epoch, old), why, fx),
             Message::Unwant { order } => {
-                if self.on_unwant(from, order) == Decides::Nothing {
+                if self.on_unwant(from, order) == BalanceNeed::Unneeded {
                     self.decide_nothing(now);
                     return Ok(());
                 }
             }
             Message::Want(want) => {
-                if self.on_want(now, (from, may_have), want, fx) == Decides::Nothing {
+                if self.on_want(now, (from, may_have), want, fx) == BalanceNeed::Unneeded {
                     self.decide_nothing(now);
                     return Ok(());
                 }
@@ -144,7 +145,7 @@ impl<T: ResourceType> Owner<T> {
         (from, may_have): (PeerId, Access),
         want: Want<T::Level>,
         fx: &mut Effects<T>,
-    ) -> Decides {
+    ) -> BalanceNeed {
         let Want {
             order,
             version,
@@ -155,7 +156,8 @@ impl<T: ResourceType> Owner<T> {
         } = want;
         self.drop_moved_want(from, order, fx);
         let place = self.waiting.find(order);
-        let is_foreign = place.is_ok_and(|index| self.waiting[index].asker.debtor() != Some(from));
+        let is_foreign =
+            place.is_ok_and(|index| self.waiting[index].requester.debtor() != Some(from));
         let is_over_limit =
             place.is_err() && self.waiting.wants_of(from) >= self.settings.wants_per_debtor_max;
         let is_bad = is_foreign || is_over_limit || level.is_zero() || !self.is_possible(&level);
@@ -175,13 +177,13 @@ impl<T: ResourceType> Owner<T> {
                     blockers,
                 },
             );
-            return Decides::Anything;
+            return BalanceNeed::Needed;
         }
         let debtor = self.debtors.get_or_insert(from, self.settings.fence_room);
         debtor.may_have = may_have;
         self.note_use(&level);
         self.lift_bars(order);
-        let asker = Asker::Debtor(from, version);
+        let requester = Requester::Debtor(from, version);
         let deadline = deadline.map(|left| now.after(left));
         let mut waiting = match place {
             Ok(index) => self.waiting.remove(index),
@@ -190,13 +192,13 @@ impl<T: ResourceType> Owner<T> {
                 ..Waiting::new(
                     now,
                     order,
-                    asker,
+                    requester,
                     level.clone(),
                     try_only.then_some(self.settings.try_limit),
                 )
             }),
         };
-        waiting.asker = asker;
+        waiting.requester = requester;
         waiting.level = level;
         if waiting.overtime.is_none() {
             waiting.deadline = deadline;
@@ -204,26 +206,26 @@ impl<T: ResourceType> Owner<T> {
         waiting.denied_above = false;
         if place.is_err() && self.joins_tail(&waiting) {
             self.join_tail(waiting, fx);
-            return Decides::Nothing;
+            return BalanceNeed::Unneeded;
         }
         self.waiting.insert(waiting);
-        Decides::Anything
+        BalanceNeed::Needed
     }
 
-    fn on_unwant(&mut self, from: PeerId, order: Order) -> Decides {
+    fn on_unwant(&mut self, from: PeerId, order: Order) -> BalanceNeed {
         let Ok(index) = self.waiting.find(order) else {
-            return Decides::Anything;
+            return BalanceNeed::Needed;
         };
-        let asker = self.waiting[index].asker;
-        if asker.debtor() != Some(from) {
-            return Decides::Anything;
+        let requester = self.waiting[index].requester;
+        if requester.debtor() != Some(from) {
+            return BalanceNeed::Needed;
         }
-        let is_in_tail = self.waiting.is_in_tail(order, asker);
+        let is_in_tail = self.waiting.is_in_tail(order, requester);
         self.waiting.remove(index);
         if is_in_tail {
-            Decides::Nothing
+            BalanceNeed::Unneeded
         } else {
-            Decides::Anything
+            BalanceNeed::Needed
         }
     }
 
@@ -293,15 +295,15 @@ impl<T: ResourceType> Owner<T> {
     }
 
     /// Decides whether `balance` must run after the debtor `from` has returned credit.
-    fn after_return(&mut self, now: Time, from: PeerId) -> Decides {
+    fn after_return(&mut self, now: Time, from: PeerId) -> BalanceNeed {
         if self.is_collecting(from) {
             self.waiting.reserve_for_first();
             if cfg!(debug_assertions) {
                 self.check_nothing_to_decide(now);
             }
-            Decides::Nothing
+            BalanceNeed::Unneeded
         } else {
-            Decides::Anything
+            BalanceNeed::Needed
         }
     }
 
@@ -316,11 +318,11 @@ impl<T: ResourceType> Owner<T> {
         let Some(oldest) = self.waiting.first() else {
             return false;
         };
-        let has = match oldest.asker {
-            Asker::Convert(_) | Asker::Local(_) => {
-                Some(self.has_already(oldest.asker, oldest.group))
+        let has = match oldest.requester {
+            Requester::Convert(_) | Requester::Local(_) => {
+                Some(self.has_already(oldest.requester, oldest.group))
             }
-            Asker::Debtor(peer, _) => {
+            Requester::Debtor(peer, _) => {
                 // `balance` must still run if the debtor behind the oldest request is unresponsive,
                 // because nothing is reserved for it. It must also run if that debtor made this
                 // return, and so lacks more than before, or has a second request that may need the
@@ -413,13 +415,13 @@ impl<T: ResourceType> Owner<T> {
         blockers: Blockers,
         fx: &mut Effects<T>,
     ) {
-        let is_inquiry = |item: &Waiting<_>| item.overtime == Some(version);
+        let is_query = |item: &Waiting<_>| item.overtime == Some(version);
         let why = match self.wants.iter().position(|w| w.order == order) {
             Some(index) if self.wants[index].version == version => {
                 self.wants.remove(index);
                 why
             }
-            None if (self.waiting.find(order)).is_ok_and(|at| is_inquiry(&self.waiting[at])) => {
+            None if (self.waiting.find(order)).is_ok_and(|at| is_query(&self.waiting[at])) => {
                 Refusal::Deadline
             }
             // The denial refers to an older version of the request.

@@ -47,7 +47,6 @@ mod denial;
 mod fast_path;
 mod first_loan;
 mod group;
-mod handover;
 mod hold;
 mod hold_index;
 mod intervals;
@@ -59,6 +58,7 @@ mod parking;
 mod queue;
 mod recall;
 mod relay;
+mod relay_restart;
 mod request;
 mod revoke;
 mod sessions;
@@ -80,11 +80,11 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use self::adaptive::Learned;
+use self::adaptive::UsagePattern;
 use self::batch::InputBatch;
 #[cfg(feature = "testing")]
 pub(crate) use self::blockers::OwnerBlockers;
-pub(crate) use self::blockers::{AskedFrom, Blocked};
+pub(crate) use self::blockers::{Blocked, QueryOrigin};
 use self::claim::Orphan;
 pub(crate) use self::compact::{CompactHold, CompactOwner};
 pub(crate) use self::compatibility::level_in;
@@ -95,8 +95,8 @@ use self::hold::Holds;
 pub use self::messages::Origin;
 pub(crate) use self::outage::CreditorHealth;
 use self::queue::WaitQueue;
-use self::request::{Asker, Waiting};
 pub use self::request::{Conversion, Request, WaitingView};
+use self::request::{Requester, Waiting};
 pub use self::settings::Settings;
 use self::takeover::{RootTerm, Succession};
 use self::value::KnownValue;
@@ -124,7 +124,7 @@ pub struct Owner<T: ResourceType> {
     settings: Arc<Settings>,
     policy: Policy,
     /// The usage pattern learned by the adaptive policy.
-    learned: Learned,
+    learned: UsagePattern,
     capital: T::Credit,
     /// The credit lent by the creditor. At the root, this is the resource's total credit.
     borrowed: T::Credit,
@@ -287,11 +287,11 @@ struct PendingWant<L> {
 
 /// Whether an input requires `balance` to run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Decides {
+enum BalanceNeed {
     /// The input may have made a decision possible.
-    Anything,
+    Needed,
     /// The input has not made any decision possible.
-    Nothing,
+    Unneeded,
 }
 
 /// What to do with cached credit that no request is waiting for.
@@ -355,7 +355,7 @@ impl<T: ResourceType> Owner<T> {
         Self {
             policy: settings.policy,
             settings,
-            learned: Learned::default(),
+            learned: UsagePattern::default(),
             capital,
             borrowed: T::Credit::empty(),
             cached: T::Credit::empty(),
@@ -570,8 +570,8 @@ impl<T: ResourceType> Owner<T> {
 
     /// Returns `true` if a hold on the credit `held` advances the fencing counter. Consumable
     /// credit never does, because each unit is held only once and its holds cannot conflict.
-    fn ticks(&self, held: &T::Credit) -> bool {
-        T::LENDING == Lending::Loaned && T::ticks(held, &self.capital)
+    fn advances_fence(&self, held: &T::Credit) -> bool {
+        T::LENDING == Lending::Loaned && T::advances_fence(held, &self.capital)
     }
 
     /// Returns the next time at which [`on_deadline`](Self::on_deadline) must be called.

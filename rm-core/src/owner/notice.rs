@@ -28,7 +28,7 @@ use crate::time::Time;
 
 /// The credit that a waiting request, or the creditor's recall, still lacks after a pass over the
 /// queue.
-pub(super) struct Missed<L> {
+pub(super) struct Shortfall<L> {
     pub(super) order: Order,
     pub(super) level: L,
     pub(super) note: Option<Arc<Note>>,
@@ -38,7 +38,7 @@ pub(super) struct Missed<L> {
     pub(super) group: Option<GroupId>,
 }
 
-impl<L> Missed<L> {
+impl<L> Shortfall<L> {
     /// Returns `true` if the request can wait for a hold with this token and group.
     fn may_wait_for(&self, token: Option<Token>, group: Option<GroupId>) -> bool {
         let is_own = token.is_some() && self.converts == token;
@@ -51,7 +51,7 @@ impl<T: ResourceType> Owner<T> {
     pub(super) fn notify_holders(
         &mut self,
         now: Time,
-        missed: &[Missed<T::Level>],
+        missed: &[Shortfall<T::Level>],
         fx: &mut Effects<T>,
     ) {
         if missed.is_empty() && !self.is_wanted {
@@ -69,7 +69,7 @@ impl<T: ResourceType> Owner<T> {
             let pairs = missed.iter().zip(&extents);
             pairs.filter_map(move |(one, at)| (at.0 <= last && first <= at.1).then_some(one))
         };
-        let is_kin = |one: &Missed<_>| one.converts.is_some() || one.group.is_some();
+        let is_kin = |one: &Shortfall<_>| one.converts.is_some() || one.group.is_some();
         let has_kin = missed.iter().any(is_kin);
         let wanted_of = |token: Option<Token>, hold: &Hold<T::Credit>| {
             if !has_kin {
@@ -87,7 +87,7 @@ impl<T: ResourceType> Owner<T> {
                 continue;
             };
             let group = hold.group();
-            let is_other = |one: &&Missed<T::Level>| one.may_wait_for(Some(token), group);
+            let is_other = |one: &&Shortfall<T::Level>| one.may_wait_for(Some(token), group);
             let (asked, wanted) = (hold.asked(), wanted_of(Some(token), hold));
             let told = hold.ties().map(|ties| &ties.told);
             if told.is_none() && wanted.is_empty() {
@@ -97,7 +97,7 @@ impl<T: ResourceType> Owner<T> {
             if told == Some(&wanted) {
                 continue;
             }
-            let is_news = |one: &&Missed<T::Level>| {
+            let is_news = |one: &&Shortfall<T::Level>| {
                 let part = one.level.draw(asked);
                 !part.is_empty() && !told.is_some_and(|told| told.covers(&part))
             };
@@ -127,7 +127,7 @@ impl<T: ResourceType> Owner<T> {
     /// returns the contended part of a hold that is not being converted.
     fn holds_to_notify(
         &mut self,
-        missed: &[Missed<T::Level>],
+        missed: &[Shortfall<T::Level>],
         extents: &[Extent],
         wanted_of: impl Fn(&Hold<T::Credit>) -> T::Credit,
     ) -> SmallVec<[Token; 4]> {

@@ -33,7 +33,7 @@ impl<T: ResourceType> Owner<T> {
             return false;
         }
         let all = T::Level::of(&self.capital);
-        let loan = item.asker.debtor().and_then(|peer| self.loan(peer));
+        let loan = item.requester.debtor().and_then(|peer| self.loan(peer));
         let has_large_loan = loan.is_some_and(is_fragmented);
         if is_fragmented(&walk.keep_total) || is_fragmented(&self.borrowed) || has_large_loan {
             return item.level.reaches(&all);
@@ -52,7 +52,7 @@ impl<T: ResourceType> Owner<T> {
         busy: &[PeerId],
         scope: &T::Level,
     ) -> T::Level {
-        let reach = walk.reach(self, item.asker.debtor(), busy, scope);
+        let reach = walk.reach(self, item.requester.debtor(), busy, scope);
         let pot = T::Level::of(&have.raise(&reach, &self.capital));
         if self.is_root() || item.denied_above {
             return pot;

@@ -11,7 +11,7 @@
 
 use core::time::Duration;
 
-use super::{Asker, Owner, Waiting};
+use super::{Owner, Requester, Waiting};
 use crate::credit::Level;
 use crate::effect::{Effects, Undecided};
 use crate::id::{Class, Version};
@@ -54,9 +54,9 @@ impl<T: ResourceType> Owner<T> {
     fn own_source(&self, item: &Waiting<T::Level>) -> CreditSource {
         let wide = self.widened(&item.level);
         let level = wide.as_ref().unwrap_or(&item.level);
-        let has = match item.asker {
-            Asker::Debtor(peer, _) => self.loan(peer).map(T::Level::of),
-            asker => Some(T::Level::of(&self.has_already(asker, item.group))),
+        let has = match item.requester {
+            Requester::Debtor(peer, _) => self.loan(peer).map(T::Level::of),
+            requester => Some(T::Level::of(&self.has_already(requester, item.group))),
         };
         let mut miss = level.beyond(&T::Level::of(&self.cached));
         if let Some(has) = has {
@@ -91,7 +91,7 @@ impl<T: ResourceType> Owner<T> {
         item: &Waiting<T::Level>,
         source: CreditSource,
     ) -> Option<Undecided> {
-        if self.is_inactive() || (item.asker.debtor().is_some() && !self.may_lend()) {
+        if self.is_inactive() || (item.requester.debtor().is_some() && !self.may_lend()) {
             return Some(Undecided::Stalled);
         }
         // A read of the value is answered with a denial.
@@ -116,8 +116,8 @@ impl<T: ResourceType> Owner<T> {
     ) -> bool {
         let limit = self.settings.answer_limit;
         // A local `try` has already waited longer than its creditor. A timeout of zero never waits.
-        let is_final =
-            item.asker.debtor().is_none() && (item.try_only || item.deadline == Some(item.since));
+        let is_final = item.requester.debtor().is_none()
+            && (item.try_only || item.deadline == Some(item.since));
         if limit.is_zero() || is_final || item.overtime.is_some() {
             return false;
         }

@@ -19,7 +19,7 @@ use std::hash::DefaultHasher;
 
 use hashbrown::HashTable;
 
-use super::request::{Asker, Waiting};
+use super::request::{Requester, Waiting};
 use crate::id::{Class, Order};
 
 /// Maximum number of local requests for the same amount that take part in a pass over the queue.
@@ -141,7 +141,7 @@ impl<L: Clone + Eq + Hash> Parking<L> {
 
 /// Returns `true` if the request is of a kind that can be parked.
 pub(super) const fn may_park<L>(item: &Waiting<L>) -> bool {
-    matches!(item.asker, Asker::Local(_))
+    matches!(item.requester, Requester::Local(_))
         && !item.try_only
         && !item.is_empty
         && (item.group.is_none() || matches!(item.order.class, Class::New))

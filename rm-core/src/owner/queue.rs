@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use smallvec::SmallVec;
 
 use super::parking::{Parking, UNPARKED_MAX, may_park};
-use super::{Asker, Waiting};
+use super::{Requester, Waiting};
 use crate::id::{Class, GroupId, Order, PeerId, Token};
 use crate::time::Time;
 
@@ -69,15 +69,15 @@ pub(super) struct Tail {
 impl Index {
     fn add<L>(&mut self, item: &Waiting<L>) {
         self.count += 1;
-        match item.asker {
-            Asker::Convert(token) | Asker::Local(token) => {
+        match item.requester {
+            Requester::Convert(token) | Requester::Local(token) => {
                 let slot = token.index as usize;
                 if self.tokens.len() <= slot {
                     self.tokens.resize(slot + 1, None);
                 }
                 self.tokens[slot] = Some((token.generation, item.order));
             }
-            Asker::Debtor(peer, _) => {
+            Requester::Debtor(peer, _) => {
                 let wants = self.debtors.entry(peer).or_default();
                 let place = wants.partition_point(|order| *order < item.order);
                 wants.insert(place, item.order);
@@ -93,9 +93,11 @@ impl Index {
 
     fn remove<L>(&mut self, item: &Waiting<L>) {
         self.count -= 1;
-        match item.asker {
-            Asker::Convert(token) | Asker::Local(token) => self.tokens[token.index as usize] = None,
-            Asker::Debtor(peer, _) => {
+        match item.requester {
+            Requester::Convert(token) | Requester::Local(token) => {
+                self.tokens[token.index as usize] = None
+            }
+            Requester::Debtor(peer, _) => {
                 let wants = self
                     .debtors
                     .get_mut(&peer)
@@ -265,7 +267,7 @@ impl<L: Clone + Eq + Hash> WaitQueue<L> {
                 let taken = wants.into_iter().filter_map(|order| self.take(order));
                 taken.collect()
             }
-            None => self.extract(|item| item.asker.debtor() == Some(peer)),
+            None => self.extract(|item| item.requester.debtor() == Some(peer)),
         }
     }
 
@@ -312,7 +314,7 @@ impl<L: Clone + Eq + Hash> WaitQueue<L> {
             }
             None => {
                 let mut items = self.iter();
-                let item = items.find(|item| item.asker.token() == Some(token));
+                let item = items.find(|item| item.requester.token() == Some(token));
                 item.map(|item| item.order)
             }
         }
@@ -323,7 +325,9 @@ impl<L: Clone + Eq + Hash> WaitQueue<L> {
         match &self.index {
             Some(index) => index.debtors.get(&peer).map_or(0, SmallVec::len),
             None => {
-                let wants = self.iter().filter(|item| item.asker.debtor() == Some(peer));
+                let wants = self
+                    .iter()
+                    .filter(|item| item.requester.debtor() == Some(peer));
                 wants.count()
             }
         }
@@ -380,7 +384,10 @@ impl<L: Clone + Eq + Hash> WaitQueue<L> {
     pub(super) fn local_len(&self) -> usize {
         match &self.index {
             Some(index) => self.len() - index.debtors.values().map(SmallVec::len).sum::<usize>(),
-            None => self.iter().filter_map(|item| item.asker.token()).count(),
+            None => self
+                .iter()
+                .filter_map(|item| item.requester.token())
+                .count(),
         }
     }
 
@@ -408,19 +415,19 @@ impl<L: Clone + Eq + Hash> WaitQueue<L> {
 
     /// Returns `true` if a request with this ordering key and requester would be too far back in
     /// the queue to make progress.
-    pub(super) fn is_in_tail(&self, order: Order, asker: Asker) -> bool {
+    pub(super) fn is_in_tail(&self, order: Order, requester: Requester) -> bool {
         let tail = self.index.as_ref().and_then(|index| index.tail.as_ref());
         tail.is_some_and(|tail| {
-            let is_served_beside = |peer| tail.reserved_for.contains(&peer);
+            let is_served_alongside = |peer| tail.reserved_for.contains(&peer);
             order.class == Class::New
                 && order > tail.after
-                && !asker.debtor().is_some_and(is_served_beside)
+                && !requester.debtor().is_some_and(is_served_alongside)
         })
     }
 
     /// Records that newly arrived credit is reserved for the oldest request.
     pub(super) fn reserve_for_first(&mut self) {
-        let debtor = self.first().and_then(|first| first.asker.debtor());
+        let debtor = self.first().and_then(|first| first.requester.debtor());
         let tail = self.index.as_mut().and_then(|index| index.tail.as_mut());
         if let (Some(peer), Some(tail)) = (debtor, tail)
             && !tail.reserved_for.contains(&peer)

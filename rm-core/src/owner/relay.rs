@@ -5,7 +5,7 @@
 //! that credit, and recalls the loans that are idle. Only the debtors that use the credit then
 //! depend on that lease.
 
-use super::walk::{Asking, Walk};
+use super::walk::{RecallCause, Walk};
 use super::{Owner, RecallStep, Spare};
 use crate::effect::Effects;
 use crate::error::LostReason;
@@ -51,7 +51,7 @@ impl<T: ResourceType> Owner<T> {
         let order = self.last_order();
         // The entries of a recall must be sorted, and the creditor may be a relay that withholds.
         if steps.last().is_none_or(|last| last.step.order < order) {
-            let asking = Asking {
+            let asking = RecallCause {
                 debtor: None,
                 order,
                 try_only: true,
@@ -66,7 +66,7 @@ impl<T: ResourceType> Owner<T> {
     /// keeps its order when its client moves from a failed relay to another one.
     pub(super) fn drop_moved_want(&mut self, from: PeerId, order: Order, fx: &mut Effects<T>) {
         let place = self.waiting.find(order).ok();
-        let former = place.and_then(|index| self.waiting[index].asker.debtor());
+        let former = place.and_then(|index| self.waiting[index].requester.debtor());
         if former.is_some_and(|peer| peer != from && self.debtors[peer].unresponsive)
             && let Some(stale) = self.waiting.take(order)
         {

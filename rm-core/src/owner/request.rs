@@ -91,7 +91,7 @@ pub(super) struct Waiting<L> {
     pub(super) order: Order,
     /// The time at which the request arrived here, for diagnostics.
     pub(super) since: Time,
-    pub(super) asker: Asker,
+    pub(super) requester: Requester,
     /// For a debtor's request, the amount that its loan must reach. For a local request, the total
     /// amount that it will hold.
     pub(super) level: L,
@@ -124,14 +124,14 @@ impl<L> Waiting<L> {
     pub(super) fn new(
         now: Time,
         order: Order,
-        asker: Asker,
+        requester: Requester,
         level: L,
         try_limit: Option<Duration>,
     ) -> Self {
         Self {
             order,
             since: now,
-            asker,
+            requester,
             level,
             is_empty: false,
             try_only: try_limit.is_some(),
@@ -150,7 +150,7 @@ impl<L> Waiting<L> {
 
 /// The requester of a queued request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Asker {
+pub(super) enum Requester {
     /// A local holder that is converting its hold.
     Convert(Token),
     /// A debtor, with the version number of its request.
@@ -159,7 +159,7 @@ pub(super) enum Asker {
     Local(Token),
 }
 
-impl Asker {
+impl Requester {
     pub(super) const fn debtor(self) -> Option<PeerId> {
         match self {
             Self::Debtor(peer, _) => Some(peer),
@@ -180,8 +180,8 @@ impl<L> Waiting<L> {
         WaitingView {
             since: self.since,
             order: self.order,
-            token: self.asker.token(),
-            debtor: self.asker.debtor(),
+            token: self.requester.token(),
+            debtor: self.requester.debtor(),
             level: &self.level,
             try_only: self.try_only,
             note: self.note.as_ref(),
@@ -192,8 +192,8 @@ impl<L> Waiting<L> {
     pub(super) const fn is_overtaking_try(&self) -> bool {
         self.try_only
             && matches!(
-                (self.asker, self.order.class),
-                (Asker::Convert(_), Class::New)
+                (self.requester, self.order.class),
+                (Requester::Convert(_), Class::New)
             )
     }
 

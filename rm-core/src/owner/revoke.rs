@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use smallvec::smallvec;
 
-use super::{Asker, Owner, Spare, Waiting};
+use super::{Owner, Requester, Spare, Waiting};
 use crate::access::{Access, Allowance, Forbidden};
 use crate::credit::{Credit, Level as _};
 use crate::effect::{Effect, Effects};
@@ -66,14 +66,16 @@ impl<T: ResourceType> Owner<T> {
             }
         }
         let refused = |waiting: &Waiting<T::Level>| {
-            let allowance = allowed.get(&waiting.asker.debtor()?)?;
+            let allowance = allowed.get(&waiting.requester.debtor()?)?;
             allowance
                 .check(T::access(&waiting.level, &self.capital))
                 .err()
         };
         let over = self.waiting.extract(|waiting| refused(waiting).is_some());
         for waiting in over {
-            if let (Asker::Debtor(peer, version), Some(why)) = (waiting.asker, refused(&waiting)) {
+            if let (Requester::Debtor(peer, version), Some(why)) =
+                (waiting.requester, refused(&waiting))
+            {
                 let denial = Message::Deny {
                     order: waiting.order,
                     version,
@@ -134,7 +136,7 @@ impl<T: ResourceType> Owner<T> {
     /// the debtor could have issued.
     pub(super) fn close_loan(&mut self, peer: PeerId) {
         let (loan, limit) = self.end_loan(peer);
-        if T::may_tick(&loan, &self.capital) {
+        if T::may_advance_fence(&loan, &self.capital) {
             self.fence.observe(limit);
         }
         if Self::may_write(&loan, &self.capital) {

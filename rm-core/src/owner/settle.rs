@@ -394,12 +394,12 @@ impl<T: ResourceType> Owner<T> {
             && (self.fence.is_low()
                 || self.last_loan.counter > LOANS_LOW
                 || self.debtors.owes_limits()
-                || self.is_used_up())
+                || self.is_exhausted())
     }
 
     /// Returns `true` if this epoch's consumable credit is running low or cannot satisfy a waiting
     /// request.
-    fn is_used_up(&self) -> bool {
+    fn is_exhausted(&self) -> bool {
         if T::LENDING == Lending::Loaned {
             return false;
         }

@@ -21,8 +21,8 @@
 //!
 //! **Cancellation.** A graceful shutdown cannot be canceled.
 
-use super::notice::Missed;
-use super::walk::{Asking, Walk};
+use super::notice::Shortfall;
+use super::walk::{RecallCause, Walk};
 use super::{Owner, RecallStep, Spare, sum};
 use crate::credit::{Credit as _, Level as _};
 use crate::effect::Effects;
@@ -99,7 +99,7 @@ impl<T: ResourceType> Owner<T> {
             let held = holds.fold(T::Credit::empty(), |held, (_, hold)| {
                 sum(&held, &hold.credit)
             });
-            walk.note_missed(Missed {
+            walk.note_missed(Shortfall {
                 order,
                 level: T::Level::of(&held),
                 note: None,
@@ -110,7 +110,7 @@ impl<T: ResourceType> Owner<T> {
         let Some(order) = behind(order, steps) else {
             return;
         };
-        let asking = Asking {
+        let asking = RecallCause {
             debtor: None,
             order,
             try_only: false,

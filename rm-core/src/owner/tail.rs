@@ -98,13 +98,13 @@ impl<T: ResourceType> Owner<T> {
     /// Returns `true` if a new request would be too far back in the queue to make progress.
     pub(super) fn joins_tail(&self, item: &Waiting<T::Level>) -> bool {
         let hears = item
-            .asker
+            .requester
             .debtor()
             .is_none_or(|peer| !self.debtors[peer].cannot_accept_grants());
         hears
             && item.group.is_none()
             && !item.is_empty
-            && self.waiting.is_in_tail(item.order, item.asker)
+            && self.waiting.is_in_tail(item.order, item.requester)
     }
 
     /// Queues a request that is too far back to make progress. A `try` request is denied instead.

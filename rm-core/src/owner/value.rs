@@ -113,8 +113,8 @@ impl<T: ResourceType> Owner<T> {
     /// Returns the value to report to the requests that are blocked by `hold`. Returns `None`
     /// unless `hold` is a writer and the type allows readers alongside a writer.
     pub(super) fn value_for_blocked(&self, hold: &T::Credit) -> Option<Arc<Value>> {
-        let has_readers_beside = T::written_with(&self.capital) != self.capital;
-        if !has_readers_beside || !Self::may_write(hold, &self.capital) {
+        let has_other_readers = T::written_with(&self.capital) != self.capital;
+        if !has_other_readers || !Self::may_write(hold, &self.capital) {
             return None;
         }
         let value = self.value().cloned();

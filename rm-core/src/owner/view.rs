@@ -12,7 +12,7 @@
 use core::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use super::{Asker, Debtor, Owner, PendingWant, RecallStep, Step, Upstream, Waiting};
+use super::{Debtor, Owner, PendingWant, RecallStep, Requester, Step, Upstream, Waiting};
 use crate::id::{LoanId, Order, PeerId, Version};
 use crate::policy::Policy;
 use crate::resource::ResourceType;
@@ -102,9 +102,9 @@ impl<T: ResourceType> Owner<T> {
     pub(crate) fn debtors_wants(&self) -> impl Iterator<Item = (PeerId, Order, Version)> {
         self.waiting
             .iter()
-            .filter_map(|waiting| match waiting.asker {
-                Asker::Debtor(peer, version) => Some((peer, waiting.order, version)),
-                Asker::Convert(_) | Asker::Local(_) => None,
+            .filter_map(|waiting| match waiting.requester {
+                Requester::Debtor(peer, version) => Some((peer, waiting.order, version)),
+                Requester::Convert(_) | Requester::Local(_) => None,
             })
     }
 
@@ -294,7 +294,7 @@ fn hash_waiting<L: Hash, H: Hasher>(item: &Waiting<L>, numbers: &mut LinkNumbers
         order,
         // The arrival time does not affect any decision during exploration.
         since: _,
-        asker,
+        requester,
         level,
         // `is_empty` is derived from the `level` field.
         is_empty: _,
@@ -311,13 +311,13 @@ fn hash_waiting<L: Hash, H: Hasher>(item: &Waiting<L>, numbers: &mut LinkNumbers
     } = item;
     state.write_u8(1);
     hash_order(order, state);
-    match asker {
-        Asker::Convert(token) => (1_u8, token).hash(state),
-        Asker::Debtor(peer, version) => {
+    match requester {
+        Requester::Convert(token) => (1_u8, token).hash(state),
+        Requester::Debtor(peer, version) => {
             numbers.note_version(peer.0 as u8, *version);
             (2_u8, peer).hash(state);
         }
-        Asker::Local(token) => (3_u8, token).hash(state),
+        Requester::Local(token) => (3_u8, token).hash(state),
     }
     (
         level,
@@ -343,13 +343,13 @@ pub(crate) fn hash_value<H: Hasher>(
 ) {
     let Some(Value {
         version,
-        state: how_sure,
+        state: value_state_name,
         bytes,
     }) = value.map(|value| &**value)
     else {
         return state.write_u8(0);
     };
-    (1_u8, how_sure, bytes).hash(state);
+    (1_u8, value_state_name, bytes).hash(state);
     if clocks == FenceHashing::Kept {
         state.write_u64(*version);
     }

@@ -13,7 +13,7 @@
 use std::sync::Arc;
 
 use super::walk::Walk;
-use super::{Asker, Owner, Waiting};
+use super::{Owner, Requester, Waiting};
 use crate::credit::{Credit, Level};
 use crate::effect::Conflict;
 use crate::id::{Note, Order, PeerId, Token};
@@ -167,12 +167,12 @@ impl<T: ResourceType> Owner<T> {
                     let (need, _) = self.need(&mut walk, waiting, &waiting.level);
                     let have = need.draw(&walk.free);
                     walk.free = walk.free.less(&have);
-                    if let Asker::Debtor(peer, _) = waiting.asker {
+                    if let Requester::Debtor(peer, _) = waiting.requester {
                         walk.plan(self, peer).serve(&waiting.level, T::LENDING);
                     }
-                    let own = match waiting.asker {
-                        Asker::Convert(token) => Some(token),
-                        Asker::Debtor(..) | Asker::Local(_) => None,
+                    let own = match waiting.requester {
+                        Requester::Convert(token) => Some(token),
+                        Requester::Debtor(..) | Requester::Local(_) => None,
                     };
                     (need.beyond(&T::Level::of(&have)), own)
                 }

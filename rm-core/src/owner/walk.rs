@@ -7,7 +7,7 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use super::intervals::announced_max;
-use super::notice::Missed;
+use super::notice::Shortfall;
 use super::recall::{PlannedStep, PlannedSteps};
 use super::{Owner, sum};
 use crate::credit::{CompatibilityClass, Credit, Level, interval_count};
@@ -42,7 +42,7 @@ pub(super) struct Walk<C, L> {
     /// Whether a granted conversion has released credit that older requests may need.
     pub(super) gave_back: bool,
     /// The credit that waiting requests and recalls lack, oldest first. Used to notify holders.
-    pub(super) missed: Vec<Missed<L>>,
+    pub(super) missed: Vec<Shortfall<L>>,
     /// The amounts that the queue entries processed so far could not get, each with the requesting
     /// debtor, if any.
     unmet: Vec<(Option<PeerId>, L)>,
@@ -118,7 +118,7 @@ impl<C> PendingGrant<C> {
 }
 
 /// The request on whose behalf credit is recalled from debtors.
-pub(super) struct Asking<'a> {
+pub(super) struct RecallCause<'a> {
     /// The requesting debtor, if any, which is excluded from the recall.
     pub(super) debtor: Option<PeerId>,
     pub(super) order: Order,
@@ -166,7 +166,7 @@ impl<C: Credit, L: Level<C>> Walk<C, L> {
     }
 
     /// Records the credit that a waiting request or recall lacks.
-    pub(super) fn note_missed(&mut self, missed: Missed<L>) {
+    pub(super) fn note_missed(&mut self, missed: Shortfall<L>) {
         if missed.converts.is_none() && missed.group.is_none() {
             self.missed_by_new = self.missed_by_new.at_least(&missed.level);
         }
@@ -257,7 +257,7 @@ impl<C: Credit, L: Level<C>> Walk<C, L> {
     pub(super) fn reach<T: ResourceType<Credit = C, Level = L>>(
         &mut self,
         owner: &Owner<T>,
-        asker: Option<PeerId>,
+        requester: Option<PeerId>,
         busy: &[PeerId],
         scope: &L,
     ) -> C {
@@ -265,10 +265,10 @@ impl<C: Credit, L: Level<C>> Walk<C, L> {
             Some(_) => self.keep_total.restrict(&scope.draw(&owner.capital)),
             None => self.keep_total.clone(),
         };
-        for &peer in busy.iter().filter(|&&peer| Some(peer) != asker) {
+        for &peer in busy.iter().filter(|&&peer| Some(peer) != requester) {
             reach = reach.less(&self.plan(owner, peer).keep);
         }
-        if let Some(peer) = asker {
+        if let Some(peer) = requester {
             reach = reach.less(&self.plan(owner, peer).keep);
         }
         reach
@@ -281,7 +281,7 @@ impl<C: Credit, L: Level<C>> Walk<C, L> {
     pub(super) fn ask<T: ResourceType<Credit = C, Level = L>>(
         &mut self,
         owner: &Owner<T>,
-        asking: &Asking<'_>,
+        asking: &RecallCause<'_>,
         miss: impl Fn(&C) -> C,
     ) {
         // Consumable credit is never recalled, even if an older request received it in this same

@@ -14,7 +14,7 @@
 //!
 //! **Invariants.**
 //!
-//! - Only the thread that holds the mutex changes [`CLOSED`], [`SOLE`] and [`SHARDED`].
+//! - Only the thread that holds the mutex changes [`CLOSED`], [`EXCLUSIVE`] and [`SHARDED`].
 //! - While the fast path is open, the resource has no waiters and none of its credit is being
 //!   recalled.
 //! - While there is an exclusive holder, no other caller enters.
@@ -68,7 +68,7 @@ const INSIDE_EXCLUSIVE: u64 = 1 << 1;
 /// is used only in the main word.
 const SHARDED: u64 = 1 << 2;
 /// Set if an exclusive holder may enter the fast path when there are no other holders.
-const SOLE: u64 = 1 << 3;
+const EXCLUSIVE: u64 = 1 << 3;
 /// The amount that one shared holder adds to the fast path's atomic word.
 const ONE: u64 = 1 << 8;
 /// Mask for the number of shared holders.
@@ -128,8 +128,14 @@ pub enum FastPath {
     /// Shared with any number of holders of the same kind. See
     /// [`ResourceType::shared`](crate::resource::ResourceType::shared).
     Shared,
-    /// Exclusive. See [`ResourceType::sole`](crate::resource::ResourceType::sole).
+    /// Exclusive. See [`ResourceType::exclusive`](crate::resource::ResourceType::exclusive).
     Sole,
+}
+
+#[expect(non_upper_case_globals, reason = "used like a variant")]
+impl FastPath {
+    /// The standard name of [`Sole`](Self::Sole), for expressions and patterns.
+    pub const Exclusive: Self = Self::Sole;
 }
 
 /// What a caller must do after failing to enter the fast path.
@@ -171,7 +177,7 @@ pub(super) struct FastPathTerms {
 
 /// The state of the fast path when it was closed: its holders and the fencing tokens it had issued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Inside {
+pub(super) struct ClosedFastPath {
     pub(super) alone: bool,
     pub(super) shared: bool,
     /// Whether the holder count in any of the atomic words has reached its limit, `FULL`. If so, no
@@ -266,7 +272,7 @@ impl FastPathState {
     fn enter_exclusive(&self, lease: &impl Lease) -> Result<(Pass, u64), FastPathRefusal> {
         // Relaxed: the compare-exchange below validates this value.
         let seen = self.word.load(Ordering::Relaxed);
-        if seen & (BARS_EXCLUSIVE | SOLE) != SOLE {
+        if seen & (BARS_EXCLUSIVE | EXCLUSIVE) != EXCLUSIVE {
             return Err(FastPathRefusal::Shut);
         }
         let inside = (seen | INSIDE_EXCLUSIVE) + ENTRY;
@@ -355,7 +361,7 @@ impl FastPathState {
 
     /// Closes the fast path and returns its state. The caller must hold the mutex, and the fast
     /// path must be open.
-    pub(super) fn close(&self) -> Inside {
+    pub(super) fn close(&self) -> ClosedFastPath {
         // Acquire: the writes of holders that have left happen before any decision made from here
         // on.
         let former = self.word.fetch_or(CLOSED, Ordering::Acquire);
@@ -374,7 +380,7 @@ impl FastPathState {
         // Account for the fencing token of a current exclusive holder. If that holder is about to
         // leave, it may have advanced the counter already, and one token is skipped.
         let clock = self.clock.load(Ordering::Relaxed) + if alone { 2 } else { 0 };
-        Inside {
+        ClosedFastPath {
             alone,
             // While there is an exclusive holder, any callers counted as shared holders are about
             // to undo their increment and fall back to the mutex.
@@ -429,7 +435,7 @@ impl FastPathState {
             Some(FastPath::Sole) => {
                 assert!(
                     sole && !sharded,
-                    "exclusive entry requires `sole` and no sharding"
+                    "exclusive entry requires `exclusive` and no sharding"
                 );
                 single = INSIDE_EXCLUSIVE + ENTRY;
                 pass = Some((Pass::Exclusive, clock + 1));
@@ -460,7 +466,7 @@ impl FastPathState {
                 open_word(word, plus);
             }
         }
-        let flags = u64::from(sharded) * SHARDED + u64::from(sole && !sharded) * SOLE;
+        let flags = u64::from(sharded) * SHARDED + u64::from(sole && !sharded) * EXCLUSIVE;
         open_word(&self.word, flags + single);
         pass
     }
@@ -525,7 +531,7 @@ fn open_word(word: &AtomicU64, plus: u64) {
     // may change concurrently, but it is not subtracted here.
     let seen = word.load(Ordering::Relaxed);
     debug_assert!(seen & CLOSED != 0 && seen & INSIDE_EXCLUSIVE == 0);
-    let minus = seen & (CLOSED | SHARDED | SOLE | ENTRIES);
+    let minus = seen & (CLOSED | SHARDED | EXCLUSIVE | ENTRIES);
     // Use an addition, because other threads may increment and decrement the count concurrently.
     // Release: a caller that enters sees everything done before the opening.
     word.fetch_add(plus.wrapping_sub(minus), Ordering::Release);

@@ -117,7 +117,7 @@ pub use self::stats::observer::{Observer, Outcome, Subject};
 pub use self::stats::totals::{Losses, Totals};
 #[cfg(feature = "testing")]
 pub(crate) use self::stats::visits::during as visits_during;
-pub(crate) use self::table::erased::GivenUp;
+pub(crate) use self::table::erased::RemovedLedger;
 pub use self::table::erased::{PeerNames, Visible};
 pub use self::table::quota::Quota;
 pub use crate::message::BlockerKind;

@@ -125,7 +125,7 @@ pub(super) enum DeferredEvent {
 }
 
 impl DeferredEvent {
-    pub(super) fn tell(self, kind: &'static str, key: &ResourceKey, host: &dyn Host) {
+    pub(super) fn emit(self, kind: &'static str, key: &ResourceKey, host: &dyn Host) {
         match self {
             Self::Barrier { waiter, holder } => {
                 let (waiter, holder) = (

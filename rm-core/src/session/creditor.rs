@@ -513,7 +513,7 @@ impl CreditorSession {
     /// count, because it also arrives over a link that works in only one direction.
     fn on_proof(&mut self, now: Time, fx: &mut SessionEffects) {
         self.proof = Some(now);
-        self.link.on_heard(now, fx);
+        self.link.on_received(now, fx);
     }
 
     /// Closes the current connection but keeps the session resumable. The debtor must prove again

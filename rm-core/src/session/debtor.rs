@@ -162,7 +162,7 @@ impl DebtorSession {
         if self.resuming().is_some() {
             return self.on_answer(now, body, fx);
         }
-        self.link.on_heard(now, fx);
+        self.link.on_received(now, fx);
         match body {
             Body::Bye { reason, .. } => self.end(EndReason::Bye { reason }, fx),
             Body::Data { ack, first, items } => self.on_data(now, Data { ack, first, items }, fx),

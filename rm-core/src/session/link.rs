@@ -82,7 +82,7 @@ pub(super) struct SessionLink {
     /// Whether an acknowledgment must be sent even if there are no messages to send with it.
     ack_due: bool,
     /// The last time at which the peer was known to be responsive.
-    heard_at: Time,
+    last_received: Time,
     /// Whether the peer has been reported as unresponsive.
     silent: bool,
 }
@@ -99,7 +99,7 @@ impl SessionLink {
             unacknowledged_bytes: 0,
             ack_since: None,
             ack_due: false,
-            heard_at: now,
+            last_received: now,
             silent: false,
         }
     }
@@ -123,7 +123,7 @@ impl SessionLink {
 
     /// Measures the peer's silence from `now`, because no packet was expected until now.
     pub(super) const fn expect_answer(&mut self, now: Time) {
-        self.heard_at = now;
+        self.last_received = now;
     }
 
     pub(super) const fn is_open(&self) -> bool {
@@ -164,8 +164,8 @@ impl SessionLink {
         }
     }
 
-    pub(super) fn on_heard(&mut self, now: Time, fx: &mut SessionEffects) {
-        self.heard_at = now;
+    pub(super) fn on_received(&mut self, now: Time, fx: &mut SessionEffects) {
+        self.last_received = now;
         if core::mem::take(&mut self.silent) {
             fx.push(SessionEffect::Heard);
         }
@@ -259,7 +259,7 @@ impl SessionLink {
         if !self.is_over() {
             self.phase = LinkPhase::Open;
             self.acknowledge();
-            self.heard_at = now;
+            self.last_received = now;
             // The peer counts as unresponsive until it proves otherwise on this connection.
             self.silent = true;
         }
@@ -281,7 +281,7 @@ impl SessionLink {
             self.ack_due = true;
             self.ack_since = None;
         }
-        if !self.silent && now >= self.heard_at.after(silence) {
+        if !self.silent && now >= self.last_received.after(silence) {
             self.silent = true;
             fx.push(SessionEffect::Silent);
         }
@@ -292,7 +292,7 @@ impl SessionLink {
             return None;
         }
         let ack = self.ack_since.map(|at| at.after(ACK_DELAY));
-        let silent = (!self.silent).then(|| self.heard_at.after(silence));
+        let silent = (!self.silent).then(|| self.last_received.after(silence));
         earliest([ack, silent])
     }
 

@@ -126,7 +126,7 @@ impl CreditorSessions {
             let ends = core::mem::replace(present, known).peer;
             return Admission::Succeeds { ends };
         }
-        if let Err(refusal) = self.check_room(identity) {
+        if let Err(refusal) = self.check_capacity(identity) {
             return Admission::Refused(refusal);
         }
         self.open.insert(incarnation(hello), known);
@@ -135,7 +135,7 @@ impl CreditorSessions {
     }
 
     /// Checks whether `identity` may open another session.
-    fn check_room(&self, identity: &Identity) -> Result<(), Refusal> {
+    fn check_capacity(&self, identity: &Identity) -> Result<(), Refusal> {
         let limit = |text| Refusal {
             code: RefuseCode::Limit,
             text,

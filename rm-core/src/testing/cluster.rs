@@ -92,6 +92,22 @@ pub struct Options {
     pub gives_way: Option<Duration>,
 }
 
+impl Options {
+    /// Sets how long the request may wait.
+    #[must_use]
+    pub const fn wait_mode(mut self, wait_mode: WaitMode) -> Self {
+        self.patience = wait_mode;
+        self
+    }
+
+    /// Promises to release the lock within this time once it blocks another request.
+    #[must_use]
+    pub const fn yields_within(mut self, within: Duration) -> Self {
+        self.gives_way = Some(within);
+        self
+    }
+}
+
 /// A message in flight.
 #[derive(Clone, Debug)]
 struct Mail<T: ResourceType> {

@@ -12,7 +12,7 @@ pub(super) fn level<T: ResourceType>(
 ) -> T::Level {
     let level = T::Level::of(ask);
     match class {
-        Some(class) => T::in_colour(level, class),
+        Some(class) => T::in_class(level, class),
         None => level,
     }
 }
@@ -32,9 +32,9 @@ pub(super) fn reckoned<T: ResourceType>(
     present: Option<CompatibilityClass>,
     capital: &T::Credit,
 ) -> T::Level {
-    let asked = T::colour_of(ask);
+    let asked = T::class_of(ask);
     if asked.is_some() && asked != present {
-        ask.at_least(&T::Level::of(&T::coloured(capital)))
+        ask.at_least(&T::Level::of(&T::classified_credit(capital)))
     } else {
         ask.clone()
     }
@@ -46,5 +46,5 @@ pub(super) fn kept<T: ResourceType>(
     keep: &T::Credit,
     capital: &T::Credit,
 ) -> Option<CompatibilityClass> {
-    class.filter(|_| !keep.restrict(&T::coloured(capital)).is_empty())
+    class.filter(|_| !keep.restrict(&T::classified_credit(capital)).is_empty())
 }

@@ -160,7 +160,7 @@ pub enum Delivery<T> {
 enum Transit<T> {
     Request(u64, usize, Transaction),
     Answer(u64, usize, Answer),
-    Tell(usize, u32, Delivery<T>),
+    Deliver(usize, u32, Delivery<T>),
     Connect(usize),
 }
 
@@ -249,7 +249,7 @@ impl<T: Clone> Coordinator<T> {
             let at = now.after(self.delay());
             self.send(
                 at,
-                Transit::Tell(client, connection, Delivery::Disconnected),
+                Transit::Deliver(client, connection, Delivery::Disconnected),
             );
         }
     }
@@ -331,7 +331,7 @@ impl<T: Clone> Coordinator<T> {
                 let ticket = self.tickets.remove(&id)?;
                 Some((client, Delivery::Answer(ticket, answer)))
             }
-            Transit::Tell(client, connection, delivery) => {
+            Transit::Deliver(client, connection, delivery) => {
                 let is_news = matches!(delivery, Delivery::Store(_));
                 let is_late = self.clients[client].connection != connection;
                 let is_cut = is_news && self.cut.contains(&client);
@@ -349,7 +349,7 @@ impl<T: Clone> Coordinator<T> {
                 self.clients[client].is_connected = true;
                 self.clients[client].connection += 1;
                 self.clients[client].news_until = now;
-                self.tell_news(now, client);
+                self.deliver_changes(now, client);
                 Some((client, Delivery::Connected))
             }
         }
@@ -359,12 +359,12 @@ impl<T: Clone> Coordinator<T> {
     pub fn news(&mut self, now: Time) {
         for client in 0..self.clients.len() {
             if self.clients[client].is_connected {
-                self.tell_news(now, client);
+                self.deliver_changes(now, client);
             }
         }
     }
 
-    fn tell_news(&mut self, now: Time, client: usize) {
+    fn deliver_changes(&mut self, now: Time, client: usize) {
         let at = now.after(self.delay());
         let known = &mut self.clients[client];
         known.news_until = known.news_until.max(at);
@@ -372,7 +372,7 @@ impl<T: Clone> Coordinator<T> {
         let snapshot = self.store.snapshot().clone();
         self.send(
             at,
-            Transit::Tell(client, connection, Delivery::Store(snapshot)),
+            Transit::Deliver(client, connection, Delivery::Store(snapshot)),
         );
     }
 

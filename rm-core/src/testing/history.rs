@@ -18,8 +18,8 @@
 //! violation.
 //!
 //! **Compatibility classes.** If the type's modes have [compatibility
-//! classes](crate::resource::ResourceType::coloured), record each held amount as an [`InClass`].
-//! Holds in different classes conflict regardless of their amounts.
+//! classes](crate::resource::ResourceType::classified_credit), record each held amount as an
+//! [`InClass`]. Holds in different classes conflict regardless of their amounts.
 //!
 //! **Complexity.** The check sweeps over time in `n log n` steps for `n` records, multiplied by the
 //! number of *distinct* amounts held. A million records of a read-write lock take about a second.

@@ -276,7 +276,7 @@ pub fn check_type<T: ResourceType>(
         // This law does not apply to consumable credit, which is never held twice.
         |a, _, _| {
             let may_meet = T::LENDING == Lending::Loaned && a.conflicts(a, capital);
-            !may_meet || T::ticks(a, capital)
+            !may_meet || T::advances_fence(a, capital)
         },
     )?;
     check_amounts(
@@ -284,9 +284,11 @@ pub fn check_type<T: ResourceType>(
         capital,
         &samples,
         settings,
-        |a, b, _| !(a.covers(b) && T::ticks(b, capital)) || T::may_tick(a, capital),
+        |a, b, _| {
+            !(a.covers(b) && T::advances_fence(b, capital)) || T::may_advance_fence(a, capital)
+        },
     )?;
-    let fast_paths = (Just(T::shared(capital)), Just(T::sole(capital)));
+    let fast_paths = (Just(T::shared(capital)), Just(T::exclusive(capital)));
     check(
         "shared credit is loaned and does not conflict with itself; exclusive credit is the \
          whole capital",
@@ -294,7 +296,8 @@ pub fn check_type<T: ResourceType>(
         settings,
         |(shared, sole)| {
             let drawn = |level: &T::Level| level.draw_all(capital);
-            let is_shared = |held: &T::Credit| !held.is_empty() && !T::ticks(held, capital);
+            let is_shared =
+                |held: &T::Credit| !held.is_empty() && !T::advances_fence(held, capital);
             let is_loaned = T::LENDING == Lending::Loaned || (shared.is_none() && sole.is_none());
             is_loaned
                 && shared

@@ -26,6 +26,7 @@ mod compatibility;
 pub mod coordinator;
 pub mod deadlocks;
 pub mod explore;
+#[doc(hidden)]
 pub mod failover;
 #[doc(hidden)]
 pub mod faulty;

@@ -137,7 +137,7 @@ impl ManagedLock {
     /// lock's background task to release it.
     pub(super) fn space_lost(&self) {
         self.record_loss();
-        self.tell(|_| ());
+        self.update(|_| ());
     }
 
     fn state(&self) -> MutexGuard<'_, LockState> {
@@ -145,7 +145,7 @@ impl ManagedLock {
     }
 
     /// Applies `change` to the lock's state machine, then wakes the lock's background task.
-    fn tell<T>(&self, change: impl FnOnce(&mut LockMachine) -> T) -> T {
+    fn update<T>(&self, change: impl FnOnce(&mut LockMachine) -> T) -> T {
         let mut state = self.state();
         let result = change(&mut state.machine);
         let driver = state.driver.take();
@@ -159,7 +159,7 @@ impl ManagedLock {
     /// Applies a call to the lock's state, then wakes the lock's background task.
     fn call<T>(&self, change: impl FnOnce(&mut LockState) -> T) -> T {
         let result = change(&mut self.state());
-        self.tell(|_| ());
+        self.update(|_| ());
         result
     }
 
@@ -193,13 +193,13 @@ impl ManagedLock {
     /// Handles the exit of the lock's owner.
     pub(super) fn leave(&self) -> Left {
         self.state().owner = Weak::new();
-        self.tell(LockMachine::leave)
+        self.update(LockMachine::leave)
     }
 
     /// Releases the lock regardless of its state, without notifying the owner.
     pub(super) fn abandon(&self) {
         self.state().owner = Weak::new();
-        self.tell(LockMachine::abandon);
+        self.update(LockMachine::abandon);
     }
 
     /// Returns the held mode, or `None` if the lock is not held or is converting.
@@ -303,7 +303,7 @@ impl ManagedLock {
         }
         let Some(owner) = owner else { return };
         if let Some(status) = told {
-            owner.tell(
+            owner.push_notice(
                 member,
                 Notice::Completed(Completion {
                     lock: self.id,
@@ -345,7 +345,7 @@ impl ManagedLock {
         self.forget(owner.as_deref());
         let Some(owner) = owner else { return };
         let lock = self.id;
-        owner.tell(
+        owner.push_notice(
             member,
             match told {
                 Some(status) => Notice::Completed(Completion {
@@ -380,7 +380,7 @@ impl ManagedLock {
         let member = state.member;
         drop(state);
         if let (Some(owner), Some(notice)) = (owner, notice(callback)) {
-            owner.tell(member, notice);
+            owner.push_notice(member, notice);
         }
     }
 }

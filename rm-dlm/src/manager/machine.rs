@@ -37,7 +37,7 @@ pub(super) struct LockMachine {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LockPhase {
-    Asking,
+    Requesting,
     Held(Mode),
     /// A conversion is pending. The field is the mode in which the lock is currently held.
     Converting(Mode),
@@ -98,7 +98,7 @@ impl LockMachine {
         Self {
             rules,
             lock_argument: callback.argument,
-            phase: LockPhase::Asking,
+            phase: LockPhase::Requesting,
             work: None,
             stop: None,
             callback,
@@ -131,7 +131,7 @@ impl LockMachine {
     pub(super) const fn held(&self) -> Option<Mode> {
         match self.phase {
             LockPhase::Held(mode) => Some(mode),
-            LockPhase::Asking | LockPhase::Converting(_) | LockPhase::Over => None,
+            LockPhase::Requesting | LockPhase::Converting(_) | LockPhase::Over => None,
         }
     }
 
@@ -148,7 +148,7 @@ impl LockMachine {
     ) -> Result<(), CallError> {
         let from = match self.phase {
             LockPhase::Held(mode) => mode,
-            LockPhase::Asking | LockPhase::Converting(_) => return Err(CallError::Busy),
+            LockPhase::Requesting | LockPhase::Converting(_) => return Err(CallError::Busy),
             LockPhase::Over => return Err(CallError::NoSuchLock),
         };
         if request.flags.contains(Flags::QUECVT) && from.includes(request.mode) {
@@ -172,10 +172,10 @@ impl LockMachine {
         match self.phase {
             LockPhase::Over => return Err(CallError::NoSuchLock),
             LockPhase::Held(_) if is_cancel => return Ok(Follows::Nothing),
-            LockPhase::Asking | LockPhase::Converting(_) if !is_cancel && !is_forced => {
+            LockPhase::Requesting | LockPhase::Converting(_) if !is_cancel && !is_forced => {
                 return Err(CallError::Busy);
             }
-            LockPhase::Asking | LockPhase::Converting(_) | LockPhase::Held(_) => {}
+            LockPhase::Requesting | LockPhase::Converting(_) | LockPhase::Held(_) => {}
         }
         if unlock.status != 0 {
             self.callback.status = unlock.status;
@@ -254,7 +254,7 @@ impl LockMachine {
                 self.work = Some(Work::Release(release));
             }
             // A release overrides a cancel. If there are two releases, the first one wins.
-            LockPhase::Asking | LockPhase::Converting(_) => {
+            LockPhase::Requesting | LockPhase::Converting(_) => {
                 if !matches!(self.stop, Some(Stop::Release(_))) {
                     self.stop = Some(Stop::Release(release));
                 }

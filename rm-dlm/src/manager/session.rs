@@ -352,7 +352,7 @@ impl LockOwner {
     }
 
     /// Queues a notice for `member`, unless its session has ended.
-    pub(super) fn tell(&self, member: MemberId, notice: Notice) {
+    pub(super) fn push_notice(&self, member: MemberId, notice: Notice) {
         let mut state = self.state();
         match (state.queues.get_mut(&member), self.space.rules()) {
             (Some(queue), ManagerRules::Native) => queue.push(notice),
@@ -416,7 +416,7 @@ mod tests {
         for _ in 0..LOCKS_MAX {
             session
                 .owner
-                .tell(SHARED_QUEUE, Notice::Demoted { lock: id });
+                .push_notice(SHARED_QUEUE, Notice::Demoted { lock: id });
         }
         let calls = [Call::lock("b", Mode::Pr), Call::convert(id, Mode::Ex)];
         for call in calls {

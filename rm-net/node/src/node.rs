@@ -23,10 +23,10 @@ use crate::upstream::cluster_sessions::ClusterSessions;
 use crate::upstream::supervisor::ClientPhase;
 
 mod builder;
-mod handover;
 mod management;
 #[cfg(feature = "etcd")]
 pub(crate) mod member;
+mod relay_restart;
 
 pub use self::builder::NodeBuilder;
 

@@ -49,14 +49,14 @@ const BLOCKER_QUERY_TIMEOUT: Duration = Duration::from_millis(250);
 /// A type-erased error, as used by `tower` layers.
 pub type BoxError = Box<dyn Error + Send + Sync>;
 
-type Which = dyn Fn(&Parts) -> Option<Named> + Send + Sync;
+type LockSelector = dyn Fn(&Parts) -> Option<Named> + Send + Sync;
 type Label = dyn Fn(&Parts) -> Option<String> + Send + Sync;
 
 /// A layer that serves each request while holding a lock. Clones are cheap.
 #[derive(Clone)]
 pub struct LockLayer {
     locks: Domain,
-    which: Arc<Which>,
+    which: Arc<LockSelector>,
     timeout: Duration,
     label: Arc<Label>,
 }

@@ -21,9 +21,9 @@ use super::limits::{
 pub(super) const WALL_KEY: [u8; 2] = [0x81, 0x01];
 
 /// Indicates that the fast encoder does not support a packet.
-struct Unusual;
+struct UnsupportedPacket;
 
-type Written = Result<(), Unusual>;
+type Written = Result<(), UnsupportedPacket>;
 
 /// Appends the encoding of `packet` to `out` and returns `true`, if the fast encoder supports the
 /// packet. Otherwise leaves `out` unchanged and returns `false`.
@@ -59,7 +59,7 @@ fn write(packet: &Packet, out: &mut Vec<u8>) -> Written {
             number(out, 2, nanos(*length));
             check(*length <= LEASE_MAX)
         }),
-        _ => Err(Unusual),
+        _ => Err(UnsupportedPacket),
     }?;
     if packet.wall_nanos != 0 {
         out.extend_from_slice(&WALL_KEY);
@@ -95,7 +95,7 @@ fn item(out: &mut Vec<u8>, item: &Item) -> Written {
             loan(out, 1, *of)?;
             steps(out, 2, all)
         }),
-        _ => Err(Unusual),
+        _ => Err(UnsupportedPacket),
     }
 }
 
@@ -184,7 +184,11 @@ fn class(out: &mut Vec<u8>, field: u8, class: Option<CompatibilityClass>) {
 }
 
 const fn check(is_usual: bool) -> Written {
-    if is_usual { Ok(()) } else { Err(Unusual) }
+    if is_usual {
+        Ok(())
+    } else {
+        Err(UnsupportedPacket)
+    }
 }
 
 /// Converts a duration to nanoseconds. Valid durations are at most [`DURATION_MAX`], and a `u64`

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::participant::{Guest, GuestState};
+use super::participant::{ParticipantPart, ParticipantState};
 use super::{Locker, ObjectServer, Reminder, ServerTransition};
 use crate::id::{Attempt, PartId, ServerId, TransactionId, Version};
 use crate::message::{Effect, Say};
@@ -163,16 +163,16 @@ impl<S: Storage> ServerTransition<'_, S> {
                 self.advance(transaction);
             }
             CommitState::Running => {}
-            CommitState::Ended(outcome) => self.tell(transaction, outcome),
+            CommitState::Ended(outcome) => self.report_outcome(transaction, outcome),
             CommitState::Unknown if self.server.running.len() >= self.server.limits.pending_max => {
                 self.server.refusals.add(transaction, Refusal::TooMany);
-                self.tell(transaction, Outcome::Refused(Refusal::TooMany));
+                self.report_outcome(transaction, Outcome::Refused(Refusal::TooMany));
             }
             CommitState::Unknown => self.begin(Arc::new(request), false),
         }
     }
 
-    fn tell(&mut self, transaction: TransactionId, outcome: Outcome) {
+    fn report_outcome(&mut self, transaction: TransactionId, outcome: Outcome) {
         self.effects.push(Effect::Tell {
             transaction,
             outcome,
@@ -322,7 +322,7 @@ impl<S: Storage> ServerTransition<'_, S> {
         let mut applied = Applied::Now;
         let mut seen: Vec<_> = locked.into_values().flat_map(|(_, seen)| seen).collect();
         if is_read {
-            self.tell(transaction, Outcome::Read(seen));
+            self.report_outcome(transaction, Outcome::Read(seen));
         } else {
             self.server.version = version;
             // Keep only the results of `Add` operations, which have no version yet. A transaction
@@ -332,7 +332,7 @@ impl<S: Storage> ServerTransition<'_, S> {
             applied = self
                 .storage
                 .commit(&record, &own_part.unwrap_or_default(), &seen);
-            self.tell(transaction, Outcome::Committed(version, seen));
+            self.report_outcome(transaction, Outcome::Committed(version, seen));
         }
         for server in request
             .parts
@@ -355,8 +355,10 @@ impl<S: Storage> ServerTransition<'_, S> {
         match applied {
             Applied::Now => self.release(Locker::Part(id)),
             Applied::Later => {
-                let state = GuestState::Applying;
-                self.server.guests.insert(id, Guest { attempt, state });
+                let state = ParticipantState::Applying;
+                self.server
+                    .guests
+                    .insert(id, ParticipantPart { attempt, state });
             }
         }
     }
@@ -380,7 +382,7 @@ impl<S: Storage> ServerTransition<'_, S> {
     fn refuse(&mut self, transaction: TransactionId, refusal: Refusal) {
         if self.give_up(transaction).is_some() {
             self.server.refusals.add(transaction, refusal.clone());
-            self.tell(transaction, Outcome::Refused(refusal));
+            self.report_outcome(transaction, Outcome::Refused(refusal));
         }
     }
 

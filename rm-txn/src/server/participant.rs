@@ -19,14 +19,14 @@ const FIRST: TransactionId = TransactionId {
 
 /// This server's part of a transaction that another server coordinates.
 #[derive(Clone, Debug, Hash)]
-pub(super) struct Guest {
+pub(super) struct ParticipantPart {
     pub(super) attempt: Attempt,
-    pub(super) state: GuestState,
+    pub(super) state: ParticipantState,
 }
 
 /// The state of a transaction's part at a participant.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) enum GuestState {
+pub(super) enum ParticipantState {
     /// The transaction part is waiting for its locks, or for the storage to validate its changes.
     Waiting(Arc<Part>),
     /// The transaction part holds its locks and is stored on disk.
@@ -39,7 +39,7 @@ pub(super) enum GuestState {
     Done,
 }
 
-impl GuestState {
+impl ParticipantState {
     /// Returns `true` if this participant knows the transaction's outcome.
     pub(super) const fn is_decided(&self) -> bool {
         match self {
@@ -117,8 +117,10 @@ impl<S: Storage> ServerTransition<'_, S> {
                 return;
             }
         }
-        let state = GuestState::Waiting(part);
-        self.server.guests.insert(id, Guest { attempt, state });
+        let state = ParticipantState::Waiting(part);
+        self.server
+            .guests
+            .insert(id, ParticipantPart { attempt, state });
         self.effects
             .push(Effect::Remind(Reminder::Ask(id, attempt)));
         self.ask(Locker::Part(id), wanted);
@@ -133,7 +135,7 @@ impl<S: Storage> ServerTransition<'_, S> {
         let is_applying = |owner: &Locker| match owner {
             Locker::Part(id) => {
                 let guest = self.server.guests.get(id);
-                guest.is_some_and(|guest| guest.state == GuestState::Applying)
+                guest.is_some_and(|guest| guest.state == ParticipantState::Applying)
             }
             Locker::Read(_) => false,
         };
@@ -146,12 +148,12 @@ impl<S: Storage> ServerTransition<'_, S> {
         let guest = &self.server.guests[&id];
         let attempt = guest.attempt;
         let say = match guest.state {
-            GuestState::Waiting(_) => return,
-            GuestState::Prepared => match self.evaluate(part) {
+            ParticipantState::Waiting(_) => return,
+            ParticipantState::Prepared => match self.evaluate(part) {
                 Ok((_, seen)) => self.locked(seen),
                 Err(refusal) => Say::Refused(refusal),
             },
-            GuestState::Applying | GuestState::Done => Say::Done,
+            ParticipantState::Applying | ParticipantState::Done => Say::Done,
         };
         self.send(id.coordinator, id.transaction, attempt, say);
     }
@@ -166,9 +168,9 @@ impl<S: Storage> ServerTransition<'_, S> {
     /// Continues processing another server's transaction once it has acquired all of its locks at
     /// this server.
     pub(super) fn on_guest_locks(&mut self, id: PartId) {
-        let Some(Guest {
+        let Some(ParticipantPart {
             attempt,
-            state: GuestState::Waiting(part),
+            state: ParticipantState::Waiting(part),
         }) = self.server.guests.get(&id)
         else {
             return;
@@ -190,13 +192,15 @@ impl<S: Storage> ServerTransition<'_, S> {
         let Some(guest) = guest.filter(|guest| guest.attempt == attempt) else {
             return;
         };
-        let GuestState::Waiting(part) = &guest.state else {
+        let ParticipantState::Waiting(part) = &guest.state else {
             return;
         };
         let say = match verdict.and_then(|()| self.evaluate(part)) {
             Ok((part, seen)) => {
-                let state = GuestState::Prepared;
-                self.server.guests.insert(id, Guest { attempt, state });
+                let state = ParticipantState::Prepared;
+                self.server
+                    .guests
+                    .insert(id, ParticipantPart { attempt, state });
                 self.storage.prepare(id, attempt, &part);
                 self.locked(seen)
             }
@@ -211,7 +215,7 @@ impl<S: Storage> ServerTransition<'_, S> {
     /// Aborts this server's part of an undecided transaction and releases its locks.
     fn forget(&mut self, id: PartId) {
         let guest = self.server.guests.remove(&id);
-        if guest.is_some_and(|guest| guest.state == GuestState::Prepared) {
+        if guest.is_some_and(|guest| guest.state == ParticipantState::Prepared) {
             self.storage.abandon(id);
         }
         self.release(Locker::Part(id));
@@ -219,16 +223,16 @@ impl<S: Storage> ServerTransition<'_, S> {
 
     pub(super) fn on_commit(&mut self, id: PartId, attempt: Attempt, version: Version) {
         let guest = self.server.guests.get_mut(&id);
-        let prepared =
-            guest.filter(|guest| guest.attempt == attempt && guest.state == GuestState::Prepared);
+        let prepared = guest
+            .filter(|guest| guest.attempt == attempt && guest.state == ParticipantState::Prepared);
         if let Some(guest) = prepared {
             self.server.version = self.server.version.max(version);
             match self.storage.apply(id, version) {
                 Applied::Now => {
-                    guest.state = GuestState::Done;
+                    guest.state = ParticipantState::Done;
                     self.on_done_here(id, attempt);
                 }
-                Applied::Later => guest.state = GuestState::Applying,
+                Applied::Later => guest.state = ParticipantState::Applying,
             }
         }
         self.send(id.coordinator, id.transaction, attempt, Say::Done);
@@ -245,10 +249,10 @@ impl<S: Storage> ServerTransition<'_, S> {
     /// changes.
     pub(super) fn on_applied(&mut self, id: PartId) {
         let guest = self.server.guests.get_mut(&id);
-        let Some(guest) = guest.filter(|guest| guest.state == GuestState::Applying) else {
+        let Some(guest) = guest.filter(|guest| guest.state == ParticipantState::Applying) else {
             return;
         };
-        guest.state = GuestState::Done;
+        guest.state = ParticipantState::Done;
         let attempt = guest.attempt;
         self.storage.settle(id);
         self.on_done_here(id, attempt);

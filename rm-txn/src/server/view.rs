@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::participant::GuestState;
+use super::participant::ParticipantState;
 use super::{Locker, ObjectServer};
 use crate::id::{Attempt, Key, ServerId, TransactionId};
 
@@ -84,10 +84,10 @@ impl ObjectServer {
         });
         let guests = self.guests.iter().filter_map(|(id, guest)| {
             let (role, label) = match &guest.state {
-                GuestState::Waiting(part) => (Role::Waiting, Arc::clone(&part.label)),
-                GuestState::Prepared => (Role::Prepared, Arc::default()),
-                GuestState::Applying => (Role::Applying, Arc::default()),
-                GuestState::Done => return None,
+                ParticipantState::Waiting(part) => (Role::Waiting, Arc::clone(&part.label)),
+                ParticipantState::Prepared => (Role::Prepared, Arc::default()),
+                ParticipantState::Applying => (Role::Applying, Arc::default()),
+                ParticipantState::Done => return None,
             };
             let line = self.line(id.transaction, guest.attempt, id.coordinator, role);
             Some(PendingView { label, ..line })

@@ -129,7 +129,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Guard<T, R> {
                 why: "the new mode is not weaker than the current one; use `convert` instead",
             });
         }
-        if T::colour_of(&to).is_some() && T::colour_of(&from).is_none() {
+        if T::class_of(&to).is_some() && T::class_of(&from).is_none() {
             // Entering a compatibility class takes a conversion, which no other holder can block.
             let mut cx = Context::from_waker(Waker::noop());
             return match Pin::new(&mut self.try_convert(to)).poll(&mut cx) {
@@ -155,7 +155,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Guard<T, R> {
     {
         let capital = self.held.resource().capital();
         let level = self.level();
-        let is_exclusive = T::ticks(&level.draw(capital), capital)
+        let is_exclusive = T::advances_fence(&level.draw(capital), capital)
             || T::fast_path_for(&level, capital) == Some(FastPath::Sole);
         (!is_exclusive && self.is_valid()).then(|| Self {
             held: self.held.share(),

@@ -32,7 +32,7 @@ pub(crate) struct Graph {
 
 /// Whether a node is using the resource, has only cached it, or is in an unknown state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Has {
+pub(crate) enum Possession {
     /// The credit is cached at a node that was asked to return it.
     Cached,
     /// The resource is in use.
@@ -44,7 +44,7 @@ pub(crate) enum Has {
 /// A node that holds the resource, or whose credit blocks a request.
 #[derive(Clone, Debug)]
 pub(crate) struct GraphHolder {
-    pub(crate) has: Has,
+    pub(crate) has: Possession,
     pub(crate) node: String,
     pub(crate) boot: Option<Boot>,
     pub(crate) via: String,
@@ -89,7 +89,7 @@ impl GraphHolder {
         NodeRef::new(&self.node, self.boot)
     }
 
-    fn of(entry: &Entry, has: Has, wanted_by: Vec<usize>, asked: Option<Duration>) -> Self {
+    fn of(entry: &Entry, has: Possession, wanted_by: Vec<usize>, asked: Option<Duration>) -> Self {
         Self {
             has,
             node: entry.node.clone(),
@@ -119,13 +119,13 @@ impl Graph {
         let mut caches = 0;
         for entry in &view.entries {
             let has = match entry.kind {
-                EntryKind::Holds => Has::Held,
-                EntryKind::Silent => Has::Unknown,
-                EntryKind::Caches => Has::Cached,
+                EntryKind::Holds => Possession::Held,
+                EntryKind::Silent => Possession::Unknown,
+                EntryKind::Caches => Possession::Cached,
                 EntryKind::Waits => continue,
             };
-            let is_detailed = has == Has::Cached && is_detailed(&view, entry);
-            let asked_for = if has == Has::Held && entry.wanted_by.is_empty() {
+            let is_detailed = has == Possession::Cached && is_detailed(&view, entry);
+            let asked_for = if has == Possession::Held && entry.wanted_by.is_empty() {
                 recalled_through(&view, entry)
             } else {
                 &entry.wanted_by
@@ -134,15 +134,15 @@ impl Graph {
             if is_detailed {
                 continue;
             }
-            if has == Has::Cached && wanted_by.is_empty() && entry.lease_left.is_none() {
+            if has == Possession::Cached && wanted_by.is_empty() && entry.lease_left.is_none() {
                 caches += 1;
                 continue;
             }
             // The holder cannot have been asked to release the resource before the request arrived
             // or before the hold began.
             let asked = wanted_by.iter().map(age).max().map(|asked| match has {
-                Has::Held => asked.min(entry.age),
-                Has::Cached | Has::Unknown => asked,
+                Possession::Held => asked.min(entry.age),
+                Possession::Cached | Possession::Unknown => asked,
             });
             holders.push(GraphHolder::of(entry, has, wanted_by, asked));
         }
@@ -372,7 +372,7 @@ pub(super) mod tests {
         let idle = entry(EntryKind::Caches, "b", "1", 0);
         let graph = Graph::new(view("x", vec![asked, idle, waits]));
         assert_eq!((graph.holders.len(), graph.caches), (1, 1));
-        assert_eq!(graph.holders[0].has, Has::Cached);
+        assert_eq!(graph.holders[0].has, Possession::Cached);
     }
 
     #[test]

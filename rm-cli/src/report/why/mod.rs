@@ -17,7 +17,7 @@ pub(crate) mod graph;
 pub(crate) mod paths;
 pub(crate) mod render;
 
-use self::graph::{Graph, GraphHolder, GraphWait, Has};
+use self::graph::{Graph, GraphHolder, GraphWait, Possession};
 use self::paths::Path;
 
 /// The resource types built into every server. A name that no server reports could have any of
@@ -210,9 +210,9 @@ impl From<&GraphHolder> for HolderLine {
     fn from(holder: &GraphHolder) -> Self {
         Self {
             kind: match holder.has {
-                Has::Cached => "caches",
-                Has::Held => "holds",
-                Has::Unknown => "silent",
+                Possession::Cached => "caches",
+                Possession::Held => "holds",
+                Possession::Unknown => "silent",
             },
             node: holder.node.clone(),
             incarnation: incarnation(holder.boot),

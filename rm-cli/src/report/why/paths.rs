@@ -15,7 +15,7 @@ use std::collections::HashMap;
 use rm_core::id::{Boot, ResourceKey, TypeId};
 use rm_core::inspect::{LongWait, NodeRef, TOP_MAX};
 
-use super::graph::{Graph, GraphHolder, Has};
+use super::graph::{Graph, GraphHolder, Possession};
 use crate::io::exit::{Exit, Failure};
 use crate::remote::servers::Servers;
 
@@ -81,7 +81,7 @@ fn is_closing(holder: &GraphHolder, wait: &LongWait) -> bool {
 /// Returns `true` if the holder is or may be using the resource. A node that only caches credit
 /// does not count, because it returns the credit even while it waits for other resources.
 const fn may_wait(holder: &GraphHolder) -> bool {
-    matches!(holder.has, Has::Held | Has::Unknown)
+    matches!(holder.has, Possession::Held | Possession::Unknown)
 }
 
 /// A wait-for path that starts at a holder of the queried resource.

@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use rm_core::resource::ResourceType as _;
 use rm_rwlock::RwLockType;
 
-use super::graph::{Graph, GraphHolder, GraphWait, Has};
+use super::graph::{Graph, GraphHolder, GraphWait, Possession};
 use super::paths::Path;
 use crate::io::output::{
     BAD, PLAIN, describe_mode, duration, escape_text, is_invisible, plural, readable,
@@ -66,7 +66,7 @@ fn headline(graph: &Graph) -> String {
     let held = graph
         .holders
         .iter()
-        .filter(|holder| holder.has == Has::Held);
+        .filter(|holder| holder.has == Possession::Held);
     let held = held.count();
     match (graph.waits.len(), held, graph.caches) {
         (0, 0, 0) => format!("{name} ({kind}): no waiters, {no_holder}"),
@@ -116,12 +116,12 @@ fn of_wait(wait: &GraphWait) -> String {
 fn describe_holder(holder: &GraphHolder) -> String {
     let name = of_holder(holder);
     let mut text = match holder.has {
-        Has::Held => {
+        Possession::Held => {
             let mode = describe_mode(&holder.mode);
             format!("{name} holds it {mode}, for {}", duration(holder.age))
         }
-        Has::Cached => format!("{name} has it cached and may be using it"),
-        Has::Unknown => format!("{name} may hold it but is not responding"),
+        Possession::Cached => format!("{name} has it cached and may be using it"),
+        Possession::Unknown => format!("{name} may hold it but is not responding"),
     };
     if holder.guards > 1 {
         let _ = write!(text, ", {} times", holder.guards);
@@ -273,13 +273,13 @@ pub(crate) fn describe_chain(graph: &Graph, from: usize) -> String {
             let holder = &graph.holders[index];
             let name = of_holder(holder);
             match holder.has {
-                Has::Held => format!(
+                Possession::Held => format!(
                     "{name} ({}, held for {})",
                     escape_text(&holder.mode),
                     duration(holder.age)
                 ),
-                Has::Cached => format!("{name}, which has it cached"),
-                Has::Unknown => format!("{name}, which is not responding"),
+                Possession::Cached => format!("{name}, which has it cached"),
+                Possession::Unknown => format!("{name}, which is not responding"),
             }
         })
         .collect();
@@ -413,15 +413,15 @@ pub(crate) fn advice(graph: &Graph, paths: &[Path]) -> Vec<String> {
     for holder in graph.holders.iter().filter(blocking).take(3) {
         let who = of_holder(holder);
         lines.push(match (holder.has, holder.lease_left) {
-            (Has::Held, None) => format!("let {who} finish, or stop it"),
-            (Has::Held | Has::Cached | Has::Unknown, Some(left)) => format!(
+            (Possession::Held, None) => format!("let {who} finish, or stop it"),
+            (Possession::Held | Possession::Cached | Possession::Unknown, Some(left)) => format!(
                 "wait: {who} is unreachable and loses the lock when its lease expires, within {}",
                 duration(left)
             ),
-            (Has::Cached, None) => {
+            (Possession::Cached, None) => {
                 format!("check again shortly: {who} was asked to return the lock")
             }
-            (Has::Unknown, None) => format!(
+            (Possession::Unknown, None) => format!(
                 "check whether {who} is busy, stopped or cut off: it is connected but not \
                  responding; if it is dead, it loses the lock when its lease expires"
             ),

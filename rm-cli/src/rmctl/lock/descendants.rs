@@ -36,11 +36,11 @@ pub(super) struct Descendants {
     /// This process, which is older than the command.
     own: ProcessEntry,
     /// The result of the latest scan, by process ID.
-    known: BTreeMap<i32, (ProcessEntry, Kinship)>,
+    known: BTreeMap<i32, (ProcessEntry, Ancestry)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kinship {
+enum Ancestry {
     Descendant,
     Unrelated,
     Uncertain,
@@ -99,11 +99,11 @@ impl Descendants {
         let is_complete = ids.is_some_and(|ids| self.scan(&ids));
         // A watchdog does no work under the locks. Two unrelated watchdogs would otherwise wait for
         // each other.
-        let may_work = |(process, kinship): &(ProcessEntry, Kinship)| match kinship {
+        let may_work = |(process, kinship): &(ProcessEntry, Ancestry)| match kinship {
             _ if process.activity == ProcessActivity::Dead => false,
-            Kinship::Descendant => true,
-            Kinship::Unrelated => false,
-            Kinship::Uncertain => !is_watchdog(process),
+            Ancestry::Descendant => true,
+            Ancestry::Unrelated => false,
+            Ancestry::Uncertain => !is_watchdog(process),
         };
         let is_alive = |it: &ProcessEntry| it.activity != ProcessActivity::Dead;
         if !is_complete || self.reachable().any(is_alive) {
@@ -125,14 +125,14 @@ impl Descendants {
         processes.sort_unstable_by_key(|it| (it.started, it.id));
         let reaper = reaper.filter(|_| self.reaper() == reaper);
         let previous = self.classify(&processes, reaper, ProcessEntry::file_lock_limit);
-        let is_settled = |(process, kinship): &(ProcessEntry, Kinship)| {
-            *kinship == Kinship::Unrelated || process.activity == ProcessActivity::Dead
+        let is_settled = |(process, kinship): &(ProcessEntry, Ancestry)| {
+            *kinship == Ancestry::Unrelated || process.activity == ProcessActivity::Dead
         };
         ids.iter()
             .all(|id| match (self.known.get(id), previous.get(id)) {
                 (Some((now, kinship)), before) => {
                     now.activity != ProcessActivity::Dead
-                        || *kinship == Kinship::Unrelated
+                        || *kinship == Ancestry::Unrelated
                         || before.is_some_and(|it| it.0.started == now.started && is_settled(it))
                 }
                 (None, before) => before.is_some_and(is_settled),
@@ -161,30 +161,30 @@ impl Descendants {
         processes: &[ProcessEntry],
         reaper: Option<i32>,
         limit_of: impl Fn(&ProcessEntry) -> Option<u64>,
-    ) -> BTreeMap<i32, (ProcessEntry, Kinship)> {
+    ) -> BTreeMap<i32, (ProcessEntry, Ancestry)> {
         let previous = std::mem::take(&mut self.known);
         let (mut other_groups, mut other_sessions) = (BTreeSet::new(), BTreeSet::new());
         for process in processes {
             let before = previous.get(&process.id);
             let before = before.filter(|(it, _)| it.started == process.started);
             let kinship = match before {
-                Some((_, kinship)) if *kinship != Kinship::Uncertain => *kinship,
+                Some((_, kinship)) if *kinship != Ancestry::Uncertain => *kinship,
                 _ => match self.by_ancestry(process, reaper) {
                     Some(kinship) => kinship,
                     None if limit_of(process).is_some_and(|it| self.lineage.is_marker(it)) => {
-                        Kinship::Descendant
+                        Ancestry::Descendant
                     }
                     // A descendant cannot join another session, and has no reason to join an
                     // unrelated group.
                     None if other_groups.contains(&process.group)
                         || other_sessions.contains(&process.session) =>
                     {
-                        Kinship::Unrelated
+                        Ancestry::Unrelated
                     }
-                    None => Kinship::Uncertain,
+                    None => Ancestry::Uncertain,
                 },
             };
-            if kinship == Kinship::Unrelated {
+            if kinship == Ancestry::Unrelated {
                 other_groups.insert(process.group);
                 other_sessions.extend(Some(process.session).filter(|it| *it != self.own.session));
             }
@@ -194,38 +194,38 @@ impl Descendants {
     }
 
     /// Classifies a process by its age and its parent, if they are conclusive.
-    fn by_ancestry(&self, process: &ProcessEntry, reaper: Option<i32>) -> Option<Kinship> {
+    fn by_ancestry(&self, process: &ProcessEntry, reaper: Option<i32>) -> Option<Ancestry> {
         let is_older = process.started < self.own.started || process.id == self.own.id;
         // A parent of 0 is outside this PID namespace.
         if is_older || process.parent == 0 || Some(process.id) == reaper {
-            return Some(Kinship::Unrelated);
+            return Some(Ancestry::Unrelated);
         }
         if reaper == Some(process.parent) {
             let is_adopted = process.parent == self.lineage.rmctl
                 && self.lineage.adoption == OrphanAdoption::Exclusive;
-            return is_adopted.then_some(Kinship::Descendant);
+            return is_adopted.then_some(Ancestry::Descendant);
         }
         match self.known.get(&process.parent)?.1 {
-            Kinship::Descendant => Some(Kinship::Descendant),
-            Kinship::Unrelated => reaper.and(Some(Kinship::Unrelated)),
-            Kinship::Uncertain => None,
+            Ancestry::Descendant => Some(Ancestry::Descendant),
+            Ancestry::Unrelated => reaper.and(Some(Ancestry::Unrelated)),
+            Ancestry::Uncertain => None,
         }
     }
 
-    fn with_kinship(&self, kinship: Kinship) -> impl Iterator<Item = &ProcessEntry> {
+    fn with_kinship(&self, kinship: Ancestry) -> impl Iterator<Item = &ProcessEntry> {
         let matching = self.known.values().filter(move |it| it.1 == kinship);
         matching.map(|(process, _)| process)
     }
 
     /// Returns the descendants that may be signaled.
     fn reachable(&self) -> impl Iterator<Item = &ProcessEntry> {
-        self.with_kinship(Kinship::Descendant)
+        self.with_kinship(Ancestry::Descendant)
             .filter(|it| it.session == self.own.session && !is_watchdog(it))
     }
 
     /// Returns the process groups to which a nested `rmctl` forwards its signals.
     fn nested_commands(&self) -> impl Iterator<Item = i32> {
-        let all = || self.with_kinship(Kinship::Descendant);
+        let all = || self.with_kinship(Ancestry::Descendant);
         all()
             .filter(|it| is_watchdog(it))
             .filter_map(move |watchdog| {
@@ -242,7 +242,7 @@ impl Descendants {
     ///
     /// A signal to a group also reaches the children that its members are forking.
     fn send(&self, signal: Signal, mut skipped: BTreeSet<i32>) {
-        let unrelated = self.with_kinship(Kinship::Unrelated);
+        let unrelated = self.with_kinship(Ancestry::Unrelated);
         let shared_groups: BTreeSet<_> = unrelated.map(|it| it.group).collect();
         for process in self.reachable() {
             if skipped.contains(&process.group) || !process.is_current() {
@@ -271,7 +271,7 @@ fn is_watchdog(process: &ProcessEntry) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::Kinship::{Descendant, Uncertain, Unrelated};
+    use super::Ancestry::{Descendant, Uncertain, Unrelated};
     use super::*;
 
     const INIT: i32 = 1;
@@ -301,7 +301,7 @@ mod tests {
     }
 
     /// Classifies a process that has no marker.
-    fn kinship(tracker: &mut Descendants, reaper: Option<i32>, it: ProcessEntry) -> Kinship {
+    fn kinship(tracker: &mut Descendants, reaper: Option<i32>, it: ProcessEntry) -> Ancestry {
         tracker.classify(
             &[process(INIT, 0), process(RMCTL, INIT), it],
             reaper,

@@ -34,7 +34,7 @@ enum SamplerCommand {
 }
 
 /// An update from the sampler task.
-enum News {
+enum SamplerUpdate {
     Sample(Result<TopLine, Failure>),
     Why(String),
 }
@@ -82,9 +82,9 @@ pub(super) async fn run(sampler: Sampler, duration: Duration) -> Result<Exit, Fa
             },
             told = news.recv() => {
                 match told {
-                    Some(News::Sample(Ok(line))) => screen.show(line),
-                    Some(News::Sample(Err(failure))) => screen.trouble(&failure.error),
-                    Some(News::Why(text)) => screen.explain(text),
+                    Some(SamplerUpdate::Sample(Ok(line))) => screen.show(line),
+                    Some(SamplerUpdate::Sample(Err(failure))) => screen.trouble(&failure.error),
+                    Some(SamplerUpdate::Why(text)) => screen.explain(text),
                     None => break Err(Failure::new(Exit::SYSTEM, "the sampler task has exited")),
                 }
                 KeyAction::Nothing
@@ -110,20 +110,20 @@ async fn ask(
     mut sampler: Sampler,
     duration: Duration,
     mut orders: mpsc::Receiver<SamplerCommand>,
-    news: mpsc::Sender<News>,
+    news: mpsc::Sender<SamplerUpdate>,
 ) {
     let mut ticks = interval(duration);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let told = tokio::select! {
-            _ = ticks.tick() => News::Sample(sampler.sample().await),
+            _ = ticks.tick() => SamplerUpdate::Sample(sampler.sample().await),
             order = orders.recv() => match order {
                 Some(SamplerCommand::Choose(sort, filter)) => {
                     sampler.sort = sort;
                     sampler.prefix = filter.into_bytes();
                     continue;
                 }
-                Some(SamplerCommand::Why(name)) => News::Why(explain(&mut sampler, &name).await),
+                Some(SamplerCommand::Why(name)) => SamplerUpdate::Why(explain(&mut sampler, &name).await),
                 None => return,
             },
         };

@@ -88,14 +88,14 @@ pub(super) struct Sampler {
     pub(super) prefix: Vec<u8>,
     pub(super) sort: Sort,
     servers: Option<Servers>,
-    before: Option<Before>,
+    before: Option<PreviousCounts>,
 }
 
 type Counted = (String, TypeId, ResourceKey);
 
 /// The counts from the previous sample.
 #[derive(Debug)]
-struct Before {
+struct PreviousCounts {
     at: Instant,
     locks: HashMap<Counted, (u64, u64)>,
     moves: HashMap<String, u64>,
@@ -169,7 +169,7 @@ impl Sampler {
         let before = self.before.take();
         let duration = before.as_ref().map(|before| now - before.at);
         let rates = Rates { duration };
-        let mut next = Before {
+        let mut next = PreviousCounts {
             at: now,
             locks: HashMap::new(),
             moves: HashMap::new(),

@@ -189,7 +189,7 @@ impl Program {
         let lost = lost::watch_program(&self.shared, &self.space, &self.session, &self.processes);
         let leaves = tokio::select! {
             leaves = self.answer(&calls) => leaves?,
-            ended = self.tell(attached) => return ended,
+            ended = self.send_notices(attached) => return ended,
             () = lost => None,
         };
         let Some(leaves) = leaves else {
@@ -339,7 +339,7 @@ impl Program {
 
     /// Waits for the program to connect its second socket, and then sends completion and blocking
     /// notices on it.
-    async fn tell(&self, attached: oneshot::Receiver<PacketSocket>) -> io::Result<()> {
+    async fn send_notices(&self, attached: oneshot::Receiver<PacketSocket>) -> io::Result<()> {
         let Ok(socket) = attached.await else {
             return std::future::pending().await;
         };

@@ -2,7 +2,7 @@
 //!
 //! The JSON formats are stable. `/status` returns the output of `rmctl status --json`, with the
 //! output of `rmctl members --json` in the `cluster` field. `/resources` returns a
-//! [`ResourceList`], and `/resource` returns a [`Shown`]. Each name appears twice: in
+//! [`ResourceList`], and `/resource` returns a [`ResourceResponse`]. Each name appears twice: in
 //! human-readable form, and as its exact bytes in hexadecimal.
 
 use std::sync::Arc;
@@ -34,7 +34,7 @@ const PAGE: u32 = 100;
 
 /// The response of `/status`.
 #[derive(Serialize)]
-struct Whole {
+struct StatusResponse {
     #[serde(flatten)]
     status: StatusLine,
     cluster: MembersLine,
@@ -62,7 +62,7 @@ struct Row {
 
 /// The response of `/resource`.
 #[derive(Serialize)]
-struct Shown {
+struct ResourceResponse {
     #[serde(flatten)]
     resource: ShowLine,
     type_id: u32,
@@ -227,7 +227,7 @@ pub(super) async fn status(state: &Arc<HttpState>) -> HttpReply {
     let address = address.map_or_else(String::new, |address| address.to_string());
     let health = ask_health(state).await;
     let readiness = readiness_of(state, &members, health.as_ref());
-    let whole = Whole {
+    let whole = StatusResponse {
         status: StatusLine::new(&address, &status),
         cluster: MembersLine::new(&address, &members),
         ready: readiness.ready,
@@ -380,7 +380,7 @@ pub(super) async fn resource(state: &Arc<HttpState>, query: Option<&str>) -> Htt
             "/resources lists the known resources; percent-encode each special byte of a name";
         return HttpReply::refuse(StatusCode::NOT_FOUND, error, hint);
     };
-    let shown = Shown {
+    let shown = ResourceResponse {
         resource: ShowLine::from(&view),
         type_id: view.type_id.0,
         fronts: blockers::of(&view.entries),

@@ -8,7 +8,7 @@ use crate::cluster::reporting::parts;
 use crate::credit::Opaque;
 use crate::id::{Incarnation, PeerId, ResourceKey, TypeId};
 use crate::ledger::{LedgerLoan, LoanHolder};
-use crate::runtime::{Domain, GivenUp};
+use crate::runtime::{Domain, RemovedLedger};
 use crate::time::Time;
 use crate::view::{RootId, View};
 
@@ -37,7 +37,7 @@ impl Lender {
         };
         let ledgers = domain.give_up(is_mine, &mut holder);
         let last = ends.values().max().copied().unwrap_or(Time::ZERO);
-        for GivenUp {
+        for RemovedLedger {
             type_id,
             key,
             ledger,

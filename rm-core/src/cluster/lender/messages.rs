@@ -91,13 +91,13 @@ impl Lender {
         if let Some(part) = self.reporting.take_due_ack(to).filter(|_| !self.is_over) {
             return Some(self.ack(part, self.lists.next_of(to)));
         }
-        let report = self.reporting.say(now, to).or_else(|| {
+        let report = self.reporting.next_to_send(now, to).or_else(|| {
             let mut report = self.reporting.last_part(to)?;
-            report.borrowers = Some(self.lists.say(now, to, self.reporting.again())?);
+            report.borrowers = Some(self.lists.next_to_send(now, to, self.reporting.again())?);
             Some(report)
         });
         report.map(Body::Report).or_else(|| {
-            let closed = self.closed.say(now, to, self.reporting.again())?;
+            let closed = self.closed.next_to_send(now, to, self.reporting.again())?;
             Some(self.wrap(closed))
         })
     }

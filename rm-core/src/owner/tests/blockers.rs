@@ -6,13 +6,13 @@ use super::units::*;
 use crate::id::{LoanId, Order, PeerId, Version};
 use crate::message::{Message, Want};
 use crate::owner::blockers::OwnerBlockers;
-use crate::owner::{AskedFrom, Blocked, Request};
+use crate::owner::{Blocked, QueryOrigin, Request};
 use crate::policy::Policy;
 
 const DEBTORS: [PeerId; 3] = [PeerId(1), PeerId(2), PeerId(3)];
 
 /// Returns the blockers of request `number`, which asks for `units`.
-fn blocking(owner: &UnitsOwner, number: u64, units: u64, from: AskedFrom) -> OwnerBlockers {
+fn blocking(owner: &UnitsOwner, number: u64, units: u64, from: QueryOrigin) -> OwnerBlockers {
     owner.find_blockers(
         Blocked {
             level: &Units(units),
@@ -48,7 +48,7 @@ fn hold_is_a_blocker_only_if_it_conflicts() {
     for (index, units) in [(1, 1), (2, 1), (3, ALL)] {
         owner.acquire(NOW, request(index, units), &mut fx);
     }
-    let found = blocking(&owner, 3, ALL, AskedFrom::Here);
+    let found = blocking(&owner, 3, ALL, QueryOrigin::Local);
     assert_eq!(found.holds[..], [token(1), token(2)]);
 
     // Two holders have half each, and a third request waits for one unit. Either holder could
@@ -58,7 +58,7 @@ fn hold_is_a_blocker_only_if_it_conflicts() {
         owner.acquire(NOW, request(index, units), &mut fx);
     }
     assert_eq!(
-        blocking(&owner, 3, 1, AskedFrom::Here),
+        blocking(&owner, 3, 1, QueryOrigin::Local),
         OwnerBlockers::default()
     );
 }
@@ -73,7 +73,7 @@ fn holder_that_promised_to_yield_is_not_a_blocker() {
     owner.acquire(NOW, promising, &mut fx);
     owner.acquire(NOW, request(2, ALL), &mut fx);
     assert_eq!(
-        blocking(&owner, 2, ALL, AskedFrom::Here),
+        blocking(&owner, 2, ALL, QueryOrigin::Local),
         OwnerBlockers::default()
     );
 }
@@ -84,10 +84,10 @@ fn older_requests_are_reported_only_if_they_need_more_credit() {
     for (index, units) in [(1, 1), (2, ALL), (3, ALL), (4, 1), (5, ALL)] {
         owner.acquire(NOW, request(index, units), &mut fx);
     }
-    let of_a_reader = blocking(&owner, 4, 1, AskedFrom::Here);
+    let of_a_reader = blocking(&owner, 4, 1, QueryOrigin::Local);
     assert_eq!(numbers(&of_a_reader.older), [2, 3]);
     assert!(of_a_reader.holds.is_empty(), "readers do not conflict");
-    let of_a_writer = blocking(&owner, 5, ALL, AskedFrom::Here);
+    let of_a_writer = blocking(&owner, 5, ALL, QueryOrigin::Local);
     assert_eq!(
         numbers(&of_a_writer.older),
         [],
@@ -103,14 +103,14 @@ fn probe_reaches_other_loan_holders_only_for_a_queued_want() {
     want(&mut owner, one, 1, 1);
     want(&mut owner, two, 2, 1);
     want(&mut owner, three, 3, ALL);
-    let found = blocking(&owner, 3, ALL, AskedFrom::Debtor(three));
+    let found = blocking(&owner, 3, ALL, QueryOrigin::Debtor(three));
     assert_eq!(found.debtors, [one, two]);
     assert_eq!(
-        blocking(&owner, 3, ALL, AskedFrom::Debtor(one)),
+        blocking(&owner, 3, ALL, QueryOrigin::Debtor(one)),
         OwnerBlockers::default()
     );
     assert_eq!(
-        blocking(&owner, 4, ALL, AskedFrom::Debtor(three)),
+        blocking(&owner, 4, ALL, QueryOrigin::Debtor(three)),
         OwnerBlockers::default()
     );
 }
@@ -122,7 +122,7 @@ fn request_is_represented_at_creditor_by_own_or_older_covering_want() {
         owner.acquire(NOW, request(index, units), &mut fx);
     }
     for (number, units) in [(1, ALL), (2, ALL), (3, 1)] {
-        let found = blocking(&owner, number, units, AskedFrom::Here);
+        let found = blocking(&owner, number, units, QueryOrigin::Local);
         assert_eq!(found.want, Some(order(1)), "request {number}");
     }
 }
@@ -139,6 +139,6 @@ fn locally_blocked_request_has_no_want_at_the_creditor() {
         .on_message(NOW, CREDITOR, grant(loan, 1, ALL), &mut fx)
         .expect("valid grant");
     owner.acquire(NOW, request(2, 1), &mut fx);
-    let found = blocking(&owner, 2, 1, AskedFrom::Here);
+    let found = blocking(&owner, 2, 1, QueryOrigin::Local);
     assert_eq!((found.holds.len(), found.want), (1, None));
 }

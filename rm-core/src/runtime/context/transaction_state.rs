@@ -35,11 +35,11 @@ pub(in crate::runtime) struct TransactionState {
     pub(in crate::runtime) born: Order,
     timers: Arc<Timers>,
     probes: Arc<DueProbes>,
-    present: Mutex<Present>,
+    present: Mutex<TransactionActivity>,
 }
 
 #[derive(Default)]
-struct Present {
+struct TransactionActivity {
     given_back: u64,
     /// The number of requests and holds in the transaction.
     members: usize,

@@ -35,7 +35,7 @@ impl Domain {
     /// Handles a deadlock probe received from the peer `from`.
     #[doc(hidden)]
     pub fn on_probe(&self, from: PeerId, probe: Probe) {
-        self.handle_probe(&Here::new(self), Some(from), probe);
+        self.handle_probe(&LocalView::new(self), Some(from), probe);
     }
 
     #[doc(hidden)]
@@ -47,7 +47,7 @@ impl Domain {
     pub(super) fn send_due_probes(&self, now: Time) {
         let context = self.context();
         let is_first = context.probes.send(now, &context.timers, |search| {
-            let here = Here::new(self);
+            let here = LocalView::new(self);
             let standing = here.standing(&search.transaction);
             if let Some(wait) = self.wait(&search.key, search.token, search.type_id) {
                 let number = search.transaction.next_probe_number(wait.request);
@@ -64,7 +64,7 @@ impl Domain {
         self.table(type_id)?.wait(key, token)
     }
 
-    fn handle_probe(&self, here: &Here<'_>, from: Option<PeerId>, probe: Probe) {
+    fn handle_probe(&self, here: &LocalView<'_>, from: Option<PeerId>, probe: Probe) {
         let context = self.context();
         let now = here.now;
         let creditors = context.routes().peers();
@@ -103,14 +103,14 @@ impl Domain {
 }
 
 /// This node's state, as seen by deadlock probes.
-struct Here<'a> {
+struct LocalView<'a> {
     domain: &'a Domain,
     now: Time,
     /// The number of local requests that the probe has reached.
     steps: Cell<u32>,
 }
 
-impl<'a> Here<'a> {
+impl<'a> LocalView<'a> {
     fn new(domain: &'a Domain) -> Self {
         Self {
             domain,
@@ -130,7 +130,7 @@ impl<'a> Here<'a> {
     }
 }
 
-impl NodeView for Here<'_> {
+impl NodeView for LocalView<'_> {
     type Transaction = Arc<TransactionState>;
 
     fn obstacles(&self, from: Option<PeerId>, probe: &Probe) -> ProbeBlockers<Self::Transaction> {

@@ -19,7 +19,9 @@ use crate::message::CREDIT_BYTES_MAX;
 use crate::resource::ResourceType;
 use crate::runtime::resource::Resource;
 use crate::runtime::table::Table;
-use crate::runtime::table::erased::{AnyTable, GivenUp, IsMine, LenderTable, LoanHolders};
+use crate::runtime::table::erased::{
+    AnyTable, IsAssignedHere, LenderTable, LoanHolders, RemovedLedger,
+};
 use crate::sync::Ordering;
 use crate::time::Time;
 use crate::value::Value;
@@ -73,9 +75,9 @@ impl Domain {
     /// Resources whose loans were still being recovered have no ledger and are simply dropped.
     pub(crate) fn give_up(
         &self,
-        is_mine: &IsMine<'_>,
+        is_mine: &IsAssignedHere<'_>,
         holder: &mut dyn FnMut(PeerId) -> LoanHolder,
-    ) -> Vec<GivenUp> {
+    ) -> Vec<RemovedLedger> {
         let holder = RefCell::new(holder);
         let mut ledgers = Vec::new();
         self.each(|table| table.give_up(is_mine, &holder, &mut ledgers));
@@ -127,7 +129,12 @@ impl Domain {
 }
 
 impl<T: ResourceType> LenderTable for Table<T> {
-    fn give_up(&self, is_mine: &IsMine<'_>, holder: &LoanHolders<'_>, ledgers: &mut Vec<GivenUp>) {
+    fn give_up(
+        &self,
+        is_mine: &IsAssignedHere<'_>,
+        holder: &LoanHolders<'_>,
+        ledgers: &mut Vec<RemovedLedger>,
+    ) {
         for shard in &self.shards {
             let gone: Vec<_> = {
                 let mut shard = shard.lock();
@@ -150,7 +157,7 @@ impl<T: ResourceType> LenderTable for Table<T> {
             };
             for resource in gone {
                 if let Some((ledger, is_collapsed)) = resource.close_loan(holder) {
-                    ledgers.push(GivenUp {
+                    ledgers.push(RemovedLedger {
                         type_id: T::ID,
                         key: resource.key().clone(),
                         ledger,

@@ -16,7 +16,7 @@ use crate::runtime::request::hold_check::{HoldQuery, HoldState};
 use crate::runtime::resource::Resource;
 use crate::runtime::stats::totals::Totals;
 use crate::runtime::table::Table;
-use crate::runtime::table::erased::{AnyInspect, AnyTable, Longest, PeerNames, Visible};
+use crate::runtime::table::erased::{AnyInspect, AnyTable, LongestWaits, PeerNames, Visible};
 use crate::runtime::table::pagination::{ListCursor, NameScan};
 use crate::runtime::table::shard::ShardEntry;
 use crate::sync::Ordering;
@@ -156,7 +156,7 @@ fn answer(
         }
         Query::Top { prefix, limit } => {
             let limit = (*limit).clamp(1, TOP_MAX) as usize;
-            let mut longest = Longest::new(context.host.now(), limit);
+            let mut longest = LongestWaits::new(context.host.now(), limit);
             for table in types.values() {
                 table.waits(prefix, names, &mut longest, is_visible);
             }
@@ -237,7 +237,7 @@ impl<T: ResourceType> AnyInspect for Table<T> {
         &self,
         prefix: &[u8],
         names: &PeerNames<'_>,
-        longest: &mut Longest,
+        longest: &mut LongestWaits,
         is_visible: &Visible<'_>,
     ) {
         // Skip compacted (idle) resources, which have no waiters.

@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::Domain;
-use crate::id::{LoanId, PeerId};
+use crate::id::{LoanId, PeerId, TypeId};
 use crate::runtime::routing::routes::CreditorLink;
 use crate::runtime::settings::Role;
 use crate::session::packet::Item;
@@ -125,6 +125,13 @@ impl Domain {
             last_loan,
             promised: self.context().routes().promised.unwrap_or(Time::ZERO),
         })
+    }
+
+    /// Returns a resource type that occurs in `saved` and is not registered.
+    #[must_use]
+    pub fn missing_type(&self, saved: &SavedDomain) -> Option<TypeId> {
+        let mut types = saved.entries.iter().map(|(_, item)| item.type_id);
+        types.find(|&type_id| !self.knows_type(type_id))
     }
 
     /// Loads the resources of this relay's predecessor. Returns `false` if they are invalid, in

@@ -43,7 +43,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
     }
 
     /// Returns the amount of credit that was requested for this hold, including its [compatibility
-    /// class](ResourceType::coloured) if it has one.
+    /// class](ResourceType::classified_credit) if it has one.
     #[must_use]
     pub fn level(&self) -> T::Level {
         let credit = self.credit();
@@ -58,8 +58,8 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
     ///
     /// Dropping the future withdraws the conversion and restores the original hold. If the
     /// conversion was already granted, any credit that it released is not restored. If a conversion
-    /// to another [compatibility class](ResourceType::coloured) is granted just as the future is
-    /// dropped, the hold stays in the new class. Use [`level`](Self::level) to check.
+    /// to another [compatibility class](ResourceType::classified_credit) is granted just as the
+    /// future is dropped, the hold stays in the new class. Use [`level`](Self::level) to check.
     ///
     /// # Errors
     ///

@@ -213,9 +213,14 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
     /// # Errors
     ///
     /// Returns a [`WriteError`] if this hold cannot write the value. The value is then unchanged.
-    pub fn doubt_value(&self) -> Result<(), WriteError> {
+    pub fn mark_value_stale(&self) -> Result<(), WriteError> {
         monitor::before(self.resource.key(), Operation::WriteValue);
         self.resource.doubt_value(self.claim)
+    }
+
+    #[doc(hidden)]
+    pub fn doubt_value(&self) -> Result<(), WriteError> {
+        self.mark_value_stale()
     }
 
     /// Writes the resource's value, which is visible to every hold that begins after this one ends.

@@ -13,12 +13,12 @@ use crate::trace::TraceContext;
 pub struct Ask<L> {
     /// The amount to acquire.
     pub level: L,
-    /// How long to wait.
+    /// How long to wait. Prefer [`wait_mode`](Self::wait_mode()) and [`waits`](Self::waits).
     pub patience: WaitMode,
     /// Rarely used options.
     pub options: Option<Box<Options>>,
     /// The fast path that may grant the request. With `None`, the request takes the resource's
-    /// mutex and is tracked individually.
+    /// mutex and is tracked individually. Prefer [`fast_path`](Self::fast_path).
     pub door: Option<FastPath>,
 }
 
@@ -35,7 +35,7 @@ pub struct Options {
     /// each other.
     pub group: Option<GroupId>,
     /// A promise to release the hold within this time after another request starts waiting for it.
-    /// If the holder does not, the hold is lost.
+    /// If the holder does not, the hold is lost. Prefer [`Ask::yields_within`].
     pub gives_way: Option<Duration>,
     /// The request's distributed trace context. With `None`, the context comes from the
     /// process-wide [source](crate::runtime::trace::set_source).
@@ -75,6 +75,19 @@ impl<L> Ask<L> {
     #[must_use]
     pub const fn patience(self, wait_mode: WaitMode) -> Self {
         self.wait_mode(wait_mode)
+    }
+
+    /// Returns how long the request waits.
+    pub const fn waits(&self) -> WaitMode {
+        self.patience
+    }
+
+    /// Promises to release the hold within this time after another request starts waiting for it.
+    /// If the holder does not, the hold is lost.
+    #[must_use]
+    pub fn yields_within(mut self, within: Duration) -> Self {
+        self.options().gives_way = Some(within);
+        self
     }
 
     /// Sets the fast path that may grant the request.

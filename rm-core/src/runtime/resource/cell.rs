@@ -28,7 +28,7 @@ use crate::policy::Policy;
 use crate::resource::ResourceType;
 use crate::runtime::context::eviction::{EvictionVerdict, Round};
 use crate::runtime::resource::compact::CompactLedger;
-use crate::runtime::resource::debtor_index::Concern;
+use crate::runtime::resource::debtor_index::DebtorRelation;
 use crate::runtime::resource::slots::{SlotState, Slots};
 use crate::runtime::routing::routes::CreditorLink;
 use crate::runtime::stats::totals::Totals;
@@ -243,11 +243,13 @@ impl<T: ResourceType> Resource<T> {
 
     /// Returns `true` if the debtor uses the resource or is waiting for it, as selected by
     /// `concern`. This neither expands a compacted resource nor counts as a use.
-    pub(in crate::runtime) fn concerns(&self, debtor: PeerId, concern: Concern) -> bool {
+    pub(in crate::runtime) fn concerns(&self, debtor: PeerId, concern: DebtorRelation) -> bool {
         visits::count(1);
         match (&*self.inner.lock(), concern) {
-            (ResourceCell::Awake(inner), Concern::Known) => inner.owner.is_concerned_with(debtor),
-            (ResourceCell::Awake(inner), Concern::Waits) => {
+            (ResourceCell::Awake(inner), DebtorRelation::Known) => {
+                inner.owner.is_concerned_with(debtor)
+            }
+            (ResourceCell::Awake(inner), DebtorRelation::Waits) => {
                 let mut waiting = inner.owner.waiting();
                 waiting.any(|waiting| waiting.debtor == Some(debtor))
             }

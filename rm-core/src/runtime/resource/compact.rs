@@ -10,7 +10,7 @@
 
 use std::sync::Arc;
 
-use super::debtor_index::Concern;
+use super::debtor_index::DebtorRelation;
 use crate::id::PeerId;
 use crate::owner::{CompactOwner, Owner};
 use crate::policy::Policy;
@@ -53,10 +53,10 @@ impl<T: ResourceType> CompactLedger<T> {
 
     /// Returns `true` if the debtor uses the resource or is waiting for it, as selected by
     /// `concern`.
-    pub(in crate::runtime) fn concerns(&self, debtor: PeerId, concern: Concern) -> bool {
+    pub(in crate::runtime) fn concerns(&self, debtor: PeerId, concern: DebtorRelation) -> bool {
         match concern {
-            Concern::Known => self.owner.lends_to(debtor),
-            Concern::Waits => false,
+            DebtorRelation::Known => self.owner.lends_to(debtor),
+            DebtorRelation::Waits => false,
         }
     }
 

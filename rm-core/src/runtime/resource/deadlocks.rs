@@ -11,7 +11,7 @@ use crate::deadlock::{Cycle, Probe};
 use crate::effect::Effect;
 use crate::error::Denied;
 use crate::id::{Order, PeerId, Token};
-use crate::owner::{AskedFrom, Blocked};
+use crate::owner::{Blocked, QueryOrigin};
 use crate::resource::ResourceType;
 use crate::runtime::context::transaction_state::{DeadlockSearch, TransactionState};
 use crate::time::Time;
@@ -33,9 +33,9 @@ impl<T: ResourceType> Resource<T> {
             level: &level,
             want: probe.want,
             from: match from {
-                Some(peer) if creditor == Some(peer) => AskedFrom::Creditor,
-                Some(peer) => AskedFrom::Debtor(peer),
-                None => AskedFrom::Here,
+                Some(peer) if creditor == Some(peer) => QueryOrigin::Creditor,
+                Some(peer) => QueryOrigin::Debtor(peer),
+                None => QueryOrigin::Local,
             },
             turn: probe.turn(),
         };
@@ -68,7 +68,7 @@ impl<T: ResourceType> Resource<T> {
             return Older::Gone;
         };
         let inner = self.lock();
-        let found = match inner.owner.asker_of(request) {
+        let found = match inner.owner.requester_of(request) {
             Some(Err(peer)) => Older::Below(peer),
             Some(Ok(_)) => {
                 let tokens = inner
@@ -110,7 +110,7 @@ impl<T: ResourceType> Resource<T> {
     pub(in crate::runtime) fn deny_in_cycle(&self, request: Order, cycle: &Arc<Cycle>) -> bool {
         let mut is_denied = false;
         self.input(|inner, now| {
-            if let Some(Ok(token)) = inner.owner.asker_of(request) {
+            if let Some(Ok(token)) = inner.owner.requester_of(request) {
                 is_denied = inner.owner.cancel(now, token, &mut inner.fx);
                 let cycle = Arc::clone(cycle);
                 let why = Denied::InCircle { circle: cycle };

@@ -30,7 +30,7 @@ const SAMPLE: usize = 8;
 
 /// The relation of a debtor to a resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::runtime) enum Concern {
+pub(in crate::runtime) enum DebtorRelation {
     /// The debtor has borrowed, requested or claimed some of the resource's credit.
     Known,
     /// The debtor is waiting for the resource's credit.
@@ -58,7 +58,7 @@ impl DebtorIndex {
     pub(in crate::runtime) fn note(
         &mut self,
         debtor: PeerId,
-        concern: Concern,
+        concern: DebtorRelation,
         name: NameHash,
         resources: usize,
         is_true: impl FnMut(NameHash) -> bool,
@@ -71,7 +71,7 @@ impl DebtorIndex {
     pub(in crate::runtime) fn list(
         &mut self,
         debtor: PeerId,
-        concern: Concern,
+        concern: DebtorRelation,
         is_true: impl FnMut(NameHash) -> bool,
     ) -> &[NameHash] {
         match self.of(concern).get_mut(&debtor) {
@@ -99,10 +99,10 @@ impl DebtorIndex {
         }
     }
 
-    const fn of(&mut self, concern: Concern) -> &mut BTreeMap<PeerId, DebtorResources> {
+    const fn of(&mut self, concern: DebtorRelation) -> &mut BTreeMap<PeerId, DebtorResources> {
         match concern {
-            Concern::Known => &mut self.known,
-            Concern::Waits => &mut self.waits,
+            DebtorRelation::Known => &mut self.known,
+            DebtorRelation::Waits => &mut self.waits,
         }
     }
 }
@@ -161,15 +161,23 @@ mod tests {
         for name in 0..10_000 {
             // The debtor keeps its loan on only one resource in ten.
             let is_true = |earlier: NameHash| earlier.0.is_multiple_of(10);
-            debtors.note(DEBTOR, Concern::Known, NameHash(name), 10_000, |earlier| {
-                checks += 1;
-                is_true(earlier)
-            });
+            debtors.note(
+                DEBTOR,
+                DebtorRelation::Known,
+                NameHash(name),
+                10_000,
+                |earlier| {
+                    checks += 1;
+                    is_true(earlier)
+                },
+            );
         }
         let room = debtors.known[&DEBTOR].0.capacity();
         assert!(room <= 4_000, "{room}");
         assert!(checks <= 30_000, "{checks}");
-        let known = debtors.list(DEBTOR, Concern::Known, |name| name.0.is_multiple_of(10));
+        let known = debtors.list(DEBTOR, DebtorRelation::Known, |name| {
+            name.0.is_multiple_of(10)
+        });
         assert_eq!(known.len(), 1_000);
     }
 
@@ -179,10 +187,16 @@ mod tests {
         let mut debtors = DebtorIndex::default();
         let mut checks = 0;
         for name in 0..10_000 {
-            debtors.note(DEBTOR, Concern::Known, NameHash(name), resources, |_| {
-                checks += 1;
-                true
-            });
+            debtors.note(
+                DEBTOR,
+                DebtorRelation::Known,
+                NameHash(name),
+                resources,
+                |_| {
+                    checks += 1;
+                    true
+                },
+            );
         }
         assert_eq!(debtors.remove(DEBTOR).len(), 10_000);
         checks
@@ -204,10 +218,19 @@ mod tests {
     fn repeated_requests_for_one_resource_are_recorded_once() {
         let mut debtors = DebtorIndex::default();
         for round in 0..1_000 {
-            debtors.note(DEBTOR, Concern::Waits, NameHash(round % 2), 2, |_| true);
+            debtors.note(
+                DEBTOR,
+                DebtorRelation::Waits,
+                NameHash(round % 2),
+                2,
+                |_| true,
+            );
         }
         assert!(!debtors.waits[&DEBTOR].0.spilled());
-        assert_eq!(debtors.list(DEBTOR, Concern::Waits, |_| true).len(), 2);
+        assert_eq!(
+            debtors.list(DEBTOR, DebtorRelation::Waits, |_| true).len(),
+            2
+        );
         assert!(debtors.remove(DEBTOR).is_empty());
         assert!(debtors.waits.is_empty());
     }

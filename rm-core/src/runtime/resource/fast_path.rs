@@ -22,8 +22,8 @@ use crate::owner::Owner;
 use crate::resource::ResourceType;
 use crate::runtime::context::DomainContext;
 use crate::runtime::fast_path::{
-    Contention, DEADLINE_MAX, FastPath, FastPathRefusal, FastPathState, FastPathTerms, Inside,
-    Lease, Pass,
+    ClosedFastPath, Contention, DEADLINE_MAX, FastPath, FastPathRefusal, FastPathState,
+    FastPathTerms, Lease, Pass,
 };
 use crate::runtime::resource::slots::SlotState;
 use crate::time::Time;
@@ -227,16 +227,16 @@ impl<T: ResourceType> ResourceState<T> {
 
     /// Updates the ledger with the holders and fencing tokens that were found when the fast path
     /// was closed.
-    fn on_closed(&mut self, inside: Inside, resource: &Resource<T>) {
+    fn on_closed(&mut self, inside: ClosedFastPath, resource: &Resource<T>) {
         let passing = &mut self.passing;
         passing.is_open = false;
         passing.was_open = true;
         passing.is_full = inside.is_full;
         passing.entries = inside.entries as u32;
         let path = match inside {
-            Inside { alone: true, .. } => Some(FastPath::Sole),
-            Inside { shared: true, .. } => Some(FastPath::Shared),
-            Inside { .. } => None,
+            ClosedFastPath { alone: true, .. } => Some(FastPath::Sole),
+            ClosedFastPath { shared: true, .. } => Some(FastPath::Shared),
+            ClosedFastPath { .. } => None,
         };
         // If all fast-path holders have left, first put their credit back in the cache.
         if path.is_none()

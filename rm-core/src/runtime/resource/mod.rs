@@ -12,7 +12,6 @@ pub(super) mod debtor_index;
 mod explain;
 mod fast_path;
 mod forced_release;
-mod handover;
 mod holds;
 #[cfg(feature = "testing")]
 mod inspect;
@@ -20,6 +19,7 @@ pub(super) mod loans;
 mod notices;
 mod peer_inputs;
 mod reclaim;
+mod relay_restart;
 mod requests;
 mod roots;
 mod shutdown_blockers;

@@ -169,7 +169,7 @@ impl<T: ResourceType> Resource<T> {
         // Run the deferred work before tracing, because callers may be waiting for it.
         after.run(&self.context);
         for one in happened {
-            shielded(|| one.tell(T::NAME, &self.key, &*self.context.host));
+            shielded(|| one.emit(T::NAME, &self.key, &*self.context.host));
         }
     }
 

@@ -122,7 +122,7 @@ impl LeaseDeadline {
     /// Arranges for the end of this lease to be recorded in `ended` under the number `session`.
     /// Nothing is recorded if the lease has already ended. That is safe, because a fast path checks
     /// the lease before it opens.
-    pub(in crate::runtime) fn tell(&self, ended: Arc<EndedSessions>, session: u64) {
+    pub(in crate::runtime) fn report_end_to(&self, ended: Arc<EndedSessions>, session: u64) {
         self.dependents.lock().told = Some((ended, session));
     }
 
@@ -297,7 +297,7 @@ mod tests {
         let mut begin = || {
             let lease = Arc::new(LeaseDeadline::until(at(10)));
             let number = numbers.next(&lease);
-            lease.tell(Arc::clone(&ended), number);
+            lease.report_end_to(Arc::clone(&ended), number);
             (lease, number)
         };
         let living: Vec<_> = (0..LANES - 1).map(|_| begin()).collect();

@@ -283,7 +283,7 @@ impl Routes {
         ended: &Arc<EndedSessions>,
     ) -> Arc<CreditorLink> {
         let session = self.numbers.next(&lease);
-        lease.tell(Arc::clone(ended), session);
+        lease.report_end_to(Arc::clone(ended), session);
         if self.is_closed {
             lease.end();
         }

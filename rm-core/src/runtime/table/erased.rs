@@ -99,21 +99,21 @@ pub(in crate::runtime) trait AnyInspect {
         &self,
         prefix: &[u8],
         names: &PeerNames<'_>,
-        longest: &mut Longest,
+        longest: &mut LongestWaits,
         is_visible: &Visible<'_>,
     );
 }
 
 /// The longest-waiting requests seen so far.
 #[derive(Debug)]
-pub(in crate::runtime) struct Longest {
+pub(in crate::runtime) struct LongestWaits {
     pub(in crate::runtime) now: Time,
     limit: usize,
     pub(in crate::runtime) seen: u64,
     pub(in crate::runtime) waits: Vec<LongWait>,
 }
 
-impl Longest {
+impl LongestWaits {
     pub(in crate::runtime) const fn new(now: Time, limit: usize) -> Self {
         Self {
             now,
@@ -198,7 +198,7 @@ pub(in crate::runtime) trait AnyWaits {
 pub(crate) type LoanHolders<'a> = RefCell<&'a mut dyn FnMut(PeerId) -> LoanHolder>;
 
 /// A ledger that was removed from a domain.
-pub(crate) struct GivenUp {
+pub(crate) struct RemovedLedger {
     pub(crate) type_id: TypeId,
     pub(crate) key: ResourceKey,
     pub(crate) ledger: Ledger<Opaque>,
@@ -207,11 +207,16 @@ pub(crate) struct GivenUp {
 }
 
 /// A predicate that returns `true` if a resource stays at this member.
-pub(crate) type IsMine<'a> = dyn Fn(TypeId, &ResourceKey) -> bool + 'a;
+pub(crate) type IsAssignedHere<'a> = dyn Fn(TypeId, &ResourceKey) -> bool + 'a;
 
 /// The type-erased table operations that a cluster member uses for failover.
 pub(in crate::runtime) trait LenderTable {
-    fn give_up(&self, is_mine: &IsMine<'_>, holder: &LoanHolders<'_>, ledgers: &mut Vec<GivenUp>);
+    fn give_up(
+        &self,
+        is_mine: &IsAssignedHere<'_>,
+        holder: &LoanHolders<'_>,
+        ledgers: &mut Vec<RemovedLedger>,
+    );
     /// Restores a resource from its previous root's ledger. If the ledger is unreadable, records
     /// all of the resource's credit as lent to `unknown` and returns `false`.
     fn open(

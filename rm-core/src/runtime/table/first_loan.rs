@@ -42,7 +42,7 @@ impl<T: ResourceType> Table<T> {
         }
         let now = now.unwrap_or_else(|| context.host.now());
         let first = self.first_loan(now, (from, may_have), item, locked.numbers);
-        let Some(first) = first.filter(|_| self.take_room(from)) else {
+        let Some(first) = first.filter(|_| self.reserve_capacity(from)) else {
             return false;
         };
         locked.insert(ShardEntry::of_compact(Box::new(CompactResource {
@@ -178,7 +178,7 @@ impl<T: ResourceType> Table<T> {
 
     /// Adds one resource to the table's count and the debtor's quota, if both limits allow it.
     /// Returns `true` on success.
-    fn take_room(&self, debtor: PeerId) -> bool {
+    fn reserve_capacity(&self, debtor: PeerId) -> bool {
         let own = self.context.debtor_resources_max as u64;
         // Relaxed: slightly exceeding the limit is harmless.
         let has_room = self.count.load(Ordering::Relaxed) < self.context.resources_max as u64

@@ -15,7 +15,7 @@ use crate::owner::{Owner, WaitingView};
 use crate::resource::ResourceType;
 use crate::runtime::context::shutdown_report::{Draining, ShutdownReport};
 use crate::runtime::resource::Resource;
-use crate::runtime::resource::debtor_index::Concern;
+use crate::runtime::resource::debtor_index::DebtorRelation;
 use crate::runtime::routing::fragments;
 use crate::runtime::routing::node_event::NodeEvent;
 use crate::runtime::routing::routes::{Adoption, Connect};
@@ -74,7 +74,7 @@ impl<T: ResourceType> AnyTable for Table<T> {
             Ok(resource) => {
                 if resource.on_message(now, from, item.message, (may_have, item.let_go))? {
                     let shard = self.shard(&item.key);
-                    shard.lock().note(from, Concern::Waits, &item.key);
+                    shard.lock().note(from, DebtorRelation::Waits, &item.key);
                 }
                 if has_new_rules() {
                     resource.enforce();

@@ -12,7 +12,7 @@ use crate::message::Message;
 use crate::owner::{CompactOwner, Owner};
 use crate::resource::{Lending, ResourceType};
 use crate::runtime::resource::Resource;
-use crate::runtime::resource::debtor_index::Concern;
+use crate::runtime::resource::debtor_index::DebtorRelation;
 use crate::runtime::routing::routes::CreditorLink;
 use crate::runtime::table::erased::AnyTable as _;
 use crate::session::packet::Item;
@@ -69,7 +69,9 @@ impl<T: ResourceType> AnyLeases for Table<T> {
             shard.lock().each_known_to(debtor, |place| {
                 let waiting = match place {
                     ShardEntry::Live(resource, _) => resource.with_owner(waiting),
-                    ShardEntry::Compact(..) => place.concerns(debtor, Concern::Known).then_some(0),
+                    ShardEntry::Compact(..) => {
+                        place.concerns(debtor, DebtorRelation::Known).then_some(0)
+                    }
                 };
                 if let Some(waiting) = waiting {
                     f(place.key(), waiting);
@@ -123,11 +125,11 @@ impl<T: ResourceType> AnyLeases for Table<T> {
         };
         let mut shard = self.shard(key).lock();
         for (peer, item) in saved {
-            if resource.concerns(*peer, Concern::Known) {
-                shard.note(*peer, Concern::Known, key);
+            if resource.concerns(*peer, DebtorRelation::Known) {
+                shard.note(*peer, DebtorRelation::Known, key);
             }
             if let Message::Want(_) = item.message {
-                shard.note(*peer, Concern::Waits, key);
+                shard.note(*peer, DebtorRelation::Waits, key);
             }
         }
         true

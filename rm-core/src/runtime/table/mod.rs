@@ -39,7 +39,7 @@ use self::quota::Quota;
 use self::shard::{HighWaterMarks, Shard, ShardEntry};
 use super::context::DomainContext;
 use super::resource::Resource;
-use super::resource::debtor_index::Concern;
+use super::resource::debtor_index::DebtorRelation;
 use super::routing::fragments::Reassembly;
 use super::routing::mismatch::any_resource;
 use super::settings::{Role, UNKNOWN};
@@ -366,7 +366,7 @@ impl<T: ResourceType> Table<T> {
             let seen = locked.seen;
             for &name in names {
                 let known = locked.named(name);
-                for place in known.filter(|place| place.concerns(peer, Concern::Known)) {
+                for place in known.filter(|place| place.concerns(peer, DebtorRelation::Known)) {
                     let to = match place {
                         ShardEntry::Live(..) => &mut live,
                         ShardEntry::Compact(..) => &mut woken,

@@ -24,7 +24,7 @@ use crate::owner::{CompactOwner, Owner};
 use crate::resource::ResourceType;
 use crate::runtime::resource::Resource;
 use crate::runtime::resource::compact::CompactLedger;
-use crate::runtime::resource::debtor_index::{Concern, DebtorIndex, NameHash};
+use crate::runtime::resource::debtor_index::{DebtorIndex, DebtorRelation, NameHash};
 use crate::runtime::stats::totals::Totals;
 use crate::runtime::stats::visits;
 
@@ -79,7 +79,7 @@ impl<T: ResourceType> ShardEntry<T> {
 
     /// Returns `true` if the debtor uses the resource or is waiting for it, as selected by
     /// `concern`. This neither expands a compacted resource nor counts as a use.
-    pub(in crate::runtime) fn concerns(&self, debtor: PeerId, concern: Concern) -> bool {
+    pub(in crate::runtime) fn concerns(&self, debtor: PeerId, concern: DebtorRelation) -> bool {
         match self {
             Self::Live(resource, _) => resource.concerns(debtor, concern),
             Self::Compact(compact, _) => compact.ledger.concerns(debtor, concern),
@@ -191,13 +191,18 @@ impl<T: ResourceType> Shard<T> {
     /// `key`.
     pub(in crate::runtime) fn note_known(&mut self, key: &ResourceKey, debtors: &[PeerId]) {
         for &debtor in debtors {
-            self.note(debtor, Concern::Known, key);
+            self.note(debtor, DebtorRelation::Known, key);
         }
     }
 
     /// Records in the debtor index that a debtor uses or is waiting for a resource. `Known` must be
     /// recorded before the resource receives the debtor's message, and `Waits` afterwards.
-    pub(in crate::runtime) fn note(&mut self, debtor: PeerId, concern: Concern, key: &ResourceKey) {
+    pub(in crate::runtime) fn note(
+        &mut self,
+        debtor: PeerId,
+        concern: DebtorRelation,
+        key: &ResourceKey,
+    ) {
         let name = short_name(key);
         let places = &self.places;
         self.debtors
@@ -230,9 +235,9 @@ impl<T: ResourceType> Shard<T> {
     pub(super) fn awaited_by(&mut self, debtor: PeerId) -> Vec<Arc<Resource<T>>> {
         let mut awaited = Vec::new();
         let places = &self.places;
-        self.debtors.list(debtor, Concern::Waits, |name| {
+        self.debtors.list(debtor, DebtorRelation::Waits, |name| {
             let before = awaited.len();
-            let waits = |place: &&ShardEntry<T>| place.concerns(debtor, Concern::Waits);
+            let waits = |place: &&ShardEntry<T>| place.concerns(debtor, DebtorRelation::Waits);
             awaited.extend(
                 named(places, name)
                     .filter(waits)
@@ -246,7 +251,7 @@ impl<T: ResourceType> Shard<T> {
     /// Calls `f` for each entry that may refer to `debtor`.
     pub(super) fn each_known_to(&mut self, debtor: PeerId, mut f: impl FnMut(&ShardEntry<T>)) {
         let places = &self.places;
-        self.debtors.list(debtor, Concern::Known, |name| {
+        self.debtors.list(debtor, DebtorRelation::Known, |name| {
             named(places, name).for_each(&mut f);
             true
         });
@@ -255,8 +260,8 @@ impl<T: ResourceType> Shard<T> {
     /// Returns the number of resources for which a debtor has borrowed or requested credit.
     pub(super) fn count_of(&mut self, debtor: PeerId) -> usize {
         let places = &self.places;
-        let knows = |place: &ShardEntry<T>| place.concerns(debtor, Concern::Known);
-        let known = self.debtors.list(debtor, Concern::Known, |name| {
+        let knows = |place: &ShardEntry<T>| place.concerns(debtor, DebtorRelation::Known);
+        let known = self.debtors.list(debtor, DebtorRelation::Known, |name| {
             named(places, name).any(knows)
         });
         known.len()

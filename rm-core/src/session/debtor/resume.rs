@@ -104,7 +104,7 @@ impl DebtorSession {
                     claims.is_said = false;
                 }
                 fx.push(SessionEffect::Resumed);
-                self.link.on_heard(now, fx);
+                self.link.on_received(now, fx);
             }
             // A relay sends no `Bye`, because its debtors may still be using the credit.
             Err(why) if self.is_relay => self.terminate(TerminationReason::Gap(why), None, fx),

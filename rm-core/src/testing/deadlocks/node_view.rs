@@ -77,9 +77,9 @@ impl<A: ResourceType, B: ResourceType> NodeView for Site<'_, A, B> {
     fn older(&self, probe: &Probe, request: Order) -> Older<usize> {
         let is_first = probe.at().key == key(true);
         let asker = if is_first {
-            self.world.first.asker_of(self.node, request)
+            self.world.first.requester_of(self.node, request)
         } else {
-            self.world.second.asker_of(self.node, request)
+            self.world.second.requester_of(self.node, request)
         };
         match asker {
             Some(Ok(token)) => {

@@ -10,7 +10,7 @@ use crate::deadlock::follow::Wait;
 use crate::effect::{Effect, Effects};
 use crate::id::{LoanId, Order, PeerId, Token};
 use crate::message::Message;
-use crate::owner::{AskedFrom, Blocked, Owner, OwnerBlockers, Request, Settings};
+use crate::owner::{Blocked, Owner, OwnerBlockers, QueryOrigin, Request, Settings};
 use crate::policy::Policy;
 use crate::resource::ResourceType;
 use crate::testing::any_key;
@@ -29,7 +29,7 @@ pub(super) struct Part<T: ResourceType> {
 
 /// A node's decision to grant or deny its task's request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Said {
+pub(super) enum RequestDecision {
     Denied,
     Granted,
 }
@@ -72,7 +72,7 @@ impl<T: ResourceType> Part<T> {
         token: Token,
         order: Order,
         ask: T::Level,
-    ) -> Option<Said> {
+    ) -> Option<RequestDecision> {
         let mut fx = Effects::new();
         self.owners[node].acquire(NOW, Request::new(token, order, ask), &mut fx);
         self.apply(node, fx)
@@ -94,7 +94,7 @@ impl<T: ResourceType> Part<T> {
 
     /// Delivers the oldest message on one channel. Returns the resulting decision for the node's
     /// task, if any.
-    pub(super) fn deliver(&mut self, node: usize, is_up: bool) -> Option<Said> {
+    pub(super) fn deliver(&mut self, node: usize, is_up: bool) -> Option<RequestDecision> {
         let root = self.owners.len() - 1;
         let (mail, to, from) = if is_up {
             (&mut self.up[node], root, debtor(node))
@@ -108,21 +108,23 @@ impl<T: ResourceType> Part<T> {
         self.apply(to, fx)
     }
 
-    fn apply(&mut self, at: usize, mut fx: Effects<T>) -> Option<Said> {
+    fn apply(&mut self, at: usize, mut fx: Effects<T>) -> Option<RequestDecision> {
         let root = self.owners.len() - 1;
-        let mut said = None;
+        let mut decision = None;
         for effect in fx.drain() {
             match effect {
                 Effect::Send { message, .. } if at != root => self.up[at].push_back(message),
                 Effect::Send { to, message } => {
                     self.down[to.0 as usize - 1].push_back(message);
                 }
-                Effect::Grant { .. } => said = Some(Said::Granted),
-                Effect::Deny { .. } | Effect::Lost { .. } => said = Some(Said::Denied),
+                Effect::Grant { .. } => decision = Some(RequestDecision::Granted),
+                Effect::Deny { .. } | Effect::Lost { .. } => {
+                    decision = Some(RequestDecision::Denied)
+                }
                 Effect::Leaving | Effect::Wanted { .. } => {}
             }
         }
-        said
+        decision
     }
 
     /// Returns the holders and waiters that are known to block the request that a deadlock probe
@@ -140,9 +142,9 @@ impl<T: ResourceType> Part<T> {
                 level: &level,
                 want: probe.want,
                 from: match from {
-                    Some(ROOT) => AskedFrom::Creditor,
-                    Some(peer) => AskedFrom::Debtor(peer),
-                    None => AskedFrom::Here,
+                    Some(ROOT) => QueryOrigin::Creditor,
+                    Some(peer) => QueryOrigin::Debtor(peer),
+                    None => QueryOrigin::Local,
                 },
                 turn: probe.number,
             },
@@ -150,8 +152,12 @@ impl<T: ResourceType> Part<T> {
         )
     }
 
-    pub(super) fn asker_of(&self, node: usize, request: Order) -> Option<Result<Token, PeerId>> {
-        self.owners[node].asker_of(request)
+    pub(super) fn requester_of(
+        &self,
+        node: usize,
+        request: Order,
+    ) -> Option<Result<Token, PeerId>> {
+        self.owners[node].requester_of(request)
     }
 
     /// Returns `true` if the given request conflicts with the request that a deadlock probe has

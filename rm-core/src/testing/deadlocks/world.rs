@@ -1,7 +1,7 @@
 //! The state of the deadlock model and its transitions.
 
 use super::node_view::Site;
-use super::part::{Part, Said};
+use super::part::{Part, RequestDecision};
 use super::{Lock, Scenario};
 use crate::deadlock::follow::{begin, follow};
 use crate::deadlock::schedule::{ProbeCounter, ProbeSchedule};
@@ -89,11 +89,11 @@ impl TaskState {
         }
     }
 
-    const fn hear(&mut self, said: Option<Said>) {
-        match said {
-            Some(Said::Granted) => self.stage = Stage::Runs,
+    const fn apply_decision(&mut self, decision: Option<RequestDecision>) {
+        match decision {
+            Some(RequestDecision::Granted) => self.stage = Stage::Runs,
             // If the request is denied immediately, the task continues without the lock.
-            Some(Said::Denied) => self.stage = Stage::Runs,
+            Some(RequestDecision::Denied) => self.stage = Stage::Runs,
             None => {}
         }
     }
@@ -190,15 +190,15 @@ impl<A: ResourceType, B: ResourceType> World<A, B> {
             for is_up in [true, false] {
                 if self.first.has_mail(node, is_up) {
                     add(&mut |next| {
-                        let said = next.first.deliver(node, is_up);
-                        next.task_states[node].hear(said);
+                        let decision = next.first.deliver(node, is_up);
+                        next.task_states[node].apply_decision(decision);
                         Ok(())
                     });
                 }
                 if self.second.has_mail(node, is_up) {
                     add(&mut |next| {
-                        let said = next.second.deliver(node, is_up);
-                        next.task_states[node].hear(said);
+                        let decision = next.second.deliver(node, is_up);
+                        next.task_states[node].apply_decision(decision);
                         Ok(())
                     });
                 }
@@ -243,7 +243,7 @@ impl<A: ResourceType, B: ResourceType> World<A, B> {
         let order = order(node, self.moment);
         let doer = &mut self.task_states[node];
         doer.asked += 1;
-        let said = match lock {
+        let decision = match lock {
             Lock::First(level) => {
                 doer.stage = Stage::Waits(true);
                 self.first.acquire(node, token(asked), order, level.clone())
@@ -254,7 +254,7 @@ impl<A: ResourceType, B: ResourceType> World<A, B> {
                     .acquire(node, token(asked), order, level.clone())
             }
         };
-        self.task_states[node].hear(said);
+        self.task_states[node].apply_decision(decision);
     }
 
     /// Cancels a task's pending request. The task continues without the lock.
@@ -383,13 +383,13 @@ impl<A: ResourceType, B: ResourceType> World<A, B> {
         let mut is_busy = false;
         for is_up in [true, false] {
             while self.first.has_mail(node, is_up) {
-                let said = self.first.deliver(node, is_up);
-                self.task_states[node].hear(said);
+                let decision = self.first.deliver(node, is_up);
+                self.task_states[node].apply_decision(decision);
                 is_busy = true;
             }
             while self.second.has_mail(node, is_up) {
-                let said = self.second.deliver(node, is_up);
-                self.task_states[node].hear(said);
+                let decision = self.second.deliver(node, is_up);
+                self.task_states[node].apply_decision(decision);
                 is_busy = true;
             }
         }

@@ -176,7 +176,7 @@ impl<'a, T: ResourceType> Checked<'a, T> {
     /// Checks that the resource has at most one compatibility class at a time. All nodes, messages
     /// and holders must agree on the class of the credit that classes apply to.
     fn check_classes(&self) -> Result<(), Fault> {
-        let all = T::coloured(&self.plan.capital);
+        let all = T::classified_credit(&self.plan.capital);
         if all.is_empty() {
             return Ok(());
         }

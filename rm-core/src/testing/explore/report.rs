@@ -8,7 +8,7 @@ use super::mode::mode;
 use super::plan::Plan;
 use super::script::Step;
 use super::search::Found;
-use super::store::{Store, Told};
+use super::store::{OwnerOutput, Store};
 use super::world::{Action, Phase, World};
 use crate::id::Order;
 use crate::message::Message;
@@ -155,7 +155,7 @@ impl<T: ResourceType> Plan<T> {
                 break;
             };
             for told in &outcome.told {
-                let _ = writeln!(trace, "        {}", self.describe_told(&store, told));
+                let _ = writeln!(trace, "        {}", self.describe_output(&store, told));
             }
             if world.settle(self, &mut store, node, &outcome).is_err() {
                 break;
@@ -229,16 +229,18 @@ impl<T: ResourceType> Plan<T> {
         }
     }
 
-    fn describe_told(&self, store: &Store<T>, told: &Told) -> String {
+    fn describe_output(&self, store: &Store<T>, told: &OwnerOutput) -> String {
         let client = |index: u32| self.client_name(index as usize);
         match told {
-            Told::Deny { token, why } => format!("{} is denied: {why}", client(token.index)),
-            Told::Grant { token, fence, .. } => {
+            OwnerOutput::Deny { token, why } => format!("{} is denied: {why}", client(token.index)),
+            OwnerOutput::Grant { token, fence, .. } => {
                 format!("{} is granted, token {fence:#x}", client(token.index))
             }
-            Told::Leaving => "credit is being returned".into(),
-            Told::Lost { token, why } => format!("{} loses its hold: {why}", client(token.index)),
-            Told::Send { to, message } => {
+            OwnerOutput::Leaving => "credit is being returned".into(),
+            OwnerOutput::Lost { token, why } => {
+                format!("{} loses its hold: {why}", client(token.index))
+            }
+            OwnerOutput::Send { to, message } => {
                 let to = to.0 as usize;
                 let name = if to < self.tree.len() {
                     self.tree.name(to)
@@ -250,7 +252,7 @@ impl<T: ResourceType> Plan<T> {
                     self.describe_message(store.message(*message))
                 )
             }
-            Told::Wanted { token, order } => {
+            OwnerOutput::Wanted { token, order } => {
                 let waiter = self.request_name(*order);
                 format!("{} is notified that {waiter} waits", client(token.index))
             }

@@ -109,7 +109,7 @@ pub(super) fn visit_all<T: ResourceType>(plan: &Plan<T>, limits: Limits) -> Resu
 }
 
 fn depth_first<T: ResourceType>(plan: &Plan<T>, limits: Limits) -> Result<Visited, Found> {
-    let mut mover = Mover::new(plan);
+    let mut mover = ActionExecutor::new(plan);
     let mut seen = Identities::default();
     let mut on_path = Identities::default();
     let mut stack: Vec<Frame> = Vec::new();
@@ -194,7 +194,7 @@ fn cycle_of(stack: &[Frame], states: usize, identity: u128) -> Found {
 /// Returns the shortest path to any violation. Falls back to the counterexample `found` if the
 /// search exceeds the state limit.
 fn shorter<T: ResourceType>(plan: &Plan<T>, found: Found) -> Found {
-    let mut mover = Mover::new(plan);
+    let mut mover = ActionExecutor::new(plan);
     let start = mover.start();
     match breadth_first(&mut mover, &start, &Identities::default()) {
         Some((path, Some(fault))) => Found {
@@ -210,7 +210,7 @@ fn shorter<T: ResourceType>(plan: &Plan<T>, found: Found) -> Found {
 /// Shortens a livelock counterexample. Returns the shortest path to any state on its cycle, and the
 /// shortest cycle through that state.
 fn shorter_cycle<T: ResourceType>(plan: &Plan<T>, found: Found) -> Found {
-    let mut mover = Mover::new(plan);
+    let mut mover = ActionExecutor::new(plan);
     let mut world = mover.start();
     let mut on_cycle = Identities::default();
     let steps = found.path.iter().chain(&found.cycle).enumerate();
@@ -251,7 +251,7 @@ fn shorter_cycle<T: ResourceType>(plan: &Plan<T>, found: Found) -> Found {
 /// Returns the shortest path from `start` to a violation, or the shortest non-empty path to one of
 /// the `goals`. Tries all interleavings, because skipping some would yield longer paths.
 fn breadth_first<T: ResourceType>(
-    mover: &mut Mover<'_, T>,
+    mover: &mut ActionExecutor<'_, T>,
     start: &World,
     goals: &Identities,
 ) -> Option<(Vec<Action>, Option<Fault>)> {
@@ -298,13 +298,13 @@ fn breadth_first<T: ResourceType>(
 
 /// An executor that applies actions and memoizes their results. It reports a panic in an `Owner` as
 /// a violation.
-struct Mover<'a, T: ResourceType> {
+struct ActionExecutor<'a, T: ResourceType> {
     plan: &'a Plan<T>,
     store: Store<T>,
     scratch: Scratch,
 }
 
-impl<'a, T: ResourceType> Mover<'a, T> {
+impl<'a, T: ResourceType> ActionExecutor<'a, T> {
     fn new(plan: &'a Plan<T>) -> Self {
         Self {
             plan,

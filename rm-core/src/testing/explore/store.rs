@@ -95,7 +95,7 @@ pub(super) struct Queue {
 pub(super) struct Outcome {
     pub(super) owner: OwnerId,
     /// The `Owner`'s output, such as messages to send and request outcomes.
-    pub(super) told: Vec<Told>,
+    pub(super) told: Vec<OwnerOutput>,
     /// The new fencing token, if the input reduced a hold.
     pub(super) fence: u64,
 }
@@ -103,7 +103,7 @@ pub(super) struct Outcome {
 /// One output of an `Owner`, such as a message or a request outcome, with its messages and credit
 /// interned.
 #[derive(Debug)]
-pub(super) enum Told {
+pub(super) enum OwnerOutput {
     Deny {
         token: Token,
         why: Denied,
@@ -338,27 +338,32 @@ impl<T: ResourceType> Store<T> {
         Ok(outcome)
     }
 
-    fn told(&mut self, plan: &Plan<T>, owner: &Owner<T>, effect: Effect<T>) -> Result<Told, Fault> {
+    fn told(
+        &mut self,
+        plan: &Plan<T>,
+        owner: &Owner<T>,
+        effect: Effect<T>,
+    ) -> Result<OwnerOutput, Fault> {
         Ok(match effect {
-            Effect::Deny { token, why } => Told::Deny { token, why },
+            Effect::Deny { token, why } => OwnerOutput::Deny { token, why },
             Effect::Grant { token, fence } => {
                 let Some(hold) = owner.hold(token) else {
                     return Err(Fault(format!("a grant for {token}, which holds nothing")));
                 };
                 let credit = self.keep_credit(hold.asked());
-                Told::Grant {
+                OwnerOutput::Grant {
                     token,
                     fence,
                     credit,
                 }
             }
-            Effect::Leaving => Told::Leaving,
-            Effect::Lost { token, why } => Told::Lost { token, why },
-            Effect::Send { to, message } => Told::Send {
+            Effect::Leaving => OwnerOutput::Leaving,
+            Effect::Lost { token, why } => OwnerOutput::Lost { token, why },
+            Effect::Send { to, message } => OwnerOutput::Send {
                 to,
                 message: self.keep_message(plan, message),
             },
-            Effect::Wanted { token, by } => Told::Wanted {
+            Effect::Wanted { token, by } => OwnerOutput::Wanted {
                 token,
                 order: by.order,
             },

@@ -14,7 +14,7 @@ use super::channel::Channel;
 use super::mode::{Mode, mode};
 use super::plan::{Fault, Input, Plan};
 use super::script::{Client, Step};
-use super::store::{CreditId, Outcome, OwnerId, QueueId, Store, Told};
+use super::store::{CreditId, Outcome, OwnerId, OwnerOutput, QueueId, Store};
 use crate::credit::{CompatibilityClass, Credit, Level};
 use crate::effect::Effects;
 use crate::error::Denied;
@@ -257,17 +257,17 @@ impl World {
     ) -> Result<(), Fault> {
         for told in &outcome.told {
             match told {
-                Told::Deny { token, why } => self.on_deny(plan, store, node, *token, why)?,
-                Told::Grant {
+                OwnerOutput::Deny { token, why } => self.on_deny(plan, store, node, *token, why)?,
+                OwnerOutput::Grant {
                     token,
                     fence,
                     credit,
                 } => self.on_grant(plan, store, node, *token, (*credit, *fence))?,
-                Told::Leaving | Told::Wanted { .. } => {}
-                Told::Lost { .. } => {
+                OwnerOutput::Leaving | OwnerOutput::Wanted { .. } => {}
+                OwnerOutput::Lost { .. } => {
                     return Err(Fault("a hold is lost although no session ended".into()));
                 }
-                Told::Send { to, message } => {
+                OwnerOutput::Send { to, message } => {
                     let to = to.0 as usize;
                     let index = if node != 0 && to == plan.tree.creditor(node) {
                         Channel::up(node)

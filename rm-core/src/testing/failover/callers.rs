@@ -61,11 +61,11 @@ pub(super) struct Stage<'a, T: ResourceType> {
 /// The state of a simulated caller.
 pub(super) enum Caller<T: ResourceType> {
     Idle(Time),
-    Asking(Asking<T>),
+    Asking(PendingCall<T>),
     Holding(Holding<T>),
 }
 
-pub(super) struct Asking<T: ResourceType> {
+pub(super) struct PendingCall<T: ResourceType> {
     future: Acquire<T, Handle<T>>,
     pub(super) resource: usize,
     credit: T::Credit,
@@ -244,7 +244,7 @@ fn ask<T: ResourceType>(
     if stage.random.percent(50) {
         let path = [
             (FastPath::Shared, T::shared(handle.capital())),
-            (FastPath::Sole, T::sole(handle.capital())),
+            (FastPath::Sole, T::exclusive(handle.capital())),
         ];
         let mut paths = path.into_iter();
         let found = paths.find(|(_, level)| level.as_ref() == Some(&ask.level));
@@ -258,7 +258,7 @@ fn ask<T: ResourceType>(
         .note(|| format!("  caller {name:?} asks {resource} for {:?}", ask.level));
     let is_bounded = ask.patience != WaitMode::Forever;
     let is_read_only = ask.options.is_some();
-    Ok(Caller::Asking(Asking {
+    Ok(Caller::Asking(PendingCall {
         read_since: is_read_only.then(|| stage.oracle.written(resource)),
         future: Acquire::new(handle, ask),
         resource,

@@ -4,7 +4,7 @@ use core::time::Duration;
 
 use super::Kind;
 use super::driver::Fault;
-use super::incarnation::Seat;
+use super::incarnation::RegistrationSource;
 use super::plan::LEASE;
 use super::world::{CALM, World};
 use crate::command::Force;
@@ -498,7 +498,7 @@ fn drain<T: ResourceType>(world: &mut World<T>, index: usize) {
     let local = process.clock.read(world.now);
     if world.now >= process.paused_until
         && let Some(live) = &mut process.live
-        && let Seat::Coordinated(machine) = &mut live.seat
+        && let RegistrationSource::Coordinated(machine) = &mut live.seat
     {
         machine.drain(local);
         live.is_draining = true;
@@ -531,7 +531,7 @@ fn prove<T: ResourceType>(world: &mut World<T>, index: usize) {
     let process = &mut world.processes[index];
     let local = process.clock.read(world.now);
     if let (true, Some(reg), Some(live)) = (has_proof, process.last_reg, &mut process.live)
-        && let Seat::Coordinated(machine) = &mut live.seat
+        && let RegistrationSource::Coordinated(machine) = &mut live.seat
     {
         machine.on_proof_of_death(local, reg);
     }

@@ -5,7 +5,7 @@ use core::time::Duration;
 
 use super::callers::Caller;
 use super::driver::Fault;
-use super::incarnation::Seat;
+use super::incarnation::RegistrationSource;
 use super::network::Arrival;
 use super::plan::LEASE;
 use super::process::Input;
@@ -78,8 +78,8 @@ impl<T: ResourceType> World<T> {
             let is_idle = live.callers.iter().all(Caller::is_idle);
             let is_active = |it: &super::driver::Lending| it.lender.is_active();
             let lends = match live.seat {
-                Seat::Client => true,
-                Seat::Exclusive | Seat::Coordinated(_) => {
+                RegistrationSource::Client => true,
+                RegistrationSource::Exclusive | RegistrationSource::Coordinated(_) => {
                     live.lending.as_ref().is_some_and(is_active)
                 }
             };

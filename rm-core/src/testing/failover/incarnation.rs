@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::callers::{Caller, Stage, WakeFlag};
 use super::driver::{Borrower, Fault, Lending, Outbox};
-use super::network::{Arrival, ConnectionId, Side, What};
+use super::network::{Arrival, ConnectionEvent, ConnectionId, Side};
 use super::plan::LEASE;
 use crate::cluster::{Report, Route};
 use crate::coordination::{Answer, Beat, Coordination};
@@ -29,7 +29,7 @@ pub(super) enum Ticket {
 }
 
 /// The source of the registration number that identifies a process as a lender. Clients have none.
-pub(super) enum Seat {
+pub(super) enum RegistrationSource {
     Client,
     /// A standalone server, which uses its epoch as its registration number.
     Exclusive,
@@ -39,7 +39,7 @@ pub(super) enum Seat {
 /// The state of a process from its start until it dies.
 pub(super) struct Live<T: ResourceType> {
     pub(super) borrower: Borrower,
-    pub(super) seat: Seat,
+    pub(super) seat: RegistrationSource,
     pub(super) lending: Option<Lending>,
     pub(super) callers: Vec<Caller<T>>,
     /// Handles that keep the resources from being evicted.
@@ -66,7 +66,7 @@ impl<T: ResourceType> Live<T> {
         incarnation: u32,
         delivery: Delivery<Ticket>,
     ) {
-        let Seat::Coordinated(machine) = &mut self.seat else {
+        let RegistrationSource::Coordinated(machine) = &mut self.seat else {
             return;
         };
         match delivery {
@@ -101,14 +101,16 @@ impl<T: ResourceType> Live<T> {
                 }
                 _ => Ok(()),
             },
-            Arrival::Tell(view) => self.learn(local, &view, out),
-            Arrival::At(_, _, What::Packet(packet)) if matches!(packet.body, Body::View(_)) => {
+            Arrival::ViewReply(view) => self.learn(local, &view, out),
+            Arrival::At(_, _, ConnectionEvent::Packet(packet))
+                if matches!(packet.body, Body::View(_)) =>
+            {
                 match packet.body {
                     Body::View(view) => self.learn(local, &view, out),
                     _ => Ok(()),
                 }
             }
-            Arrival::At(side, id, What::Packet(packet)) => {
+            Arrival::At(side, id, ConnectionEvent::Packet(packet)) => {
                 self.check_head(side, id, &packet)?;
                 match side {
                     Side::Debtor => {
@@ -129,12 +131,14 @@ impl<T: ResourceType> Live<T> {
                     },
                 }
             }
-            Arrival::At(Side::Debtor, id, What::Broken) => self.borrower.on_broken(local, id, out),
-            Arrival::At(Side::Creditor, id, What::Broken) => match &mut self.lending {
+            Arrival::At(Side::Debtor, id, ConnectionEvent::Broken) => {
+                self.borrower.on_broken(local, id, out)
+            }
+            Arrival::At(Side::Creditor, id, ConnectionEvent::Broken) => match &mut self.lending {
                 Some(lending) => lending.on_broken(id, out),
                 None => Ok(()),
             },
-            Arrival::At(_, id, What::Connect) => {
+            Arrival::At(_, id, ConnectionEvent::Connect) => {
                 match &mut self.lending {
                     Some(lending) => lending.on_connect(id, out),
                     None => out.list.push(super::driver::Out::Close(Side::Creditor, id)),
@@ -256,7 +260,7 @@ impl<T: ResourceType> Live<T> {
 
     /// Returns `true` if the process has left the cluster gracefully.
     pub(super) fn has_left(&self) -> bool {
-        matches!(&self.seat, Seat::Coordinated(machine) if machine.has_left())
+        matches!(&self.seat, RegistrationSource::Coordinated(machine) if machine.has_left())
     }
 
     /// Returns `true` if the process should query another node for the view now, and schedules the

@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 use super::Kind;
 use super::callers::{Caller, Holding};
 use super::driver::Fault;
-use super::incarnation::Seat;
+use super::incarnation::RegistrationSource;
 use super::plan::LEASE;
 use super::world::World;
 use crate::cluster::PAST_MAX;
@@ -120,7 +120,7 @@ impl<T: ResourceType> World<T> {
             let Some(live) = &process.live else {
                 continue;
             };
-            if let Seat::Coordinated(_) = live.seat
+            if let RegistrationSource::Coordinated(_) = live.seat
                 && let Some(lending) = &live.lending
                 && process.clock.read(self.now) < lending.lender.good_until()
                 && !view.has(lending.lender.id())

@@ -38,18 +38,18 @@ impl Side {
 #[derive(Clone, Debug)]
 pub(super) enum Arrival {
     /// An event at the process's end of a connection.
-    At(Side, ConnectionId, What),
+    At(Side, ConnectionId, ConnectionEvent),
     /// A message from the first member to the second, sent through the coordinator.
     Detour(RootId, RootId, Box<Body>),
     /// A query for the current view.
     Ask { from: usize },
     /// The response to a view query.
-    Tell(Arc<View>),
+    ViewReply(Arc<View>),
 }
 
 /// An event on a connection.
 #[derive(Clone, Debug)]
-pub(super) enum What {
+pub(super) enum ConnectionEvent {
     /// The connection was closed or broke.
     Broken,
     /// The connection was established.
@@ -70,18 +70,18 @@ struct End {
     /// noticed yet.
     is_broken: bool,
     /// The events in flight to this end.
-    queue: VecDeque<What>,
+    queue: VecDeque<ConnectionEvent>,
 }
 
 #[derive(Debug)]
-struct Flight {
+struct InTransit {
     from: usize,
     to: usize,
-    cargo: Cargo,
+    cargo: TransitPayload,
 }
 
 #[derive(Debug)]
-enum Cargo {
+enum TransitPayload {
     /// The next queued event for the given end of a connection.
     Next(Side, ConnectionId),
     /// The host at the given end detects that the connection is broken.
@@ -103,7 +103,7 @@ pub(super) struct Delays {
 pub(super) struct Network {
     random: Random,
     pub(super) delays: Delays,
-    flights: BTreeMap<(Time, u64), Flight>,
+    flights: BTreeMap<(Time, u64), InTransit>,
     connections: BTreeMap<ConnectionId, [End; 2]>,
     counter: u64,
     /// For each sender and receiver, the time until which traffic is blocked.
@@ -161,18 +161,18 @@ impl Network {
             queue: VecDeque::new(),
         });
         self.connections.insert(id, ends);
-        self.send(now, id, Side::Debtor, What::Connect);
+        self.send(now, id, Side::Debtor, ConnectionEvent::Connect);
     }
 
     /// Sends an event over a connection.
-    pub(super) fn send(&mut self, now: Time, id: ConnectionId, from: Side, what: What) {
+    pub(super) fn send(&mut self, now: Time, id: ConnectionId, from: Side, what: ConnectionEvent) {
         let delay = self.delay();
         let Some(ends) = self.connections.get_mut(&id) else {
             return;
         };
         let sender = ends[from as usize].process;
         let end = &mut ends[from.other() as usize];
-        if end.is_broken && !matches!(what, What::Broken) {
+        if end.is_broken && !matches!(what, ConnectionEvent::Broken) {
             return;
         }
         let delay = if sender == end.process {
@@ -183,10 +183,10 @@ impl Network {
         let at = now.after(delay).max(end.last);
         end.last = at;
         end.queue.push_back(what);
-        let flight = Flight {
+        let flight = InTransit {
             from: sender,
             to: end.process,
-            cargo: Cargo::Next(from.other(), id),
+            cargo: TransitPayload::Next(from.other(), id),
         };
         self.put(at, flight);
     }
@@ -199,7 +199,7 @@ impl Network {
             if ends.iter().all(|end| end.is_closed) {
                 self.connections.remove(&id);
             } else {
-                self.send(now, id, side, What::Broken);
+                self.send(now, id, side, ConnectionEvent::Broken);
             }
         }
     }
@@ -208,8 +208,8 @@ impl Network {
     pub(super) fn post(&mut self, now: Time, from: usize, to: usize, arrival: Arrival) {
         let delay = self.delay();
         if now >= self.cut[from][to] && !self.random.percent(5) {
-            let cargo = Cargo::Loose(arrival);
-            self.put(now.after(delay), Flight { from, to, cargo });
+            let cargo = TransitPayload::Loose(arrival);
+            self.put(now.after(delay), InTransit { from, to, cargo });
         }
     }
 
@@ -244,10 +244,10 @@ impl Network {
         };
         let end = &ends[side as usize];
         if !end.is_closed {
-            let flight = Flight {
+            let flight = InTransit {
                 from: end.process,
                 to: end.process,
-                cargo: Cargo::Notice(side, id),
+                cargo: TransitPayload::Notice(side, id),
             };
             self.put(now.after(delay), flight);
         }
@@ -290,16 +290,16 @@ impl Network {
         let until = self.cut[flight.from][flight.to];
         let incarnation = lives(flight.to);
         let (side, id) = match flight.cargo {
-            Cargo::Loose(arrival) => return incarnation.map(|_| (flight.to, arrival)),
-            Cargo::Next(..) if at < until => {
+            TransitPayload::Loose(arrival) => return incarnation.map(|_| (flight.to, arrival)),
+            TransitPayload::Next(..) if at < until => {
                 self.put(until, flight);
                 return None;
             }
-            Cargo::Next(side, id) => (side, id),
-            Cargo::Notice(side, id) => {
+            TransitPayload::Next(side, id) => (side, id),
+            TransitPayload::Notice(side, id) => {
                 let end = &mut self.connections.get_mut(&id)?[side as usize];
                 end.queue.clear();
-                end.queue.push_back(What::Broken);
+                end.queue.push_back(ConnectionEvent::Broken);
                 (side, id)
             }
         };
@@ -308,12 +308,12 @@ impl Network {
         let what = end.queue.pop_front()?;
         if end.is_closed || incarnation != Some(end.incarnation) {
             // If the process has restarted, its host resets the connection.
-            if incarnation.is_some() && !matches!(what, What::Broken) {
+            if incarnation.is_some() && !matches!(what, ConnectionEvent::Broken) {
                 self.notice(at, id, side.other());
             }
             return None;
         }
-        if let What::Broken = what {
+        if let ConnectionEvent::Broken = what {
             end.is_closed = true;
             if ends.iter().all(|end| end.is_closed) {
                 self.connections.remove(&id);
@@ -322,7 +322,7 @@ impl Network {
         Some((flight.to, Arrival::At(side, id, what)))
     }
 
-    fn put(&mut self, at: Time, flight: Flight) {
+    fn put(&mut self, at: Time, flight: InTransit) {
         self.counter += 1;
         self.flights.insert((at, self.counter), flight);
     }

@@ -9,7 +9,7 @@ use super::Kind;
 use super::callers::{Caller, Stage};
 use super::driver::{Borrower, Fault, Lending, Outbox};
 use super::fake_host::{Clock, DriftingHost};
-use super::incarnation::{Live, Seat, Ticket};
+use super::incarnation::{Live, RegistrationSource, Ticket};
 use super::network::Arrival;
 use super::plan::{LEASE, Plan};
 use crate::cluster::{Lender, SavedLedgers};
@@ -95,7 +95,7 @@ impl<T: ResourceType> Process<T> {
         now: Time,
         plan: &Plan<T>,
         keys: &[ResourceKey],
-        seat: Option<Seat>,
+        seat: Option<RegistrationSource>,
         boot: u64,
     ) {
         self.incarnation += 1;
@@ -112,12 +112,13 @@ impl<T: ResourceType> Process<T> {
         let handles = keys.iter().map(|key| domain.resource(key));
         let handles = handles.collect::<Result<_, _>>().unwrap_or_default();
         let borrower = Borrower::new(&self.name, incarnation, domain, fake_host, plan.windows);
-        let only_lends = plan.kind == Kind::Heirs && matches!(seat, Some(Seat::Coordinated(_)));
+        let only_lends =
+            plan.kind == Kind::Heirs && matches!(seat, Some(RegistrationSource::Coordinated(_)));
         let callers = if only_lends { 0 } else { plan.callers };
         let callers = (0..callers).map(|_| Caller::Idle(now));
         self.live = Some(Live {
             borrower,
-            seat: seat.unwrap_or(Seat::Client),
+            seat: seat.unwrap_or(RegistrationSource::Client),
             lending: None,
             callers: callers.collect(),
             handles,
@@ -280,7 +281,7 @@ impl<T: ResourceType> Process<T> {
             live.sweep(local, stage.out)?;
         }
         if let Some(lending) = &mut live.lending
-            && matches!(live.seat, Seat::Exclusive)
+            && matches!(live.seat, RegistrationSource::Exclusive)
         {
             if lending.lender.is_active() && lending.lender.grace(local).is_zero() {
                 // All leases granted before this server restarted have expired, so only the current
@@ -302,7 +303,7 @@ impl<T: ResourceType> Process<T> {
         let Some(live) = &mut self.live else {
             return Ok(());
         };
-        let Seat::Coordinated(machine) = &mut live.seat else {
+        let RegistrationSource::Coordinated(machine) = &mut live.seat else {
             return Ok(());
         };
         while let Some(command) = machine.poll(local, FIRST_EPOCH) {
@@ -341,7 +342,7 @@ impl<T: ResourceType> Process<T> {
                 lending.hand_over(stage.out)?;
             }
             if lending.lender.needs_epoch(local)
-                && let Seat::Coordinated(machine) = &mut live.seat
+                && let RegistrationSource::Coordinated(machine) = &mut live.seat
             {
                 machine.request_epoch(local);
             }
@@ -351,7 +352,7 @@ impl<T: ResourceType> Process<T> {
             }
             if live.is_draining
                 && (saves || lending.lender.is_handed_over())
-                && let Seat::Coordinated(machine) = &mut live.seat
+                && let RegistrationSource::Coordinated(machine) = &mut live.seat
             {
                 machine.leave(local);
             }
@@ -377,7 +378,7 @@ impl<T: ResourceType> Process<T> {
                 local = local.min(tick);
             }
         }
-        if let Seat::Coordinated(machine) = &live.seat {
+        if let RegistrationSource::Coordinated(machine) = &live.seat {
             local = local.min(machine.next_tick());
         }
         let callers = live.callers.iter().map(|it| it.next_at(is_closing));

@@ -10,9 +10,9 @@ use super::checks::Oracle;
 use super::driver::{Fault, Out, Outbox};
 use super::fake_host::Clock;
 use super::faults::Faults;
-use super::incarnation::{Seat, Ticket};
+use super::incarnation::{RegistrationSource, Ticket};
 use super::invariants::words;
-use super::network::{Arrival, Network, What};
+use super::network::{Arrival, ConnectionEvent, Network};
 use super::plan::{LEASE, Plan};
 use super::process::{Disk, FIRST_EPOCH, Input, Process, Requests};
 use crate::command::Force;
@@ -157,11 +157,11 @@ impl<T: ResourceType> World<T> {
         let process = &mut self.processes[index];
         let is_alone = matches!(self.plan.kind, Kind::Standalone | Kind::Restarts);
         let seat = if index >= self.plan.members {
-            Seat::Client
+            RegistrationSource::Client
         } else if is_alone {
-            Seat::Exclusive
+            RegistrationSource::Exclusive
         } else {
-            Seat::Coordinated(process.coordination(self.now, run))
+            RegistrationSource::Coordinated(process.coordination(self.now, run))
         };
         self.out
             .note(|| format!("{} starts", process.name.escape_ascii()));
@@ -219,7 +219,7 @@ impl<T: ResourceType> World<T> {
     pub(super) fn save(&mut self, index: usize) {
         let process = &mut self.processes[index];
         let live = process.live.as_mut();
-        let live = live.filter(|live| matches!(live.seat, Seat::Exclusive));
+        let live = live.filter(|live| matches!(live.seat, RegistrationSource::Exclusive));
         if let Some(lending) = live.and_then(|live| live.lending.as_mut()) {
             lending.fake_host.set(process.clock, self.now);
             process.saved = lending.save(process.clock.read(self.now), &mut self.out);
@@ -391,7 +391,7 @@ impl<T: ResourceType> World<T> {
         let now = self.now;
         self.out.note(|| {
             let read = process.inbox.iter().map(|input| match input {
-                Input::Network(Arrival::At(side, id, What::Packet(packet))) => {
+                Input::Network(Arrival::At(side, id, ConnectionEvent::Packet(packet))) => {
                     let body = words(&packet.body);
                     format!("\n    {side:?} {} in {}: {body}", id.0, packet.epoch)
                 }
@@ -413,7 +413,7 @@ impl<T: ResourceType> World<T> {
             && index != from
         {
             self.network
-                .post(self.now, index, from, Arrival::Tell(view));
+                .post(self.now, index, from, Arrival::ViewReply(view));
         }
     }
 
@@ -447,7 +447,8 @@ impl<T: ResourceType> World<T> {
                 Out::Packet(side, id, packet) => {
                     self.out
                         .note(|| format!("  {side:?} {} says {}", id.0, words(&packet.body)));
-                    self.network.send(self.now, id, side, What::Packet(packet));
+                    self.network
+                        .send(self.now, id, side, ConnectionEvent::Packet(packet));
                 }
             }
         }

@@ -72,7 +72,7 @@ impl<'a, A: Amount> Hold<'a, A> {
 }
 
 /// The indices of the current holds, grouped by amount.
-type Together<'a, A> = Vec<(&'a A, BTreeSet<usize>)>;
+type HoldsByAmount<'a, A> = Vec<(&'a A, BTreeSet<usize>)>;
 
 /// Finds two concurrent holds that conflict, or concurrent holds that together exceed the
 /// resource's total credit.
@@ -87,7 +87,7 @@ pub(super) fn overlap<A: Amount>(capital: &A::Credit, holds: &[Hold<'_, A>]) -> 
         }
     }
     moments.sort_unstable();
-    let mut held: Together<'_, A> = Vec::new();
+    let mut held: HoldsByAmount<'_, A> = Vec::new();
     let mut total = A::Credit::empty();
     for (at, kind, index) in moments {
         let hold = &holds[index];

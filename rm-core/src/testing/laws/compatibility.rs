@@ -26,7 +26,7 @@ pub(super) fn check_classes<T: ResourceType>(
     let all = (0..=u8::MAX).map(CompatibilityClass);
     let told: HashSet<CompatibilityClass> = all
         .filter_map(|class| with_class_of::<T>(capital, class))
-        .filter_map(|level| T::colour_of(&level))
+        .filter_map(|level| T::class_of(&level))
         .collect();
     let has_classes = !told.is_empty();
     // A type must have at least two compatibility classes if its `Level` is `InClass`, or if it
@@ -34,10 +34,10 @@ pub(super) fn check_classes<T: ResourceType>(
     // it needs no classes.
     let has_class_field = TypeId::of::<T::Level>() == TypeId::of::<InClass<T::Credit>>();
     let is_meant =
-        (has_class_field && T::MODE_LEVELS.is_empty()) || !T::coloured(capital).is_empty();
+        (has_class_field && T::MODE_LEVELS.is_empty()) || !T::classified_credit(capital).is_empty();
     check(
-        "a type has compatibility classes  =>  `in_colour` sets a request's class and \
-         `colour_of` returns it; otherwise two classes can be held concurrently",
+        "a type has compatibility classes  =>  `in_class` sets a request's class and \
+         `class_of` returns it; otherwise two classes can be held concurrently",
         &Just(T::Level::of(capital)),
         once,
         |_| !is_meant || told.len() > 1,
@@ -52,37 +52,36 @@ pub(super) fn check_classes<T: ResourceType>(
     if classes.is_empty() {
         return Ok(());
     }
-    let level = |class| T::in_colour(T::Level::of(capital), class);
+    let level = |class| T::in_class(T::Level::of(capital), class);
     check(
-        "in_colour(a, one) == in_colour(a, other)  <=>  colour_of returns the same class for both",
+        "in_class(a, one) == in_class(a, other)  <=>  class_of returns the same class for both",
         &(select(classes.clone()), select(classes.clone())),
         settings,
         |&(one, other)| {
             let (one, other) = (level(one), level(other));
-            (one == other) == (T::colour_of(&one) == T::colour_of(&other))
+            (one == other) == (T::class_of(&one) == T::class_of(&other))
         },
     )?;
     check(
-        "a request has a compatibility class  =>  `coloured` returns the credit that has a \
-         class; otherwise two classes can be held concurrently",
+        "a request has a compatibility class  =>  `classified_credit` returns the credit that \
+         has a class; otherwise two classes can be held concurrently",
         &select(classes.clone()),
         settings,
-        |_| !T::coloured(capital).is_empty(),
+        |_| !T::classified_credit(capital).is_empty(),
     )?;
     check(
         "at_least, beyond, plus and only_where keep the compatibility class of a request",
         &(samples(strategy, capital), select(classes)),
         settings,
         |((a, b, _), class)| {
-            let (a, b) = (T::in_colour(T::Level::of(a), *class), T::Level::of(b));
+            let (a, b) = (T::in_class(T::Level::of(a), *class), T::Level::of(b));
             let made = [
                 a.at_least(&b),
                 a.beyond(&b),
                 a.plus(&b, capital),
                 a.only_where(&b),
             ];
-            made.iter()
-                .all(|made| T::colour_of(made) == T::colour_of(&a))
+            made.iter().all(|made| T::class_of(made) == T::class_of(&a))
         },
     )
 }
@@ -95,7 +94,7 @@ pub(in crate::testing) fn of_requests<T: ResourceType>(
     let plain = T::Level::of(capital);
     let is_one = |class: &CompatibilityClass| {
         with_class_of::<T>(capital, *class).is_some_and(|level| {
-            (level != plain || T::colour_of(&level).is_some()) && travels::<T>(&level)
+            (level != plain || T::class_of(&level).is_some()) && travels::<T>(&level)
         })
     };
     (0..=u8::MAX)
@@ -111,7 +110,7 @@ fn with_class_of<T: ResourceType>(
     capital: &T::Credit,
     class: CompatibilityClass,
 ) -> Option<T::Level> {
-    let tint = || T::in_colour(T::Level::of(capital), class);
+    let tint = || T::in_class(T::Level::of(capital), class);
     quietly(|| catch_unwind(AssertUnwindSafe(tint))).ok()
 }
 
@@ -121,5 +120,5 @@ fn travels<T: ResourceType>(level: &T::Level) -> bool {
     let mut bytes = Vec::new();
     level.write(&mut bytes);
     let read = T::Level::read(&bytes);
-    read.is_ok_and(|read| read == *level && T::colour_of(&read) == T::colour_of(level))
+    read.is_ok_and(|read| read == *level && T::class_of(&read) == T::class_of(level))
 }

@@ -5,19 +5,29 @@
 
 /// Terms that occur in laws, with the methods that they stand for. The least basic term is first.
 const TERMS: &[(&str, &str)] = &[
-    ("`coloured`", "`ResourceType::coloured`"),
     (
-        "in_colour",
-        "`ResourceType::in_colour` and `ResourceType::colour_of`",
+        "`classified_credit`",
+        "`ResourceType::classified_credit` (formerly `ResourceType::coloured`)",
+    ),
+    (
+        "in_class",
+        "`ResourceType::in_class` and `ResourceType::class_of` (formerly `ResourceType::in_colour` \
+         and `ResourceType::colour_of`)",
     ),
     ("access is", "`ResourceType::access`"),
     ("written_with", "`ResourceType::written_with`"),
     ("capital is always", "`ResourceType::capital`"),
-    ("may tick", "`ResourceType::may_tick`"),
-    ("ticks", "`ResourceType::ticks`"),
+    (
+        "may tick",
+        "`ResourceType::may_advance_fence` (formerly `ResourceType::may_tick`)",
+    ),
+    (
+        "ticks",
+        "`ResourceType::advances_fence` (formerly `ResourceType::ticks`)",
+    ),
     (
         "shared credit",
-        "`ResourceType::shared` and `ResourceType::sole`",
+        "`ResourceType::shared` and `ResourceType::exclusive` (formerly `ResourceType::sole`)",
     ),
     ("an epoch", "`ResourceType::opening`"),
     ("decode(encode", "`Credit::encode` and `Credit::decode`"),

@@ -3,7 +3,7 @@
 use core::cmp::Ordering;
 
 use super::parse::{Parser, Subjects, singular};
-use super::step::{Expectation, Place, Step, Why};
+use super::step::{DenialReason, Expectation, Place, Step};
 use super::tokens::{Reading, Tokens, list};
 use crate::resource::ResourceType;
 
@@ -173,11 +173,11 @@ impl<T: ResourceType> Parser<'_, T> {
                 Expectation::Behind { request, other }
             }
             Some("denied") => {
-                let said = Why::ALL
+                let said = DenialReason::ALL
                     .into_iter()
                     .find(|(word, _)| Some(*word) == tokens.peek());
                 let Some((_, why)) = said else {
-                    let words = list(Why::ALL.map(|(word, _)| word));
+                    let words = list(DenialReason::ALL.map(|(word, _)| word));
                     return Err(format!("a reason is expected {}: {words}", tokens.place()));
                 };
                 tokens.next();
@@ -196,7 +196,7 @@ impl<T: ResourceType> Parser<'_, T> {
                 } else {
                     self.names_in_order(tokens)?
                 };
-                Expectation::Told { request, of }
+                Expectation::Notified { request, of }
             }
             Some("wait") => Expectation::Waits(request),
             _ => {

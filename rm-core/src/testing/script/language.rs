@@ -14,7 +14,7 @@ use crate::resource::ResourceType;
 use crate::testing::any_key;
 
 /// The meaning of a word that denotes credit in a script.
-enum Meaning<C> {
+enum CreditWord<C> {
     /// A fixed amount of credit. A count before the word multiplies the amount, as in `3 read`.
     Amount(C),
     /// An amount that is parsed from the next token.
@@ -31,7 +31,7 @@ enum Meaning<C> {
 /// documentation for an example.
 pub struct Language<T: ResourceType> {
     resource_type: T,
-    words: Vec<(&'static str, Meaning<T::Credit>)>,
+    words: Vec<(&'static str, CreditWord<T::Credit>)>,
     /// Words for requests that do not name a fixed amount of credit, such as `any 3`. Each entry
     /// has the word, an example argument and the argument's parser.
     levels: Vec<LevelWord<T::Level>>,
@@ -74,7 +74,7 @@ impl<T: ResourceType> Language<T> {
     /// Panics if `name` is not a valid name, is a keyword, or is already defined.
     #[must_use]
     pub fn word(self, name: &'static str, credit: T::Credit) -> Self {
-        self.with(name, Meaning::Amount(credit))
+        self.with(name, CreditWord::Amount(credit))
     }
 
     /// Defines a word that takes one argument, such as `units 3`.
@@ -92,7 +92,7 @@ impl<T: ResourceType> Language<T> {
         example: &'static str,
         read: fn(&str) -> Option<T::Credit>,
     ) -> Self {
-        self.with(name, Meaning::Argument { example, read })
+        self.with(name, CreditWord::Argument { example, read })
     }
 
     /// Defines a word for a request that does not name a fixed amount of credit, such as `any 3`.
@@ -113,7 +113,7 @@ impl<T: ResourceType> Language<T> {
         self
     }
 
-    fn with(mut self, name: &'static str, meaning: Meaning<T::Credit>) -> Self {
+    fn with(mut self, name: &'static str, meaning: CreditWord<T::Credit>) -> Self {
         self.check_unused(name);
         self.words.push((name, meaning));
         self
@@ -220,15 +220,17 @@ impl<T: ResourceType> Language<T> {
         };
         tokens.next();
         match (meaning, count) {
-            (Meaning::Amount(credit), count) => {
+            (CreditWord::Amount(credit), count) => {
                 times(credit, count.unwrap_or(1)).ok_or_else(|| {
                     format!("this multiple of `{name}` is not a valid amount of credit")
                 })
             }
-            (Meaning::Argument { example, .. }, Some(_)) => Err(format!(
+            (CreditWord::Argument { example, .. }, Some(_)) => Err(format!(
                 "`{name}` takes no count; write it like `{name} {example}`"
             )),
-            (Meaning::Argument { example, read }, None) => argument(name, example, *read, tokens),
+            (CreditWord::Argument { example, read }, None) => {
+                argument(name, example, *read, tokens)
+            }
         }
     }
 }

@@ -4,7 +4,7 @@ use core::cmp::Ordering;
 use core::fmt;
 use std::thread;
 
-use super::step::{self, Expectation, Place, Rank, Row, Step, Why};
+use super::step::{self, DenialReason, Expectation, Place, Rank, Row, Step};
 use super::{Failure, Marked, Script};
 use crate::credit::{Credit, Level as _};
 use crate::error::Denied;
@@ -14,14 +14,14 @@ use crate::resource::ResourceType;
 use crate::testing::cluster::{Age, Asked, Cluster, Options, Outcome};
 
 /// The expected and actual state at a failed step.
-struct Unmet {
+struct Mismatch {
     expected: String,
     found: String,
 }
 
 /// Runs a script until it ends or a step fails.
 pub(super) fn run<T: ResourceType>(script: &Script<T>) -> Result<Cluster<T>, Failure> {
-    let mut play = Play {
+    let mut play = ScriptRun {
         script,
         cluster: Cluster::new(&script.resource_type, script.tree.clone(), script.policy),
         asked: Vec::new(),
@@ -33,7 +33,7 @@ pub(super) fn run<T: ResourceType>(script: &Script<T>) -> Result<Cluster<T>, Fai
     });
     for placed in &script.steps {
         mark.0.line = placed.line;
-        if let Err(Unmet { expected, found }) = play.step(&placed.step) {
+        if let Err(Mismatch { expected, found }) = play.step(&placed.step) {
             return Err(Failure {
                 line: placed.line,
                 expected,
@@ -58,7 +58,7 @@ impl Drop for Mark {
 }
 
 /// The state of a running script.
-struct Play<'a, T: ResourceType> {
+struct ScriptRun<'a, T: ResourceType> {
     script: &'a Script<T>,
     cluster: Cluster<T>,
     /// The requests made so far.
@@ -67,8 +67,8 @@ struct Play<'a, T: ResourceType> {
     arrived: usize,
 }
 
-impl<T: ResourceType> Play<'_, T> {
-    fn step(&mut self, step: &Step<T>) -> Result<(), Unmet> {
+impl<T: ResourceType> ScriptRun<'_, T> {
+    fn step(&mut self, step: &Step<T>) -> Result<(), Mismatch> {
         match step {
             Step::Acquire { node, ask, options } => self.acquire(*node, ask, options)?,
             Step::Books(rows) => self.ledgers(rows)?,
@@ -118,7 +118,7 @@ impl<T: ResourceType> Play<'_, T> {
         node: usize,
         ask: &T::Level,
         options: &step::Options,
-    ) -> Result<(), Unmet> {
+    ) -> Result<(), Mismatch> {
         let options = Options {
             patience: options.patience,
             age: self.age(options.rank)?,
@@ -131,7 +131,7 @@ impl<T: ResourceType> Play<'_, T> {
         Ok(())
     }
 
-    fn age(&self, rank: Rank) -> Result<Age, Unmet> {
+    fn age(&self, rank: Rank) -> Result<Age, Mismatch> {
         Ok(match rank {
             Rank::AsOldAs(other) => Age::AsOldAs(self.asked[other]),
             Rank::OlderThan(other) => {
@@ -147,7 +147,7 @@ impl<T: ResourceType> Play<'_, T> {
         })
     }
 
-    fn cache(&mut self, node: usize, credit: &T::Credit) -> Result<(), Unmet> {
+    fn cache(&mut self, node: usize, credit: &T::Credit) -> Result<(), Mismatch> {
         self.cluster.settle();
         let asked = self.cluster.acquire(node, T::Level::of(credit));
         self.cluster.settle();
@@ -160,7 +160,7 @@ impl<T: ResourceType> Play<'_, T> {
         Ok(())
     }
 
-    fn reduce(&mut self, request: usize, keep: &T::Credit) -> Result<(), Unmet> {
+    fn reduce(&mut self, request: usize, keep: &T::Credit) -> Result<(), Mismatch> {
         self.check_holds(request)?;
         self.check_does_not_wait(request)?;
         let held = self.cluster.held(self.asked[request]);
@@ -172,20 +172,20 @@ impl<T: ResourceType> Play<'_, T> {
         Ok(())
     }
 
-    fn check_holds(&self, request: usize) -> Result<(), Unmet> {
+    fn check_holds(&self, request: usize) -> Result<(), Mismatch> {
         self.check(self.cluster.holds(self.asked[request]), request, "holds")
     }
 
-    fn check_waits(&self, request: usize) -> Result<(), Unmet> {
+    fn check_waits(&self, request: usize) -> Result<(), Mismatch> {
         self.check(self.cluster.waits(self.asked[request]), request, "waits")
     }
 
-    fn check_does_not_wait(&self, request: usize) -> Result<(), Unmet> {
+    fn check_does_not_wait(&self, request: usize) -> Result<(), Mismatch> {
         let is_met = !self.cluster.waits(self.asked[request]);
         self.check(is_met, request, "has no conversion in progress")
     }
 
-    fn check(&self, is_met: bool, request: usize, what: &str) -> Result<(), Unmet> {
+    fn check(&self, is_met: bool, request: usize, what: &str) -> Result<(), Mismatch> {
         if is_met {
             return Ok(());
         }
@@ -193,7 +193,7 @@ impl<T: ResourceType> Play<'_, T> {
         Err(unmet(expected, self.describe(self.asked[request])))
     }
 
-    fn expect(&mut self, expectation: &Expectation<T::Credit>) -> Result<(), Unmet> {
+    fn expect(&mut self, expectation: &Expectation<T::Credit>) -> Result<(), Mismatch> {
         match expectation {
             Expectation::Behind { request, other } => self.behind(*request, *other),
             Expectation::Denied { request, why } => {
@@ -253,7 +253,7 @@ impl<T: ResourceType> Play<'_, T> {
                 same(&what, is_done, &found)
             }
             Expectation::Tokens { first, is, second } => self.tokens(*first, *is, *second),
-            Expectation::Told { request, of } => {
+            Expectation::Notified { request, of } => {
                 let found = self.cluster.take_notices(self.asked[*request]);
                 let found = self.names(&self.numbers(&found));
                 let what = format!("{} is notified of", self.request(*request));
@@ -263,7 +263,7 @@ impl<T: ResourceType> Play<'_, T> {
         }
     }
 
-    fn behind(&self, request: usize, other: usize) -> Result<(), Unmet> {
+    fn behind(&self, request: usize, other: usize) -> Result<(), Mismatch> {
         let blockers: &[Blocker] = match self.cluster.denial(self.asked[request]) {
             Some(
                 Denied::Busy { blockers }
@@ -284,7 +284,7 @@ impl<T: ResourceType> Play<'_, T> {
         Err(unmet(expected, format!("its blockers are {labels:?}")))
     }
 
-    fn granted(&self, requests: &[usize]) -> Result<(), Unmet> {
+    fn granted(&self, requests: &[usize]) -> Result<(), Mismatch> {
         let mut found = Vec::new();
         let all = self.numbers(self.cluster.granted()).into_iter();
         for request in all.filter(|request| requests.contains(request)) {
@@ -306,7 +306,7 @@ impl<T: ResourceType> Play<'_, T> {
         requests.iter().map(|&one| self.request(one)).collect()
     }
 
-    fn tokens(&self, first: usize, is: Ordering, second: usize) -> Result<(), Unmet> {
+    fn tokens(&self, first: usize, is: Ordering, second: usize) -> Result<(), Mismatch> {
         let fence = |request: usize| self.cluster.fence(self.asked[request]);
         if let (Some(one), Some(other)) = (fence(first), fence(second))
             && one.cmp(&other) == is
@@ -326,7 +326,7 @@ impl<T: ResourceType> Play<'_, T> {
 
     /// Compares each node's credit balances with the expected ones. A balance that the script omits
     /// must be empty.
-    fn ledgers(&self, rows: &[Row<T::Credit>]) -> Result<(), Unmet> {
+    fn ledgers(&self, rows: &[Row<T::Credit>]) -> Result<(), Mismatch> {
         for node in 0..self.cluster.size() {
             let empty = T::Credit::empty();
             let row = rows.iter().find(|row| row.node == node);
@@ -367,13 +367,13 @@ impl<T: ResourceType> Play<'_, T> {
     }
 }
 
-fn is(denied: &Denied, why: Why) -> bool {
+fn is(denied: &Denied, why: DenialReason) -> bool {
     match denied {
-        Denied::Busy { .. } => why == Why::Busy,
-        Denied::Refused => why == Why::Refused,
-        Denied::ShuttingDown => why == Why::Shutdown,
-        Denied::Timeout { .. } => why == Why::Timeout,
-        Denied::WouldDeadlock { .. } => why == Why::Deadlock,
+        Denied::Busy { .. } => why == DenialReason::Busy,
+        Denied::Refused => why == DenialReason::Refused,
+        Denied::ShuttingDown => why == DenialReason::Shutdown,
+        Denied::Timeout { .. } => why == DenialReason::Timeout,
+        Denied::WouldDeadlock { .. } => why == DenialReason::Deadlock,
         // Test owners have no access rules, and all use the same resource type.
         Denied::NotAllowed { .. } | Denied::Unlike { .. } => false,
         // `InCircle` and `Lost` never occur here. Only the runtime produces them, when it reports
@@ -382,7 +382,7 @@ fn is(denied: &Denied, why: Why) -> bool {
     }
 }
 
-fn same<V: PartialEq + fmt::Debug>(what: &str, expected: &V, found: &V) -> Result<(), Unmet> {
+fn same<V: PartialEq + fmt::Debug>(what: &str, expected: &V, found: &V) -> Result<(), Mismatch> {
     if expected == found {
         return Ok(());
     }
@@ -392,8 +392,8 @@ fn same<V: PartialEq + fmt::Debug>(what: &str, expected: &V, found: &V) -> Resul
     ))
 }
 
-fn unmet(expected: impl Into<String>, found: impl Into<String>) -> Unmet {
-    Unmet {
+fn unmet(expected: impl Into<String>, found: impl Into<String>) -> Mismatch {
+    Mismatch {
         expected: expected.into(),
         found: found.into(),
     }

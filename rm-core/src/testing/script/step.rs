@@ -92,7 +92,7 @@ pub(super) enum Expectation<C> {
     /// A request or its last conversion was denied.
     Denied {
         request: usize,
-        why: Why,
+        why: DenialReason,
     },
     /// These requests were granted in this order, possibly with others in between.
     Granted(Vec<usize>),
@@ -133,9 +133,9 @@ pub(super) enum Expectation<C> {
         is: Ordering,
         second: usize,
     },
-    /// Since the previous `Told` expectation, a holder has been notified of these waiting requests,
-    /// in this order.
-    Told {
+    /// Since the previous `Notified` expectation, a holder has been notified of these waiting
+    /// requests, in this order.
+    Notified {
         request: usize,
         of: Vec<usize>,
     },
@@ -145,7 +145,7 @@ pub(super) enum Expectation<C> {
 
 /// A denial reason in the script language.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Why {
+pub(super) enum DenialReason {
     Busy,
     Deadlock,
     Refused,
@@ -153,7 +153,7 @@ pub(super) enum Why {
     Timeout,
 }
 
-impl Why {
+impl DenialReason {
     pub(super) const ALL: [(&'static str, Self); 5] = [
         ("busy", Self::Busy),
         ("deadlock", Self::Deadlock),

@@ -299,7 +299,7 @@ impl<T: ResourceType> World<'_, T> {
             self.schedule_client(client, left, Act::Release);
             return Ok(());
         }
-        let class = T::colour_of(&to);
+        let class = T::class_of(&to);
         if (class.is_none() || class == self.clients[client].class)
             && let Some(keep) = to.draw_all(&holds)
         {
@@ -406,7 +406,7 @@ impl<T: ResourceType> World<'_, T> {
         let owner = self.nodes[node].owner.as_ref();
         let hold = owner.and_then(|owner| owner.hold(token));
         let asked = &self.clients[client].asked;
-        let class = T::colour_of(asked);
+        let class = T::class_of(asked);
         let holds = match hold {
             Some(hold) if level::<T>(&hold.credit, class) == *asked && hold.fence == fence => {
                 hold.credit.clone()

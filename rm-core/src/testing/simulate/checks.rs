@@ -175,7 +175,7 @@ impl<T: ResourceType> World<'_, T> {
             let is_blocking = |&&other: &&u32| {
                 let asked = &self.clients[other as usize].asked;
                 let conflicts = asked.draw(capital).conflicts(&state.holds, capital);
-                other as usize != client && (conflicts || differ(T::colour_of(asked), state.class))
+                other as usize != client && (conflicts || differ(T::class_of(asked), state.class))
             };
             if let Some(&other) = waiting.iter().find(is_blocking) {
                 return Err(Fault(format!(

@@ -32,12 +32,12 @@ pub(super) enum Place {
 
 /// A random event with a probability and a duration.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Sometimes {
+pub(super) struct RandomEvent {
     pub(super) percent: u32,
     pub(super) span: DurationRange,
 }
 
-impl Sometimes {
+impl RandomEvent {
     const NEVER: Self = Self {
         percent: 0,
         span: DurationRange::NONE,
@@ -63,11 +63,11 @@ pub struct Clients<T: ResourceType> {
     pub(super) start: DurationRange,
     pub(super) think: DurationRange,
     pub(super) hold: DurationRange,
-    pub(super) stuck: Sometimes,
+    pub(super) stuck: RandomEvent,
     pub(super) ask: Option<DrawAsk<T>>,
     pub(super) tries: u32,
-    pub(super) deadline: Sometimes,
-    pub(super) cancel: Sometimes,
+    pub(super) deadline: RandomEvent,
+    pub(super) cancel: RandomEvent,
     pub(super) convert: u32,
     pub(super) change: Option<DrawChange<T>>,
     pub(super) return_spare: u32,
@@ -112,11 +112,11 @@ impl<T: ResourceType> Clients<T> {
             start: DurationRange::NONE,
             think: DurationRange::NONE,
             hold: DurationRange::NONE,
-            stuck: Sometimes::NEVER,
+            stuck: RandomEvent::NEVER,
             ask: None,
             tries: 0,
-            deadline: Sometimes::NEVER,
-            cancel: Sometimes::NEVER,
+            deadline: RandomEvent::NEVER,
+            cancel: RandomEvent::NEVER,
             convert: 0,
             change: None,
             return_spare: 0,
@@ -239,8 +239,8 @@ impl<T: ResourceType> Clients<T> {
     }
 }
 
-fn sometimes(percent: u32, duration: impl Into<DurationRange>) -> Sometimes {
-    Sometimes {
+fn sometimes(percent: u32, duration: impl Into<DurationRange>) -> RandomEvent {
+    RandomEvent {
         percent,
         span: duration.into(),
     }

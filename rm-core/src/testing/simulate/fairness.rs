@@ -65,7 +65,7 @@ impl Fairness {
         let (stalls, duration) = plan.stall;
         let stall = if stalls > 0 { duration.most() } else { 0 };
         let is_lent = T::LENDING == Lending::Loaned;
-        let has_classes = !T::coloured(&plan.capital).is_empty();
+        let has_classes = !T::classified_credit(&plan.capital).is_empty();
         let is_kept = is_lent && !has_classes && plan.tree.is_flat();
         Self {
             is_kept,
@@ -175,7 +175,7 @@ impl<T: ResourceType> World<'_, T> {
     /// there is no bound.
     fn due_max(&self, client: usize) -> Option<u64> {
         let asked = &self.clients[client].asked;
-        let its_kind = (asked.draw(&self.plan.capital), T::colour_of(asked));
+        let its_kind = (asked.draw(&self.plan.capital), T::class_of(asked));
         let excludes_its_kind = self.oracle.conflicts(asked, &its_kind);
         match self.plan.settings.policy {
             _ if excludes_its_kind => Some(self.fairness.round_trips(2)),

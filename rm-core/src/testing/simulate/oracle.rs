@@ -152,8 +152,7 @@ impl<T: ResourceType> Oracle<T> {
 
     /// Returns `true` if a request for `ask` conflicts with a hold in the given mode.
     pub(super) fn conflicts(&self, ask: &T::Level, (credit, class): &Mode<T::Credit>) -> bool {
-        ask.draw(&self.capital).conflicts(credit, &self.capital)
-            || differ(T::colour_of(ask), *class)
+        ask.draw(&self.capital).conflicts(credit, &self.capital) || differ(T::class_of(ask), *class)
     }
 
     /// Returns the number of waiting requests.

@@ -116,7 +116,7 @@ use std::sync::Arc;
 
 #[doc(hidden)]
 pub use self::deployment::Deployment;
-use self::run::{Found, Incident, Ran};
+use self::run::{Found, Incident, RunStatistics};
 pub use self::stage::{Node, Stage};
 use super::how_to_replay;
 use super::simulate::seeds;
@@ -224,7 +224,7 @@ impl Trial {
     pub fn run(&self, scenario: impl Fn(&Stage)) -> Result<Passed, Failure> {
         let mut passed = Passed::default();
         for seed in seeds(self.seeds) {
-            let once = |incident: Option<Incident>| -> Result<Ran, Failure> {
+            let once = |incident: Option<Incident>| -> Result<RunStatistics, Failure> {
                 let ran = run::once(&self.types, seed, incident, &scenario);
                 ran.map_err(|found| Failure::new(seed, found))
             };

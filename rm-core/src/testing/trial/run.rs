@@ -38,7 +38,7 @@ pub(super) struct Incident {
 
 /// Statistics of a successful run.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Ran {
+pub(super) struct RunStatistics {
     pub(super) nodes: usize,
     pub(super) points: usize,
     pub(super) has_hit_holder: bool,
@@ -70,7 +70,7 @@ pub(super) fn once(
     seed: u64,
     incident: Option<Incident>,
     scenario: &impl Fn(&Stage),
-) -> Result<Ran, Found> {
+) -> Result<RunStatistics, Found> {
     let world = Rc::new(RefCell::new(World::new(types)));
     let outcome = caught(|| scenario(&Stage::new(Rc::clone(&world))))
         .and_then(|()| play(&world, seed, incident))
@@ -116,7 +116,7 @@ fn play(
     world: &Rc<RefCell<World>>,
     seed: u64,
     mut incident: Option<Incident>,
-) -> Result<Ran, String> {
+) -> Result<RunStatistics, String> {
     let mut random = Random::new(seed);
     let (mut points, mut idle_timers) = (0, 0);
     let mut has_hit_holder = false;
@@ -160,10 +160,10 @@ fn is_over(world: &mut World, random: &mut Random) -> bool {
     false
 }
 
-fn rest(world: &World, points: usize, has_hit_holder: bool) -> Result<Ran, String> {
+fn rest(world: &World, points: usize, has_hit_holder: bool) -> Result<RunStatistics, String> {
     let unfinished = world.unfinished();
     if unfinished.is_empty() {
-        return Ok(Ran {
+        return Ok(RunStatistics {
             nodes: world.nodes(),
             points,
             has_hit_holder,

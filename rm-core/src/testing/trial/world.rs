@@ -39,7 +39,7 @@ const SERVER: &str = "the server";
 pub(super) type Task = Pin<Box<dyn Future<Output = ()>>>;
 
 /// The simulated clock and network. A node is addressed by its index, and the server by `None`.
-type Post = FakeNetwork<Option<usize>>;
+type TrialNetwork = FakeNetwork<Option<usize>>;
 
 /// A flag that is set when a task needs to be polled.
 struct Woken(AtomicBool);
@@ -98,7 +98,7 @@ pub(super) enum Choice {
 }
 
 pub(super) struct World {
-    pub(super) post: Arc<Post>,
+    pub(super) post: Arc<TrialNetwork>,
     pub(super) server: Domain,
     types: Vec<Register>,
     nodes: Vec<Process>,
@@ -111,7 +111,7 @@ pub(super) struct World {
 
 impl World {
     pub(super) fn new(types: &[Register]) -> Self {
-        let post = Arc::new(Post::default());
+        let post = Arc::new(TrialNetwork::default());
         let role = Role::Root {
             epoch: 1,
             grace: false,
@@ -423,7 +423,7 @@ fn incarnation(name: &str) -> Incarnation {
     }
 }
 
-fn domain(post: &Arc<Post>, name: &str, role: Role, types: &[Register]) -> Domain {
+fn domain(post: &Arc<TrialNetwork>, name: &str, role: Role, types: &[Register]) -> Domain {
     let owner = Settings::default().with_incarnation(incarnation(name), name);
     let host = Arc::clone(post) as Arc<dyn Host>;
     let domain = Domain::new(DomainSettings::new(name, owner), role, host);

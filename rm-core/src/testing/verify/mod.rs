@@ -19,8 +19,8 @@
 //!    `try`, deadlines, cancellation, conversions and voluntary returns. The recorded
 //!    [history](super::history) must be valid.
 //!
-//! If the type has [compatibility classes](ResourceType::coloured), the samples are also requested
-//! in two of those classes.
+//! If the type has [compatibility classes](ResourceType::classified_credit), the samples are also
+//! requested in two of those classes.
 //!
 //! A law failure reports the law, the smallest counterexample and the methods to inspect. An
 //! exploration failure reports the scenario and a shortest trace. A simulation failure reports the

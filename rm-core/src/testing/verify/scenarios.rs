@@ -38,7 +38,7 @@ impl<C: Credit> Ask<C> {
     pub(super) fn of<T: ResourceType<Credit = C>>(level: &T::Level, capital: &C) -> Self {
         Self {
             credit: level.draw(capital),
-            class: T::colour_of(level),
+            class: T::class_of(level),
             mode: T::mode_name(level, capital),
         }
     }
@@ -68,7 +68,7 @@ pub(super) fn asks<T: ResourceType>(
     capital: &T::Credit,
 ) -> Vec<Ask<T::Credit>> {
     let classes = of_requests::<T>(capital);
-    let all = T::coloured(capital);
+    let all = T::classified_credit(capital);
     let mut asks = Vec::new();
     for credit in samples {
         let can_share = !credit.restrict(&all).is_empty() && !credit.covers(&all);
@@ -133,16 +133,16 @@ pub(super) fn all<T: ResourceType>(
     capital: &T::Credit,
     budget: Budget,
 ) -> Vec<Scenario<T::Credit>> {
-    let mut maker = Maker {
+    let mut builder = ScenarioBuilder {
         budget,
         scenarios: Vec::new(),
     };
     for (index, a) in asks.iter().enumerate() {
         for b in &asks[index..] {
-            maker.meet(a, b);
+            builder.meet(a, b);
             if T::LENDING == Lending::Loaned {
-                maker.change(a, b);
-                maker.change(b, a);
+                builder.change(a, b);
+                builder.change(b, a);
             }
         }
     }
@@ -153,20 +153,20 @@ pub(super) fn all<T: ResourceType>(
         asks.iter().max_by_key(conflicts),
     );
     if let (Some(light), Some(heavy)) = (light, heavy) {
-        maker.spread(light, heavy);
+        builder.spread(light, heavy);
         if budget == Budget::Thorough {
-            maker.crowd(light, heavy);
+            builder.crowd(light, heavy);
         }
     }
-    maker.scenarios
+    builder.scenarios
 }
 
-struct Maker<C> {
+struct ScenarioBuilder<C> {
     budget: Budget,
     scenarios: Vec<Scenario<C>>,
 }
 
-impl<C: Credit> Maker<C> {
+impl<C: Credit> ScenarioBuilder<C> {
     fn add<const N: usize>(&mut self, name: String, tree: &Tree, clients: [Client<C>; N]) {
         let requests = clients.iter().map(Client::requests).sum::<usize>();
         let orders = if requests <= ALL_ORDERS_OF {

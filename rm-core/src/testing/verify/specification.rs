@@ -178,7 +178,7 @@ impl<T: ResourceType> Specification<T> {
         };
         for other in &self.modes {
             let is_excluded = other.level.draw_all(&capital.less(&held)).is_none()
-                || differ(T::colour_of(level), T::colour_of(&other.level));
+                || differ(T::class_of(level), T::class_of(&other.level));
             if is_excluded != conflicts.contains(&other.name) {
                 let problem = if is_excluded {
                     "should be compatible, but exclude each other"

@@ -53,7 +53,7 @@ impl PendingQueries {
         let (sender, receiver) = oneshot::channel();
         let asked = (peer.id, id);
         self.lock().insert(asked, sender);
-        let _forget = Forget {
+        let _forget = PendingQueryGuard {
             queries: self,
             asked,
         };
@@ -82,12 +82,12 @@ impl PendingQueries {
 }
 
 /// A guard that removes a pending query when its caller stops waiting.
-struct Forget<'a> {
+struct PendingQueryGuard<'a> {
     queries: &'a PendingQueries,
     asked: (PeerId, u64),
 }
 
-impl Drop for Forget<'_> {
+impl Drop for PendingQueryGuard<'_> {
     fn drop(&mut self) {
         self.queries.lock().remove(&self.asked);
     }

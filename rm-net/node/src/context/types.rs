@@ -23,7 +23,7 @@ pub const OBJECT_TYPE_NAME: &str = "object";
 
 /// A function that registers a built-in type. Each built-in type's crate provides this function, so
 /// that the generic code is instantiated in that crate.
-type Own = fn(Domain) -> Domain;
+type RegisterType = fn(Domain) -> Domain;
 
 type Register = Arc<dyn Fn(Domain) -> Domain + Send + Sync>;
 
@@ -77,7 +77,7 @@ impl TypeList {
 impl Default for TypeList {
     /// Returns the list of built-in types.
     fn default() -> Self {
-        let own: &[(TypeId, &str, Own)] = &[
+        let own: &[(TypeId, &str, RegisterType)] = &[
             (RwLockType::ID, RwLockType::NAME, RwLockType::register),
             (
                 SemaphoreType::ID,

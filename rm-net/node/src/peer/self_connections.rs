@@ -15,17 +15,17 @@ use crate::transport::Stream;
 /// connecting) would not prove the origin, because every creditor knows it.
 #[derive(Debug, Default)]
 pub(crate) struct SelfConnections {
-    made: Mutex<BTreeSet<Ends>>,
+    made: Mutex<BTreeSet<AddressPair>>,
 }
 
 /// The local and remote address of a connection.
-type Ends = (SocketAddr, SocketAddr);
+type AddressPair = (SocketAddr, SocketAddr);
 
 /// A guard that keeps an outgoing connection recorded while it is open.
 #[derive(Debug)]
 pub(crate) struct MadeConnection {
     all: Arc<SelfConnections>,
-    ends: Ends,
+    ends: AddressPair,
 }
 
 impl Drop for MadeConnection {
@@ -49,7 +49,7 @@ impl SelfConnections {
         ends.is_some_and(|(here, there)| self.made().contains(&(there, here)))
     }
 
-    fn made(&self) -> MutexGuard<'_, BTreeSet<Ends>> {
+    fn made(&self) -> MutexGuard<'_, BTreeSet<AddressPair>> {
         self.made.lock().unpoisoned()
     }
 }

@@ -31,18 +31,18 @@ pub(super) struct WrongClocks(Mutex<Vec<WrongClock>>);
 #[derive(Debug)]
 struct WrongClock {
     node: String,
-    off: Off,
+    off: ClockOffset,
     at: Time,
 }
 
 /// The offset of a client's clock from this server's clock.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Off {
+pub(super) enum ClockOffset {
     Ahead(Duration),
     Behind(Duration),
 }
 
-impl Off {
+impl ClockOffset {
     /// Returns the offset, or `None` if it is within tolerance.
     fn new(theirs: Time, ours: Time) -> Option<Self> {
         let (ahead, behind) = (theirs.since(ours), ours.since(theirs));
@@ -54,7 +54,7 @@ impl Off {
     }
 }
 
-impl fmt::Display for Off {
+impl fmt::Display for ClockOffset {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (duration, side) = match self {
             Self::Ahead(duration) => (duration, "ahead of"),
@@ -67,8 +67,13 @@ impl fmt::Display for Off {
 impl WrongClocks {
     /// Compares the wall clock of `node` (`theirs`) with this server's (`ours`). Returns the offset
     /// if the clock is newly found to be skewed.
-    pub(super) fn note(&self, now: Time, node: &str, (theirs, ours): (Time, Time)) -> Option<Off> {
-        let off = Off::new(theirs, ours);
+    pub(super) fn note(
+        &self,
+        now: Time,
+        node: &str,
+        (theirs, ours): (Time, Time),
+    ) -> Option<ClockOffset> {
+        let off = ClockOffset::new(theirs, ours);
         let mut seen = self.0.lock().unpoisoned();
         seen.retain(|seen| now.since(seen.at) < FORGOTTEN_AFTER);
         let known = seen.iter().position(|seen| seen.node == node);

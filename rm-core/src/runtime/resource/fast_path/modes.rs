@@ -71,7 +71,7 @@ impl<T: ResourceType> Resource<T> {
         let selected = || T::MODE_LEVELS.get(self.modes.get(path)).cloned();
         match (T::MODE_LEVELS, path) {
             ([], FastPath::Shared) => T::shared(&self.capital),
-            ([], FastPath::Sole) => T::sole(&self.capital),
+            ([], FastPath::Sole) => T::exclusive(&self.capital),
             // An open fast path always admits shared holders. If no mode is selected, they get no
             // credit and leave immediately.
             (_, FastPath::Shared) => selected().or_else(|| Some(T::Level::of(&T::Credit::empty()))),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::super::fake_host::DriftingHost;
 use super::super::network::{ConnectionId, Side};
-use super::{Fault, Line, Outbox, Voice, Windows};
+use super::{Fault, Line, Outbox, PacketHeader, Windows};
 use crate::error::LostReason;
 use crate::id::{Incarnation, PeerId};
 use crate::runtime::{Domain, Host as _, LeaseDeadline};
@@ -89,13 +89,13 @@ impl Borrower {
             return;
         }
         let stamp = self.domain.stamps().highest();
-        let voice = Voice {
+        let header = PacketHeader {
             view: Some(view),
             stamp,
         };
         self.upward.retain(|root, upward| {
             if let Some(line) = &mut upward.line {
-                line.tell(voice, out);
+                line.tell(header, out);
                 if !view.has(*root) {
                     line.close(out);
                 }
@@ -363,7 +363,7 @@ impl Borrower {
     pub(in crate::testing::failover) fn transmit(&mut self, now: Time, out: &mut Outbox) {
         let view = self.domain.view();
         let stamp = self.domain.stamps().highest();
-        let voice = Voice {
+        let header = PacketHeader {
             view: view.as_ref(),
             stamp,
         };
@@ -372,7 +372,7 @@ impl Borrower {
                 return upward.session.termination_reason().is_none();
             };
             while let Some(body) = upward.session.transmit(now, self.windows.batch) {
-                line.say(voice, body, out);
+                line.say(header, body, out);
             }
             if !upward.session.is_connected() {
                 line.close(out);

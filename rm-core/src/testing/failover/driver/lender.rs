@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::super::fake_host::DriftingHost;
 use super::super::network::{ConnectionId, Side};
-use super::{Fault, Line, Out, Outbox, Voice, Windows};
+use super::{Fault, Line, Out, Outbox, PacketHeader, Windows};
 use crate::cluster::{Adopted, Borrowers, Frozen, Lender, Route, SavedLedgers};
 use crate::id::{Boot, Incarnation, NodeId, PeerId};
 use crate::runtime::{Domain, Host as _};
@@ -156,13 +156,13 @@ impl Lending {
             .is_none_or(|old| old.epoch() < view.epoch());
         if is_new && view.has(self.lender.id()) {
             let stamp = self.domain.stamps().highest();
-            let voice = Voice {
+            let header = PacketHeader {
                 view: Some(view),
                 stamp,
             };
             let lines = self.downward.values_mut().filter_map(|it| it.line.as_mut());
             for line in lines.chain(self.pending.values_mut()) {
-                line.tell(voice, out);
+                line.tell(header, out);
             }
         }
         let frozen = |peer| self.downward.get(&peer)?.frozen();
@@ -197,7 +197,7 @@ impl Lending {
             None => line.close(out),
             Some(view) => {
                 let view = Some(view);
-                line.tell(Voice { view, stamp }, out);
+                line.tell(PacketHeader { view, stamp }, out);
                 self.pending.insert(id, line);
             }
         }
@@ -261,7 +261,7 @@ impl Lending {
         let view = self.lender.view();
         let mut is_said = false;
         for line in (self.downward.values_mut()).filter_map(|it| it.line_to(to)) {
-            line.say(Voice { view, stamp }, body.clone(), out);
+            line.say(PacketHeader { view, stamp }, body.clone(), out);
             is_said = true;
         }
         match *body {
@@ -423,7 +423,7 @@ impl Lending {
         out.counts.settled += settled - core::mem::replace(&mut self.settled, settled);
         let stamp = self.domain.stamps().highest();
         let view = self.lender.view();
-        let voice = Voice { view, stamp };
+        let header = PacketHeader { view, stamp };
         let membership = if now < self.lender.good_until() {
             Membership::Good
         } else {
@@ -434,7 +434,7 @@ impl Lending {
             let is_over = downward.session.termination_reason().is_some();
             if let Some(line) = &mut downward.line {
                 while let Some(body) = downward.session.transmit(membership, batch) {
-                    line.say(voice, body, out);
+                    line.say(header, body, out);
                 }
                 if !downward.session.is_connected() {
                     line.close(out);

@@ -98,7 +98,7 @@ struct Line {
 
 /// The sender's view and timestamp, which go into a packet's header.
 #[derive(Clone, Copy, Debug)]
-struct Voice<'a> {
+struct PacketHeader<'a> {
     view: Option<&'a Arc<View>>,
     stamp: Stamp,
 }
@@ -109,24 +109,24 @@ impl Line {
     }
 
     /// Sends the current view unless it has already been sent on this connection.
-    fn tell(&mut self, voice: Voice<'_>, out: &mut Outbox) {
-        if let Some(view) = voice.view
+    fn tell(&mut self, header: PacketHeader<'_>, out: &mut Outbox) {
+        if let Some(view) = header.view
             && view.epoch() > self.told
         {
             self.told = view.epoch();
-            self.put(voice, Body::View(Arc::clone(view)), out);
+            self.put(header, Body::View(Arc::clone(view)), out);
         }
     }
 
-    fn say(&mut self, voice: Voice<'_>, body: Body, out: &mut Outbox) {
-        self.tell(voice, out);
-        self.put(voice, body, out);
+    fn say(&mut self, header: PacketHeader<'_>, body: Body, out: &mut Outbox) {
+        self.tell(header, out);
+        self.put(header, body, out);
     }
 
-    fn put(self, voice: Voice<'_>, body: Body, out: &mut Outbox) {
+    fn put(self, header: PacketHeader<'_>, body: Body, out: &mut Outbox) {
         let packet = Packet {
-            epoch: voice.view.map_or(0, |view| view.epoch()),
-            stamp: voice.stamp,
+            epoch: header.view.map_or(0, |view| view.epoch()),
+            stamp: header.stamp,
             wall_nanos: 0,
             body,
         };

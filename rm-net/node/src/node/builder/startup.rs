@@ -23,7 +23,7 @@ use crate::error::StartError;
 use crate::etcd::{EtcdConfig, EtcdCoordinator, NodeRecord, tell};
 #[cfg(feature = "etcd")]
 use crate::node::member::{ClusterMember, LenderPlan};
-use crate::node::{Node, TRY_LIMIT, handover};
+use crate::node::{Node, TRY_LIMIT, relay_restart};
 #[cfg(feature = "objects")]
 use crate::objects::server::ObjectServerHandle;
 use crate::peer::WINDOW;
@@ -62,7 +62,7 @@ impl NodeBuilder {
         // Bind first, so that a failure to bind leaves the data directory unchanged.
         let listeners = self.bind().await?;
         let (ticket, inherited) =
-            handover::find(listeners.addresses(), &name, &self.creditors).unzip();
+            relay_restart::find(listeners.addresses(), &name, &self.creditors).unzip();
         let context = self.context(&name, executor, ticket.unwrap_or_else(fresh_ticket));
         let opened = match data_dir {
             Some(data_dir) => {
@@ -319,8 +319,9 @@ impl NodeBuilder {
         let below = Some(Arc::clone(&server));
         let (cluster, phase) =
             ClusterSessions::new(Arc::clone(&context), self.transport, self.creditors, below);
-        let restored = inherited.map(|it| handover::restore(it, &domain, &server, &cluster));
-        let restored = restored.transpose()?.unwrap_or_default();
+        let restored = inherited.map(|it| relay_restart::restore(it, &domain, &server, &cluster));
+        let restored = restored.transpose().map_err(std::io::Error::from)?;
+        let restored = restored.unwrap_or_default();
         context
             .executor
             .spawn(Arc::clone(&cluster).resume(restored));

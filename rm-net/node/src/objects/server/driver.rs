@@ -90,7 +90,7 @@ pub(super) struct Submission {
 }
 
 /// A transaction that is waiting for object servers that are currently unreachable.
-struct Awaiting {
+struct StalledTransaction {
     run: Submission,
     absent: Vec<String>,
     _calling: AbortOnDrop<()>,
@@ -126,7 +126,7 @@ pub(super) struct ObjectDriver {
     /// The clients that are waiting for the outcome of each transaction.
     clients: HashMap<TransactionId, Vec<Responder>>,
     /// Transactions that have not been passed to the state machine yet.
-    awaiting: BTreeMap<TransactionId, Awaiting>,
+    awaiting: BTreeMap<TransactionId, StalledTransaction>,
     reads: HashMap<u64, Responder>,
     next_read: u64,
     alarms: BinaryHeap<Reverse<(Instant, TxnTimer)>>,
@@ -369,7 +369,7 @@ impl ObjectDriver {
                 return (replies.into_iter()).for_each(|reply| reply.fail(code, &*text));
             }
             let _calling = handle.dial_for(run.id, absent.clone(), run.until);
-            let awaiting = Awaiting {
+            let awaiting = StalledTransaction {
                 run,
                 absent,
                 _calling,

@@ -210,7 +210,7 @@ impl ObjectServerHandle {
             address: settings.address.clone(),
         };
         addresses.remember([(log.id(), own)]);
-        addresses.tell(settings.servers);
+        addresses.configure(settings.servers);
         let (events, inbox) = mpsc::channel();
         let server = Arc::new(Self {
             id: log.id(),
@@ -248,7 +248,7 @@ impl ObjectServerHandle {
             // `Relaxed` is enough, because the flag only keeps ticks from piling up while the disk
             // hangs.
             if !self.is_tick_queued.swap(true, Ordering::Relaxed) {
-                self.tell(ObjectEvent::Maintenance(MaintenanceEvent::Tick));
+                self.send_event(ObjectEvent::Maintenance(MaintenanceEvent::Tick));
             }
         }
         self.stop().await;
@@ -270,7 +270,7 @@ impl ObjectServerHandle {
 
     /// Passes an event to the driver. Backup requests bypass the driver, because the driver is
     /// blocked while a backup pauses commits.
-    fn tell(&self, event: ObjectEvent) {
+    fn send_event(&self, event: ObjectEvent) {
         use pb::maintenance::Request;
         let ObjectEvent::Asked(ObjectQuery::Maintenance(request, who), reply) = event else {
             // Ignore a send error. If the driver thread has ended, the connection will soon end
@@ -305,7 +305,7 @@ impl ObjectServerHandle {
         };
         let members = view.members().iter();
         let members = members.filter(|member| member.name != self.node.as_bytes());
-        self.addresses.tell(members.map(|member| {
+        self.addresses.configure(members.map(|member| {
             let name = String::from_utf8_lossy(&member.name).into_owned();
             (name, member.address.clone())
         }));
@@ -331,7 +331,7 @@ impl ObjectServerHandle {
         for (server, place) in
             introduced.inspect_err(|why| tracing::error!(target: LOG_TARGET, "{why}"))?
         {
-            self.tell(ObjectEvent::Place(server, place));
+            self.send_event(ObjectEvent::Place(server, place));
         }
         let expected = introduction.owners.iter().find(|it| it.node == self.node);
         let expected = expected.and_then(|owner| {
@@ -341,13 +341,13 @@ impl ObjectServerHandle {
                 version: owner.version,
             })
         });
-        self.tell(ObjectEvent::Maintenance(MaintenanceEvent::Introduced {
+        self.send_event(ObjectEvent::Maintenance(MaintenanceEvent::Introduced {
             node: introduction.node.clone(),
             server,
             generation: introduction.generation,
             expected,
         }));
-        self.tell(ObjectEvent::PeerConnected);
+        self.send_event(ObjectEvent::PeerConnected);
         Ok(server)
     }
 
@@ -371,7 +371,7 @@ impl ObjectServerHandle {
         let server = Arc::clone(self);
         AbortOnDrop::new(self.executor.spawn(async move {
             let reached = server.reach(nodes, until).await;
-            server.tell(ObjectEvent::Reached(transaction, reached));
+            server.send_event(ObjectEvent::Reached(transaction, reached));
         }))
     }
 }

@@ -161,6 +161,6 @@ impl ObjectServerHandle {
         for mut call in calls.collect::<Vec<_>>() {
             let _ = timeout_at(deadline, call.wait_for(Option::is_some)).await;
         }
-        self.tell(ObjectEvent::Maintenance(MaintenanceEvent::PeersMet));
+        self.send_event(ObjectEvent::Maintenance(MaintenanceEvent::PeersMet));
     }
 }

@@ -62,7 +62,7 @@ impl PeerAddresses {
     }
 
     /// Records the addresses of `nodes` from the configuration or the cluster view.
-    pub(super) fn tell(&self, nodes: impl IntoIterator<Item = (String, String)>) {
+    pub(super) fn configure(&self, nodes: impl IntoIterator<Item = (String, String)>) {
         self.table().told.extend(nodes);
     }
 

@@ -88,7 +88,7 @@ impl<'a> PeerLink<'a> {
         let refusal = wire::refusal_of(&message);
         match wire::message_in(message) {
             Ok(Some((to, message))) if to == server.id => {
-                server.tell(ObjectEvent::Input(Input::Message { from, message }));
+                server.send_event(ObjectEvent::Input(Input::Message { from, message }));
             }
             // Ignore the message. It comes from a later release, or is meant for a server that
             // previously had this address.
@@ -111,7 +111,7 @@ impl<'a> PeerLink<'a> {
             permit.merge(earlier);
         }
         if permit.num_permits() >= RELEASE_UNITS as usize {
-            self.server.tell(ObjectEvent::Release(permit));
+            self.server.send_event(ObjectEvent::Release(permit));
         } else {
             self.unreleased = Some(permit);
         }

@@ -363,7 +363,7 @@ impl RequestReader<'_> {
     /// Passes a request to the driver once `units` of memory have been reserved for the answer.
     fn submit(&self, query: ObjectQuery, units: u32, mut reply: Responder) {
         if units == 0 {
-            return self.server.tell(ObjectEvent::Asked(query, reply));
+            return self.server.send_event(ObjectEvent::Asked(query, reply));
         }
         let (server, caller) = (Arc::clone(self.server), Arc::clone(&self.caller));
         // A transaction cannot be evaluated twice, so reserve memory for its largest possible
@@ -374,7 +374,7 @@ impl RequestReader<'_> {
                 let charge = caller.account.charge(SharedPool::ReadSteps, units);
                 if let Ok(charge) = timeout_at(transaction.until, charge).await {
                     add_charge(&transaction, charge);
-                    server.tell(ObjectEvent::Asked(query, reply));
+                    server.send_event(ObjectEvent::Asked(query, reply));
                 } else {
                     let (code, text) = too_busy(&server);
                     reply.fail(code, text);
@@ -382,13 +382,13 @@ impl RequestReader<'_> {
             });
         } else if let Ok(permit) = Arc::clone(&caller.answers).try_acquire_many_owned(units) {
             reply.reserved.push(Box::new(permit));
-            server.tell(ObjectEvent::Asked(query, reply));
+            server.send_event(ObjectEvent::Asked(query, reply));
         } else {
             self.server.executor.spawn(async move {
                 let permit = acquire(Arc::clone(&caller.answers), units).await;
                 reply.reserved.push(Box::new(permit));
                 if !caller.send_queue.is_closed() {
-                    server.tell(ObjectEvent::Asked(query, reply));
+                    server.send_event(ObjectEvent::Asked(query, reply));
                 }
             });
         }

@@ -201,7 +201,7 @@ impl Responder {
         if let RequestPurpose::Query(query) = &self.purpose
             && !self.caller.send_queue.is_closed()
         {
-            server.tell(ObjectEvent::Asked(query.to_query(), self));
+            server.send_event(ObjectEvent::Asked(query.to_query(), self));
         }
     }
 

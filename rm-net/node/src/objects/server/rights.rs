@@ -121,7 +121,7 @@ impl ObjectServerHandle {
     pub(super) fn apply_new_rules(&self) {
         for transaction in self.callers.owners.all() {
             if self.check_pending(&transaction).is_err() {
-                self.tell(ObjectEvent::Input(Input::Withdraw(transaction.id)));
+                self.send_event(ObjectEvent::Input(Input::Withdraw(transaction.id)));
             }
         }
         self.callers.rules_changed.send_replace(());

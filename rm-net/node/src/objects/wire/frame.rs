@@ -104,11 +104,11 @@ fn decode(packet: &[u8]) -> Result<ObjectFrame, BadFrame> {
 #[derive(prost::Message)]
 struct PacketOutline {
     #[prost(message, optional, tag = "35")]
-    said: Option<SaidOutline>,
+    said: Option<MessageOutline>,
 }
 
 #[derive(prost::Message)]
-struct SaidOutline {
+struct MessageOutline {
     #[prost(message, optional, tag = "2")]
     request: Option<RequestOutline>,
 }

@@ -95,7 +95,7 @@ impl Server {
             return coordinator.send_detour(self.config.reg, to, body);
         }
         if route == Route::Direct {
-            self.tell(to, &body);
+            self.send_on_session(to, &body);
         }
     }
 
@@ -103,7 +103,7 @@ impl Server {
     /// because that session identifies the sender. If there is no connection, the lender resends
     /// the packet on the next connection. If the queue is full, the lender resends it after a
     /// delay.
-    fn tell(&self, to: RootId, body: &Body) {
+    fn send_on_session(&self, to: RootId, body: &Body) {
         let peers = self.context.peers.all();
         for peer in peers.iter().filter(|peer| peer.incarnation.node == to.node) {
             if self.check_member(peer).is_err() {
@@ -162,7 +162,7 @@ impl Server {
             }
             MemberTraffic::Promise(to, message) => {
                 let report = Report::of_note(self.config.reg, MemberNote::Promise(message));
-                self.tell(to, &Body::Report(report));
+                self.send_on_session(to, &Body::Report(report));
             }
         }
     }

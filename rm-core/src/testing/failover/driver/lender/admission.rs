@@ -1,6 +1,6 @@
 //! Admission of a debtor's connection to a new or an existing session.
 
-use super::super::{Fault, Line, Outbox, Voice};
+use super::super::{Fault, Line, Outbox, PacketHeader};
 use super::{Downward, Lending, incarnation_of};
 use crate::access::Identity;
 use crate::id::{Incarnation, PeerId};
@@ -76,7 +76,7 @@ impl Lending {
         if let Some(body) = refusal {
             self.lender.on_borrower_refused(incarnation_of(hello));
             let view = self.lender.view();
-            line.say(Voice { view, stamp }, body, out);
+            line.say(PacketHeader { view, stamp }, body, out);
             line.close(out);
             return Ok(());
         }
@@ -119,7 +119,7 @@ impl Lending {
             Err(why) => {
                 let reason = why.to_string();
                 let view = self.lender.view();
-                line.say(Voice { view, stamp }, Body::Gone { reason }, out);
+                line.say(PacketHeader { view, stamp }, Body::Gone { reason }, out);
                 line.close(out);
             }
         }

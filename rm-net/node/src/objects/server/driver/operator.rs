@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use rm_txn::{Input, Message, PendingView, Role, Say, ServerId, TransactionId};
 
-use super::{Awaiting, ObjectDriver};
+use super::{ObjectDriver, StalledTransaction};
 use crate::objects::wire::{self, pb};
 use crate::sys::clock::stamp_now;
 
@@ -76,7 +76,7 @@ impl ObjectDriver {
     }
 }
 
-impl Awaiting {
+impl StalledTransaction {
     /// Returns the transaction's entry in the listing for operators. `own` is this server's name.
     fn entry(&self, own: &str) -> pb::PendingEntry {
         let part = self.run.parts.get(own);

@@ -14,7 +14,7 @@
 
 use std::sync::Arc;
 
-use super::{Asker, Debtor, Owner, RecallStep, Spare, Upstream, sum};
+use super::{Debtor, Owner, RecallStep, Requester, Spare, Upstream, sum};
 use crate::access::Access;
 use crate::credit::Credit;
 use crate::effect::Effects;
@@ -44,7 +44,7 @@ impl<T: ResourceType> Owner<T> {
             }
         }
         for waiting in self.waiting.iter() {
-            if let Asker::Debtor(debtor, version) = waiting.asker {
+            if let Requester::Debtor(debtor, version) = waiting.requester {
                 let want = Want {
                     order: waiting.order,
                     version,

@@ -12,9 +12,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use rm_core::id::{Incarnation, NodeId};
+use rm_core::id::{Incarnation, NodeId, TypeId};
 use rm_core::runtime::Domain;
-use rm_core::session::{DebtorSession, Session, Ticket};
+use rm_core::session::{BadLease, DebtorSession, Session, Ticket};
 use rm_core::view::RootId;
 
 use super::Node;
@@ -33,6 +33,30 @@ const LOG_TARGET: &str = "rm_net::node::handover";
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Timeout for returning idle credit, and for stopping the sessions.
 const STEP_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The reason why a relay cannot continue the saved sessions of its predecessor.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum RestoreError {
+    #[error("it had other resource types (type {} is not registered now)", .0.0)]
+    MissingType(TypeId),
+    #[error("it had other resource types (type {} has a different capital now)", .0.0)]
+    ChangedType(TypeId),
+    #[error("its saved session with a server is invalid ({0})")]
+    ServerLease(#[from] BadLease),
+    #[error("its saved session with a client has an invalid lease duration")]
+    ClientLease,
+    #[error("its saved loans and requests are invalid")]
+    Resources,
+}
+
+impl From<RestoreError> for io::Error {
+    fn from(cause: RestoreError) -> Self {
+        Self::other(format!(
+            "cannot continue the sessions of the previous agent, because {cause}: start again to \
+             run without them"
+        ))
+    }
+}
 
 impl Node {
     /// Makes a relay stop lending, and waits until its clients have returned all credit. Requests
@@ -151,12 +175,7 @@ pub(super) fn restore(
     domain: &Domain,
     server: &Arc<Server>,
     cluster: &ClusterSessions,
-) -> io::Result<Vec<RestoredSession>> {
-    let unusable = || {
-        let text = "the previous agent had other resource types, so its sessions cannot continue: \
-                    start again to run without them";
-        io::Error::other(text)
-    };
+) -> Result<Vec<RestoredSession>, RestoreError> {
     let context = &server.context;
     context
         .last_session
@@ -167,11 +186,15 @@ pub(super) fn restore(
     }
     let creditors = handover.creditors.into_iter();
     let creditors = creditors.map(|saved| restore_creditor(context, domain, saved));
-    let creditors = creditors.collect::<Option<Vec<_>>>().ok_or_else(unusable)?;
+    let creditors = creditors.collect::<Result<Vec<_>, _>>()?;
     let debtors = handover.debtors.into_iter().map(|it| server.restore(it));
-    let debtors = debtors.collect::<Option<Vec<_>>>().ok_or_else(unusable)?;
+    let debtors = debtors.collect::<Option<Vec<_>>>();
+    let debtors = debtors.ok_or(RestoreError::ClientLease)?;
+    if let Some(type_id) = domain.missing_type(&handover.domain) {
+        return Err(RestoreError::MissingType(type_id));
+    }
     if !domain.load(&handover.domain) {
-        return Err(unusable());
+        return Err(RestoreError::Resources);
     }
     // This process may have other access rules than its predecessor.
     server.enforce();
@@ -190,13 +213,18 @@ fn restore_creditor(
     context: &NodeContext,
     domain: &Domain,
     saved: SavedPeer,
-) -> Option<RestoredSession> {
+) -> Result<RestoredSession, RestoreError> {
     let capitals = domain.capitals();
-    if !(saved.session.hello.capitals.iter()).all(|capital| capitals.contains(capital)) {
-        return None;
+    let mut announced = saved.session.hello.capitals.iter();
+    if let Some(changed) = announced.find(|capital| !capitals.contains(capital)) {
+        return Err(if capitals.iter().any(|it| it.type_id == changed.type_id) {
+            RestoreError::ChangedType(changed.type_id)
+        } else {
+            RestoreError::MissingType(changed.type_id)
+        });
     }
     let (welcome, deadline) = (saved.session.welcome.clone(), saved.session.deadline);
-    let session = Session::Debtor(DebtorSession::restore(saved.session, WINDOW, ATTEMPT).ok()?);
+    let session = Session::Debtor(DebtorSession::restore(saved.session, WINDOW, ATTEMPT)?);
     let (state, known) = (&context.node_state, (saved.name, saved.identity));
     let peer = Peer::new(state, saved.id, Incarnation::default(), known, session);
     context.peers.reserve(peer.id);
@@ -208,7 +236,7 @@ fn restore_creditor(
     if let Extended::First(lease) = peer.extend_lease(deadline) {
         domain.on_root_up(root.unwrap_or_default(), peer.id, lease);
     }
-    Some(RestoredSession {
+    Ok(RestoredSession {
         peer,
         welcome,
         root,
