@@ -248,6 +248,11 @@ pub enum ConnectError {
 }
 
 impl ConnectError {
+    /// Returns `true` if the error has a more specific cause than an unreachable server.
+    pub(crate) const fn is_refusal(&self) -> bool {
+        !matches!(self, Self::Unreachable { .. })
+    }
+
     /// Returns `true` if this rejection is temporary, so the next attempt may succeed.
     pub(crate) const fn may_pass(&self) -> bool {
         match self {

@@ -24,7 +24,6 @@ use crate::error::{ConnectError, InspectError};
 use crate::peer::role::OPERATOR_PREFIX;
 use crate::sys::clock::BootClock;
 use crate::sys::process_identity::{fresh_ticket, host_name};
-use crate::transport::stagger::first_success;
 use crate::transport::{self, Stream, Transport};
 
 /// How long to wait for a response.
@@ -105,28 +104,19 @@ impl Operator {
             endpoints: address.into(),
             last,
         };
-        let attempt = |(_, route): (String, Transport)| async move {
+        let attempt = |route: Transport| async move {
             let stream = route.dial(address).await.map_err(|error| {
                 let decided = error.decided(address);
                 decided.unwrap_or_else(|| unreachable(error.to_string()))
             })?;
             let mut operator = Self::over(address, stream, timeout);
             operator.until_welcome().await?;
-            route.prefer_route(address);
             Ok(operator)
         };
         let connected = async {
             // Each attempt has its own session, so a losing attempt cannot affect the winner.
-            let mut attempts = Vec::new();
-            for route in transport.routes_to(address).await {
-                attempts.push(attempt(route));
-            }
-            first_success(attempts).await.map_err(|errors| {
-                let is_refusal =
-                    |it: &ConnectError| !matches!(it, ConnectError::Unreachable { .. });
-                let error = errors.into_iter().max_by_key(is_refusal);
-                error.unwrap_or_else(|| unreachable("the host has no address".into()))
-            })
+            let routes = transport.routes_to(address).await;
+            Transport::first_route(address, routes, attempt, ConnectError::is_refusal).await
         };
         let timed = tokio::time::timeout(timeout, connected).await;
         timed.unwrap_or_else(|_| Err(unreachable(Transport::describe_timeout(address, timeout))))

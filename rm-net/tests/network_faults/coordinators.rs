@@ -307,6 +307,19 @@ async fn one_way_link_failure_counts_as_a_disconnect() {
 }
 
 #[tokio::test]
+async fn forgotten_connection_is_replaced_without_a_new_registration() {
+    let Some(etcd) = Etcd::start() else { return };
+    let proxy = Proxy::to(&etcd.endpoint()).await;
+    let mut a = Node::start(config(&proxy.endpoint), "a");
+    let first = a.until_members("a").await;
+    proxy.forget();
+    // Only a heartbeat over a new connection can extend the membership this far.
+    let later = Some(now().after(M));
+    let next = a.until("a renewal", |it| it.good_until > later).await;
+    assert_eq!((next.reg, next.view), (first.reg, first.view));
+}
+
+#[tokio::test]
 async fn node_fails_over_to_the_next_etcd_endpoint() {
     let Some(etcd) = Etcd::start() else { return };
     let (one, other) = (

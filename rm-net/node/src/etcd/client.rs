@@ -2,7 +2,7 @@
 //!
 //! # Invariants
 //!
-//! * Every request ends with a response or an error within [`EtcdClient::timeout`]. The same
+//! * Every request ends with a response or an error within the connection's timeout. The same
 //!   timeout is sent to the server, so the server does not start a request after its deadline.
 //! * A request is sent only once, unless the server rejected the auth token and therefore did
 //!   nothing.
@@ -10,8 +10,6 @@
 //!   executed.
 
 use std::error::Error;
-use std::fs;
-use std::path::Path;
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -25,7 +23,7 @@ use tokio::time::timeout;
 use tokio_stream::StreamExt as _;
 use tonic::client::Grpc;
 use tonic::metadata::AsciiMetadataValue;
-use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
+use tonic::transport::Channel;
 use tonic::{Code, Request, Status, Streaming};
 use tonic_prost::ProstCodec;
 
@@ -58,42 +56,12 @@ struct Login {
     token: Mutex<Option<AsciiMetadataValue>>,
 }
 
-/// A client that connects to the configured endpoints in round-robin order.
-#[derive(Debug)]
-pub(super) struct EtcdClient {
-    config: EtcdConfig,
-    /// The timeout for connecting and for each request.
-    timeout: Duration,
-    next: usize,
-}
-
-impl EtcdClient {
-    pub(super) const fn new(config: EtcdConfig, timeout: Duration) -> Self {
-        Self {
-            config,
-            timeout,
-            next: 0,
-        }
-    }
-
-    /// Returns the number of endpoints.
-    pub(super) const fn count(&self) -> u32 {
-        // The cast is lossless, because there are at most `ENDPOINTS_MAX` endpoints.
-        self.config.endpoints.len() as u32
-    }
-
-    /// Connects to the next endpoint, and logs in.
-    pub(super) async fn connect(&mut self) -> Result<EtcdConnection, CoordinatorError> {
-        let endpoint = self.config.endpoints[self.next].clone();
-        self.next = (self.next + 1) % self.config.endpoints.len();
-        EtcdConnection::open(&self.config, &endpoint, self.timeout).await
-    }
-}
-
 /// A connection to one etcd endpoint.
 #[derive(Clone, Debug)]
 pub(super) struct EtcdConnection {
     channel: Channel,
+    /// The ID of the etcd cluster that answered.
+    pub(super) cluster_id: u64,
     endpoint: Arc<str>,
     keys: KeyLayout,
     login: Option<Arc<Login>>,
@@ -102,34 +70,22 @@ pub(super) struct EtcdConnection {
 }
 
 impl EtcdConnection {
-    pub(super) async fn open(
+    /// Logs in over `channel`, and returns the connection once etcd has answered a read.
+    pub(super) async fn over(
+        channel: Channel,
         config: &EtcdConfig,
         endpoint: &str,
         time_limit: Duration,
     ) -> Result<Self, CoordinatorError> {
-        let url = config.url(endpoint)?;
-        let bad = |error: tonic::transport::Error| reach_error(endpoint, &url, &error);
-        let mut way = Endpoint::from_shared(url.clone())
-            .map_err(bad)?
-            .connect_timeout(time_limit)
-            .tcp_nodelay(true)
-            .http2_keep_alive_interval(time_limit)
-            .keep_alive_timeout(time_limit)
-            .keep_alive_while_idle(true);
-        if let Some(tls) = tls_config(config)? {
-            way = way.tls_config(tls).map_err(bad)?;
-        }
-        let silent = || unreachable(endpoint, format!("no answer within {time_limit:?}"));
-        let channel = timeout(time_limit, way.connect()).await;
-        let channel = channel.map_err(|_| silent())?.map_err(bad)?;
         let login = config.user.clone().map(|user| {
             Arc::new(Login {
                 user,
                 token: Mutex::new(None),
             })
         });
-        let connection = Self {
+        let mut connection = Self {
             channel,
+            cluster_id: 0,
             endpoint: endpoint.into(),
             keys: KeyLayout::new(config.prefix.clone()),
             login,
@@ -137,6 +93,9 @@ impl EtcdConnection {
             timeout: time_limit,
         };
         connection.log_in().await?;
+        let keys = &connection.keys;
+        let answer = connection.count(keys.begin(), keys.end()).await?;
+        connection.cluster_id = answer.header.unwrap_or_default().cluster_id;
         Ok(connection)
     }
 
@@ -173,8 +132,8 @@ impl EtcdConnection {
     pub(super) async fn compact(&self, revision: u64) -> Result<bool, CoordinatorError> {
         // etcd interprets this range as all keys.
         let (first, after_last) = (vec![0], vec![0]);
-        let all = self.count(first, after_last).await?;
-        if all != self.count(self.keys.begin(), self.keys.end()).await? {
+        let all = self.count(first, after_last).await?.count;
+        if all != self.count(self.keys.begin(), self.keys.end()).await?.count {
             return Ok(false);
         }
         let revision = signed(revision);
@@ -183,15 +142,18 @@ impl EtcdConnection {
         Ok(true)
     }
 
-    async fn count(&self, key: Vec<u8>, range_end: Vec<u8>) -> Result<i64, CoordinatorError> {
+    async fn count(
+        &self,
+        key: Vec<u8>,
+        range_end: Vec<u8>,
+    ) -> Result<pb::RangeResponse, CoordinatorError> {
         let request = pb::RangeRequest {
             key: key.into(),
             range_end: range_end.into(),
             limit: 0,
             count_only: true,
         };
-        let answer: pb::RangeResponse = self.call(RANGE, request).await?;
-        Ok(answer.count)
+        self.call(RANGE, request).await
     }
 
     /// Executes an etcd transaction. Any member records that it writes are attached to the etcd
@@ -525,14 +487,14 @@ fn is_token_error(status: &Status) -> bool {
     status.code() == Code::Unauthenticated || about.iter().any(|it| status.message().contains(it))
 }
 
-fn unreachable(endpoint: &str, what: String) -> CoordinatorError {
+pub(super) fn unreachable(endpoint: &str, what: String) -> CoordinatorError {
     CoordinatorError::Unreachable {
         endpoint: endpoint.into(),
         what,
     }
 }
 
-fn reach_error(endpoint: &str, url: &str, error: &dyn Error) -> CoordinatorError {
+pub(super) fn reach_error(endpoint: &str, url: &str, error: &dyn Error) -> CoordinatorError {
     let what = chain(&error.to_string(), error.source());
     if url.starts_with("https://") && is_tls_error(&what) {
         let (endpoint, what) = (endpoint.into(), in_plain_words(&what));
@@ -568,25 +530,4 @@ fn chain(what: &str, mut cause: Option<&(dyn Error + 'static)>) -> String {
         cause = error.source();
     }
     text
-}
-
-fn tls_config(config: &EtcdConfig) -> Result<Option<ClientTlsConfig>, CoordinatorError> {
-    let Some(files) = &config.tls else {
-        return Ok(None);
-    };
-    let mut tls = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(read(&files.ca)?));
-    if let Some((certificate, key)) = &files.identity {
-        tls = tls.identity(Identity::from_pem(read(certificate)?, read(key)?));
-    }
-    if let Some(name) = &files.server_name {
-        tls = tls.domain_name(name);
-    }
-    Ok(Some(tls))
-}
-
-fn read(path: &Path) -> Result<Vec<u8>, CoordinatorError> {
-    fs::read(path).map_err(|error| CoordinatorError::File {
-        path: path.into(),
-        what: error.to_string(),
-    })
 }

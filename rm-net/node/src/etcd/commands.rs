@@ -9,8 +9,9 @@ use rm_core::coordination::{
 use rm_core::session::lease::LeaseTerms;
 use rm_core::view::View;
 
-use super::client::{EtcdClient, EtcdConnection};
+use super::client::EtcdConnection;
 use super::config::EtcdConfig;
+use super::dialer::connect_once;
 use super::mirror::Mirror;
 use super::{confirmation, value};
 use crate::error::etcd::CoordinatorError;
@@ -99,15 +100,18 @@ impl EtcdConfig {
         &self,
         request: impl Fn(EtcdConnection) -> F,
     ) -> Result<T, CoordinatorError> {
-        let mut client = EtcdClient::new(self.clone(), TIMEOUT);
-        for _ in 1..client.count() {
-            if let Ok(connection) = client.connect().await
+        let (last, others) = self
+            .endpoints
+            .split_last()
+            .expect("`new` requires an endpoint");
+        for endpoint in others {
+            if let Ok(connection) = connect_once(self, endpoint, TIMEOUT).await
                 && let Ok(answer) = request(connection).await
             {
                 return Ok(answer);
             }
         }
-        request(client.connect().await?).await
+        request(connect_once(self, last, TIMEOUT).await?).await
     }
 }
 

@@ -51,8 +51,8 @@ mod tests {
 
 #[cfg(all(test, feature = "testing"))]
 mod tests_with_etcd {
-    use super::super::client::EtcdConnection;
     use super::super::config::EtcdConfig;
+    use super::super::dialer::connect_once;
     use super::*;
     use crate::testing::Etcd;
 
@@ -60,7 +60,7 @@ mod tests_with_etcd {
     async fn history_is_compacted_only_if_all_keys_belong_to_the_cluster() {
         let Some(etcd) = Etcd::start() else { return };
         let config = EtcdConfig::new("c", &etcd.endpoint()).expect("an address");
-        let connection = EtcdConnection::open(&config, &etcd.endpoint(), RETENTION).await;
+        let connection = connect_once(&config, &etcd.endpoint(), RETENTION).await;
         let connection = connection.expect("etcd is running");
         let put = |key: &str, value: &str| drop(etcd.ctl(&["put", key, value]));
         for value in ["1", "2", "3"] {

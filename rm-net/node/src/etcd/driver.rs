@@ -32,10 +32,11 @@ use tokio::sync::{broadcast, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::client::{EtcdClient, EtcdConnection};
+use super::client::EtcdConnection;
 use super::compaction::Compaction;
 use super::config::EtcdConfig;
 use super::detour::DetourQueue;
+use super::dialer::EtcdClient;
 use super::state::State;
 use super::value;
 use crate::data_dir::{IfEmpty, MemberDir};

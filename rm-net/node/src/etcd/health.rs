@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use super::client::EtcdConnection;
 use super::config::EtcdConfig;
+use super::dialer::connect_once;
 use super::driver::EtcdCoordinator;
 use super::generated::StatusResponse;
 use crate::address::is_loopback;
@@ -53,7 +53,7 @@ async fn check_one(
     config: &EtcdConfig,
     endpoint: &str,
 ) -> Result<EndpointHealth, CoordinatorError> {
-    let connection = EtcdConnection::open(config, endpoint, TIMEOUT).await?;
+    let connection = connect_once(config, endpoint, TIMEOUT).await?;
     let status = match connection.status().await {
         // Since etcd 3.6, only the root user may query the status. Locking needs access only to the
         // cluster's keys.

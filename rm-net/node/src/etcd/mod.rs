@@ -68,6 +68,7 @@ mod compaction;
 mod config;
 mod confirmation;
 mod detour;
+mod dialer;
 mod driver;
 #[rustfmt::skip]
 #[allow(

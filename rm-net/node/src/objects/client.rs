@@ -360,8 +360,12 @@ impl ObjectClient {
     async fn call(self: &Arc<Self>, address: &str) -> Result<Arc<ObjectServerLink>, String> {
         let dialing = connection::dial(&self.transport, address);
         let opened = timeout(DIAL_TIMEOUT, dialing).await;
-        let opened =
-            opened.map_err(|_| format!("no answer from {address} within {DIAL_TIMEOUT:?}"))?;
+        let opened = opened.map_err(|_| {
+            format!(
+                "{address}: {}",
+                Transport::describe_timeout(address, DIAL_TIMEOUT)
+            )
+        })?;
         let opened = opened.map_err(|error| error.to_string())?;
         let (send_queue, inlet) = send_queue(SEND_QUEUE_MAX);
         let waiting = Arc::new(OpenRequests {

@@ -39,11 +39,17 @@ pub(crate) async fn dial(
     transport: &Transport,
     address: &str,
 ) -> Result<WelcomedConnection, ConnectError> {
+    let routes = transport.routes_to(address).await;
+    let attempt = |route| dial_route(route, address);
+    Transport::first_route(address, routes, attempt, ConnectError::is_refusal).await
+}
+
+async fn dial_route(route: Transport, address: &str) -> Result<WelcomedConnection, ConnectError> {
     let unreachable = |last: String| ConnectError::Unreachable {
         endpoints: address.into(),
         last,
     };
-    let stream = transport.dial(address).await.map_err(|error| {
+    let stream = route.dial(address).await.map_err(|error| {
         let decided = error.decided(address);
         decided.unwrap_or_else(|| unreachable(error.to_string()))
     })?;

@@ -150,6 +150,19 @@ pub(super) fn in_order(address: &HostPort, mut sockets: Vec<SocketAddr>) -> Vec<
     sockets
 }
 
+#[cfg(all(test, feature = "etcd"))]
+pub(super) fn fix(address: &HostPort, sockets: &[SocketAddr]) {
+    let sockets = match sockets {
+        [] => Err(Arc::new(io::Error::other("the name server is down"))),
+        sockets => Ok(sockets.to_vec()),
+    };
+    let (_, lookup) = watch::channel(Some(LookupResult {
+        sockets,
+        reusable_until: Instant::now() + Duration::from_secs(600),
+    }));
+    with_name(address, |name| name.lookup = Some(lookup));
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

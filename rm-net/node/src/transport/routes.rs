@@ -1,7 +1,11 @@
 //! Connections to the addresses of a host name.
 //!
 //! A *route* is a transport that dials only one address of a name. TLS still verifies the name.
+//!
+//! All outgoing connections use this module, including those to etcd. A caller supplies its own
+//! handshake, so that an address that accepts TCP and then hangs does not hide the others.
 
+use std::future::pending;
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -10,6 +14,9 @@ use tokio::net::TcpStream;
 
 use super::stagger::first_success;
 use super::{Address, DialError, HostPort, Plain, Stream, Transport, resolve};
+
+/// How long a host name lookup may take before the last address that worked is tried too.
+const LOOKUP_HEAD_START: Duration = Duration::from_millis(250);
 
 fn host_of(endpoint: &str) -> Option<HostPort> {
     match endpoint.parse() {
@@ -26,11 +33,76 @@ impl Transport {
             Some(host) => self.sockets_of(&host).await.unwrap_or_default(),
             None => Vec::new(),
         };
-        if sockets.len() < 2 {
-            return vec![(endpoint.into(), self.clone())];
-        }
         let route = |it: SocketAddr| (format!("{endpoint} ({})", it.ip()), self.route(it));
-        sockets.into_iter().map(route).collect()
+        match sockets[..] {
+            // Dialing reports the reason, unless the endpoint is a Unix socket.
+            [] => vec![(endpoint.into(), self.clone())],
+            [only] => vec![(endpoint.into(), self.route(only))],
+            _ => sockets.into_iter().map(route).collect(),
+        }
+    }
+
+    /// Runs staggered attempts over `routes`, which come from [`routes_to`](Self::routes_to), and
+    /// returns the first success. The winner becomes the first route of the next call. If all
+    /// attempts fail, a refusal is preferred to other errors. Cancel safe.
+    pub(crate) async fn first_route<T, E, F: Future<Output = Result<T, E>>>(
+        endpoint: &str,
+        routes: Vec<(String, Self)>,
+        attempt: impl Fn(Self) -> F,
+        is_refusal: fn(&E) -> bool,
+    ) -> Result<T, E> {
+        let mut attempts = Vec::new();
+        for (_, route) in routes {
+            let outcome = attempt(route.clone());
+            attempts.push(async move { outcome.await.inspect(|_| route.prefer_route(endpoint)) });
+        }
+        first_success(attempts).await.map_err(|errors| {
+            let error = errors.into_iter().max_by_key(is_refusal);
+            error.expect("an endpoint has at least one route")
+        })
+    }
+
+    /// Awaits `by_name`. If the lookup of `endpoint` is slow or fails, also passes the
+    /// [fallback route](Self::fallback_route) to `by_address`, which must verify that the same
+    /// service answers there. Cancel safe.
+    pub(crate) async fn or_last_address<T, E, F: Future<Output = Option<T>>>(
+        &self,
+        endpoint: &str,
+        by_name: impl Future<Output = Result<T, E>>,
+        by_address: impl Fn(Self) -> F,
+    ) -> Result<T, E> {
+        let fallback = || async { by_address(self.fallback_route(endpoint)?).await };
+        let slow_lookup = async {
+            tokio::time::sleep(LOOKUP_HEAD_START).await;
+            match fallback().await {
+                Some(connection) => connection,
+                None => pending().await,
+            }
+        };
+        let error = tokio::select! {
+            biased;
+            outcome = by_name => match outcome {
+                Ok(connection) => return Ok(connection),
+                Err(error) => error,
+            },
+            connection = slow_lookup => return Ok(connection),
+        };
+        fallback().await.ok_or(error)
+    }
+
+    /// Returns the address that this route dials, or `None` if `endpoint` is not a host and port.
+    #[cfg(feature = "etcd")]
+    pub(crate) async fn socket_of(&self, endpoint: &str) -> io::Result<Option<SocketAddr>> {
+        Ok(match host_of(endpoint) {
+            Some(host) => self.sockets_of(&host).await?.first().copied(),
+            None => None,
+        })
+    }
+
+    /// Fixes the result of all further lookups of `endpoint`. An empty list makes them fail.
+    #[cfg(all(test, feature = "etcd"))]
+    pub(crate) fn fix_lookup(endpoint: &str, sockets: &[SocketAddr]) {
+        resolve::fix(&host_of(endpoint).expect("a host and port"), sockets);
     }
 
     /// Returns the route to the address of `endpoint` that last accepted a connection, if the name
@@ -47,8 +119,8 @@ impl Transport {
         }
     }
 
-    /// Makes the next attempt to reach `endpoint` start with another address, because the server
-    /// accepted the last connection but did not answer.
+    /// Makes the next attempt to reach `endpoint` start with another address, because the last
+    /// connection was accepted but proved useless.
     pub(crate) fn avoid_last_route(endpoint: &str) {
         host_of(endpoint).iter().for_each(resolve::avoid_last);
     }

@@ -28,7 +28,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::dialing::Purpose;
-use self::services::{OtherServices, ask_for_view};
+use self::services::OtherServices;
 use crate::context::NodeContext;
 use crate::server::Server;
 use crate::sys::backoff::Backoff;
@@ -232,12 +232,7 @@ impl ClusterSessions {
     /// Asks each endpoint in turn until one returns a view.
     async fn ask_all(&self) {
         for endpoint in &self.endpoints {
-            if let Ok(Ok(Some(view))) = tokio::time::timeout(
-                ATTEMPT,
-                ask_for_view(&self.context, &self.transport, endpoint),
-            )
-            .await
-            {
+            if let Ok(Some(view)) = tokio::time::timeout(ATTEMPT, self.view_at(endpoint)).await {
                 return self.on_view(view);
             }
         }

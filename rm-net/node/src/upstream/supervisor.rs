@@ -322,6 +322,10 @@ impl Supervisor {
                         let _ = seen
                             .wait_for(|now| !matches!(now, Connectivity::Calling(_)))
                             .await;
+                        if matches!(*seen.borrow(), Connectivity::Broken(_)) {
+                            // The address may lead to another member of the cluster.
+                            Transport::avoid_last_route(endpoint);
+                        }
                     }
                     Ok(_) => {}
                     Err((error, _)) => {

@@ -13,7 +13,8 @@ use tonic::Streaming;
 use super::{Core, DriverRequest, LOG_TARGET, RequestTag};
 use crate::data_dir::first_epoch;
 use crate::error::etcd::CoordinatorError;
-use crate::etcd::client::{EtcdClient, EtcdConnection};
+use crate::etcd::client::EtcdConnection;
+use crate::etcd::dialer::EtcdClient;
 use crate::etcd::generated::WatchResponse;
 use crate::etcd::mirror::Mirror;
 

@@ -2,20 +2,16 @@
 
 use std::future::pending;
 use std::sync::Arc;
-use std::time::Duration;
 
 use rm_core::id::{ResourceKey, TypeId};
-use rm_core::view::RootId;
+use rm_core::view::{RootId, View};
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::ClusterSessions;
 use super::services::ask_for_view;
-use crate::transport::{DialError, Stream};
+use crate::transport::{DialError, Stream, Transport};
 use crate::upstream::supervisor::ATTEMPT;
-
-/// How long a host name lookup may take before the last address that worked is tried too.
-const LOOKUP_HEAD_START: Duration = Duration::from_millis(250);
 
 /// The reason for a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,26 +25,40 @@ impl ClusterSessions {
     /// Connects to `endpoint`. If its name cannot be resolved, connects to the last address that
     /// worked, provided that the same lock service answers there. Cancel safe.
     pub(crate) async fn dial(&self, endpoint: &str, purpose: Purpose) -> Result<Stream, DialError> {
-        let slow_lookup = async {
-            sleep(LOOKUP_HEAD_START).await;
-            match self.dial_last_address(endpoint, purpose).await {
-                Some(stream) => stream,
-                None => pending().await,
-            }
-        };
-        let error = tokio::select! {
-            biased;
-            dialed = self.transport.dial(endpoint) => match dialed {
-                Ok(stream) => return Ok(stream),
-                Err(error) => error,
-            },
-            stream = slow_lookup => return Ok(stream),
-        };
-        self.dial_last_address(endpoint, purpose).await.ok_or(error)
+        let by_name = self.transport.dial(endpoint);
+        let by_address = |route| self.dial_last_address(route, endpoint, purpose);
+        self.transport
+            .or_last_address(endpoint, by_name, by_address)
+            .await
     }
 
-    async fn dial_last_address(&self, endpoint: &str, purpose: Purpose) -> Option<Stream> {
-        let route = self.transport.fallback_route(endpoint)?;
+    /// Asks the addresses of `endpoint` for a view until one returns it. Cancel safe.
+    pub(super) async fn view_at(&self, endpoint: &str) -> Option<Arc<View>> {
+        let ask = |route: Transport| async move {
+            let view = ask_for_view(&self.context, &route, endpoint).await;
+            view.ok().flatten().ok_or(())
+        };
+        let by_name = async {
+            let routes = self.transport.routes_to(endpoint).await;
+            Transport::first_route(endpoint, routes, ask, |()| false).await
+        };
+        let by_address = |route| async move {
+            let view = ask(route).await.ok()?;
+            let known = self.newest.borrow().clone()?;
+            (!view.is_of_other_service(&known)).then_some(view)
+        };
+        let view = self
+            .transport
+            .or_last_address(endpoint, by_name, by_address);
+        view.await.ok()
+    }
+
+    async fn dial_last_address(
+        &self,
+        route: Transport,
+        endpoint: &str,
+        purpose: Purpose,
+    ) -> Option<Stream> {
         let known = self.newest.borrow().clone();
         let is_same = match known {
             Some(known) => {

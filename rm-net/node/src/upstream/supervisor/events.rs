@@ -375,9 +375,11 @@ impl Handler for ClientHandler {
         for effect in fx.drain() {
             self.connectivity
                 .send_if_modified(|now| now.on_effect(&effect));
-            if let SessionEffect::Disconnected(EndReason::Unanswered)
-            | SessionEffect::Void(TerminationReason::Unanswered) = effect
+            if let SessionEffect::Void(
+                TerminationReason::Unanswered | TerminationReason::Ended(_),
+            ) = effect
             {
+                // The session never started, and another address of the name may accept it.
                 Transport::avoid_last_route(&self.endpoint);
             }
             if matches!(effect, SessionEffect::Silent) {
