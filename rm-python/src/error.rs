@@ -4,7 +4,7 @@ use pyo3::prelude::*;
 use rm_core::id::ResourceKey;
 use rm_core::runtime::AcquireError;
 use rm_core::session::packet::RefuseCode;
-use rm_node::{ConnectError, TlsError};
+use rm_node::{Client, ConnectError, TlsError};
 
 pub(crate) use self::exceptions::{Inherited, Lost, Unavailable, UsageError};
 use self::exceptions::{InvalidArgument, NotAllowed, Refused, Timeout};
@@ -108,7 +108,7 @@ impl From<ConnectFailure> for PyErr {
 }
 
 /// Returns the exception for a failed request for the resource `name`.
-pub(crate) fn not_acquired(name: &ResourceKey, error: &AcquireError) -> PyErr {
+pub(crate) fn not_acquired(name: &ResourceKey, error: &AcquireError, client: &Client) -> PyErr {
     let text = format!("cannot acquire '{name}': {error}");
     match error {
         AcquireError::BadName(_) | AcquireError::BadRequest { .. } => invalid(text),
@@ -116,9 +116,17 @@ pub(crate) fn not_acquired(name: &ResourceKey, error: &AcquireError) -> PyErr {
         AcquireError::Inherited => inherited(),
         AcquireError::NotAllowed { .. } => NotAllowed::new_err(text),
         AcquireError::SessionLost(_) | AcquireError::ShuttingDown | AcquireError::Unavailable => {
-            Unavailable::new_err(text)
+            Unavailable::new_err(with_refusal(text, client))
         }
         _ => Refused::new_err(text),
+    }
+}
+
+/// Appends the reason why a server refuses `client`, if one does.
+pub(crate) fn with_refusal(text: String, client: &Client) -> String {
+    match client.refusal() {
+        Some(refusal) => format!("{text} ({})", ConnectFailure::from(refusal).message),
+        None => text,
     }
 }
 

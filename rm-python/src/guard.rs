@@ -14,7 +14,7 @@ use tokio::sync::watch;
 
 use crate::arguments::{self, checked};
 use crate::connection::ProcessConnection;
-use crate::error::{Lost, UsageError, inherited};
+use crate::error::{Lost, UsageError, inherited, with_refusal};
 use crate::operation::PyOperation;
 use crate::resource::{GrantedAccess, NamedResource};
 
@@ -90,9 +90,11 @@ impl PyGuard {
         state.lost = call!(hold.granted, why_lost);
         let name = &self.resource.name;
         Some(state.lost.map_or(Ok(()), |why| {
-            Err(Lost::new_err(format!(
-                "'{name}' was lost while it was held: {why}"
-            )))
+            let text = format!("'{name}' was lost while it was held: {why}");
+            Err(Lost::new_err(match hold.connection.connected() {
+                Some(connected) => with_refusal(text, &connected.client),
+                None => text,
+            }))
         }))
     }
 

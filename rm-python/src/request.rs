@@ -109,7 +109,7 @@ impl PyRequest {
                 }
                 left = time_left();
                 if left == Some(Duration::ZERO) || !can_request_again(&error) {
-                    return Err(not_acquired(&resource.name, &error));
+                    return Err(not_acquired(&resource.name, &error, client));
                 }
             };
             Ok(OperationOutput::Guard(PyGuard::new(

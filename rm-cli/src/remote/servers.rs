@@ -435,7 +435,7 @@ fn missing_reports(members: &MembersView) -> Option<String> {
 fn suspension(members: &MembersView) -> Option<String> {
     let coordinator = &members.coordinator;
     let why = match (members.standing, members.role) {
-        (NodeState::Suspended, NodeRole::Relay) => {
+        (NodeState::Suspended, NodeRole::Relay) if coordinator.last_error.is_empty() => {
             "it has no session with the server that it borrows from".into()
         }
         (NodeState::Suspended, _) if coordinator.last_error.is_empty() => {

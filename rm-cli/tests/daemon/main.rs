@@ -10,6 +10,7 @@ mod http_metrics;
 mod memory;
 mod passwords;
 mod programs;
+mod refusals;
 #[cfg(target_os = "linux")]
 mod releases;
 mod rules;

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 pub use self::builder::{ClientBuilder, ConnectRequest};
 use crate::context::NodeContext;
 use crate::context::locks::lock_constructors;
-use crate::error::InspectError;
+use crate::error::{ConnectError, InspectError};
 #[cfg(feature = "txn")]
 use crate::objects::ObjectClient;
 #[cfg(feature = "txn")]
@@ -196,6 +196,18 @@ impl Client {
     #[must_use]
     pub fn is_connected(&self) -> bool {
         self.lease().is_some()
+    }
+
+    /// Returns the reason why a server currently refuses to reconnect this client, if one does.
+    ///
+    /// The client keeps trying. Report this error together with
+    /// [`AcquireError::Unavailable`](rm_rwlock::AcquireError::Unavailable) or a lost lock.
+    #[must_use]
+    pub fn refusal(&self) -> Option<ConnectError> {
+        if self.is_inherited() {
+            return None;
+        }
+        self.cluster.refusal()
     }
 
     /// Returns `true` if this process inherited the client from its parent through `fork`.

@@ -206,6 +206,14 @@ pub enum ConnectError {
         /// The human-readable reason.
         text: String,
     },
+    /// The server cannot continue the client's session, for example because the session expired.
+    #[error("the session with {endpoint} cannot continue: {why}")]
+    NotResumed {
+        /// The server's address.
+        endpoint: String,
+        /// The human-readable reason.
+        why: String,
+    },
     /// The endpoints lead to two lock services, which would both grant the same lock.
     #[error(
         "{endpoint} and {other} are different clusters or standalone servers, and both would grant \
@@ -258,6 +266,8 @@ impl ConnectError {
         match self {
             // A socket's permissions are set shortly after it is created.
             Self::SocketDenied { .. } => true,
+            // The client opens a new session.
+            Self::NotResumed { .. } => true,
             // The refusal is temporary if the server is stopping and will be replaced, as after a
             // crash, or is still joining its cluster.
             Self::Refused { code, .. } => matches!(code, RefuseCode::Stopping),

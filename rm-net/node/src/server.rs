@@ -20,6 +20,7 @@ use self::events::ServerHandler;
 use self::idle_time::Quiet;
 use self::lending::links::MemberLinks;
 pub(crate) use self::refusals::RefusalLog;
+use self::refusals::RefusedCallers;
 use self::semaphores::SemaphoreWatch;
 use crate::context::NodeContext;
 use crate::data_dir::handover::SavedPeer;
@@ -44,7 +45,7 @@ pub(crate) mod lending;
 mod maintenance;
 mod operators;
 mod queries;
-mod refusals;
+pub(crate) mod refusals;
 mod semaphores;
 mod standalone;
 mod wants;
@@ -118,6 +119,7 @@ pub(crate) struct Server {
     /// Maximum number of waiting wants (requests for credit) across all sessions. Further wants are
     /// refused.
     wants_max: u64,
+    refused_callers: RefusedCallers,
     /// Rate limiter for logging failed handshakes.
     refusals: RefusalLog,
     /// Rate limiter for logging callers that the access rules reject. It is separate from
@@ -213,6 +215,7 @@ impl Server {
             idle: limits.idle,
             hello_timeout: limits.hello_timeout.unwrap_or(HELLO_TIMEOUT),
             wants_max: limits.wants_max.unwrap_or(wants::WANTS_MAX),
+            refused_callers: RefusedCallers::default(),
             refusals: RefusalLog::default(),
             unadmitted: RefusalLog::default(),
             denied: RefusalLog::default(),

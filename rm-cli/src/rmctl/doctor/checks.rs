@@ -9,7 +9,7 @@ use rm_core::session::lease::{DRIFT_PER_MILLE, LeaseTerms};
 use rm_core::session::packet::WIRE_VERSION;
 use rm_core::timestamp::STAMP_AHEAD_MAX;
 use rm_core::view::View;
-use rm_node::internal::{BROKEN_LINK, CERTIFICATE_EXPIRY, WRONG_CLOCK, for_clients};
+use rm_node::internal::{BROKEN_LINK, CERTIFICATE_EXPIRY, REFUSED, WRONG_CLOCK, for_clients};
 
 use super::finding::{Finding, Severity};
 use super::probe::{DoctorProbe, MachineFacts, ProbeError, ServerFacts};
@@ -190,13 +190,18 @@ fn coordinator(address: &str, members: &MembersView) -> Vec<Finding> {
             // Show the actual error, because the coordinator may be reachable but full.
             error => error.into(),
         };
+        let advice = if members.role == NodeRole::Relay {
+            "run 'rmctl doctor' against its creditor; a relay grants no locks until it reconnects"
+        } else {
+            "fix the coordinator: without it no member can be replaced, and no locks are \
+             granted once memberships expire, unless member promises extend them"
+        };
         findings.push(Finding::bad(
             Severity::Fail,
             "coordinator",
             address,
             text,
-            "fix the coordinator: without it no member can be replaced, and no locks are \
-             granted once memberships expire, unless member promises extend them",
+            advice,
         ));
     } else if members.role == NodeRole::Member
         && let every = beats(members)
@@ -236,6 +241,11 @@ fn faults(seen: &[(&str, &ServerFacts)]) -> Vec<Finding> {
             ("wall clock", "synchronize the clock with NTP or PTP")
         } else if warning.starts_with(CERTIFICATE_EXPIRY) {
             ("tls", "renew it (the files are reloaded when they change)")
+        } else if warning.starts_with(REFUSED) {
+            (
+                "refusal",
+                "remove the cause; the caller keeps trying, but loses its locks when its lease expires",
+            )
         } else if warning.starts_with(BROKEN_LINK) {
             (
                 "link",

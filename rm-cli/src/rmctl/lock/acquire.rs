@@ -165,7 +165,11 @@ async fn explain(
     let name = output::readable(awaited.names[0].as_bytes());
     let mut cause = None;
     if why == AcquireError::Unavailable {
-        cause = match client.describe_unreachable_root(awaited.type_id, &awaited.names[0]) {
+        let refusal = client
+            .refusal()
+            .map(|it| output::escape_text(&it.to_string()));
+        let unreachable = || client.describe_unreachable_root(awaited.type_id, &awaited.names[0]);
+        cause = match refusal.or_else(unreachable) {
             Some(text) => Some(Cause::Closed(text)),
             None => causes::find(awaited, CauseFilter::Trouble).await,
         };

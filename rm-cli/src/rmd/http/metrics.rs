@@ -14,7 +14,9 @@ use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use rm_core::inspect::{HealthView, MembersView, NodeState, StatusView};
 use rm_core::policy::Decision;
 use rm_core::wait_histogram::Waits;
-use rm_node::internal::{CERTIFICATE_EXPIRY, KEEPS_OBJECTS, OBJECTS_SUSPENDED, for_clients};
+use rm_node::internal::{
+    CERTIFICATE_EXPIRY, KEEPS_OBJECTS, OBJECTS_SUSPENDED, REFUSED, for_clients,
+};
 use rm_node::telemetry;
 
 use super::certificates::Expiry;
@@ -435,7 +437,8 @@ fn of_cluster(members: &MembersView, is_ready: bool) {
     set_switch("rmd_coordinator_connected", coordinator.is_connected);
     set_seconds("rmd_coordinator_latency_seconds", coordinator.latency);
     // Certificates have their own metric.
-    let warnings = (coordinator.warnings.iter()).filter(|it| !it.starts_with(CERTIFICATE_EXPIRY));
+    let is_counted = |it: &&String| !it.starts_with(CERTIFICATE_EXPIRY) && !it.starts_with(REFUSED);
+    let warnings = coordinator.warnings.iter().filter(is_counted);
     set("rmd_coordinator_warnings", warnings.count() as u64);
 }
 

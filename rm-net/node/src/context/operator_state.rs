@@ -12,6 +12,7 @@ use rm_process::Unpoisoned as _;
 use tokio::sync::watch;
 
 use crate::data_dir::DataDirMonitor;
+use crate::error::ConnectError;
 
 /// Name of the status counter that is 1 if the server stores objects.
 pub const KEEPS_OBJECTS: &str = "keeps_objects";
@@ -30,6 +31,8 @@ pub(crate) struct OperatorState {
     /// State of the connection to the cluster coordinator, or `None` if the node has no
     /// coordinator.
     coordinator: Mutex<Option<CoordinatorView>>,
+    /// The reasons why other servers currently refuse this node.
+    refusals: Mutex<Vec<ConnectError>>,
     /// Number of cluster views adopted since startup.
     views: AtomicU64,
     /// Number of times that a lease on borrowed credit was in jeopardy (about to expire unrenewed).
@@ -61,6 +64,15 @@ impl OperatorState {
     pub(crate) fn set_coordinator(&self, view: CoordinatorView) {
         let mut present = self.coordinator.lock().unpoisoned();
         *present = Some(view);
+    }
+
+    /// Returns the reasons why other servers currently refuse this node.
+    pub(crate) fn refusals(&self) -> Vec<ConnectError> {
+        self.refusals.lock().unpoisoned().clone()
+    }
+
+    pub(crate) fn set_refusals(&self, refusals: Vec<ConnectError>) {
+        *self.refusals.lock().unpoisoned() = refusals;
     }
 
     /// Includes the certificates of `files` in the expiry warnings.

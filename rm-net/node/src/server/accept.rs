@@ -10,9 +10,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::BytesMut;
+use rm_core::runtime::Host as _;
 use rm_core::session::packet::{Body, Packet, RefuseCode};
 use tokio_util::sync::CancellationToken;
 
+use super::refusals::RefusedCallers;
 use super::{HELLO_TIMEOUT, SESSIONS_MAX, Server};
 use crate::context::NodeContext;
 use crate::peer::connection::send_and_close;
@@ -41,8 +44,8 @@ pub(crate) struct NoServer {
 
 impl NoServer {
     /// Sends the reason to one caller. A caller that has a session may resume it later.
-    async fn explain(self, caller: Caller) {
-        let text = self.why;
+    async fn explain(self, caller: Caller, refused: &RefusedCallers) {
+        let (text, host) = (self.why, caller.from().host());
         let code = RefuseCode::Stopping;
         let packet = Packet {
             epoch: self.context.node_state.epoch(),
@@ -50,7 +53,14 @@ impl NoServer {
             wall_nanos: 0,
             body: Body::Refuse { code, text },
         };
-        if let Ok(Ok((stream, _))) = tokio::time::timeout(HELLO_TIMEOUT, caller.open()).await {
+        let opened = async {
+            let (stream, _) = caller.open().await.ok()?;
+            // A health check sends nothing, and is not logged.
+            let received = stream.read_buf(&mut BytesMut::new()).await.ok()?;
+            (received > 0).then_some(stream)
+        };
+        if let Ok(Some(stream)) = tokio::time::timeout(HELLO_TIMEOUT, opened).await {
+            refused.note(self.context.now(), &host, &packet.body);
             send_and_close(stream, packet).await;
         }
     }
@@ -72,6 +82,7 @@ pub(crate) async fn accept(
     present: impl Fn() -> Result<Arc<Server>, NoServer>,
 ) {
     let limiter = ConnectionLimiter::new(CALLERS_MAX, CONNECTIONS_MAX);
+    let refused = Arc::new(RefusedCallers::default());
     let mut is_failing = false;
     loop {
         let permit = tokio::select! {
@@ -92,9 +103,10 @@ pub(crate) async fn accept(
                             no_server.context.executor.clone(),
                             no_server.context.ended.clone(),
                         );
+                        let refused = Arc::clone(&refused);
                         executor.spawn(async move {
                             tokio::select! {
-                                () = no_server.explain(caller) => drop(permit),
+                                () = no_server.explain(caller, &refused) => drop(permit),
                                 () = ended.cancelled() => {}
                             }
                         });

@@ -52,6 +52,8 @@ impl Server {
                 if let Some(suppressed) = self.refusals.note(self.context.now()) {
                     tracing::info!(target: LOG_TARGET, %from, why, suppressed, unsaid = suppressed, "handshake failed");
                 }
+                self.refused_callers
+                    .note_handshake(self.context.now(), &from.host(), &why);
                 if let Some(stream) = stream {
                     send_and_close(stream, self.packet(protocol(why))).await;
                 }
@@ -71,7 +73,13 @@ impl Server {
             room: None,
             call: None,
         };
-        let answer = match timeout_at(until, first_packet(&mut pending)).await {
+        let first = timeout_at(until, first_packet(&mut pending)).await;
+        let caller = match &first {
+            Ok(Ok(packet)) => borrower_name(packet),
+            // A health check sends nothing.
+            Ok(Err(_)) | Err(_) => (!pending.input.is_empty()).then(|| from.host()),
+        };
+        let answer = match first {
             Ok(Ok(packet)) => {
                 // Check for a self-connection only after the first packet arrives. By then this
                 // node is certain to have recorded the outgoing end.
@@ -87,11 +95,13 @@ impl Server {
                 let open_files = pending.stream.open_files();
                 match self.admit(packet, &pending.identity, open_files).await {
                     Ok(Admitted::New(hello, id)) => {
+                        self.refused_callers.on_admitted(&hello.name);
                         self.end_predecessors(&hello, &pending.identity).await;
                         pending.room = Some(permit.for_session());
                         return self.run(pending, hello, id).await;
                     }
                     Ok(Admitted::Resumes(hello, peer)) => {
+                        self.refused_callers.on_admitted(&hello.name);
                         pending.hello = Some(hello);
                         pending.room = Some(permit.for_session());
                         return peer.offer(pending);
@@ -103,6 +113,10 @@ impl Server {
             Err(_) => protocol("timed out waiting for a hello: close unused connections".into()),
         };
         tracing::debug!(target: LOG_TARGET, %from, ?answer, "session refused");
+        if let Some(caller) = caller {
+            self.refused_callers
+                .note(self.context.now(), &caller, &answer);
+        }
         pending.turn_away(self.packet(answer)).await;
         drop(permit);
     }
@@ -328,6 +342,17 @@ impl Server {
             })
             .await
             .map_err(|error| protocol(error.to_string()))
+    }
+}
+
+/// Returns the name in a borrower's request for a session. Operators and requests for the view have
+/// none, because they do not reconnect.
+fn borrower_name(packet: &Packet) -> Option<String> {
+    match &packet.body {
+        Body::Hello(hello) if hello.session != 0 && !is_operator(&hello.name) => {
+            Some(String::from_utf8_lossy(&hello.name).into_owned())
+        }
+        _ => None,
     }
 }
 

@@ -13,6 +13,7 @@ use rm_core::time::Time;
 use rm_core::view::{MemberState, RootId, View};
 use rustix::process::{Resource, getrlimit};
 
+use super::refusals::REFUSED;
 use super::{SESSIONS_MAX, Server};
 use crate::context::NodeContext;
 use crate::sys::clock::{BootClock, CLOCK_NAME, COUNTS_SUSPEND, stamp_now};
@@ -40,6 +41,13 @@ impl Server {
         warnings.extend(self.wrong_clocks.warnings(now));
         #[cfg(feature = "tls")]
         warnings.extend(self.context.operators.expiry_warnings(&self.context.name));
+        let (name, refusals) = (&self.context.name, self.context.operators.refusals());
+        // Members report a temporary refusal as a broken link if it lasts.
+        let reported = refusals
+            .iter()
+            .filter(|it| lender.is_none() || !it.may_pass());
+        warnings.extend(reported.map(|error| format!("{REFUSED}{name} cannot connect: {error}")));
+        warnings.extend(self.refused_callers.warnings(now, name));
         warnings.truncate(WARNINGS_MAX);
         match lender {
             Some(lender) => {
@@ -58,6 +66,9 @@ impl Server {
                 members.coordinator.is_connected = members.good_for != Some(Duration::ZERO);
                 if !members.coordinator.is_connected {
                     members.standing = NodeState::Suspended;
+                    let refusal = refusals.iter().min_by_key(|it| it.may_pass());
+                    members.coordinator.last_error =
+                        refusal.map(ToString::to_string).unwrap_or_default();
                 }
             }
         }

@@ -110,6 +110,16 @@ pub(crate) enum Unopened {
     },
 }
 
+impl CallerAddress {
+    /// Returns the address without the port, which differs for each connection.
+    pub(crate) fn host(&self) -> String {
+        match self {
+            Self::Tcp(address) => address.ip().to_string(),
+            Self::Unix => self.to_string(),
+        }
+    }
+}
+
 impl Display for CallerAddress {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {

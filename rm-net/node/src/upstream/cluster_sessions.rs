@@ -28,6 +28,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::dialing::Purpose;
+use self::refusals::UpstreamRefusals;
 use self::services::OtherServices;
 use crate::context::NodeContext;
 use crate::server::Server;
@@ -36,6 +37,7 @@ use crate::transport::Transport;
 use crate::upstream::supervisor::{ATTEMPT, ClientPhase, RestoredSession, Supervisor};
 
 mod dialing;
+mod refusals;
 mod services;
 
 const LOG_TARGET: &str = "rm_net::cluster_sessions";
@@ -64,6 +66,7 @@ pub(crate) struct ClusterSessions {
     /// The newest view received.
     newest: watch::Sender<Option<Arc<View>>>,
     others: OtherServices,
+    refusals: UpstreamRefusals,
     /// The borrower's overall connection state.
     phase: watch::Sender<ClientPhase>,
     /// The connection state of the session with each member.
@@ -98,6 +101,7 @@ impl ClusterSessions {
             endpoints,
             newest: watch::Sender::new(None),
             others: OtherServices::default(),
+            refusals: UpstreamRefusals::default(),
             phase,
             sessions: Mutex::default(),
             members: Mutex::default(),

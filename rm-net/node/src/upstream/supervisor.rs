@@ -245,6 +245,8 @@ impl Supervisor {
             }
             self.pause_after(outcome, &mut backoff).await;
         }
+        self.cluster
+            .forget_refusals(self.member.as_ref().map(|member| member.root));
     }
 
     /// Completes with the index of a responsive endpoint if the very first attempt is slow, so that
@@ -288,13 +290,22 @@ impl Supervisor {
         endpoint: &str,
         purpose: Purpose,
     ) -> Result<Stream, (String, Option<ConnectError>)> {
+        let root = self.member.as_ref().map(|member| member.root);
         if let Some(conflict) = self.cluster.conflict() {
+            self.cluster.on_refusal(root, endpoint, conflict.clone());
             return Err((conflict.to_string(), None));
         }
-        match tokio::time::timeout(ATTEMPT, self.cluster.dial(endpoint, purpose)).await {
-            Ok(dialed) => dialed.map_err(|error| (error.to_string(), error.decided(endpoint))),
-            Err(_) => Err((Transport::describe_timeout(endpoint, ATTEMPT), None)),
+        let dialed = tokio::time::timeout(ATTEMPT, self.cluster.dial(endpoint, purpose)).await;
+        let (why, refusal) = match dialed {
+            Ok(Ok(stream)) => return Ok(stream),
+            Ok(Err(error)) => (error.to_string(), error.decided(endpoint)),
+            Err(_) => (Transport::describe_timeout(endpoint, ATTEMPT), None),
+        };
+        match refusal.clone() {
+            Some(refusal) => self.cluster.on_refusal(root, endpoint, refusal),
+            None => self.cluster.on_unreachable(endpoint),
         }
+        Err((why, refusal))
     }
 
     /// Offers the session a new connection whenever it has none. Never returns.

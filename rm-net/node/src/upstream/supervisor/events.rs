@@ -132,6 +132,10 @@ impl ClientHandler {
     }
 
     fn on_effect(&mut self, domain: &Domain, effect: SessionEffect) -> ProtocolResult {
+        if let Some(refusal) = refusal_in(&effect, &self.endpoint) {
+            self.cluster
+                .on_refusal(self.root(), &self.endpoint, refusal);
+        }
         match effect {
             SessionEffect::Deliver(item) => {
                 return domain
@@ -169,6 +173,7 @@ impl ClientHandler {
             }
             SessionEffect::JeopardyStarted { .. } => {
                 self.context.operators.count_jeopardy();
+                self.cluster.warn_of_temporary_refusal();
                 tracing::warn!(
                     target: "rm::lock",
                     endpoint = self.endpoint,
@@ -200,7 +205,9 @@ impl ClientHandler {
             why = why.to_string(),
             "the session is over"
         );
-        self.refused = self.refusal(why).or(self.refused.take());
+        if let TerminationReason::Ended(why @ EndReason::Refused(_)) = why {
+            self.refused = refusal_of(why, &self.endpoint);
+        }
         // A permanent refusal is reported only after the other endpoints have been tried too.
         let refused = self.refused.clone().filter(ConnectError::may_pass);
         self.set(ClientPhase::Connecting {
@@ -242,19 +249,12 @@ impl ClientHandler {
         known.cloned().unwrap_or_else(|| why.to_string())
     }
 
-    fn refusal(&self, why: &TerminationReason) -> Option<ConnectError> {
-        let TerminationReason::Ended(EndReason::Refused(Refusal { code, text })) = why else {
-            return None;
-        };
-        let endpoint = self.endpoint.clone();
-        Some(ConnectError::Refused {
-            endpoint,
-            code: *code,
-            text: text.clone(),
-        })
+    fn root(&self) -> Option<RootId> {
+        self.member.as_ref().map(|member| member.root)
     }
 
     fn on_connected(&self) {
+        self.cluster.on_connected(self.root());
         self.set(ClientPhase::Connected {
             peer: self.peer.id,
             lease: self.lease,
@@ -403,11 +403,51 @@ impl Handler for ClientHandler {
         // certificate.
         if let Some(why) = transport::problem(error) {
             let endpoint = self.endpoint.clone();
-            self.refused = Some(ConnectError::Tls { endpoint, why });
+            let refusal = ConnectError::Tls { endpoint, why };
+            self.cluster
+                .on_refusal(self.root(), &self.endpoint, refusal.clone());
+            self.refused = Some(refusal);
         }
     }
 
     fn on_violation(&mut self, why: &str) {
         self.offense = Some(format!("the server violated the protocol: {why}"));
     }
+}
+
+/// Returns the server's refusal to open or continue the session, if `effect` reports one.
+fn refusal_in(effect: &SessionEffect, endpoint: &str) -> Option<ConnectError> {
+    match effect {
+        SessionEffect::Disconnected(why)
+        | SessionEffect::Ended(why)
+        | SessionEffect::Void(TerminationReason::Ended(why)) => refusal_of(why, endpoint),
+        SessionEffect::Void(why @ (TerminationReason::Gone { .. } | TerminationReason::Gap(_))) => {
+            let (endpoint, why) = (endpoint.into(), why.to_string());
+            Some(ConnectError::NotResumed { endpoint, why })
+        }
+        _ => None,
+    }
+}
+
+fn refusal_of(why: &EndReason, endpoint: &str) -> Option<ConnectError> {
+    let endpoint = endpoint.to_owned();
+    let why = match why {
+        EndReason::Refused(Refusal { code, text }) => {
+            let (code, text) = (*code, text.clone());
+            return Some(ConnectError::Refused {
+                endpoint,
+                code,
+                text,
+            });
+        }
+        EndReason::Gone { reason } => reason.clone(),
+        EndReason::Misbehaved(_) | EndReason::Wronged { .. } => why.to_string(),
+        EndReason::Bye { .. }
+        | EndReason::Closed
+        | EndReason::Disconnected
+        | EndReason::Overrun(_)
+        | EndReason::Replaced
+        | EndReason::Unanswered => return None,
+    };
+    Some(ConnectError::NotResumed { endpoint, why })
 }

@@ -1,0 +1,93 @@
+//! The reasons why servers currently refuse a borrower.
+//!
+//! A refusal is logged when it first occurs. It stays visible to the application and to operators
+//! until the borrower connects, the server becomes unreachable or the member leaves.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use rm_core::runtime::Host as _;
+use rm_core::view::RootId;
+use rm_process::Unpoisoned as _;
+
+use super::{ClusterSessions, LOG_TARGET};
+use crate::error::ConnectError;
+use crate::server::RefusalLog;
+
+/// The latest refusal for each member and endpoint. The member is `None` until a view arrives.
+type RefusalMap = BTreeMap<(Option<RootId>, String), ConnectError>;
+
+#[derive(Debug, Default)]
+pub(super) struct UpstreamRefusals {
+    current: Mutex<RefusalMap>,
+    log: RefusalLog,
+    /// Set by the first session. Relaxed ordering suffices, because the flag only selects warnings.
+    has_connected: AtomicBool,
+}
+
+impl ClusterSessions {
+    /// Records that `endpoint` refused a connection to the member `root`.
+    pub(crate) fn on_refusal(&self, root: Option<RootId>, endpoint: &str, error: ConnectError) {
+        let key = (root, endpoint.to_owned());
+        if self
+            .change_refusals(|all| all.insert(key, error.clone()))
+            .as_ref()
+            == Some(&error)
+        {
+            return;
+        }
+        let Some(suppressed) = self.refusals.log.note(self.context.now()) else {
+            return;
+        };
+        if error.may_pass() {
+            tracing::info!(target: LOG_TARGET, %error, suppressed, "connection refused");
+            return;
+        }
+        tracing::warn!(target: LOG_TARGET, %error, suppressed, "connection refused");
+        // A refusal of the first connection is the result of `connect`, and a survey warns of a
+        // second service itself.
+        let is_reported = matches!(error, ConnectError::SeveralClusters { .. });
+        if !is_reported && self.refusals.has_connected.load(Ordering::Relaxed) {
+            self.context.warnings.push(error.to_string());
+        }
+    }
+
+    /// Warns of temporary refusals. Call this when they have lasted long enough to endanger a lease.
+    pub(crate) fn warn_of_temporary_refusal(&self) {
+        if let Some(error) = self.refusal().filter(ConnectError::may_pass) {
+            self.context.warnings.push(error.to_string());
+        }
+    }
+
+    /// Forgets a refusal, because its endpoint has become unreachable.
+    pub(crate) fn on_unreachable(&self, endpoint: &str) {
+        self.change_refusals(|all| all.retain(|(_, at), _| at != endpoint));
+    }
+
+    /// Records that the borrower has connected to `root`.
+    pub(crate) fn on_connected(&self, root: Option<RootId>) {
+        self.refusals.has_connected.store(true, Ordering::Relaxed);
+        self.forget_refusals(root);
+    }
+
+    /// Forgets the refusals of `root`, and those from before the first view.
+    pub(crate) fn forget_refusals(&self, root: Option<RootId>) {
+        self.change_refusals(|all| all.retain(|(of, _), _| of.is_some() && *of != root));
+    }
+
+    /// Returns the most significant current refusal.
+    pub(crate) fn refusal(&self) -> Option<ConnectError> {
+        let all = self.refusals.current.lock().unpoisoned();
+        all.values().min_by_key(|it| it.may_pass()).cloned()
+    }
+
+    fn change_refusals<R>(&self, change: impl FnOnce(&mut RefusalMap) -> R) -> R {
+        let mut all = self.refusals.current.lock().unpoisoned();
+        let result = change(&mut all);
+        self.context
+            .operators
+            .set_refusals(all.values().cloned().collect());
+        result
+    }
+}
