@@ -33,11 +33,13 @@ use rm_core::runtime::ResourceRef;
 use rm_core::session::lease::LEASE_MIN;
 use rm_net::{Client, ClientBuilder};
 use rm_rwlock::{AcquireError, Guard, LockMode, Mode as GuardMode, RwLockType};
+use rm_test_support::proxy::Proxy;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use self::behavior::{Behavior, CARELESS_HOLDERS, Care, Turn, behaviors};
+use crate::cluster::by_name;
 use crate::heartbeat;
 use crate::locks::lock_name;
 use crate::record::{Event, Interface, Mode, Nanos, Recorder, now, variant};
@@ -62,6 +64,9 @@ pub(crate) struct ClientArgs {
     /// A server's address; may be given several times
     #[arg(long = "endpoint", required = true)]
     endpoints: Vec<String>,
+    /// How to reach the endpoints
+    #[arg(long, value_enum, default_value_t = Route::Address)]
+    route: Route,
     /// The directory for records and registers
     #[arg(long)]
     dir: PathBuf,
@@ -86,6 +91,34 @@ pub(crate) struct ClientArgs {
     /// Keep using a lock after it is lost
     #[arg(long, hide = true)]
     ignore_loss: bool,
+}
+
+/// The way in which a client reaches its endpoints.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+enum Route {
+    Address,
+    Name,
+    /// By the name of a TCP proxy in the client's process
+    Proxy,
+}
+
+impl ClientArgs {
+    /// Rewrites the endpoints for the route, and returns the proxies that it needs.
+    async fn apply_route(&mut self) -> Vec<Proxy> {
+        let mut proxies = Vec::new();
+        for endpoint in &mut self.endpoints {
+            match self.route {
+                Route::Address => {}
+                Route::Name => *endpoint = by_name(endpoint),
+                Route::Proxy => {
+                    let proxy = Proxy::to(endpoint).await;
+                    *endpoint = by_name(&proxy.endpoint);
+                    proxies.push(proxy);
+                }
+            }
+        }
+        proxies
+    }
 }
 
 /// A kind of client process.
@@ -125,7 +158,8 @@ struct Worker {
 }
 
 /// Runs a client process until it is stopped.
-pub(crate) async fn run(args: ClientArgs) -> Result<(), String> {
+pub(crate) async fn run(mut args: ClientArgs) -> Result<(), String> {
+    let _proxies = args.apply_route().await;
     let path = record_path(&args);
     heartbeat::start(&path)?;
     let recorder = Recorder::create(&path);

@@ -2,6 +2,9 @@
 //!
 //! A process that exits on its own counts as a violation. The only exception is a server that exits
 //! because its disk has failed. Such a server is restarted once the disk works again.
+//!
+//! Clients take turns at connecting by IP address, by host name and through a proxy. The agent and
+//! the servers with even numbers use host names.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::process::ExitStatusExt as _;
@@ -11,6 +14,8 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
+use self::hosts::Hosts;
+pub(crate) use self::hosts::by_name;
 use crate::disk::{self, Disks};
 use crate::etcd;
 use crate::faults::{Fault, Kind};
@@ -18,6 +23,8 @@ use crate::locks::watched_by;
 use crate::network::Network;
 use crate::participant::{Coordinator, Group, Layout, Participant};
 use crate::process::Process;
+
+mod hosts;
 
 /// Timeout for a process to become ready or to exit. It allows for a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -54,6 +61,7 @@ pub(crate) struct Cluster {
     processes: BTreeMap<Participant, Process>,
     network: Network,
     disks: Disks,
+    hosts: Hosts,
     /// Servers whose disk has had a fault since their current process started.
     had_disk_fault: BTreeSet<Participant>,
     /// Servers that exited because of a disk fault and have not been started again.
@@ -73,6 +81,7 @@ impl Cluster {
         let participants = settings.layout.participants();
         let mut cluster = Self {
             disks: Disks::new(&settings.dir).await?,
+            hosts: Hosts::new(&settings.dir).await?,
             had_disk_fault: BTreeSet::new(),
             awaiting_disk: BTreeSet::new(),
             settings,
@@ -103,6 +112,7 @@ impl Cluster {
     async fn confirm_stopped(&self, server: Participant) -> Result<(), String> {
         let mut command = self.network.command(server, &self.settings.rmd)?;
         command.args(self.server(server)?).arg("--confirm-stopped");
+        self.hosts.attach(server, &mut command)?;
         match command.output().await {
             Ok(output) if output.status.success() => Ok(()),
             failed => Err(format!("rmd --confirm-stopped failed: {failed:?}")),
@@ -119,6 +129,7 @@ impl Cluster {
             }
             Kind::Restart(_) => self.request_stop(fault.participant),
             Kind::Pause(_) => self.processes[&fault.participant].signal(Signal::STOP),
+            Kind::WallClock(_, hours) => self.hosts.set_clock(fault.participant, hours)?,
             Kind::Disk(how) => {
                 self.had_disk_fault.insert(fault.participant);
                 self.disks.fail(fault.participant, how)?;
@@ -139,6 +150,7 @@ impl Cluster {
                 self.start_one(fault.participant)?;
             }
             Kind::Pause(_) => self.processes[&fault.participant].signal(Signal::CONT),
+            Kind::WallClock(..) => self.hosts.set_clock(fault.participant, 0)?,
             Kind::Disk(_) => self.disks.repair(fault.participant)?,
             Kind::CutOff(..) | Kind::CutApart(..) | Kind::Slow(_) => {
                 self.network.end(fault).await?;
@@ -232,6 +244,9 @@ impl Cluster {
         };
         let mut command = self.network.command(participant, &program)?;
         command.args(arguments);
+        if participant != Participant::Etcd {
+            self.hosts.attach(participant, &mut command)?;
+        }
         if participant.has_disk() {
             self.disks.attach(participant, &mut command);
             if !self.disks.is_failing(participant) {
@@ -276,10 +291,16 @@ impl Cluster {
             words.extend(["--data-dir".into(), data.display().to_string()]);
         }
         if self.settings.layout.coordinator == Coordinator::Etcd {
-            let etcd = self.network.address(participant, Participant::Etcd);
+            let mut etcd = self.network.address(participant, Participant::Etcd);
+            let mut advertised = self.network.advertised(participant);
+            if matches!(participant, Participant::Server(number) if number % 2 == 0) {
+                etcd = by_name(&etcd);
+                let own = advertised.unwrap_or(self.network.listen_address(participant)?);
+                advertised = Some(by_name(&own));
+            }
             words.extend(["--coordinator".into(), format!("etcd={etcd}")]);
             words.extend(["--cluster".into(), CLUSTER.into()]);
-            if let Some(address) = self.network.advertised(participant) {
+            if let Some(address) = advertised {
                 words.extend(["--advertise".into(), address]);
             }
         }
@@ -288,7 +309,12 @@ impl Cluster {
 
     fn agent(&self) -> Vec<String> {
         let mut words = self.rmd(Participant::Agent, &self.agent_address());
-        let creditors = self.endpoints(Participant::Agent).join(",");
+        let servers = self.endpoints(Participant::Agent);
+        let creditors = servers
+            .iter()
+            .map(|it| by_name(it))
+            .collect::<Vec<_>>()
+            .join(",");
         words.extend(["--agent".into(), "--creditor".into(), creditors]);
         words
     }
@@ -346,6 +372,10 @@ impl Cluster {
         }
         for address in self.endpoints(participant) {
             words.extend(["--endpoint".into(), address]);
+        }
+        if !participant.uses_agent() {
+            let route = ["address", "name", "proxy"][(number + u64::from(run)) as usize % 3];
+            words.extend(["--route".into(), route.into()]);
         }
         for lock in watched_by(participant, layout) {
             words.extend(["--watched".into(), lock.to_string()]);

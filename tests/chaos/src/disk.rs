@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use tokio::process::Command;
 
 use crate::participant::Participant;
+use crate::process::{compile_library, preload};
 
 const SOURCE: &str = include_str!("disk_faults.c");
 
@@ -35,17 +36,7 @@ impl Disks {
     /// Compiles the fault injection library into the run's directory `dir`, which must be a
     /// canonical path.
     pub(crate) async fn new(dir: &Path) -> Result<Self, String> {
-        let (source, library) = (dir.join("disk_faults.c"), dir.join("disk_faults.so"));
-        let failed = |cause: &dyn Display| format!("cannot compile {}: {cause}", source.display());
-        fs::write(&source, SOURCE).map_err(|error| failed(&error))?;
-        let mut cc = Command::new("cc");
-        cc.args(["-shared", "-fPIC", "-o"]);
-        cc.args([&library, &source]).arg("-ldl");
-        let output = cc.output().await;
-        let output = output.map_err(|error| failed(&format!("cannot run cc: {error}")))?;
-        if !output.status.success() {
-            return Err(failed(&String::from_utf8_lossy(&output.stderr)));
-        }
+        let library = compile_library(dir, "disk_faults", SOURCE).await?;
         let dir = dir.to_owned();
         Ok(Self { dir, library })
     }
@@ -53,7 +44,7 @@ impl Disks {
     /// Configures `command` to preload the library, so that faults can be injected into the data
     /// directory of `server`.
     pub(crate) fn attach(&self, server: Participant, command: &mut Command) {
-        command.env("LD_PRELOAD", &self.library);
+        preload(command, &self.library);
         command.env("FAULTY_DIR", data_dir(&self.dir, server));
     }
 

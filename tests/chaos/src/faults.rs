@@ -1,4 +1,4 @@
-//! The faults that a run can inject into processes, links and disks.
+//! The faults that a run can inject into processes, links, disks and wall clocks.
 
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
@@ -36,6 +36,8 @@ pub(crate) enum Kind {
     Slow(Group),
     /// The disk of a server fails.
     Disk(DiskFault),
+    /// The wall clock of a process jumps by this number of hours, and is corrected at the end.
+    WallClock(Group, i8),
 }
 
 /// The direction of the affected packets, relative to the first participant.
@@ -65,7 +67,11 @@ impl Fault {
     pub(crate) const fn acts_on_process(&self) -> bool {
         match self.kind {
             Kind::Kill(_) | Kind::Restart(_) | Kind::Pause(_) => true,
-            Kind::CutOff(..) | Kind::CutApart(..) | Kind::Slow(_) | Kind::Disk(_) => false,
+            Kind::CutOff(..)
+            | Kind::CutApart(..)
+            | Kind::Slow(_)
+            | Kind::Disk(_)
+            | Kind::WallClock(..) => false,
         }
     }
 
@@ -80,7 +86,11 @@ impl Fault {
     /// Returns the affected directed links as (source, destination) pairs.
     pub(crate) fn links(&self, layout: &Layout) -> Vec<(Participant, Participant)> {
         let way = match self.kind {
-            Kind::Kill(_) | Kind::Restart(_) | Kind::Pause(_) | Kind::Disk(_) => return Vec::new(),
+            Kind::Kill(_)
+            | Kind::Restart(_)
+            | Kind::Pause(_)
+            | Kind::Disk(_)
+            | Kind::WallClock(..) => return Vec::new(),
             Kind::CutOff(_, way) | Kind::CutApart(_, _, way) => way,
             Kind::Slow(_) => Way::Both,
         };
@@ -124,6 +134,7 @@ impl Display for Kind {
             Self::CutApart(one, other, way) => write!(f, "{one} cut from {other}, {way}"),
             Self::Slow(group) => write!(f, "{group} slow"),
             Self::Disk(fault) => fault.fmt(f),
+            Self::WallClock(group, hours) => write!(f, "{group} wall clock {hours:+} h"),
         }
     }
 }

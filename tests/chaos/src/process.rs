@@ -6,10 +6,11 @@
 
 use std::convert::Infallible;
 use std::ffi::OsString;
-use std::fs::OpenOptions;
+use std::fmt::Display;
+use std::fs::{self, OpenOptions};
 use std::io::Write as _;
 use std::os::unix::process::CommandExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
@@ -117,6 +118,39 @@ impl Process {
     }
 }
 
+/// Compiles the C code `text` into the shared library `name` in `dir`, and returns its path.
+pub(crate) async fn compile_library(dir: &Path, name: &str, text: &str) -> Result<PathBuf, String> {
+    let (source, library) = (
+        dir.join(format!("{name}.c")),
+        dir.join(format!("{name}.so")),
+    );
+    let failed = |cause: &dyn Display| format!("cannot compile {}: {cause}", source.display());
+    fs::write(&source, text).map_err(|error| failed(&error))?;
+    let mut cc = Command::new("cc");
+    cc.args(["-shared", "-fPIC", "-o"]);
+    cc.args([&library, &source]).arg("-ldl");
+    let output = cc.output().await;
+    let output = output.map_err(|error| failed(&format!("cannot run cc: {error}")))?;
+    if !output.status.success() {
+        return Err(failed(&String::from_utf8_lossy(&output.stderr)));
+    }
+    Ok(library)
+}
+
+/// Adds `library` to the libraries that `command` preloads.
+pub(crate) fn preload(command: &mut Command, library: &Path) {
+    let mut all = library.as_os_str().to_owned();
+    let earlier = command
+        .as_std()
+        .get_envs()
+        .find(|(name, _)| *name == "LD_PRELOAD");
+    if let Some((_, Some(earlier))) = earlier {
+        all.push(":");
+        all.push(earlier);
+    }
+    command.env("LD_PRELOAD", all);
+}
+
 /// Sends a signal to `child` alone.
 pub(crate) fn send(child: &Child, signal: Signal) {
     if let Some(id) = id_of(child) {
@@ -134,7 +168,7 @@ fn id_of(child: &Child) -> Option<Pid> {
 /// Copies a process's output to its log, and publishes the readiness line.
 async fn keep_output(
     stdout: ChildStdout,
-    mut log: std::fs::File,
+    mut log: fs::File,
     ready: &str,
     tx: watch::Sender<Option<String>>,
 ) {

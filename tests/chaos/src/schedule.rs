@@ -6,6 +6,9 @@
 //! faults never act on the same process or disk at the same time.
 //!
 //! If a run is too short for the whole deck, the gaps between scenarios shrink until it fits.
+//!
+//! Wall-clock jumps must not affect any guarantee, so they occur alongside the scenarios and take
+//! no time of their own.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
@@ -26,6 +29,10 @@ const SHORT: Range<u32> = 150..600;
 const LONG: Range<u32> = 1_100..2_000;
 /// The minimum time between two faults on the same process or disk.
 const RECOVERY: u32 = 100;
+/// The time from one wall-clock jump to the next.
+const JUMP_EVERY: u32 = 3_000;
+/// The time until a wall clock is corrected.
+const JUMP: Range<u32> = 100..JUMP_EVERY - RECOVERY;
 /// Scale factors for [`GAP`], in percent. They are tried in this order until every scenario fits
 /// into the run.
 const PACES: [u32; 8] = [100, 90, 80, 70, 60, 50, 40, 30];
@@ -178,9 +185,30 @@ impl Planner {
             let gap = self.random.u32(GAP);
             self.at += self.time(gap * pace / 100);
         }
+        self.add_clock_jumps(last_start, &mut counts);
         self.faults.sort_by_key(|fault| fault.at);
         let faults = self.faults;
         Schedule { faults, counts }
+    }
+
+    /// Adds one wall-clock jump after another, taking the kinds in turn.
+    fn add_clock_jumps(&mut self, last_start: Duration, counts: &mut BTreeMap<Scenario, u64>) {
+        let groups = [Group::Client, Group::Agent, Group::Server];
+        let mut kinds = groups
+            .map(|group| [3, -3].map(|hours| Kind::WallClock(group, hours)))
+            .concat();
+        self.random.shuffle(&mut kinds);
+        counts.extend(kinds.iter().map(|&kind| (Scenario::Single(kind), 0)));
+        self.at = Duration::ZERO;
+        for kind in kinds.into_iter().cycle() {
+            if self.at > last_start {
+                break;
+            }
+            let faults = self.draw_single(kind);
+            self.faults.extend(faults);
+            *counts.entry(Scenario::Single(kind)).or_default() += 1;
+            self.at += self.time(JUMP_EVERY);
+        }
     }
 
     /// Advances to the first time at which `scenario` can begin, and returns its faults.
@@ -251,10 +279,17 @@ impl Planner {
     }
 
     fn draw_single(&mut self, kind: Kind) -> Vec<Fault> {
-        let lengths = if self.random.bool() { SHORT } else { LONG };
+        let lengths = match kind {
+            Kind::WallClock(..) => JUMP,
+            _ if self.random.bool() => SHORT,
+            _ => LONG,
+        };
         let during = 0..self.random.u32(lengths);
         let mut participants = match kind {
-            Kind::Kill(group) | Kind::Restart(group) | Kind::Pause(group) => self.layout.of(group),
+            Kind::Kill(group)
+            | Kind::Restart(group)
+            | Kind::Pause(group)
+            | Kind::WallClock(group, _) => self.layout.of(group),
             Kind::CutOff(group, _) | Kind::CutApart(group, ..) | Kind::Slow(group) => {
                 self.layout.networked(group)
             }
@@ -269,6 +304,7 @@ impl Planner {
         let count = match kind {
             Kind::Kill(Group::Client)
             | Kind::Pause(Group::Client)
+            | Kind::WallClock(Group::Client, _)
             | Kind::CutOff(Group::Client, _) => participants.len().div_ceil(3),
             _ => 1,
         };
