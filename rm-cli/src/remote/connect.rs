@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use std::os::fd::OwnedFd;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rm_core::coordination::LOST_PAST;
 use rm_node::client::DEFAULT_ENDPOINT;
@@ -82,11 +82,14 @@ impl SessionOptions {
         let is_brief = limit.left().is_some_and(|left| left <= CONNECT_TIMEOUT_MIN);
         let mut progress = if is_brief { output.quiet() } else { output };
         let mut known = addresses(endpoints)?;
+        let started = Instant::now();
         if let ([only], None) = (&known[..], limit.left()) {
             contact::look_up(only).await;
         }
+        let mut lookup_time = started.elapsed();
         let client = loop {
-            let timeout = limit.left().unwrap_or(CONNECT_TIMEOUT_MAX);
+            let rest = CONNECT_TIMEOUT_MAX.saturating_sub(std::mem::take(&mut lookup_time));
+            let timeout = limit.left().unwrap_or(rest);
             let timeout = timeout.clamp(CONNECT_TIMEOUT_MIN, CONNECT_TIMEOUT_MAX);
             let builder = self.apply(builder(&known)?).connect_timeout(timeout);
             match connect(builder, &known, progress).await {

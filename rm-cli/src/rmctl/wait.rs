@@ -11,10 +11,12 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use tokio::time::sleep;
 
+use super::doctor::services;
 use super::poller::ChangePoller;
 use crate::args::WaitArgs;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{Output, duration, hex, millis, readable};
+use crate::remote::endpoints::addresses;
 use crate::remote::wait_limit::CommandWait;
 use crate::report::why::graph::Graph;
 use crate::report::why::render;
@@ -59,6 +61,8 @@ pub(crate) async fn run(
     }
     poller.close().await;
     let waited = began.elapsed();
+    // The lock may be held at a second service.
+    services::require_one(addresses(endpoints)?).await?;
     let line = FreeLine {
         name: readable(args.name.as_bytes()),
         name_hex: hex(args.name.as_bytes()),

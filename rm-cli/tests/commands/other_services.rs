@@ -31,6 +31,16 @@ fn doctor_fails_for_two_servers_behind_one_proxy() {
 }
 
 #[test]
+fn wait_does_not_report_a_lock_as_free_that_a_second_service_holds() {
+    let (one, other) = (Daemon::start_with(&FLAGS), Daemon::start_with(&FLAGS));
+    let _holder = other.hold(&["x"], "exec cat");
+    let both = format!("{},{}", one.address, other.address);
+    // A busy machine can make the survey miss a server.
+    let wait = |_| code(&finish(rmctl(&["--endpoints", &both, "wait", "x"])));
+    assert!((0..10).map(wait).any(|code| code == Some(64)));
+}
+
+#[test]
 fn empty_directory_stops_the_old_command_and_is_logged_with_the_remedy() {
     let mut old = Daemon::start_with(&FLAGS);
     let runtime = Runtime::new().expect("a runtime");

@@ -28,7 +28,7 @@ mod checks;
 pub(crate) mod finding;
 mod names;
 mod probe;
-mod services;
+pub(super) mod services;
 
 use self::finding::Severity;
 use self::probe::{DoctorProbe, MachineFacts};

@@ -4,6 +4,7 @@
 //! check therefore connects to every address of each endpoint repeatedly.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use rm_core::inspect::{Answer, MembersView, NodeRole, Query};
 use rm_core::view::View;
@@ -12,12 +13,32 @@ use rm_node::{Operator, Transport};
 use tokio::task::JoinSet;
 
 use super::finding::{Finding, Severity};
+use crate::io::exit::{Exit, Failure};
+use crate::io::output::escape_text;
 use crate::remote::contact::{TIMEOUT, look_up};
 use crate::remote::endpoints::transport;
 
 /// Number of connections per address. A proxy that chooses between two servers at random hides one
 /// of them once in 32,768 checks.
 const CONNECTIONS: usize = 16;
+
+/// How long [`require_one`] waits for each endpoint.
+const BRIEF_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Fails if `endpoints` lead to more than one lock service. Ignores slow endpoints.
+pub(crate) async fn require_one(endpoints: Vec<String>) -> Result<(), Failure> {
+    let mut surveys = JoinSet::new();
+    for endpoint in endpoints {
+        surveys.spawn(async move {
+            let answers = tokio::time::timeout(BRIEF_TIMEOUT, survey(&[endpoint])).await;
+            answers.unwrap_or_default()
+        });
+    }
+    match check(surveys.join_all().await.iter().flatten()) {
+        Some(found) => Err(Failure::new(Exit::USAGE, escape_text(&found.text)).hint(found.advice)),
+        None => Ok(()),
+    }
+}
 
 /// Returns the answers of all servers that can be reached through `endpoints`.
 pub(super) async fn survey(endpoints: &[String]) -> Vec<MembersView> {
