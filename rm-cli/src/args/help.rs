@@ -120,6 +120,20 @@ mod tests {
         assert!(!help.contains("__"), "a hidden command is listed:\n{help}");
     }
 
+    #[test]
+    fn help_ends_with_three_examples() {
+        let help = group_commands(Rmctl::command())
+            .render_long_help()
+            .to_string();
+        let (_, examples) = help.split_once("\nExamples:\n").expect("a heading");
+        assert_eq!(examples.lines().count(), 3, "{examples}");
+        for line in examples.lines() {
+            let (command, _) = line.trim().split_once("  ").expect("a description");
+            let parsed = Rmctl::command().try_get_matches_from(command.split(' '));
+            assert!(parsed.is_ok(), "{command}");
+        }
+    }
+
     /// Clap keeps the line breaks of these texts, so longer lines wrap badly on a narrow terminal.
     #[test]
     fn no_after_help_line_exceeds_80_columns() {

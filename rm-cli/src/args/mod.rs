@@ -54,13 +54,20 @@ mod session;
 mod tls;
 mod txn;
 
+const EXAMPLES: &str = "\
+Examples:
+  rmctl lock backup -- ./backup.sh   Run a command while holding a lock
+  rmctl why backup                   Show who holds the lock and who waits
+  rmctl doctor                       Check the servers and suggest fixes";
+
 /// Take distributed locks from the shell, and inspect and operate lock servers.
 #[derive(Debug, Parser)]
 #[command(
     name = "rmctl",
     version,
     max_term_width = 100,
-    disable_help_subcommand = true
+    disable_help_subcommand = true,
+    after_help = EXAMPLES
 )]
 pub(crate) struct Rmctl {
     /// Comma-separated addresses of the server or cluster members, tried in order. Each is

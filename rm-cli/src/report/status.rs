@@ -91,6 +91,54 @@ pub(crate) const fn describe_state(node_state: NodeState) -> &'static str {
     }
 }
 
+/// Summarizes the server's role, health and load in a few sentences.
+fn summarize(status: &StatusView) -> String {
+    let count = |number: u64, noun: &str| match number {
+        0 => format!("no {noun}s"),
+        1 => format!("1 {noun}"),
+        _ => format!("{number} {noun}s"),
+    };
+    let role = match status.role {
+        NodeRole::Standalone => "a standalone server".into(),
+        NodeRole::Member => format!("in a cluster of {}", count(status.members.into(), "member")),
+        NodeRole::Relay => "a relay".into(),
+    };
+    let state = match status.standing {
+        NodeState::Active if status.grace.is_zero() => "is granting locks".into(),
+        NodeState::Active => format!(
+            "waits up to {} for earlier holders before it grants their locks",
+            duration(status.grace)
+        ),
+        NodeState::Gathering => "is recovering the locks that moved to it".into(),
+        NodeState::Suspended => "is suspended, so it grants no locks".into(),
+        NodeState::Leaving => "is shutting down".into(),
+        NodeState::Outside => "has not joined yet, so it grants no locks".into(),
+    };
+    let mut counters = status.counters.iter();
+    let waiting = counters
+        .find(|(name, _)| name == "waiting")
+        .map_or(0, |it| it.1);
+    let mut text = format!(
+        "{} is {role} and {state}.\nIt has {}, {} and {}.",
+        escape_text(&status.name),
+        count(status.sessions.into(), "session"),
+        count(status.resources, "lock"),
+        count(waiting, "waiting request"),
+    );
+    if !status.is_coordinator_connected {
+        text.push_str(match status.role {
+            NodeRole::Relay => "\nIt has no session with its server: run 'rmctl doctor'.",
+            NodeRole::Standalone | NodeRole::Member => {
+                "\nIts coordinator is unavailable: run 'rmctl doctor'."
+            }
+        });
+    } else if waiting > 0 {
+        text.push_str("\nRun 'rmctl top' to see who holds the contended locks.");
+    }
+    text
+}
+
+/// Formats the summary, the settings and the raw counters.
 pub(crate) fn describe(status: &StatusView) -> String {
     let mut coordinator = escape_text(&status.coordinator);
     if !status.is_coordinator_connected {
@@ -119,7 +167,8 @@ pub(crate) fn describe(status: &StatusView) -> String {
     let rows = rows
         .into_iter()
         .map(|(name, value)| vec![name.into(), value]);
-    output::table(&rows.chain(counters).collect::<Vec<_>>())
+    let table = output::table(&rows.chain(counters).collect::<Vec<_>>());
+    format!("{}\n\n{table}", summarize(status))
 }
 
 impl StatusLine {
@@ -142,5 +191,37 @@ impl StatusLine {
             coordinator_connected: status.is_coordinator_connected,
             counters: status.counters.iter().cloned().collect(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn summary_precedes_the_counters() {
+        let status = StatusView {
+            name: "n1".into(),
+            role: NodeRole::Standalone,
+            standing: NodeState::Active,
+            is_coordinator_connected: true,
+            sessions: 3,
+            resources: 1,
+            counters: vec![("waiting".into(), 0)],
+            ..StatusView::default()
+        };
+        let text = describe(&status);
+        let (summary, table) = text.split_once("\n\n").expect("two parts");
+        assert_eq!(
+            summary,
+            "n1 is a standalone server and is granting locks.\n\
+             It has 3 sessions, 1 lock and no waiting requests."
+        );
+        assert!(
+            table
+                .lines()
+                .last()
+                .is_some_and(|it| it.starts_with("waiting"))
+        );
     }
 }

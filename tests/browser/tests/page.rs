@@ -202,6 +202,27 @@ async fn page_shows_holders_and_waiters_and_removes_finished_requests() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn first_screen_names_the_holder_of_each_contended_lock() {
+    let Some(browser) = Browser::start(1_280, 720).await else {
+        return;
+    };
+    let (daemon, page) = http::daemon(&[]);
+    let _holders = ["a", "b", "calm"]
+        .map(|name| daemon.hold(&["--label", &format!("job-{name}"), name], "cat"));
+    let _waiters = ["a", "a", "b"].map(|name| waiter(&daemon, "report", name));
+    let loaded = browser.driver.goto(format!("http://{page}/")).await;
+    loaded.expect("the page loads");
+    let names_both = |text: &str| text.contains("job-a on ") && text.contains("job-b on ");
+    let text = browser.shows("contended", names_both).await;
+    assert!(!text.contains("calm"), "{text}");
+    let fits =
+        "return document.getElementById('contended').getBoundingClientRect().bottom <= innerHeight";
+    assert_eq!(browser.script(fits).await, true);
+    browser.shot("contended.png").await;
+    browser.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn wait_chain_continues_through_a_holder_that_is_waiting() {
     let Some(browser) = Browser::start(1_280, 1_000).await else {
         return;

@@ -21,6 +21,7 @@ use super::visibility::Visibility;
 use crate::io::exit::Failure;
 use crate::io::output::{hex, readable};
 use crate::remote::servers::Servers;
+use crate::report::contended::{self, ContendedLine};
 use crate::report::long_wait::TopWaitLine;
 use crate::report::why::graph::Graph;
 use crate::report::why::paths::{Path, follow};
@@ -34,6 +35,8 @@ const WAITS: u32 = 50;
 struct WaitsAnswer {
     /// The requests that have waited longest, longest first.
     waits: Vec<WaitRow>,
+    /// The locks with the longest waits, and their holders. The field `holders` sets their number.
+    contended: Vec<ContendedLine>,
     /// The number of waiting requests that are not listed.
     omitted: u64,
     /// The members that did not respond.
@@ -131,13 +134,15 @@ pub(super) async fn list(
 }
 
 pub(super) async fn waits(state: &Arc<HttpState>, query: Option<&str>) -> HttpReply {
-    let (prefix, limit) = match waits_query(query) {
+    let (prefix, limit, holders) = match waits_query(query) {
         Ok(asked) => asked,
         Err(error) => return handlers::bad_request(&error),
     };
     let visibility = Visibility::of(&state.node);
     let told = ask(state, async move |mut all: ClusterSnapshot| {
-        let views = all.servers.top(&prefix, limit).await?;
+        // Many waiters for one lock must not hide the other contended locks.
+        let asked = if holders > 0 { TOP_MAX } else { limit };
+        let views = all.servers.top(&prefix, asked).await?;
         let mut omitted = 0_u64;
         let mut waits = Vec::new();
         for view in views {
@@ -147,6 +152,8 @@ pub(super) async fn waits(state: &Arc<HttpState>, query: Option<&str>) -> HttpRe
         }
         waits.retain(|(_, wait)| visibility.shows(wait.type_id, &wait.key));
         waits.sort_by_key(|(_, wait)| std::cmp::Reverse(wait.age));
+        let visible = waits.iter().map(|(_, wait)| wait).collect();
+        let contended = contended::find(&mut all.servers, visible, holders).await;
         let beyond = waits.len().saturating_sub(limit as usize);
         waits.truncate(limit as usize);
         let waits = waits.into_iter().map(|(server, wait)| WaitRow {
@@ -156,6 +163,7 @@ pub(super) async fn waits(state: &Arc<HttpState>, query: Option<&str>) -> HttpRe
         });
         Ok(WaitsAnswer {
             waits: waits.collect(),
+            contended,
             omitted: omitted.saturating_add(beyond as u64),
             silent: all.silent,
         })
@@ -164,10 +172,15 @@ pub(super) async fn waits(state: &Arc<HttpState>, query: Option<&str>) -> HttpRe
         .map_or_else(|reply| reply, |waits| HttpReply::found(&waits))
 }
 
-fn waits_query(query: Option<&str>) -> Result<(Vec<u8>, u32), BadField> {
-    let fields = QueryFields::parse(query, &["prefix", "limit"])?;
+fn waits_query(query: Option<&str>) -> Result<(Vec<u8>, u32, usize), BadField> {
+    let fields = QueryFields::parse(query, &["prefix", "limit", "holders"])?;
     let limit = fields.number("limit")?.unwrap_or(WAITS);
-    Ok((handlers::prefix(&fields)?, limit.clamp(1, TOP_MAX)))
+    let holders: u32 = fields.number("holders")?.unwrap_or(0);
+    Ok((
+        handlers::prefix(&fields)?,
+        limit.clamp(1, TOP_MAX),
+        holders as usize,
+    ))
 }
 
 pub(super) async fn why(state: &Arc<HttpState>, query: Option<&str>) -> HttpReply {

@@ -149,6 +149,13 @@ function fillRow(row, resource, facts) {
   setText(about, facts);
 }
 
+function showContended(locks) {
+  $("contention").hidden = locks.length === 0;
+  sync($("contended"), locks, idOf, makeRow, (row, lock) => {
+    fillRow(row, lock, `${lock.held_by ?? "no holder is known"}; ${lock.waiting} waiting`);
+  });
+}
+
 function showLongest(all) {
   const key = (wait) => `${idOf(wait)} ${wait.node} ${wait.incarnation} ${wait.label} ${wait.mode}`;
   sync($("longest"), all.waits, key, makeRow, (row, wait) => {
@@ -341,13 +348,14 @@ async function refresh() {
     const prefix = encodeText(state.prefix);
     const [status, longest, list, one] = await Promise.all([
       ask("status", signal),
-      ask(`waits?prefix=${prefix}`, signal),
+      ask(`waits?holders=32&prefix=${prefix}`, signal),
       ask(`resources?of=cluster&limit=100&prefix=${prefix}${after}`, signal),
       state.chosen ? ask(`why?type=${type}&name=${encodeHex(hex)}`, signal) : null,
     ]);
     if (round !== state.round) return; // a newer poll has started
     showStatus(status);
     showScope(list.silent, status.cluster);
+    showContended(longest.contended);
     showLongest(longest);
     showResources(list);
     place();
