@@ -114,10 +114,9 @@ pub(crate) fn describe(view: &ResourceView) -> String {
 /// Returns `true` if `entry` only shows that a node has credit, and another entry gives details on
 /// how that credit is used.
 fn is_redundant(entry: &Entry, all: &[Entry]) -> bool {
-    let is_below = |other: &Entry| other.via.split(" > ").next() == Some(&*entry.node);
     let is_better = |other: &Entry| {
         let is_same = other.owner().is(entry.owner()) && other.kind != EntryKind::Caches;
-        other.kind != EntryKind::Waits && (is_same || is_below(other))
+        other.kind != EntryKind::Waits && (is_same || super::is_behind(other, entry))
     };
     entry.kind == EntryKind::Caches && all.iter().any(is_better)
 }

@@ -12,6 +12,7 @@ use std::os::unix::ffi::OsStringExt as _;
 
 use rm_core::id::Boot;
 use rm_core::inspect::{Entry, EntryKind, ResourceView, Summary};
+use rm_node::internal::relays;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -113,7 +114,7 @@ fn add(branches: &mut Branches, server: &str, view: &ResourceView) {
         .or_default()
         .lent += 1;
     for entry in &view.entries {
-        let sums = branches.entry(way(server, entry)).or_default();
+        let sums = branches.entry(way(server, entry, view)).or_default();
         match entry.kind {
             EntryKind::Caches => sums.lent += 1,
             EntryKind::Holds => sums.held += u64::from(entry.guards.max(1)),
@@ -124,10 +125,24 @@ fn add(branches: &mut Branches, server: &str, view: &ResourceView) {
 }
 
 /// Returns the path from the server to the entry's node.
-fn way(server: &str, entry: &Entry) -> Vec<TreeNode> {
-    let between = entry.via.split(" > ").filter(|node| !node.is_empty());
+fn way(server: &str, entry: &Entry, view: &ResourceView) -> Vec<TreeNode> {
     let mut way = vec![(server.to_owned(), None)];
-    way.extend(between.map(|relay| (relay.to_owned(), None)));
+    for (depth, (name, boot)) in relays(&entry.via).enumerate() {
+        // A relay of a waiting request may have no loan, and so no entry of its own.
+        let is_relay = |other: &&Entry| {
+            let above = relays(&other.via);
+            other.kind == EntryKind::Caches
+                && other.node == name
+                && above.eq(relays(&entry.via).take(depth))
+        };
+        let own = || {
+            view.entries
+                .iter()
+                .find(is_relay)
+                .filter(|_| entry.kind != EntryKind::Waits)
+        };
+        way.push((name.to_owned(), boot.or_else(|| own()?.boot())));
+    }
     if entry.node != server || way.len() > 1 {
         way.push((entry.node.clone(), entry.boot()));
     }
@@ -135,7 +150,7 @@ fn way(server: &str, entry: &Entry) -> Vec<TreeNode> {
 }
 
 /// Merges each node whose incarnation is unknown with the node of that name, if there is only one.
-/// Entries give only the names of relays, and older relays report no incarnations.
+/// A waiting request gives only the names of its relays, and older relays report no incarnations.
 fn identify(mut branches: Branches) -> Branches {
     for depth in 1..branches.keys().map(Vec::len).max().unwrap_or(0) {
         let mut known: BTreeMap<_, BTreeSet<Boot>> = BTreeMap::new();

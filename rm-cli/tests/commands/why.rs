@@ -326,3 +326,19 @@ fn nodes_with_the_same_name_are_told_apart() {
     let twins = tree.iter().filter(|branch| branch["node"] == "twin");
     assert_eq!(twins.count(), 4, "{tree:?}");
 }
+
+#[test]
+fn relays_with_the_same_name_keep_their_own_clients() {
+    let daemon = Daemon::start();
+    let agents = [(); 2]
+        .map(|()| rm_test_support::cli::agent::Agent::with(&daemon, "5s", &["--name", "twin"]));
+    let _holders = agents.each_ref().map(|agent| {
+        let lock = ["lock", "-s", "x", "--", "sh", "-c", "echo in; exec cat"];
+        let holder = Running::start(agent.rmctl(&lock));
+        holder.lines.next().expect("the lock is held");
+        holder
+    });
+    let tree = objects(&daemon.run(&["--json", "tree"]));
+    let depths: Vec<_> = tree.iter().map(|row| count(&row["above"])).collect();
+    assert_eq!(depths, [0, 1, 2, 1, 2], "{tree:?}");
+}

@@ -44,7 +44,7 @@ mod idle_time;
 pub(crate) mod lending;
 mod maintenance;
 mod operators;
-mod queries;
+pub(crate) mod queries;
 pub(crate) mod refusals;
 mod semaphores;
 mod standalone;

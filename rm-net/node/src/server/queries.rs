@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rm_core::error::LostReason;
-use rm_core::id::{Incarnation, NAME_BYTES_MAX, NodeId, Order, PeerId, ResourceKey};
+use rm_core::id::{Incarnation, NodeId, Order, PeerId, ResourceKey};
 use rm_core::inspect::{
     Answer, EDGES_MAX, ENTRIES_MAX, Entry, EntryKind, NodeRef, Query, ResourceView, StatusView,
 };
@@ -14,10 +14,13 @@ use rm_core::policy::Decision;
 use rm_core::runtime::{Domain, Host as _};
 use rm_core::session::packet::Body;
 
+use self::via::Reporter;
 use super::Server;
 use crate::context::BEFORE_RESTART;
 use crate::error::InspectError;
 use crate::peer::Peer;
+
+pub(crate) mod via;
 
 const LOG_TARGET: &str = "rm_net::server::answers";
 
@@ -133,6 +136,7 @@ impl Server {
             .into_iter()
             .filter_map(|id| self.context.peers.get(id))
             .collect();
+        let names: Vec<_> = peers.iter().map(|peer| peer.name.clone()).collect();
         let unasked = peers.len().saturating_sub(ASKED_MAX);
         peers.truncate(ASKED_MAX);
         let timeout = timeout(asker);
@@ -152,7 +156,12 @@ impl Server {
         while let Some(Ok((peer, answer))) = asked.join_next().await {
             match answer {
                 Ok(Answer::Show(Some(theirs))) => {
-                    gathered.add(&peer.name, peer.incarnation, theirs)
+                    let debtor = Reporter {
+                        name: &peer.name,
+                        incarnation: peer.incarnation,
+                        has_namesake: names.iter().filter(|it| **it == peer.name).count() > 1,
+                    };
+                    gathered.add(debtor, theirs);
                 }
                 Ok(Answer::Show(None)) => {}
                 // The debtor responded but withheld the information.
@@ -263,11 +272,11 @@ impl PartialAnswer {
     }
 
     /// Adds the holders and requests that a debtor reports for itself and its own debtors.
-    fn add(&mut self, debtor: &str, incarnation: Incarnation, theirs: ResourceView) {
+    fn add(&mut self, debtor: Reporter<'_>, theirs: ResourceView) {
         self.view.omitted = self.view.omitted.saturating_add(theirs.omitted);
         for mut entry in theirs.entries {
             if entry.kind == EntryKind::Holds && entry.via.is_empty() {
-                entry.attribute_to(incarnation);
+                entry.attribute_to(debtor.incarnation);
             }
             let known = match (entry.kind, entry.order) {
                 (EntryKind::Waits, Some(order)) => self.waits.get(&order),
@@ -277,6 +286,9 @@ impl PartialAnswer {
                 // The same request is also queued at the debtor, where it may be waiting behind
                 // other requests that only the debtor knows about. Merge those in.
                 let known = &mut self.view.entries[place];
+                if debtor.has_namesake {
+                    known.via = debtor.path_of(&entry);
+                }
                 let news = entry.behind.into_iter().take(EDGES_MAX);
                 let news = news.filter(|order| !known.behind.contains(order));
                 let news: Vec<_> = news
@@ -286,7 +298,7 @@ impl PartialAnswer {
                 continue;
             }
             self.push(Entry {
-                via: way(debtor, incarnation, &entry),
+                via: debtor.path_of(&entry),
                 ..entry
             });
         }
@@ -353,22 +365,6 @@ impl PartialAnswer {
     }
 }
 
-/// Returns the chain of debtors through which an entry was reported.
-fn way(debtor: &str, incarnation: Incarnation, entry: &Entry) -> String {
-    if entry
-        .owner()
-        .is(NodeRef::new(debtor, Some(incarnation.boot)))
-    {
-        return String::new();
-    }
-    let below = [debtor, &entry.via].join(" > ");
-    if entry.via.is_empty() || below.len() > NAME_BYTES_MAX {
-        debtor.into()
-    } else {
-        below
-    }
-}
-
 pub(crate) fn totals_by_name(totals: &rm_core::runtime::Totals) -> Vec<(String, u64)> {
     let decisions =
         Decision::ALL.map(|decision| (decision.name(), totals.decisions.count(decision)));
@@ -416,6 +412,14 @@ mod tests {
         Entry::new(kind, node.into(), NodeId(0), String::new())
     }
 
+    fn reporter(name: &str) -> Reporter<'_> {
+        Reporter {
+            name,
+            incarnation: Incarnation::default(),
+            has_namesake: false,
+        }
+    }
+
     fn wait(number: u64) -> Entry {
         Entry {
             order: Some(Order {
@@ -434,11 +438,7 @@ mod tests {
         let caches = vec![entry(EntryKind::Caches, "c"); ENTRIES_MAX];
         for crowd in [waits, caches] {
             let mut gathered = PartialAnswer::new(view(crowd));
-            gathered.add(
-                "a",
-                Incarnation::default(),
-                view(vec![entry(EntryKind::Holds, "a")]),
-            );
+            gathered.add(reporter("a"), view(vec![entry(EntryKind::Holds, "a")]));
             let told = gathered.finish();
             assert_eq!(told.entries.len(), ENTRIES_MAX);
             assert_eq!(told.entries[0].kind, EntryKind::Holds);
@@ -451,7 +451,7 @@ mod tests {
         let mut gathered = PartialAnswer::new(view(vec![wait(0)]));
         for debtor in 0..64 {
             let theirs = (0..256).map(|number| wait(debtor * 256 + number));
-            gathered.add("hostile", Incarnation::default(), view(theirs.collect()));
+            gathered.add(reporter("hostile"), view(theirs.collect()));
             assert!(gathered.view.entries.len() < 2 * ENTRIES_MAX);
         }
         let told = gathered.finish();
@@ -465,7 +465,7 @@ mod tests {
         theirs.omitted = u32::MAX;
         let mut gathered = PartialAnswer::new(view(Vec::new()));
         gathered.omit(1);
-        gathered.add("a", Incarnation::default(), theirs);
+        gathered.add(reporter("a"), theirs);
         gathered.add_unresponsive("b", Incarnation::default(), None);
         let told = gathered.finish();
         assert_eq!(told.omitted, u32::MAX);
