@@ -7,5 +7,7 @@
 pub mod baseline;
 pub mod delay;
 pub mod profile;
+#[cfg(feature = "network")]
+pub mod servers;
 pub mod stats;
 pub mod table;

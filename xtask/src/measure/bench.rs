@@ -38,6 +38,8 @@ pub(crate) enum Part {
     Crowd,
     /// Impact of a member failure on clients that hold many locks; needs etcd
     Failover,
+    /// Latency and lost locks of a light client while other clients are busy; needs etcd
+    Neighbors,
     /// Durable transactions on one and two servers, compared with PostgreSQL and etcd; runs only if
     /// named
     Transactions,
@@ -73,11 +75,12 @@ impl Part {
             Self::Policies => build_with_rmd(workspace, "rm-policies", &[]),
             Self::Fairness => build_with_rmd(workspace, "rm-fairness", &[]),
             Self::Crowd => build_with_rmd(workspace, "rm-crowd", &[]),
-            Self::Failover if !answers("etcd") => {
+            Self::Failover | Self::Neighbors if !answers("etcd") => {
                 println!("not measured: failover, as etcd is missing (on Debian: apt-get install etcd-server)");
                 return Ok(());
             }
             Self::Failover => build_with_rmd(workspace, "rm-failover", &[]),
+            Self::Neighbors => build_with_rmd(workspace, "rm-growth", &["neighbors"]),
             Self::Transactions => peers::program(workspace, ["--transactions", "--seconds", "20"]),
         }?
         .run(report)

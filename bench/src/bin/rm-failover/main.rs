@@ -10,18 +10,17 @@
 //! program.
 
 mod probes;
-mod servers;
 
 use std::time::{Duration, Instant};
 
 use clap::Parser;
+use rm_bench::servers::{self, Servers, VICTIM};
 use rm_bench::table;
 use rm_net::Client;
 use rm_rwlock::OwnedReadGuard;
 use tokio::task::JoinSet;
 
 use crate::probes::{CachedUse, Turns};
-use crate::servers::{Servers, VICTIM};
 
 /// Number of probe requests of each kind for the locks that the killed member managed.
 const PROBES: usize = 100;

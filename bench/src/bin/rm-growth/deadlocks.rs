@@ -82,7 +82,11 @@ async fn transfer(client: Client, from: u64, to: u64) -> Outcome {
 }
 
 /// Acquires one lock, and requests the second once all transactions hold their first.
-async fn join_cycle(client: Client, names: [String; 2], barrier: Arc<Barrier>) -> Outcome {
+pub(crate) async fn join_cycle(
+    client: Client,
+    names: [String; 2],
+    barrier: Arc<Barrier>,
+) -> Outcome {
     let [first, second] = names.map(|name| client.rw_lock(name));
     let transaction = client.lock_transaction();
     let _first = first.write_owned().transaction(&transaction).await?;

@@ -3,6 +3,8 @@
 //! ```text
 //! cargo xtask bench growth      runs every workload, after those of `rm-bench growth`
 //! rm-growth ranges 10000        runs one workload, optionally at another size
+//! cargo xtask bench neighbors   measures a light client while other clients are busy
+//! rm-growth neighbors 10000     does the same with a hundredth of the load
 //! ```
 //!
 //! | Name | Workload | Result |
@@ -16,6 +18,7 @@
 mod deadlocks;
 mod fixture;
 mod memory;
+mod neighbors;
 mod orphans;
 mod ranges;
 mod waiters;
@@ -33,7 +36,8 @@ const WORKLOADS: [(&str, usize); 5] = [
     ("memory", 1_000_000),
 ];
 
-const USAGE: &str = "usage: rm-growth [waiters|ranges|orphans|deadlocks|memory [SIZE]]";
+const USAGE: &str = "usage: rm-growth [waiters|ranges|orphans|deadlocks|memory [SIZE]]
+       rm-growth neighbors [SIZE [ranges|deadlocks|waiters|names|failover]]";
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
@@ -49,8 +53,19 @@ async fn main() -> ExitCode {
 async fn run() -> Outcome {
     let mut args = std::env::args().skip(1);
     let (only, size) = (args.next(), args.next());
+    if let (Some(neighbors::light::COMMAND), Some(address)) = (only.as_deref(), &size) {
+        return neighbors::light::run(address, args).await;
+    }
     let size = size.map(|it| it.parse().ok().filter(|&size| size >= 16).ok_or(USAGE));
     let size = size.transpose()?;
+    if only.as_deref() == Some("neighbors") {
+        let mut workloads = neighbors::WORKLOADS.to_vec();
+        if let Some(only) = args.next() {
+            workloads.retain(|name| *name == only);
+            workloads.first().ok_or(USAGE)?;
+        }
+        return neighbors::run(size.unwrap_or(neighbors::SIZE), &workloads).await;
+    }
     let mut workloads = WORKLOADS.to_vec();
     workloads.retain(|(name, _)| only.as_ref().is_none_or(|only| only == name));
     if workloads.is_empty() {

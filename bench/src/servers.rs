@@ -11,7 +11,7 @@ use rm_test_support::built::artifact;
 use rm_test_support::process::Listening;
 
 /// The member that is killed.
-pub(crate) const VICTIM: &str = "c";
+pub const VICTIM: &str = "c";
 const NAMES: [&str; 3] = ["a", "b", VICTIM];
 /// The resource type ID of read-write locks.
 const RW: TypeId = TypeId(1);
@@ -20,29 +20,42 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// Polling interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-pub(crate) struct Servers {
+/// A cluster of three members.
+#[derive(Debug)]
+pub struct Servers {
     etcd: Etcd,
     /// The members, in the order of [`NAMES`].
     members: Vec<Listening>,
 }
 
 impl Servers {
+    /// Starts etcd and the members.
+    ///
     /// # Errors
     ///
     /// Fails if etcd is not installed or `rmd` does not start.
-    pub(crate) fn start(lease: Duration) -> Result<Self, String> {
+    pub fn start(lease: Duration) -> Result<Self, String> {
         let etcd = Etcd::start().ok_or("this benchmark requires etcd")?;
         let start = |name| start_member(name, &etcd.endpoint(), lease);
         let members = NAMES.into_iter().map(start).collect::<Result<_, _>>()?;
         Ok(Self { etcd, members })
     }
 
+    /// Returns the address of a member other than [`VICTIM`].
+    pub fn address(&self) -> &str {
+        &self.members[0].address
+    }
+
     /// Connects a client and waits until its view of the cluster contains all members.
-    pub(crate) async fn client(&self, name: &str) -> Result<Client, String> {
+    ///
+    /// # Errors
+    ///
+    /// Fails if the members do not form a cluster in time.
+    pub async fn client(&self, name: &str) -> Result<Client, String> {
         let began = Instant::now();
         loop {
             let client = Client::builder().name(name);
-            let client = client.endpoint(&self.members[0].address).connect().await;
+            let client = client.endpoint(self.address()).connect().await;
             if let Ok(client) = &client {
                 while began.elapsed() < TIMEOUT {
                     let view = client.domain().view();
@@ -61,14 +74,14 @@ impl Servers {
     }
 
     /// Kills a member with `SIGKILL`.
-    pub(crate) fn kill(&mut self, name: &str) {
+    pub fn kill(&mut self, name: &str) {
         let index = NAMES.iter().position(|&member| member == name);
         let member = &mut self.members[index.expect("the name of a member")];
         member.child.kill_and_wait();
     }
 
     /// Returns etcd's request rate per second while `work` runs.
-    pub(crate) async fn load_while(&self, work: impl Future<Output = ()>) -> f64 {
+    pub async fn load_while(&self, work: impl Future<Output = ()>) -> f64 {
         let answered = || self.etcd.metric("grpc_server_handled_total");
         let (before, began) = (answered(), Instant::now());
         work.await;
@@ -89,13 +102,13 @@ fn start_member(name: &str, etcd: &str, lease: Duration) -> Result<Listening, St
 }
 
 /// Builds a lock name.
-pub(crate) fn name(kind: &str, number: usize) -> String {
+pub fn name(kind: &str, number: usize) -> String {
     format!("{kind}/{number}")
 }
 
 /// Returns the names of the locks that `member` manages as their root, according to the client's
 /// current view of the cluster.
-pub(crate) fn names_of(
+pub fn names_of(
     client: &Client,
     member: &str,
     kind: &'static str,
