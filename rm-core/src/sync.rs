@@ -95,6 +95,12 @@ impl<T> Mutex<T> {
         tracing::trace!(at = %core::panic::Location::caller(), "lock");
         guard
     }
+
+    /// Returns `true` if another thread holds the lock. The result is only a hint, so models ignore
+    /// it.
+    pub(crate) fn is_busy(&self) -> bool {
+        !IS_MODELLED && matches!(self.0.try_lock(), Err(std::sync::TryLockError::WouldBlock))
+    }
 }
 
 /// A cell whose users enforce their own aliasing rules. Under loom, every access is tracked.

@@ -1,21 +1,28 @@
-//! Tests that the server runs only as many worker threads as it has work for.
+//! Tests of the background threads. The server runs only as many workers as it has work for, and a
+//! stalled thread costs no lease.
 //!
 //! All nodes in a process share the workers, so these tests have their own binary and run one at a
-//! time. With a single CPU there is only one worker, and the tests pass trivially.
+//! time. With a single CPU there is only one worker, and the first two tests pass trivially.
 
 #![cfg(target_os = "linux")]
 
 use std::fs;
 use std::ops::Range;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::pin::pin;
+use std::sync::{Arc, mpsc};
+use std::task::{Context, Wake, Waker};
+use std::time::{Duration, Instant};
 
+use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use rm_net::Client;
-use rm_test_support::net::Cluster;
-use tokio::sync::Mutex;
+use rm_rwlock::OwnedWriteGuard;
+use rm_test_support::net::{Cluster, until, within};
+use tokio::sync::{Mutex, Notify};
 
 const LEASE: Duration = Duration::from_secs(60);
+const SHORT_LEASE: Duration = Duration::from_secs(4);
 
 static TURN: Mutex<()> = Mutex::const_new(());
 
@@ -116,4 +123,73 @@ async fn many_clients_are_served_by_several_workers() {
         }
     }
     panic!("too few active workers; ticks per worker: {used:?}");
+}
+
+/// A waker that blocks the thread that calls it, as an expensive message would.
+struct Stall {
+    entered: Notify,
+    resume: std::sync::Mutex<mpsc::Receiver<()>>,
+}
+
+impl Wake for Stall {
+    fn wake(self: Arc<Self>) {
+        self.entered.notify_one();
+        let _ = self.resume.lock().expect("not poisoned").recv();
+    }
+}
+
+/// Blocks the thread that completes `future` after `trigger`, and checks that the lease of `guard`
+/// is renewed meanwhile.
+async fn assert_renewed_during_stall(
+    guard: &OwnedWriteGuard,
+    future: impl Future,
+    trigger: impl Future<Output = ()>,
+) {
+    let (_resume, resume) = mpsc::channel();
+    let stall = Arc::new(Stall {
+        entered: Notify::new(),
+        resume: resume.into(),
+    });
+    let (mut future, waker) = (pin!(future), Waker::from(Arc::clone(&stall)));
+    assert!(
+        future
+            .as_mut()
+            .poll(&mut Context::from_waker(&waker))
+            .is_pending()
+    );
+    within("the stall", trigger).await;
+    within("the stall", stall.entered.notified()).await;
+    let deadline = || Instant::now() + guard.valid_for().expect("the lease is valid");
+    let first = deadline();
+    until("the lease is renewed", || {
+        deadline() > first + SHORT_LEASE / 8
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn server_answers_renewals_while_the_session_is_stalled() {
+    let _turn = TURN.lock().await;
+    let cluster = Cluster::new(SHORT_LEASE).await;
+    let client = cluster.client("a").await;
+    let guard = client.rw_lock("held").write_owned().await.expect("free");
+    let passed = client.rw_lock("passed").write_owned().await.expect("free");
+    let request = cluster.server.rw_lock("passed").write_owned().into_future();
+    assert_renewed_during_stall(&guard, request, async { drop(passed) }).await;
+}
+
+#[tokio::test]
+async fn client_renews_while_its_thread_is_stalled() {
+    let _turn = TURN.lock().await;
+    let cluster = Cluster::new(SHORT_LEASE).await;
+    let client = Client::builder().endpoint(&cluster.endpoint);
+    let client = client
+        .read_on_runtime(false)
+        .connect()
+        .await
+        .expect("connected");
+    let guard = client.rw_lock("held").write_owned().await.expect("free");
+    let mut request = pin!(cluster.server.rw_lock("held").write_owned().into_future());
+    let recall = async { assert!(request.as_mut().now_or_never().is_none()) };
+    assert_renewed_during_stall(&guard, guard.wanted(), recall).await;
 }

@@ -94,6 +94,12 @@ impl SessionEffects {
         self.list.drain(..)
     }
 
+    /// Moves all effects of `later` to the end of this list.
+    #[doc(hidden)]
+    pub fn append(&mut self, later: &mut Self) {
+        self.list.append(&mut later.list);
+    }
+
     pub(super) fn deliver(&mut self, items: Vec<Item>) {
         self.list
             .extend(items.into_iter().map(SessionEffect::Deliver));

@@ -122,6 +122,7 @@ mod debtor;
 mod effect;
 mod either;
 mod link;
+mod priority;
 mod registry;
 mod saved;
 mod shared_reader;

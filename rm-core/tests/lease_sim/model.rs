@@ -107,6 +107,8 @@ pub(crate) struct Pipe {
     cut: bool,
     /// Whether packets are never delayed by seconds.
     pub(crate) is_prompt: bool,
+    /// Whether renewals and their answers may overtake earlier packets.
+    pub(crate) overtakes: bool,
     /// The time before which no packet is delivered.
     stalled_until: u64,
     /// The time at which the reader notices that the connection has ended.
@@ -123,9 +125,16 @@ impl Pipe {
         } else {
             random.below(50) * MS
         };
-        let last = self.packets.back().map_or(0, |&(at, _)| at);
+        let mut place = self.packets.len();
+        if self.overtakes && body.is_renewal() {
+            let earlier = self.packets.iter().rev();
+            place -= earlier
+                .take_while(|(_, it)| it.yields_to_renewals())
+                .count();
+        }
+        let last = place.checked_sub(1).map_or(0, |last| self.packets[last].0);
         let at = (now + delay).max(last).max(self.stalled_until);
-        self.packets.push_back((at, body));
+        self.packets.insert(place, (at, body));
     }
 
     /// Drops all queued and future packets.

@@ -18,6 +18,8 @@ pub(crate) struct Options {
     pub(crate) restarts: bool,
     /// Whether a hello carries the first renewal and messages. Some creditors ignore them.
     pub(crate) early_data: bool,
+    /// Whether renewals and their answers may overtake earlier packets.
+    pub(crate) overtakes: bool,
 }
 
 impl World {
@@ -43,6 +45,9 @@ impl World {
         let is_prompt = self.options.idles && self.faults == Faults::None;
         let mut connection = Connection::default();
         (connection.up.is_prompt, connection.down.is_prompt) = (is_prompt, is_prompt);
+        for pipe in [&mut connection.up, &mut connection.down] {
+            pipe.overtakes = self.options.overtakes;
+        }
         connection
     }
 

@@ -67,6 +67,16 @@ fn early_data_keeps_leases_safe_and_items_in_order() {
 }
 
 #[test]
+fn renewals_may_overtake_messages() {
+    let options = Options {
+        overtakes: true,
+        idles: true,
+        ..Options::default()
+    };
+    assert!(runs(Faults::All, options).any(|world| world.idle_renewals > 0));
+}
+
+#[test]
 fn saved_session_continues_without_losing_items() {
     let options = Options {
         restarts: true,

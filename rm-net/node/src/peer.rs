@@ -12,8 +12,8 @@
 //! a broken connection are resent over the next one.
 //!
 //! **Locks.** `queue` may take the session lock while a resource lock is held. The session lock may
-//! also be taken while the output lock is held. A resource lock is never taken while either of
-//! those is held, and no lock is held across `.await`.
+//! also be taken while the output or inbox lock is held. A resource lock is never taken while any
+//! of those is held, and no lock is held across `.await`.
 //!
 //! **Ordering.** Only the session's own task delivers its messages and events, except that a
 //! [`direct_reader`] may deliver messages while that task waits. As a result, nothing is delivered
@@ -21,7 +21,7 @@
 //! the next. To end a session, other tasks ask the session's task ([`Peer::supersede`]).
 //!
 //! **Fairness.** If a peer sends continuously, the task yields to timers and other tasks after a
-//! bounded number of reads.
+//! bounded number of reads or a bounded time. [Renewals](renewals) do not depend on the task.
 //!
 //! **Bounds.** The session's window limits the data queued for a peer that is disconnected or not
 //! reading, and queued messages are merged. If the window still overflows, the session ends and its
@@ -54,8 +54,10 @@ pub(crate) mod connection;
 pub(crate) mod connection_limiter;
 pub(crate) mod direct_reader;
 mod ending;
+mod inbox;
 pub(crate) mod node_state;
 mod reading;
+mod renewals;
 mod request_pattern;
 pub(crate) mod role;
 pub(crate) mod self_connections;
@@ -90,6 +92,25 @@ struct SessionState {
     unanswered_since: Option<Time>,
     /// Whether any messages were still unacknowledged when this side sent its `Bye` packet.
     is_bye_early: bool,
+    /// The time of the last renewal or answer that arrived. `None` if the debtor last asked for an
+    /// idle lease.
+    renewed_at: Option<Time>,
+    /// The effects of the renewals that were served ahead. They precede those of the next input.
+    deferred: SessionEffects,
+}
+
+impl SessionState {
+    fn on_packet(&mut self, now: Time, body: Body, fx: &mut SessionEffects) {
+        if body.is_renewal() {
+            self.renewed_at = Some(now);
+        } else if matches!(body, Body::RenewIdle { .. }) {
+            self.renewed_at = None;
+        }
+        self.session.on_packet(now, body, fx);
+        if self.session.in_flight() == 0 {
+            self.unanswered_since = None;
+        }
+    }
 }
 
 /// The connection that a session uses next.
@@ -168,6 +189,8 @@ impl Peer {
                 connection: 0,
                 unanswered_since: None,
                 is_bye_early: false,
+                renewed_at: Some(read_lease_clock()),
+                deferred: SessionEffects::new(),
             }),
             connection: RwLock::default(),
             direct: node_state
@@ -270,7 +293,7 @@ impl Peer {
     fn on_tick(&self, handler: &mut dyn Handler) {
         let mut fx = SessionEffects::new();
         let now = read_lease_clock();
-        self.input(|state| state.session.on_tick(now, &mut fx));
+        self.input(&mut fx, |state, fx| state.session.on_tick(now, fx));
         tell(handler)(now, &mut fx);
         self.flush();
     }
@@ -291,8 +314,8 @@ impl Peer {
         input: impl FnOnce(&mut Session, Time, &mut SessionEffects),
     ) {
         let mut fx = SessionEffects::new();
-        self.input(|state| {
-            input(&mut state.session, read_lease_clock(), &mut fx);
+        self.input(&mut fx, |state, fx| {
+            input(&mut state.session, read_lease_clock(), fx);
         });
         on_effects(read_lease_clock(), &mut fx);
         self.flush();
@@ -301,9 +324,14 @@ impl Peer {
         }
     }
 
-    fn input(&self, f: impl FnOnce(&mut SessionState)) {
+    fn input(
+        &self,
+        fx: &mut SessionEffects,
+        f: impl FnOnce(&mut SessionState, &mut SessionEffects),
+    ) {
         let mut state = self.state();
-        f(&mut state);
+        fx.append(&mut state.deferred);
+        f(&mut state, fx);
         // End the lease before any thread can write the final packet, because that packet allows
         // the creditor to lend the credit again.
         if state.session.is_terminated()
@@ -319,18 +347,30 @@ impl Peer {
     /// all credit borrowed over this session.
     pub(crate) fn extend_lease(&self, deadline: Time) -> Extended {
         if let Some(lease) = self.lease.get() {
-            // The deadline moves back when an ordinary lease replaces an idle lease.
-            lease.shorten(deadline);
-            return if lease.extend(deadline) {
-                Extended::Further
-            } else {
-                Extended::TooLate
-            };
+            // The session may have a later deadline by now.
+            return self.update_lease(lease);
         }
         let lease = self
             .lease
             .get_or_init(|| Arc::new(LeaseDeadline::until(deadline)));
         Extended::First(Arc::clone(lease))
+    }
+
+    /// Copies the session's current deadline to its `lease`.
+    fn update_lease(&self, lease: &LeaseDeadline) -> Extended {
+        // Hold the lock, so that an earlier deadline cannot replace a later one.
+        let state = self.state();
+        let deadline = match &state.session {
+            Session::Debtor(session) => session.deadline(),
+            Session::Creditor(_) => None,
+        };
+        // The deadline moves back when an ordinary lease replaces an idle lease.
+        deadline.inspect(|&deadline| lease.shorten(deadline));
+        if deadline.is_some_and(|deadline| lease.extend(deadline)) {
+            Extended::Further
+        } else {
+            Extended::TooLate
+        }
     }
 
     pub(crate) fn lease(&self) -> Option<&Arc<LeaseDeadline>> {

@@ -21,6 +21,11 @@ impl<T: ResourceType> Resource<T> {
         inner.seen = seen;
     }
 
+    /// Returns `true` if another thread is processing an input for the resource.
+    pub(in crate::runtime) fn is_busy(&self) -> bool {
+        self.inner.is_busy()
+    }
+
     /// Inspects the resource for the eviction sweep. This does not count as a use of the resource.
     pub(in crate::runtime) fn visit<R>(
         &self,

@@ -297,6 +297,11 @@ impl<T: ResourceType> Table<T> {
         // A count of 1 means that only the shard refers to the resource. We hold the shard's lock,
         // so no other thread can reach it.
         let is_free = Arc::strong_count(resource) == 1;
+        if !is_free && resource.is_busy() {
+            // The input may be expensive, and waiting for it would block the whole shard.
+            round.is_busy = true;
+            return EvictionVerdict::Stay;
+        }
         if let Some(verdict) = resource.compact_verdict(round, is_free) {
             return verdict;
         }

@@ -67,6 +67,12 @@ impl DebtorSession {
         }
     }
 
+    /// Schedules a renewal if one is due, without running the session's other timers.
+    #[doc(hidden)]
+    pub fn renew_if_due(&mut self, now: Time) {
+        self.mark_renewal(now);
+    }
+
     pub(super) fn on_renew_ack(
         &mut self,
         now: Time,

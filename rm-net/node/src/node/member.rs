@@ -40,6 +40,7 @@ use crate::data_dir::MemberDir;
 use crate::error::InspectError;
 use crate::etcd::{Departure, EtcdHandle, State};
 use crate::server::{NoServer, Server, ServerLimits, TreePosition, non_membership_reason};
+use crate::sys::executor::spawn_urgent;
 use crate::upstream::cluster_sessions::ClusterSessions;
 
 mod last_member;
@@ -155,7 +156,25 @@ impl ClusterMember {
         // Use a separate task, so that adopting a large view does not delay promises.
         let executor = &self.cluster.context().executor;
         executor.spawn(Arc::clone(&self).forward_traffic());
+        spawn_urgent(Arc::clone(&self).extend_membership());
         tokio::join!(recorded, self.follow_coordinator());
+    }
+
+    /// Lets the server renew leases for as long as the coordinator confirms the membership, even
+    /// while [`follow`](Self::follow) is busy with a view. This is an urgent task.
+    async fn extend_membership(self: Arc<Self>) {
+        let (mut states, stopping) = (self.states.clone(), &self.cluster.context().stopping);
+        while let Some(Ok(())) = stopping.run_until_cancelled(states.changed()).await {
+            let (reg, until) = {
+                let state = states.borrow_and_update();
+                (state.reg, state.good_until.unwrap_or(Time::ZERO))
+            };
+            if *self.recording.borrow() != Recording::Pending
+                && let Some(lender) = self.registration().filter(|it| Some(it.me.reg) == reg)
+            {
+                lender.server.renew_until(until);
+            }
+        }
     }
 
     /// Passes the coordinator's messages to the lender until the member is asked to stop.

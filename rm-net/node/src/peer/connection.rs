@@ -6,17 +6,19 @@
 
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::BytesMut;
 use rm_core::access::Identity;
 use rm_core::session::packet::{Hello, Packet};
+use rm_process::Unpoisoned as _;
 use rm_wire::frame::PacketCodec;
 use tokio::sync::Notify;
 use tokio_util::codec::Encoder as _;
 
 use crate::peer::connection_limiter::ConnectionPermit;
+use crate::peer::inbox::Inbox;
 use crate::peer::self_connections::{MadeConnection, SelfConnections};
 use crate::transport::Stream;
 
@@ -99,6 +101,7 @@ pub(crate) struct Connection {
     /// The connection's number within its session, starting at 1.
     pub(crate) number: u64,
     pub(crate) stream: Stream,
+    inbox: Mutex<Inbox>,
     pub(crate) output: Mutex<WriteBuffer>,
     /// Set by a thread that wants to write. Whichever thread unlocks `output` then writes again.
     pub(super) has_output: AtomicBool,
@@ -109,9 +112,10 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    pub(crate) fn new(
+    pub(super) fn new(
         number: u64,
         stream: Stream,
+        inbox: Inbox,
         (room, call): (Option<ConnectionPermit>, Option<MadeConnection>),
     ) -> Self {
         let mut codec = PacketCodec::new();
@@ -120,6 +124,7 @@ impl Connection {
             _call: call,
             number,
             stream,
+            inbox: Mutex::new(inbox),
             output: Mutex::new(WriteBuffer {
                 codec,
                 bytes: BytesMut::new(),
@@ -129,6 +134,10 @@ impl Connection {
             work: Notify::new(),
             _room: room,
         }
+    }
+
+    pub(super) fn inbox(&self) -> MutexGuard<'_, Inbox> {
+        self.inbox.lock().unpoisoned()
     }
 
     /// Shuts down reading and writing.

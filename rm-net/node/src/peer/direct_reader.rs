@@ -35,8 +35,9 @@ use rm_process::{Process, Unpoisoned as _};
 use tokio::runtime::{Handle, Id};
 
 use super::connection::Connection;
+use super::inbox::InputFailure;
 use super::node_state::{DirectReads, SharedNodeState};
-use super::reading::{InputFailure, Reading};
+use super::reading::Reading;
 use super::request_pattern::RequestPattern;
 use super::{Handler, Peer, ProtocolResult};
 use crate::sys::clock::read_lease_clock;

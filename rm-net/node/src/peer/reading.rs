@@ -1,24 +1,21 @@
 //! Reads a connection's packets and feeds them to the session.
 
-use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bytes::BytesMut;
 use rm_core::session::packet::{Body, EarlyData, Packet};
 use rm_core::session::{EndReason, Session, SessionEffect, SessionEffects};
 use rm_core::time::Time;
-use rm_wire::frame::PacketCodec;
-use tokio_util::codec::Decoder as _;
 
 use super::connection::Connection;
+use super::inbox::InputFailure;
 use super::{Handler, Peer, ProtocolResult, tell};
 use crate::sys::busy_poll;
 use crate::sys::clock::read_lease_clock;
 
-/// Maximum number of bytes per read.
-pub(super) const READ_BYTES: usize = 64 << 10;
+/// How long a session may process packets before it yields to other tasks.
+pub(super) const TIME_SLICE: Duration = Duration::from_millis(5);
 
 /// How long a creditor may take to acknowledge a message or to answer a renewal.
 const ANSWER_TIME: Duration = Duration::from_millis(500);
@@ -26,36 +23,20 @@ const ANSWER_TIME: Duration = Duration::from_millis(500);
 /// The read state of a connection. The session's task owns it, and lends it to the direct reader.
 pub(super) struct Reading {
     pub(super) connection: Arc<Connection>,
-    codec: PacketCodec,
-    input: BytesMut,
-    /// The next packet, if it waits for a cluster view or for the session's task.
-    pub(super) held: Option<Box<Packet>>,
-    /// Effects that the direct reader has left to the session's task. They precede `held`.
+    /// The epoch of the cluster view that the next packet waits for, if any.
+    pub(super) awaited_view: Option<u32>,
+    /// Effects that the direct reader has left to the session's task. They precede the next packet.
     pub(super) deferred: Option<Box<SessionEffects>>,
     pub(super) failure: Option<InputFailure>,
     /// The time at which the session's task next runs its timers.
     pub(super) wakes_at: Time,
 }
 
-/// The reason why a connection cannot be read any further.
-pub(super) enum InputFailure {
-    Closed,
-    Broken(io::Error),
-    /// The peer violated the protocol.
-    Offense(String),
-}
-
 impl Reading {
-    pub(super) fn new(
-        connection: Arc<Connection>,
-        codec: PacketCodec,
-        input: BytesMut,
-    ) -> Box<Self> {
+    pub(super) fn new(connection: Arc<Connection>) -> Box<Self> {
         Box::new(Self {
             connection,
-            codec,
-            input,
-            held: None,
+            awaited_view: None,
             deferred: None,
             failure: None,
             wakes_at: Time::MAX,
@@ -64,22 +45,16 @@ impl Reading {
 
     /// Returns `true` if earlier input must be handled before the socket is read again.
     pub(super) const fn is_paused(&self) -> bool {
-        self.held.is_some() || self.deferred.is_some() || self.failure.is_some()
+        self.awaited_view.is_some() || self.deferred.is_some() || self.failure.is_some()
     }
 
     /// Reads from the socket without blocking. Returns `true` if any data has arrived.
     pub(super) fn fill(&mut self) -> bool {
-        match self
-            .connection
-            .stream
-            .try_read_buf(&mut self.input, READ_BYTES)
-        {
-            Ok(0) => self.failure = Some(InputFailure::Closed),
-            Ok(_) => return true,
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-            Err(error) => self.failure = Some(InputFailure::Broken(error)),
-        }
-        false
+        let filled = self.connection.inbox().fill(&self.connection.stream);
+        filled.unwrap_or_else(|failure| {
+            self.failure = Some(failure);
+            false
+        })
     }
 }
 
@@ -116,7 +91,7 @@ impl Peer {
         }
     }
 
-    /// Processes all received packets. The caller must write the responses.
+    /// Processes the received packets for one time slice. The caller must write the responses.
     ///
     /// Processing stops at a packet that the handler does not accept, or that belongs to a cluster
     /// view that this node has not adopted yet.
@@ -125,43 +100,37 @@ impl Peer {
         reading: &mut Reading,
         handler: &mut dyn Handler,
     ) -> ProtocolResult {
-        let Reading {
-            connection,
-            codec,
-            input,
-            held,
-            ..
-        } = reading;
+        let (connection, awaited_view) = (&reading.connection, &mut reading.awaited_view);
+        let (socket, mut started) = (connection.stream.socket(), None);
+        *awaited_view = None;
         // Relaxed: see `flush`.
         self.is_reading.store(true, Ordering::Relaxed);
         let mut fx = SessionEffects::new();
         let mut conduct = Ok(());
         loop {
-            let next = match held.take() {
-                Some(packet) => Ok(Some(*packet)),
-                None => codec.decode(input),
-            };
-            let packet = match next {
-                Ok(Some(packet)) => packet,
-                Ok(None) => break,
-                Err(error) => {
-                    conduct = Err(error.to_string());
-                    break;
+            let mut inbox = connection.inbox();
+            let mut now = Time::ZERO;
+            let next = inbox.next_if(|packet| {
+                now = read_lease_clock();
+                let needs_view = self.node_state.has_to_adopt(packet.epoch)
+                    && !is_before_views(packet, self.is_creditor());
+                *awaited_view = needs_view.then_some(packet.epoch);
+                let has_time = now.since(*started.get_or_insert(now)) <= TIME_SLICE;
+                !needs_view && has_time && handler.accepts(packet)
+            });
+            let Some(packet) = next else {
+                if !inbox.is_empty() {
+                    socket.note_input();
                 }
-            };
-            let needs_view = self.node_state.has_to_adopt(packet.epoch)
-                && !is_before_views(&packet, self.is_creditor());
-            if needs_view || !handler.accepts(&packet) {
-                *held = Some(Box::new(packet));
                 break;
-            }
-            let now = read_lease_clock();
+            };
             // Servers of earlier releases send no wall-clock time, and their timestamp may be old.
             if packet.wall_nanos != 0 && !self.is_creditor() {
                 self.node_state.follow(packet.stamp);
             }
             handler.on_head(now, &packet);
             if is_out_of_band(&packet.body) {
+                drop(inbox);
                 conduct = handler.on_out_of_band(packet.body).and(conduct);
                 continue;
             }
@@ -169,12 +138,7 @@ impl Peer {
                 busy_poll::note_messages(connection, items.len());
             }
             self.note_batch(&packet.body);
-            self.input(|state| {
-                state.session.on_packet(now, packet.body, &mut fx);
-                if state.session.in_flight() == 0 {
-                    state.unanswered_since = None;
-                }
-            });
+            self.input(&mut fx, |state, fx| state.on_packet(now, packet.body, fx));
             let stands = |effect: &_| {
                 matches!(
                     effect,
@@ -182,8 +146,9 @@ impl Peer {
                 )
             };
             if fx.as_slice().iter().any(stands) {
-                codec.on_session();
+                inbox.codec.on_session();
             }
+            drop(inbox);
             if !fx.is_empty() {
                 conduct = handler.on_effects(now, &mut fx).and(conduct);
             }

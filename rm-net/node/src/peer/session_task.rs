@@ -17,7 +17,8 @@ use rm_core::session::{EndReason, SessionEffects};
 use rm_core::time::Time;
 use rm_process::Unpoisoned as _;
 
-use super::reading::{InputFailure, READ_BYTES, Reading};
+use super::inbox::{Inbox, InputFailure, READ_BYTES};
+use super::reading::{Reading, TIME_SLICE};
 use super::timer::Alarm;
 use super::{Handler, NextConnection, Peer, tell};
 use crate::peer::connection::{Connection, PendingConnection};
@@ -45,9 +46,6 @@ const NAP: Duration = Duration::from_millis(250);
 /// Number of consecutive reads after which the task yields to timers and other tasks, no matter how
 /// much the peer sends.
 const READS_IN_A_ROW: u32 = 16;
-
-/// If the input of one read takes this long to process, the task yields before it reads again.
-const SLOW_INPUT: Duration = Duration::from_millis(10);
 
 /// The reason why a session stopped using a connection.
 enum Close {
@@ -137,10 +135,11 @@ impl Peer {
         // Discard the out-of-band packets of the previous connection. The queries that they belong
         // to have timed out or soon will.
         self.aside().clear();
-        let connection = Arc::new(Connection::new(number, stream, (room, call)));
+        let inbox = Inbox::new(codec, input);
+        let connection = Arc::new(Connection::new(number, stream, inbox, (room, call)));
         let place = self.connection.write();
         *place.unpoisoned() = Some(Arc::clone(&connection));
-        Reading::new(connection, codec, input)
+        Reading::new(connection)
     }
 
     /// Resumes the session over the offered connection, if there is one and the session can be
@@ -149,9 +148,9 @@ impl Peer {
         let pending = self.take_pending()?;
         let mut fx = SessionEffects::new();
         let mut resumed = Ok(());
-        self.input(|state| {
+        self.input(&mut fx, |state, fx| {
             let hello = pending.hello.as_ref();
-            resumed = state.session.resume(read_lease_clock(), hello, &mut fx);
+            resumed = state.session.resume(read_lease_clock(), hello, fx);
             if resumed.is_ok() {
                 // Increment the connection number under the same lock, so that the response is not
                 // sent over the previous connection.
@@ -179,8 +178,10 @@ impl Peer {
         let connection = Arc::clone(&reading.connection);
         let writer = Arc::clone(self).run_writer(Arc::clone(&connection));
         let mut writer = AbortOnDrop::new(tokio::spawn(writer));
+        let renewals = self.watch_renewals(&connection);
         handler.on_connection();
         let close = self.converse(reading, &mut writer, handler).await;
+        drop(renewals);
         self.direct.iter().for_each(|direct| direct.stop());
         match close {
             Close::Replaced(later) => {
@@ -239,9 +240,10 @@ impl Peer {
                 return close;
             }
             if connection.stream.socket().may_have_input()
-                && read_lease_clock().since(started) > SLOW_INPUT
+                && read_lease_clock().since(started) > TIME_SLICE
             {
                 reads = READS_IN_A_ROW;
+                self.catch_up(&connection);
             }
             if std::mem::take(&mut is_tick_due) || reads == READS_IN_A_ROW {
                 self.on_tick(handler);
@@ -253,7 +255,7 @@ impl Peer {
             if !self.is_open() {
                 return Close::Over;
             }
-            let (held, due) = (reading.held.as_ref().map(|it| it.epoch), self.next_wakeup());
+            let (held, due) = (reading.awaited_view, self.next_wakeup());
             reading.wakes_at = due;
             let mut place = Some(reading);
             let loan = self.direct.as_ref().map(|it| it.lend(&mut place));
@@ -268,6 +270,7 @@ impl Peer {
                 () = &mut changed => {
                     changed.set(self.changed.notified());
                     alarm.unset();
+                    is_tick_due = !self.state().deferred.is_empty();
                     Ok(false)
                 }
                 () = self.node_state.adopted(held.unwrap_or(0)), if held.is_some() => Ok(false),

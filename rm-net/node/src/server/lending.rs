@@ -109,14 +109,18 @@ impl Server {
         })
     }
 
-    /// Records that this node's membership is valid until `until`.
-    pub(crate) fn on_good_until(&self, until: Time) {
+    /// Allows lease renewals until `until`, without waiting for the lender's lock.
+    pub(crate) fn renew_until(&self, until: Time) {
         self.context.node_state.set_good_until(until);
-        // Flush the lease renewal responses that were waiting for the membership to be extended. Do
-        // this before blocking on the lender's lock.
+        // Answer the renewals that were waiting for the membership to be extended.
         for peer in self.context.peers.all() {
             peer.flush();
         }
+    }
+
+    /// Records that this node's membership is valid until `until`.
+    pub(crate) fn on_good_until(&self, until: Time) {
+        self.renew_until(until);
         if let Some(mut lender) = self.lender() {
             lender.on_good_until(self.context.now(), until);
         }

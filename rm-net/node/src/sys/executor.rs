@@ -7,9 +7,15 @@
 //! ```text
 //! rm-net     one thread for all clients in the process, and for nodes that do not listen
 //! rm-serve   one thread per CPU for nodes that listen; idle threads sleep
+//! rm-lease   one thread for the urgent tasks of both
 //! ```
 //!
-//! Both runtimes start on first use and last until the process exits. A thread that makes a request
+//! **Urgent tasks.** The lease thread renews the leases of sessions that have fallen behind, and
+//! maintains a member's registration. Its tasks never lock a resource, so no workload delays them.
+//! They pause if their executor has run no timer for [`STALL_MAX`], so that a process that hangs
+//! still loses its locks and its membership.
+//!
+//! The runtimes start on first use and last until the process exits. A thread that makes a request
 //! writes to the socket itself, so sending wakes no other thread, unless many requests are in
 //! flight or a batch of grants has just arrived. The application's runtime may also
 //! [read the answer](crate::peer::direct_reader) itself.
@@ -25,8 +31,11 @@
 //! parent, because the task's sockets and the runtime's poller are shared with the parent.
 
 use std::cell::Cell;
+use std::future::poll_fn;
 use std::num::NonZero;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, Weak, mpsc};
+use std::task::{Context, Poll};
 use std::time::Duration;
 use std::{io, panic, thread};
 
@@ -36,6 +45,7 @@ use tokio::task::JoinHandle;
 
 use crate::error::INHERITED;
 use crate::sys::busy_poll;
+use crate::sys::standby::Standby;
 use crate::sys::suspend::{SuspendWatch, Suspendable};
 
 const LOG_TARGET: &str = "rm_net::executor";
@@ -44,6 +54,16 @@ const LOG_TARGET: &str = "rm_net::executor";
 static CLIENTS: ProcessLocal<LazyExecutor> = ProcessLocal::new(LazyExecutor::default);
 /// The executor for listening nodes.
 static SERVERS: ProcessLocal<LazyExecutor> = ProcessLocal::new(LazyExecutor::default);
+/// The executor for urgent tasks.
+static LEASES: ProcessLocal<LazyExecutor> = ProcessLocal::new(LazyExecutor::default);
+
+/// The name of the client executor's thread.
+const CLIENT_THREAD: &str = "rm-net";
+
+/// How long an executor may be stalled before its urgent tasks pause.
+const STALL_MAX: Duration = Duration::from_secs(30);
+/// Interval at which a paused urgent task checks its executor.
+const STALL_CHECK: Duration = Duration::from_millis(250);
 
 thread_local! {
     /// Whether this thread is the client executor's thread.
@@ -74,7 +94,7 @@ impl Executor {
     /// Falls back to the current runtime, if any, when no thread can be started.
     pub(crate) fn for_client(threads: Threads) -> io::Result<Self> {
         match threads {
-            Threads::Own => CLIENTS.executor(start_one).or_else(|error| {
+            Threads::Own => CLIENTS.executor(start_for_clients).or_else(|error| {
                 let present = Self::present().map_err(|_| refused(&error))?;
                 tracing::warn!(target: LOG_TARGET, "no thread can be started: sessions run on the application's runtime and end with it");
                 Ok(present)
@@ -103,6 +123,13 @@ impl Executor {
                 .map_err(|error| refused(&error)),
             Threads::Present => Self::present(),
         }
+    }
+
+    /// Returns the background executor on which the caller runs, if any.
+    pub(crate) fn current_background() -> Option<Self> {
+        let current = Handle::try_current().ok()?;
+        let mut started = [&CLIENTS, &SERVERS].into_iter().flat_map(|it| it.started());
+        started.find(|executor| executor.is_on(&current))
     }
 
     /// Returns an executor for the caller's runtime.
@@ -144,6 +171,18 @@ impl Executor {
                 None => std::future::pending().await,
             }
         })
+    }
+
+    /// Spawns a task on the lease thread. The task must not block or lock a resource. Returns the
+    /// future if the system has refused to start that thread.
+    pub(crate) fn spawn_urgent<F>(&self, future: F) -> Result<JoinHandle<()>, F>
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        match LEASES.started() {
+            Some(leases) => Ok(leases.spawn(unless_stalled(Arc::clone(&self.suspend), future))),
+            None => Err(future),
+        }
     }
 
     /// Runs `f` on a thread where blocking is acceptable.
@@ -208,6 +247,31 @@ impl Executor {
     }
 }
 
+/// Spawns an urgent task of the caller's runtime. Without a lease thread, the task runs on that
+/// runtime.
+#[cfg(feature = "etcd")]
+pub(crate) fn spawn_urgent(future: impl Future<Output = ()> + Send + 'static) {
+    let spawned = match Executor::current_background() {
+        Some(executor) => executor.spawn_urgent(future),
+        None => Err(future),
+    };
+    drop(spawned.unwrap_or_else(tokio::spawn));
+}
+
+/// Runs `future`, except while the executor of `watch` has been stalled for [`STALL_MAX`].
+async fn unless_stalled(watch: Arc<SuspendWatch>, future: impl Future<Output = ()>) {
+    let mut future = pin!(future);
+    let mut poll = |cx: &mut Context<'_>| {
+        if watch.delay() >= STALL_MAX {
+            return Poll::Ready(None);
+        }
+        future.as_mut().poll(cx).map(Some)
+    };
+    while poll_fn(&mut poll).await.is_none() {
+        tokio::time::sleep(STALL_CHECK).await;
+    }
+}
+
 /// A task handle that aborts the task when dropped.
 pub(crate) struct AbortOnDrop<T>(ProcessBound<JoinHandle<T>>);
 
@@ -237,6 +301,10 @@ impl<T> Drop for AbortOnDrop<T> {
 struct LazyExecutor(Mutex<Option<Executor>>);
 
 impl LazyExecutor {
+    fn started(&self) -> Option<Executor> {
+        self.0.lock().unpoisoned().clone()
+    }
+
     fn executor(&self, start: impl FnOnce() -> io::Result<Handle>) -> io::Result<Executor> {
         let mut started = self.0.lock().unpoisoned();
         if let Some(executor) = &*started {
@@ -256,13 +324,26 @@ fn refused(error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), text)
 }
 
+fn start_for_clients() -> io::Result<Handle> {
+    let handle = start_one(CLIENT_THREAD)?;
+    start_lease_thread();
+    Ok(handle)
+}
+
+/// Starts the lease thread if the system allows it. Sessions also work without that thread.
+fn start_lease_thread() {
+    if let Err(error) = LEASES.executor(|| start_one("rm-lease")) {
+        tracing::debug!(target: LOG_TARGET, %error, "cannot start the lease thread");
+    }
+}
+
 /// Starts a single-threaded runtime, whose thread drives I/O and timers and runs all tasks.
-fn start_one() -> io::Result<Handle> {
+fn start_one(name: &'static str) -> io::Result<Handle> {
     let (tell, told) = mpsc::sync_channel(1);
     // Build the runtime on the new thread. Otherwise a failed spawn would drop it here, which
     // panics inside another runtime.
-    rm_process::spawn_thread("rm-net", move || {
-        IS_FOR_CLIENTS.set(true);
+    rm_process::spawn_thread(name, move || {
+        IS_FOR_CLIENTS.set(name == CLIENT_THREAD);
         let runtime = for_sessions(Builder::new_current_thread())
             .thread_name("rm-net-blocking")
             .build();
@@ -288,15 +369,25 @@ pub(crate) fn yield_cpu() {
 
 /// Starts a runtime with one thread per CPU, or as many threads as the system allows.
 fn start_many() -> io::Result<Handle> {
-    // Reserve one extra thread for blocking disk I/O.
-    let count = available(cpus() + 1)? - 1;
+    // Reserve one extra thread for blocking disk I/O, and if possible one for urgent tasks.
+    let mut count = available(cpus() + 2)? - 1;
+    if count > 1 {
+        count -= 1;
+        start_lease_thread();
+    }
+    let standby = Arc::new(Standby::default());
     let runtime = rm_process::with_signals_blocked(|| {
+        let standby = Arc::clone(&standby);
         for_sessions(Builder::new_multi_thread())
+            .on_thread_unpark(move || standby.on_unpark())
             .worker_threads(count)
             .thread_name("rm-serve")
             .build()
     })?;
     let handle = runtime.handle().clone();
+    if let Some(leases) = LEASES.started().filter(|_| count > 1) {
+        leases.spawn(standby.run(handle.clone()));
+    }
     // The runtime lives until the process exits.
     std::mem::forget(runtime);
     Ok(handle)

@@ -9,4 +9,5 @@ pub(crate) mod executor;
 pub(crate) mod heap;
 pub(crate) mod io_driver;
 pub(crate) mod process_identity;
+mod standby;
 pub(crate) mod suspend;

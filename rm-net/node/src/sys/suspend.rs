@@ -34,8 +34,8 @@ pub(crate) struct SuspendWatch(Mutex<Contexts>);
 #[derive(Debug, Default)]
 struct Contexts {
     all: Vec<Weak<dyn Suspendable>>,
-    /// Whether the task that compares the clocks is running.
-    is_watched: bool,
+    /// The time of the last comparison of the clocks, or `None` if their task is not running.
+    checked_at: Option<Instant>,
 }
 
 /// Readings of both clocks, taken at the same moment.
@@ -72,11 +72,18 @@ impl SuspendWatch {
             contexts.all.retain(|context| context.strong_count() > 0);
         }
         contexts.all.push(context);
-        let was_watched = std::mem::replace(&mut contexts.is_watched, true);
+        let was_watched = contexts.checked_at.is_some();
+        contexts.checked_at.get_or_insert_with(Instant::now);
         drop(contexts);
         if !was_watched {
             runtime.spawn(Arc::clone(self).run());
         }
+    }
+
+    /// Returns how long the executor has been too busy to run the detector.
+    pub(crate) fn delay(&self) -> Duration {
+        let checked_at = self.contexts().checked_at;
+        checked_at.map_or(Duration::ZERO, |at| at.elapsed().saturating_sub(INTERVAL))
     }
 
     fn contexts(&self) -> MutexGuard<'_, Contexts> {
@@ -87,11 +94,9 @@ impl SuspendWatch {
     /// new one.
     fn is_needed(&self) -> bool {
         let mut contexts = self.contexts();
-        contexts.is_watched = contexts
-            .all
-            .iter()
-            .any(|context| context.strong_count() > 0);
-        contexts.is_watched
+        let is_needed = contexts.all.iter().any(|it| it.strong_count() > 0);
+        contexts.checked_at = is_needed.then(Instant::now);
+        is_needed
     }
 
     async fn run(self: Arc<Self>) {

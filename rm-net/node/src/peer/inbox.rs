@@ -1,0 +1,157 @@
+//! The input of a connection that its session has not processed yet.
+//!
+//! Normally the inbox holds the bytes of one read. While the session is behind, the inbox also
+//! holds the packets that were read ahead in search of [renewals](super::renewals).
+
+use std::collections::VecDeque;
+use std::io;
+
+use bytes::BytesMut;
+use rm_core::session::packet::{Body, Item, Packet};
+use rm_wire::frame::PacketCodec;
+use tokio_util::codec::Decoder as _;
+
+use crate::transport::Stream;
+
+/// Maximum number of bytes per read.
+pub(super) const READ_BYTES: usize = 64 << 10;
+
+/// Maximum memory of the packets that are read ahead. Half of it suffices for all credit messages
+/// that a peer may have in flight. Deadlock probes have no flow control, so they are dropped beyond
+/// that half.
+const AHEAD_BYTES_MAX: usize = 8 << 20;
+
+/// The reason why a connection cannot be read any further.
+pub(super) enum InputFailure {
+    Closed,
+    Broken(io::Error),
+    /// The peer violated the protocol.
+    Offense(String),
+}
+
+/// The unprocessed input of one connection.
+pub(super) struct Inbox {
+    pub(super) codec: PacketCodec,
+    input: BytesMut,
+    /// The packets that precede `input`, each with its approximate memory size.
+    packets: VecDeque<(Packet, usize)>,
+    /// The total memory size of `packets`.
+    ahead_bytes: usize,
+    /// Whether `input` may contain a complete packet.
+    may_decode: bool,
+    /// The failure that follows all packets.
+    failure: Option<InputFailure>,
+    /// Whether the packet that was taken last revokes a loan. It may not be processed yet.
+    is_revoking: bool,
+}
+
+impl Inbox {
+    pub(super) const fn new(codec: PacketCodec, input: BytesMut) -> Self {
+        Self {
+            codec,
+            input,
+            packets: VecDeque::new(),
+            ahead_bytes: 0,
+            may_decode: true,
+            failure: None,
+            is_revoking: false,
+        }
+    }
+
+    /// Reads without blocking, unless earlier input remains. Returns `true` if there is input.
+    pub(super) fn fill(&mut self, stream: &Stream) -> Result<bool, InputFailure> {
+        if self.may_decode || !self.packets.is_empty() || self.read(stream) {
+            return Ok(true);
+        }
+        self.failure.take().map_or(Ok(false), Err)
+    }
+
+    /// Takes the next packet. Returns `None` if there is none, or if `accepts` rejects it.
+    pub(super) fn next_if(&mut self, accepts: impl FnOnce(&Packet) -> bool) -> Option<Packet> {
+        let (packet, bytes) = self.remove(0).or_else(|| self.decode())?;
+        if !accepts(&packet) {
+            self.ahead_bytes += bytes;
+            self.packets.push_front((packet, bytes));
+            return None;
+        }
+        self.is_revoking = packet.body.revokes();
+        Some(packet)
+    }
+
+    /// Returns `true` if no packet or failure remains until the next read.
+    pub(super) fn is_empty(&self) -> bool {
+        !self.may_decode && self.packets.is_empty() && self.failure.is_none()
+    }
+
+    /// Reads and decodes the input that has arrived, up to a limit.
+    pub(super) fn read_ahead(&mut self, stream: &Stream) {
+        for _ in 0..AHEAD_BYTES_MAX / READ_BYTES {
+            while self.ahead_bytes < AHEAD_BYTES_MAX
+                && let Some((packet, bytes)) = self.decode()
+            {
+                if self.ahead_bytes < AHEAD_BYTES_MAX / 2 || !matches!(packet.body, Body::Look(_)) {
+                    self.ahead_bytes += bytes;
+                    self.packets.push_back((packet, bytes));
+                }
+            }
+            if self.may_decode || !self.read(stream) {
+                return;
+            }
+        }
+    }
+
+    /// Takes the first renewal that was read ahead, if it may overtake all earlier packets and if
+    /// `accepts` allows it.
+    pub(super) fn renewal_if(&mut self, accepts: impl FnOnce(&Packet) -> bool) -> Option<Packet> {
+        let mut packets = self.packets.iter().map(|(packet, _)| packet).enumerate();
+        let (place, packet) = packets.find(|(_, it)| !it.body.yields_to_renewals())?;
+        if self.is_revoking || !packet.body.is_renewal() || !accepts(packet) {
+            return None;
+        }
+        self.remove(place).map(|(packet, _)| packet)
+    }
+
+    fn remove(&mut self, place: usize) -> Option<(Packet, usize)> {
+        let (packet, bytes) = self.packets.remove(place)?;
+        self.ahead_bytes -= bytes;
+        if self.packets.is_empty() {
+            self.packets.shrink_to(1);
+        }
+        Some((packet, bytes))
+    }
+
+    /// Reads from the socket without blocking. Returns `true` if any data has arrived.
+    fn read(&mut self, stream: &Stream) -> bool {
+        if self.failure.is_none() {
+            match stream.try_read_buf(&mut self.input, READ_BYTES) {
+                Ok(0) => self.failure = Some(InputFailure::Closed),
+                Ok(_) => self.may_decode = true,
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                Err(error) => self.failure = Some(InputFailure::Broken(error)),
+            }
+        }
+        self.may_decode
+    }
+
+    /// Decodes the next packet of `input`, and estimates its memory size.
+    fn decode(&mut self) -> Option<(Packet, usize)> {
+        if !self.may_decode {
+            return None;
+        }
+        let before = self.input.len();
+        let packet = self.codec.decode(&mut self.input).unwrap_or_else(|error| {
+            self.failure = Some(InputFailure::Offense(error.to_string()));
+            None
+        });
+        self.may_decode = packet.is_some();
+        let packet = packet?;
+        let items = match &packet.body {
+            Body::Data { items, .. } => items.len() * size_of::<Item>(),
+            _ => 0,
+        };
+        Some((
+            packet,
+            before - self.input.len() + size_of::<Packet>() + items,
+        ))
+    }
+}

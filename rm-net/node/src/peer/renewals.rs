@@ -1,0 +1,107 @@
+//! Lease renewals for a session that has fallen behind.
+//!
+//! The session's task normally processes renewals in order with all other packets. The task can be
+//! late for many reasons: a single expensive message, a backlog of cheap ones, a contended resource,
+//! or other tasks on its thread. None of these must cost a lease. If a session misses a renewal,
+//! the [lease thread](crate::sys::executor) therefore takes over. It sends a debtor's renewal, reads
+//! ahead, and feeds the renewals and answers that it finds to the session. All other packets stay in
+//! the [inbox](super::inbox), and the session's effects wait for the session's task.
+//!
+//! **Invariants.** This code locks no resource and calls no [`Handler`](super::Handler). A packet
+//! leaves the inbox and reaches the session under the inbox's lock, so a renewal overtakes only the
+//! packets that [allow it](rm_core::session::packet::Body::yields_to_renewals).
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use rm_core::session::lease::LEASE_MIN;
+use rm_core::session::packet::Packet;
+use rm_core::session::{Session, SessionEffects};
+use rm_core::time::Time;
+
+use super::Peer;
+use super::connection::Connection;
+use crate::sys::clock::read_lease_clock;
+use crate::sys::executor::{AbortOnDrop, Executor};
+
+/// Number of checks per lease while a session is behind.
+const CHECKS_PER_LEASE: u32 = 16;
+
+/// Number of check intervals between two renewals of a session that is not behind.
+const CHECKS_PER_RENEWAL: u32 = 4;
+
+impl Peer {
+    /// Makes the lease thread watch the session while it uses `connection`. Returns `None` if the
+    /// session does not run on a background thread.
+    pub(super) fn watch_renewals(
+        self: &Arc<Self>,
+        connection: &Arc<Connection>,
+    ) -> Option<AbortOnDrop<()>> {
+        let executor = Executor::current_background()?;
+        let watch = watch(Arc::downgrade(self), Arc::downgrade(connection));
+        executor.spawn_urgent(watch).ok().map(AbortOnDrop::new)
+    }
+
+    /// Serves the session's renewals if it has missed one. Returns the time until the next check.
+    pub(super) fn catch_up(&self, connection: &Connection) -> Duration {
+        let now = read_lease_clock();
+        let (lease, renewed_at) = {
+            let state = self.state();
+            match &state.session {
+                Session::Creditor(session) => (session.terms().length(), state.renewed_at),
+                Session::Debtor(session) => (
+                    session.welcome().map_or(LEASE_MIN, |welcome| welcome.lease),
+                    state.renewed_at.filter(|_| !session.is_idle()),
+                ),
+            }
+        };
+        let interval = lease / CHECKS_PER_LEASE;
+        let late_at = (renewed_at.unwrap_or(now)).after(interval * (CHECKS_PER_RENEWAL + 1));
+        if now >= late_at {
+            self.serve_renewals(connection);
+        }
+        // Round up, so that one wakeup serves many sessions.
+        let step = interval.as_nanos() as u64;
+        let next = (late_at.max(now).as_nanos() + 1).next_multiple_of(step);
+        Time::from_nanos(next).since(now)
+    }
+
+    fn serve_renewals(&self, connection: &Connection) {
+        let mut inbox = connection.inbox();
+        if !self.is_open() {
+            return;
+        }
+        inbox.read_ahead(&connection.stream);
+        // An answer must not extend the loans that its view has moved to another root. A renewal
+        // has the same meaning in every view.
+        let is_creditor = self.is_creditor();
+        let is_ready = |packet: &Packet| {
+            is_creditor || (self.lease().is_some() && !self.node_state.has_to_adopt(packet.epoch))
+        };
+        while let Some(packet) = inbox.renewal_if(is_ready) {
+            self.input(&mut SessionEffects::new(), |state, fx| {
+                if state.connection == connection.number && state.session.is_open() {
+                    state.on_packet(read_lease_clock(), packet.body, fx);
+                }
+                state.deferred.append(fx);
+            });
+        }
+        drop(inbox);
+        if let Some(lease) = self.lease() {
+            // If the lease has ended, the session's task finds out when it applies the effects.
+            let _ = self.update_lease(lease);
+        }
+        self.as_debtor(|session| session.renew_if_due(read_lease_clock()));
+        self.write_now();
+        connection.stream.socket().note_input();
+        self.changed.notify_one();
+    }
+}
+
+/// Checks a session until its connection is gone.
+async fn watch(peer: Weak<Peer>, connection: Weak<Connection>) {
+    let check = || Some(peer.upgrade()?.catch_up(&*connection.upgrade()?));
+    while let Some(pause) = check() {
+        tokio::time::sleep(pause).await;
+    }
+}
