@@ -65,19 +65,19 @@ impl From<Time> for Clocks {
 pub struct HybridClock {
     highest: Stamp,
     /// `None` until the clock has started.
-    last: Option<Reading>,
+    last: Option<Anchor>,
 }
 
 /// The service time at one moment. All fields are in nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-struct Reading {
+struct Anchor {
     time: u64,
     monotonic: u64,
     /// Maximum forward step of the wall clock that the time follows.
     step_max: u64,
 }
 
-impl Reading {
+impl Anchor {
     fn first(time: u64, now: Clocks, step_max: Duration) -> Self {
         Self {
             time,
@@ -110,8 +110,8 @@ impl HybridClock {
         self.highest
     }
 
-    fn read(&mut self, now: Clocks) -> &mut Reading {
-        let first = || Reading::first(now.wall.as_nanos(), now, STAMP_AHEAD_MAX);
+    fn read(&mut self, now: Clocks) -> &mut Anchor {
+        let first = || Anchor::first(now.wall.as_nanos(), now, STAMP_AHEAD_MAX);
         let last = self.last.get_or_insert_with(first);
         last.advance(now);
         last
@@ -125,7 +125,7 @@ impl HybridClock {
     /// Adopts the highest timestamp of a peer. Calls `now` only if the time may have to advance.
     pub fn adopt(&mut self, other: Stamp, now: impl FnOnce() -> Clocks) {
         self.observe(other);
-        let lags = |last: Reading| other.0.saturating_sub(last.time) > RESOLUTION;
+        let lags = |last: Anchor| other.0.saturating_sub(last.time) > RESOLUTION;
         if self.last.is_some_and(lags) {
             self.follow(other, now());
         }
@@ -134,7 +134,7 @@ impl HybridClock {
     /// Adopts the current time of a creditor. Starts the clock at that time if necessary.
     pub fn follow(&mut self, time: Stamp, now: Clocks) {
         self.observe(time);
-        let first = || Reading::first(time.0, now, DEBTOR_STEP_MAX);
+        let first = || Anchor::first(time.0, now, DEBTOR_STEP_MAX);
         self.last.get_or_insert_with(first);
         let last = self.read(now);
         last.time = last.time.max(time.0);

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use rm_process::Unpoisoned as _;
 use rustix::io::Errno;
 
-use crate::block::{Routine, StatusBlock, tell};
+use crate::block::{Routine, StatusBlock, apply_notice};
 use crate::outstanding::{Outstanding, is_adoption};
 use crate::packet::{Code, Notice, Request};
 use crate::socket::{self, EINPROG, STILL_PENDING};
