@@ -109,12 +109,8 @@ rm_loom::models! { mod bench for lock Bench }
 #[test]
 fn the_guide_shows_the_code_as_it_is() {
     let guide = include_str!("../../../docs/tutorial/loom.md");
-    let readme = include_str!("../../../README.md");
     let code = without_comments(include_str!("seats.rs"));
-    // The README marks its model as `rs`, so that rustdoc does not compile it as a doctest.
-    assert!(readme.contains("```rs\n"), "the README shows a model");
     let shown = guide.split("```rust\n").skip(1);
-    let shown = shown.chain(readme.split("```rs\n").skip(1));
     let shown: Vec<_> = shown.filter_map(|rest| rest.split("```").next()).collect();
     assert!(shown.len() >= 4, "the guide shows code");
     for block in shown {

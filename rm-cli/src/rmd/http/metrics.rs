@@ -210,7 +210,7 @@ pub(crate) const ALL: [ServerMetric; 42] = [
     gauge_of(
         "rmd_clock_seconds",
         "seconds",
-        "the server's wall clock, as Unix time; it affects only the order of requests",
+        "the server's wall clock, as Unix time",
     ),
     gauge_of(
         "rmd_clock_counts_suspend",
