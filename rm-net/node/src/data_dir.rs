@@ -22,12 +22,12 @@
 mod borrowers;
 mod counters;
 mod directory;
-pub(crate) mod handover;
 mod inheritance;
 mod ledgers;
 mod loan_notes;
 mod membership;
 mod monitor;
+pub(crate) mod relay_restart;
 pub(crate) mod state_file;
 
 use std::collections::BTreeSet;

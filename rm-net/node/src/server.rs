@@ -23,7 +23,7 @@ pub(crate) use self::refusals::RefusalLog;
 use self::refusals::RefusedCallers;
 use self::semaphores::SemaphoreWatch;
 use crate::context::NodeContext;
-use crate::data_dir::handover::SavedPeer;
+use crate::data_dir::relay_restart::SavedPeer;
 use crate::data_dir::{DirectoryPast, LoanNotes, Store};
 use crate::peer::Peer;
 use crate::peer::connection::PendingConnection;

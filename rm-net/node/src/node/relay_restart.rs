@@ -19,7 +19,7 @@ use rm_core::view::RootId;
 
 use super::Node;
 use crate::context::NodeContext;
-use crate::data_dir::handover::{Handover, SavedPeer, path_for};
+use crate::data_dir::relay_restart::{Handover, SavedPeer, path_for};
 use crate::peer::{Extended, Peer, WINDOW};
 use crate::server::Server;
 use crate::sys::clock::read_lease_clock;

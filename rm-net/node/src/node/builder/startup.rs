@@ -16,7 +16,7 @@ use crate::context::first_loans::FirstLoans;
 use crate::context::{NodeContext, maintenance};
 #[cfg(feature = "etcd")]
 use crate::data_dir::MemberDir;
-use crate::data_dir::handover::Handover;
+use crate::data_dir::relay_restart::Handover;
 use crate::data_dir::{DataDirMonitor, DirectoryPast, Store, record_name};
 use crate::error::StartError;
 #[cfg(feature = "etcd")]
