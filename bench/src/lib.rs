@@ -5,6 +5,8 @@
 //! services is a separate package, in `peers`.
 
 pub mod baseline;
+#[cfg(feature = "network")]
+pub mod client;
 pub mod delay;
 pub mod profile;
 #[cfg(feature = "network")]

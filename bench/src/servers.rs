@@ -54,8 +54,8 @@ impl Servers {
     pub async fn client(&self, name: &str) -> Result<Client, String> {
         let began = Instant::now();
         loop {
-            let client = Client::builder().name(name);
-            let client = client.endpoint(self.address()).connect().await;
+            let client = crate::client::builder(self.address());
+            let client = client.name(name).connect().await;
             if let Ok(client) = &client {
                 while began.elapsed() < TIMEOUT {
                     let view = client.domain().view();

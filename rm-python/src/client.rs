@@ -57,7 +57,9 @@ impl PyClient {
             endpoint.parse::<Address>().map_err(invalid)?;
         }
         let connect_timeout = arguments::duration("connect_timeout", connect_timeout)?;
-        let mut builder = Client::builder().reclaim_on_exit(reclaim_on_exit);
+        // This lets a blocked thread read its own answer. Python's threads have no tokio runtime.
+        let builder = Client::builder().read_on_runtime(true);
+        let mut builder = builder.reclaim_on_exit(reclaim_on_exit);
         if let Some(name) = name {
             BadName::check(name.as_bytes()).map_err(|why| invalid(ConnectError::from(why)))?;
             builder = builder.name(name);

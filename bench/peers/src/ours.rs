@@ -21,8 +21,7 @@ pub(crate) enum Guard<'l> {
 
 impl Ours {
     pub(crate) async fn connect(address: &str) -> Result<Self, String> {
-        let client = Client::connect(address).await.map_err(failed("rmd"))?;
-        Ok(Self { client })
+        Self::of(Client::builder().endpoint(address)).await
     }
 
     /// Connects a client that runs on the caller's runtime, as the Redis and PostgreSQL clients do.
@@ -31,7 +30,8 @@ impl Ours {
     }
 
     pub(crate) async fn of(builder: ClientBuilder) -> Result<Self, String> {
-        let client = builder.connect().await.map_err(failed("rmd"))?;
+        let connecting = builder.read_on_runtime(true).connect();
+        let client = connecting.await.map_err(failed("rmd"))?;
         Ok(Self { client })
     }
 }

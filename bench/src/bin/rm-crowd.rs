@@ -275,6 +275,7 @@ where
 async fn run_clients(endpoint: &str, count: usize, lease: Duration) {
     let connected = connect_all(count, lease, |number| {
         let builder = Client::builder()
+            .read_on_runtime(true)
             .name(format!("client-{number}"))
             .endpoint(endpoint);
         async move {

@@ -25,7 +25,7 @@ use std::time::{Duration, Instant};
 
 use rm_bench::stats::percentile;
 use rm_core::testing::random::Random;
-use rm_net::{Client, Node};
+use rm_net::Node;
 use rm_rwlock::RwLock;
 use rm_test_support::process::ChildGuard;
 use rustix::fs::{FlockOperation, fcntl_lock, flock};
@@ -143,7 +143,9 @@ impl Lock {
             return Self::File(file.expect("the lock file exists"), kind);
         }
         let runtime = runtime();
-        let client = runtime.block_on(Client::connect(place)).expect("connected");
+        let client = runtime
+            .block_on(rm_bench::client::connect(place))
+            .expect("connected");
         Self::Ours(runtime, client.rw_lock("bench"))
     }
 

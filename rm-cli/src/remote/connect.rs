@@ -220,5 +220,6 @@ fn builder(endpoints: &[String]) -> Result<ClientBuilder, Failure> {
     Ok(endpoints
         .into_iter()
         .fold(Client::builder(), ClientBuilder::endpoint)
+        .read_on_runtime(true)
         .transport(transport().clone()))
 }

@@ -277,7 +277,8 @@ impl NodeContext {
     /// Lets the direct readers check for recalls while a task yields.
     #[cold]
     fn read_soon(&self) {
-        if self.node_state.direct_reads.get().is_some() && self.executor.process().is_current() {
+        let reads_directly = self.node_state.reads_directly.load(Ordering::Relaxed);
+        if reads_directly && self.executor.process().is_current() {
             self.peers.all().iter().for_each(|peer| peer.read_soon());
         }
     }

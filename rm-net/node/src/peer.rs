@@ -193,11 +193,7 @@ impl Peer {
                 deferred: SessionEffects::new(),
             }),
             connection: RwLock::default(),
-            direct: node_state
-                .direct_reads
-                .get()
-                .copied()
-                .map(DirectReader::new),
+            direct: (node_state.reads_directly.load(Ordering::Relaxed)).then(Box::default),
             next: Mutex::new(NextConnection::Open(None)),
             changed: Notify::new(),
             aside: Mutex::default(),

@@ -1,12 +1,13 @@
 //! Tests of reading answers on the application's runtime, and of the background thread's takeover.
 
 use std::future::poll_fn;
+use std::panic;
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, mpsc};
 use std::task::{Context, Wake, Waker};
 use std::thread::{self, ThreadId};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rm_net::Client;
 use rm_test_support::net::{Cluster, TIMEOUT};
@@ -104,30 +105,45 @@ fn lease_is_renewed_while_the_runtime_is_stalled() {
 }
 
 #[test]
-fn runtime_without_an_io_driver_causes_no_panic() {
-    let (_runtime, _cluster, client) = stalled_reader(LEASE);
+fn default_client_leaves_the_panic_hook_alone_on_a_runtime_without_an_io_driver() {
     static HAS_PANICKED: AtomicBool = AtomicBool::new(false);
-    let (this, hook) = (thread::current().id(), std::panic::take_hook());
-    std::panic::set_hook(Box::new(move |info| {
-        HAS_PANICKED.fetch_or(thread::current().id() == this, Ordering::SeqCst);
-        hook(info);
+    let with_io = Builder::new_current_thread().enable_all().build();
+    let with_io = with_io.expect("a runtime");
+    let cluster = with_io.block_on(Cluster::new(LEASE));
+    let client = with_io.block_on(Client::connect(&cluster.endpoint));
+    let client = client.expect("connected");
+    let (this, former) = (thread::current().id(), panic::take_hook());
+    let (entered, is_entered) = mpsc::channel();
+    let (resume, resumed) = mpsc::channel::<()>();
+    let resumed = Mutex::new(resumed);
+    panic::set_hook(Box::new(move |info| {
+        if thread::current().name() == Some("in the hook") {
+            entered.send(()).expect("the test waits");
+            let _ = resumed.lock().expect("one caller").recv_timeout(TIMEOUT);
+        } else {
+            HAS_PANICKED.fetch_or(thread::current().id() == this, Ordering::SeqCst);
+            former(info);
+        }
     }));
-    let runtime = Builder::new_current_thread().build().expect("a runtime");
-    for number in 100_000..100_100 {
-        assert!(!runtime.block_on(is_read_here(&client, number)));
-    }
+    // While a thread runs the hook, `take_hook` and `set_hook` wait for that thread.
+    let in_hook = thread::Builder::new().name("in the hook".into());
+    let in_hook = in_hook.spawn(|| panic!("expected")).expect("a thread");
+    is_entered.recv().expect("the hook runs");
+    let (start, runtime) = (Instant::now(), Builder::new_current_thread().build());
+    let runtime = runtime.expect("a runtime");
+    let read_here = (0..10).filter(|&number| runtime.block_on(is_read_here(&client, number)));
+    let (read_here, spent) = (read_here.count(), start.elapsed());
+    drop(resume);
+    assert!(in_hook.join().is_err());
+    assert!(spent < TIMEOUT / 2, "the client waited for the hook");
     assert!(!HAS_PANICKED.load(Ordering::SeqCst));
+    assert_eq!(read_here, 0);
 }
 
 #[tokio::test]
-async fn reading_on_the_runtime_can_be_disabled() {
+async fn background_thread_reads_by_default() {
     let cluster = Cluster::new(LEASE).await;
-    let builder = Client::builder().endpoint(&cluster.endpoint);
-    let client = builder
-        .read_on_runtime(false)
-        .connect()
-        .await
-        .expect("connected");
+    let client = Client::connect(&cluster.endpoint).await.expect("connected");
     for number in 0..100 {
         assert!(!is_read_here(&client, number).await);
     }

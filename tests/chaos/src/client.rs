@@ -240,7 +240,8 @@ async fn stop_requested(mut stopped: watch::Receiver<bool>) {
 async fn connect(args: &ClientArgs, stopped: &watch::Receiver<bool>) -> Option<Client> {
     loop {
         // Plaintext is safe here, because all other hosts are network namespaces on this machine.
-        let mut builder = Client::builder().name(&args.name).insecure();
+        let builder = Client::builder().read_on_runtime(true);
+        let mut builder = builder.name(&args.name).insecure();
         for endpoint in &args.endpoints {
             builder = builder.endpoint(endpoint);
         }

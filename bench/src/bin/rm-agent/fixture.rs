@@ -41,7 +41,7 @@ impl Files {
 
 impl Way {
     pub(crate) async fn client(&self) -> Client {
-        let builder = Client::builder().endpoint(&self.endpoint);
+        let builder = rm_bench::client::builder(&self.endpoint);
         let builder = match &self.files {
             Some(files) => ClientBuilder::tls(builder, files.config()),
             None => builder,

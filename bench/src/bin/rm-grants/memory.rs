@@ -5,7 +5,6 @@
 use std::time::Duration;
 
 use rm_bench::table;
-use rm_net::Client;
 
 use crate::server::{Server, Usage};
 use crate::work::runtime;
@@ -64,7 +63,7 @@ enum Handles {
 /// Returns the client's and the server's bytes per lock after the client has read each lock once.
 async fn measure(handles: Handles) -> Result<(u64, u64), String> {
     let mut server = Server::start(&[])?;
-    let client = Client::connect(&server.address).await;
+    let client = rm_bench::client::connect(&server.address).await;
     let client = client.map_err(|error| format!("cannot connect: {error}"))?;
     let mut kept = Vec::with_capacity(LOCKS as usize);
     let (mine, its) = (Usage::now(), server.usage()?);

@@ -84,7 +84,7 @@ impl Work {
             // Connect in a task, so that the library's thread inherits the clients' CPU affinity
             // and stays off the server's CPU.
             let address = server.address.clone();
-            let client = tokio::spawn(async move { Client::connect(&address).await });
+            let client = tokio::spawn(async move { rm_bench::client::connect(&address).await });
             let client = client.await.map_err(|error| error.to_string())?;
             clients.push(client.map_err(|error| format!("cannot connect: {error}"))?);
         }

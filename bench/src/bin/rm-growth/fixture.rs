@@ -34,7 +34,7 @@ impl Fixture {
             round_trips: 0,
         };
         for _ in 0..clients {
-            let client = Client::connect(&fixture.server.address).await?;
+            let client = rm_bench::client::connect(&fixture.server.address).await?;
             fixture.clients.push(client);
         }
         Ok(fixture)

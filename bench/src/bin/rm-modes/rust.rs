@@ -4,7 +4,6 @@ use std::time::{Duration, Instant};
 
 use rm_bench::stats::median_duration;
 use rm_dlm::Mode;
-use rm_net::Client;
 
 use crate::{Measured, TURNS};
 
@@ -16,7 +15,7 @@ pub(crate) fn run(server: &str) -> Measured {
 }
 
 async fn measure(server: &str) -> Measured {
-    let client = Client::connect(server).await.expect("connected");
+    let client = rm_bench::client::connect(server).await.expect("connected");
     let mut spent: [Vec<Duration>; 5] = Default::default();
     for turn in 0..TURNS {
         let lock = client.dlm_lock(format!("new/{turn}"));

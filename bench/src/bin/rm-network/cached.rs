@@ -1,7 +1,7 @@
 //! Measures locks that a client has cached under a lease, so that acquiring them sends no packet.
 //! The baseline is tokio's in-process lock. `rm-bench` measures locks in the server's own process.
 
-use rm_net::{Client, Node};
+use rm_net::Node;
 use rm_rwlock::RwLock;
 
 use crate::rounds::{ROUNDS, Rounds, line, timed};
@@ -22,7 +22,9 @@ pub(crate) async fn run() {
         .local_addr()
         .expect("the server is listening")
         .to_string();
-    let client = Client::connect(&endpoint).await.expect("connected");
+    let client = rm_bench::client::connect(&endpoint)
+        .await
+        .expect("connected");
     compare(&client.rw_lock("bench")).await;
     client.close().await;
     server.stop().await;

@@ -10,6 +10,7 @@
 mod cached;
 mod machine;
 mod network;
+mod read_paths;
 mod rounds;
 
 use rm_bench::baseline;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
-use rm_net::{Client, Node};
+use rm_net::Node;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -32,12 +32,16 @@ pub(crate) async fn run() {
     uncached(&endpoint).await;
     hand_over(&endpoint).await;
     many(&endpoint).await;
+    let read_paths = tokio::task::spawn_blocking(move || crate::read_paths::run(&endpoint));
+    read_paths.await.expect("no panic");
     server.stop().await;
 }
 
 /// Compares the first read of a lock with a raw round trip.
 async fn uncached(endpoint: &str) {
-    let client = Client::connect(endpoint).await.expect("connected");
+    let client = rm_bench::client::connect(endpoint)
+        .await
+        .expect("connected");
     let mut raw = Raw::start().await;
     let (mut ours, mut baseline) = (Rounds::default(), Rounds::default());
     for round in 0..ROUNDS {
@@ -65,8 +69,12 @@ async fn uncached(endpoint: &str) {
 
 /// Measures two clients that alternately acquire the same write lock.
 async fn hand_over(endpoint: &str) {
-    let a = Client::connect(endpoint).await.expect("connected");
-    let b = Client::connect(endpoint).await.expect("connected");
+    let a = rm_bench::client::connect(endpoint)
+        .await
+        .expect("connected");
+    let b = rm_bench::client::connect(endpoint)
+        .await
+        .expect("connected");
     let locks = [a.rw_lock("hand-over"), b.rw_lock("hand-over")];
     let mut raw = Raw::start().await;
     let (mut ours, mut baseline) = (Rounds::default(), Rounds::default());
@@ -97,7 +105,9 @@ async fn hand_over(endpoint: &str) {
 async fn many(endpoint: &str) {
     const TASKS: u64 = 256;
     const EACH: u64 = 400;
-    let client = Client::connect(endpoint).await.expect("connected");
+    let client = rm_bench::client::connect(endpoint)
+        .await
+        .expect("connected");
     let start = Instant::now();
     let tasks: Vec<_> = (0..TASKS)
         .map(|task| {

@@ -4,6 +4,7 @@ use std::fmt;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
@@ -27,7 +28,6 @@ use crate::error::ConnectError;
 use crate::objects::ObjectClient;
 #[cfg(feature = "txn")]
 use crate::objects::operation::PendingBegins;
-use crate::peer::node_state::DirectReads;
 use crate::sys::executor::{Executor, Threads};
 use crate::sys::process_identity::host_name;
 #[cfg(feature = "tls")]
@@ -114,7 +114,7 @@ pub struct ClientBuilder {
     cache_for: Option<Duration>,
     exit_proof: Option<ExitProof>,
     state_file: Option<PathBuf>,
-    direct_reads: Option<DirectReads>,
+    reads_on_runtime: bool,
     prefetches: Vec<Prefetch>,
 }
 
@@ -132,7 +132,7 @@ impl ClientBuilder {
             cache_for: None,
             exit_proof: Some(ExitProof::OwnProcess),
             state_file: None,
-            direct_reads: Some(DirectReads::Detected),
+            reads_on_runtime: false,
             prefetches: Vec::new(),
         }
     }
@@ -321,16 +321,12 @@ impl ClientBuilder {
     /// Sets whether a task on the caller's tokio runtime reads the server's answers, which saves a
     /// thread wakeup per request. The background thread takes over if that runtime is blocked.
     ///
-    /// By default, the client does so if the runtime has an I/O driver. To find out, it briefly wraps
-    /// the panic hook, once per runtime, so install your own hook before the first request.
-    /// A program built with `panic = "abort"` cannot run that
-    /// check, so there the default is `false`.
-    ///
-    /// Passing `true` skips the check. Every runtime that makes requests must then have an I/O
-    /// driver, as those of `#[tokio::main]` do, or the task panics.
+    /// The default is `false`, because tokio cannot report whether a runtime has an I/O driver.
+    /// With `true`, every runtime that makes requests must have one, as those of `#[tokio::main]`
+    /// do. Otherwise the task panics, and the background thread continues to read.
     #[must_use]
-    pub fn read_on_runtime(mut self, is_enabled: bool) -> Self {
-        self.direct_reads = is_enabled.then_some(DirectReads::Always);
+    pub const fn read_on_runtime(mut self, is_enabled: bool) -> Self {
+        self.reads_on_runtime = is_enabled;
         self
     }
 
@@ -392,8 +388,9 @@ impl ClientBuilder {
         })?;
         let context = NodeContext::new(&name, executor);
         let _ = context.client.set(self.options(&context).await?);
-        if let Some(reads) = self.direct_reads.filter(|_| self.threads == Threads::Own) {
-            let _ = context.node_state.direct_reads.set(reads);
+        if self.reads_on_runtime && self.threads == Threads::Own {
+            let reads_directly = &context.node_state.reads_directly;
+            reads_directly.store(true, Ordering::Relaxed);
         }
         self.transport
             .spawn_reloader(&context.executor, &context.ended);

@@ -1,6 +1,8 @@
 //! The direct reader, a task that reads a client's credit messages on the application's runtime.
 //!
 //! Without it, a grant wakes the background thread, which then wakes the application's thread.
+//! A client has a direct reader only with `read_on_runtime(true)`. [`mode`] has the transitions
+//! between these modes:
 //!
 //! ```text
 //! shared      both runtimes watch the socket, and the first to wake reads
@@ -34,25 +36,25 @@ use rm_core::time::Time;
 use rm_process::{Process, Unpoisoned as _};
 use tokio::runtime::{Handle, Id};
 
+use self::mode::{ReadMode, Wake};
 use super::connection::Connection;
 use super::inbox::InputFailure;
-use super::node_state::{DirectReads, SharedNodeState};
+use super::node_state::SharedNodeState;
 use super::reading::Reading;
-use super::request_pattern::RequestPattern;
 use super::{Handler, Peer, ProtocolResult};
 use crate::sys::clock::read_lease_clock;
 use crate::sys::executor::AbortOnDrop;
-use crate::sys::io_driver::has_io_driver;
 use crate::transport::socket::Registration;
 
 pub(crate) mod blocking;
+mod mode;
 
 /// How often the session's task reads the socket in exclusive mode.
 pub(super) const WATCHDOG_INTERVAL: Duration = Duration::from_millis(4);
 
 /// The direct reader of one session.
+#[derive(Default)]
 pub(super) struct DirectReader {
-    reads: DirectReads,
     state: SharedReader<Box<Reading>>,
     control: Mutex<ReaderControl>,
     /// Whether the direct reader has received input since the watchdog's last check. All accesses
@@ -62,21 +64,11 @@ pub(super) struct DirectReader {
 
 #[derive(Default)]
 struct ReaderControl {
-    pattern: RequestPattern<RequestOrigin>,
-    /// The reader's runtime and its task.
-    task: Option<(Id, AbortOnDrop<()>)>,
+    mode: ReadMode<Id>,
+    /// The reader's task, which is kept only to abort it.
+    task: Option<AbortOnDrop<()>>,
     waker: Option<Waker>,
     due: ReaderWork,
-    is_exclusive: bool,
-    /// Whether a [`blocking::AnswerReader`] exists.
-    has_blocked_thread: bool,
-}
-
-/// The place where a request waits for its answer.
-#[derive(PartialEq)]
-enum RequestOrigin {
-    Runtime(Id),
-    BlockedThread,
 }
 
 /// The work that the reader performs when it next runs.
@@ -84,8 +76,6 @@ enum RequestOrigin {
 struct ReaderWork {
     read: bool,
     write: bool,
-    /// The reader enters exclusive mode itself, which proves that its runtime is running.
-    enter_exclusive: bool,
 }
 
 /// A guard that takes the read state back, even if the session's task is canceled.
@@ -101,26 +91,19 @@ impl Drop for LentReading<'_> {
 }
 
 impl DirectReader {
-    pub(super) fn new(reads: DirectReads) -> Box<Self> {
-        Box::new(Self {
-            reads,
-            state: SharedReader::default(),
-            control: Mutex::default(),
-            has_progressed: AtomicBool::new(false),
-        })
-    }
-
     fn control(&self) -> MutexGuard<'_, ReaderControl> {
         self.control.lock().unpoisoned()
     }
 
     pub(super) fn is_exclusive(&self) -> bool {
-        self.control().is_exclusive
+        self.control().mode.is_exclusive()
     }
 
     /// Lends the read state in `place` until the guard is dropped.
     pub(super) fn lend<'a>(&'a self, place: &'a mut Option<Box<Reading>>) -> LentReading<'a> {
-        place.take().into_iter().for_each(|it| self.state.lend(it));
+        if let Some(reading) = place.take() {
+            self.state.lend(reading);
+        }
         LentReading {
             reader: self,
             place,
@@ -138,8 +121,7 @@ impl DirectReader {
             if !socket.may_have_input() {
                 tokio::time::sleep(WATCHDOG_INTERVAL).await;
                 if !self.has_progressed.swap(false, Ordering::Relaxed) {
-                    let mut control = self.control();
-                    control.is_exclusive &= control.pattern.is_taking_turns(read_lease_clock());
+                    self.control().mode.on_watchdog(read_lease_clock());
                 }
             }
             Ok(())
@@ -153,8 +135,15 @@ impl DirectReader {
 
     /// Ends the reader's task and exclusive mode. Later requests start a new task.
     pub(super) fn stop(&self) {
-        let former = std::mem::take(&mut *self.control());
+        let mut control = self.control();
+        let wake = control.mode.on_stop();
+        control.due = ReaderWork::default();
+        let former = (control.task.take(), control.waker.take());
+        drop(control);
         drop(former);
+        if wake == Wake::Session {
+            self.wake_session();
+        }
     }
 
     /// Makes the session's task read and check the mode.
@@ -168,12 +157,8 @@ fn schedule(mut control: MutexGuard<'_, ReaderControl>, add: impl FnOnce(&mut Re
     add(&mut control.due);
     let waker = control.waker.take();
     drop(control);
-    waker.into_iter().for_each(Waker::wake);
-}
-
-impl ReaderControl {
-    fn runs_on(&self, runtime: Option<Id>) -> bool {
-        runtime.is_some() && self.task.as_ref().map(|(id, _)| *id) == runtime
+    if let Some(waker) = waker {
+        waker.wake();
     }
 }
 
@@ -183,24 +168,11 @@ impl Peer {
         let Some(direct) = &self.direct else { return };
         let id = runtime.map(Handle::id);
         let mut control = direct.control();
-        control
-            .pattern
-            .on_request(id.map(RequestOrigin::Runtime), read_lease_clock());
-        if control.runs_on(id) {
-            if !control.is_exclusive && control.pattern.is_frequent() {
-                schedule(control, |due| due.enter_exclusive = true);
-            }
-            return;
-        }
-        // This request must not depend on another runtime.
-        let was_exclusive = std::mem::take(&mut control.is_exclusive);
-        let is_settled = control.pattern.has_settled(control.task.is_some());
-        drop(control);
-        if was_exclusive {
-            self.changed.notify_one();
-        }
-        if let Some(runtime) = runtime.filter(|_| is_settled)
-            && (direct.reads == DirectReads::Always || has_io_driver(runtime))
+        let wake = control.mode.on_request(id, read_lease_clock());
+        let wants_task = id.is_some_and(|id| control.mode.wants_task_on(id));
+        self.unlock_and_wake(control, wake);
+        if wants_task
+            && let Some(runtime) = runtime
             && let Some(connection) = self.connection()
         {
             let reader = run(Arc::downgrade(self), Arc::downgrade(&connection));
@@ -208,8 +180,23 @@ impl Peer {
             let task = AbortOnDrop::new(runtime.spawn(async {
                 reader.await;
             }));
-            let former = direct.control().task.replace((runtime.id(), task));
+            let mut control = direct.control();
+            let former = control.task.replace(task);
+            let wake = control.mode.on_task_start(runtime.id());
+            self.unlock_and_wake(control, wake);
             drop(former);
+        }
+    }
+
+    /// Unlocks `control`, and wakes a task. This does not wait for a read that is in progress.
+    fn unlock_and_wake(&self, control: MutexGuard<'_, ReaderControl>, wake: Wake) {
+        match wake {
+            Wake::Neither => {}
+            Wake::Reader => schedule(control, |_| {}),
+            Wake::Session => {
+                drop(control);
+                self.changed.notify_one();
+            }
         }
     }
 
@@ -224,8 +211,8 @@ impl Peer {
             return false;
         };
         let control = direct.control();
-        let may_wait = !is_awaited || control.pattern.expects_request();
-        let defers = may_wait && control.is_exclusive && control.runs_on(runtime.map(Handle::id));
+        let may_wait = !is_awaited || control.mode.pattern.expects_request();
+        let defers = may_wait && runtime.is_some_and(|it| control.mode.is_exclusive_on(it.id()));
         if defers {
             schedule(control, |due| due.write = true);
         }
@@ -235,7 +222,7 @@ impl Peer {
     /// Records that this thread has written or deferred a return.
     pub(super) fn note_return(&self) {
         if let Some(direct) = self.direct.as_ref() {
-            direct.control().pattern.on_return(read_lease_clock());
+            direct.control().mode.pattern.on_return(read_lease_clock());
         }
     }
 
@@ -243,7 +230,9 @@ impl Peer {
     /// sockets rarely.
     pub(crate) fn read_soon(&self) {
         let direct = self.direct.as_ref();
-        if let Some(control) = direct.map(|it| it.control()).filter(|it| it.is_exclusive) {
+        if let Some(control) = direct.map(|it| it.control())
+            && control.mode.is_exclusive()
+        {
             schedule(control, |due| due.read = true);
         }
     }
@@ -255,7 +244,7 @@ impl Peer {
         registration: &Registration,
         cx: &mut Context<'_>,
     ) -> Poll<()> {
-        let (due, is_exclusive, is_idle) = {
+        let (due, wake, is_exclusive, is_idle) = {
             let mut control = direct.control();
             if !control
                 .waker
@@ -265,11 +254,12 @@ impl Peer {
                 control.waker = Some(cx.waker().clone());
             }
             let due = std::mem::take(&mut control.due);
-            control.is_exclusive |= due.enter_exclusive;
-            let is_idle = !control.is_exclusive && control.pattern.is_idle(read_lease_clock());
-            (due, control.is_exclusive, is_idle)
+            let wake = control.mode.on_reader_poll();
+            let is_exclusive = control.mode.is_exclusive();
+            let is_idle = !is_exclusive && control.mode.pattern.is_idle(read_lease_clock());
+            (due, wake, is_exclusive, is_idle)
         };
-        if due.enter_exclusive {
+        if wake == Wake::Session {
             direct.wake_session();
         }
         if due.write && self.as_debtor(|session| session.has_unsent()) == Some(true) {
@@ -301,11 +291,11 @@ impl Peer {
         // Relaxed: the flag only selects which task writes.
         let has_return = self.ends_with_return.load(Ordering::Relaxed)
             && self.as_debtor(|session| session.has_unsent()) == Some(true);
-        if !has_return || direct.control().pattern.awaits_grant() {
+        if !has_return || direct.control().mode.pattern.awaits_grant() {
             return self.write_now();
         }
         let mut control = direct.control();
-        let defers = control.is_exclusive && control.pattern.expects_request();
+        let defers = control.mode.is_exclusive() && control.mode.pattern.expects_request();
         control.due.write |= defers;
         drop(control);
         if defers {
@@ -398,7 +388,7 @@ impl Handler for DirectHandler<'_> {
         for effect in fx.drain() {
             if let (Some(domain), SessionEffect::Deliver(item)) = (&domain, effect) {
                 if matches!(item.message, Message::Grant(_)) {
-                    self.direct.control().pattern.on_grant();
+                    self.direct.control().mode.pattern.on_grant();
                 }
                 conduct = domain.deliver(self.peer, item).and(conduct);
             }

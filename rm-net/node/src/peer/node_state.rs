@@ -18,20 +18,12 @@ use tokio::sync::watch;
 
 use crate::sys::clock::{read_lease_clock, stamp_now};
 
-/// The runtimes on which a client may read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum DirectReads {
-    /// Runtimes that are found to have an I/O driver.
-    Detected,
-    /// All runtimes. The application guarantees that they have an I/O driver.
-    Always,
-}
-
 /// The state of a node, shared by all of its sessions.
 pub(crate) struct SharedNodeState {
     pub(crate) domain: OnceLock<WeakDomain>,
-    /// Set if this node is a client that may read on the application's runtime.
-    pub(crate) direct_reads: OnceLock<DirectReads>,
+    /// Whether this node is a client that may read on the application's runtime. All accesses are
+    /// relaxed, because the flag is set before the first session starts.
+    pub(crate) reads_directly: AtomicBool,
     /// The epoch sent in the header of each packet to a creditor.
     epoch: AtomicU32,
     /// The epoch of the newest adopted view, or `None` if this node does not use views.
@@ -55,7 +47,7 @@ impl Default for SharedNodeState {
     fn default() -> Self {
         Self {
             domain: OnceLock::new(),
-            direct_reads: OnceLock::new(),
+            reads_directly: AtomicBool::new(false),
             epoch: AtomicU32::new(0),
             adopted: watch::Sender::new(None),
             view: RwLock::default(),

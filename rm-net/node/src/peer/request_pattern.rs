@@ -27,7 +27,7 @@ const TURN_MAX: Duration = Duration::from_millis(16);
 const IDLE: Duration = Duration::from_secs(2);
 
 /// The recent requests over one connection. `R` identifies a runtime.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct RequestPattern<R> {
     runtime: Option<R>,
     /// The number of consecutive requests from `runtime`.

@@ -182,7 +182,9 @@ impl Peer {
         handler.on_connection();
         let close = self.converse(reading, &mut writer, handler).await;
         drop(renewals);
-        self.direct.iter().for_each(|direct| direct.stop());
+        if let Some(direct) = &self.direct {
+            direct.stop();
+        }
         match close {
             Close::Replaced(later) => {
                 connection.close();

@@ -7,7 +7,6 @@ pub mod clock;
 pub(crate) mod durable;
 pub(crate) mod executor;
 pub(crate) mod heap;
-pub(crate) mod io_driver;
 pub(crate) mod process_identity;
 mod standby;
 pub(crate) mod suspend;

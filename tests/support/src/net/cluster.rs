@@ -88,6 +88,8 @@ impl Cluster {
 
 /// Connects a client to `endpoint`.
 pub async fn connect(endpoint: &str, name: &str) -> Client {
-    let client = Client::builder().name(name).endpoint(endpoint);
+    // The direct reader adds interleavings. Tests that build their own client cover the default.
+    let client = Client::builder().read_on_runtime(true);
+    let client = client.name(name).endpoint(endpoint);
     client.connect().await.expect("connected")
 }

@@ -10,7 +10,8 @@ pub mod process;
 mod raw;
 
 use std::fmt::Debug;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::Once;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use rm_core::time::Time;
@@ -54,19 +55,18 @@ static PANICS: AtomicUsize = AtomicUsize::new(0);
 
 /// Starts counting panics on the threads of tokio and of the library, in the whole process.
 pub fn count_panics() {
-    static IS_SET: AtomicBool = AtomicBool::new(false);
-    if IS_SET.swap(true, Ordering::SeqCst) {
-        return;
-    }
-    let former = std::panic::take_hook();
-    std::panic::set_hook(Box::new(move |info| {
-        let thread = std::thread::current();
-        let runs_tasks = |name: &str| name.starts_with("tokio") || name.starts_with("rm-");
-        if thread.name().is_some_and(runs_tasks) {
-            PANICS.fetch_add(1, Ordering::SeqCst);
-        }
-        former(info);
-    }));
+    static HOOK: Once = Once::new();
+    HOOK.call_once(|| {
+        let former = std::panic::take_hook();
+        std::panic::set_hook(Box::new(move |info| {
+            let thread = std::thread::current();
+            let runs_tasks = |name: &str| name.starts_with("tokio") || name.starts_with("rm-");
+            if thread.name().is_some_and(runs_tasks) {
+                PANICS.fetch_add(1, Ordering::SeqCst);
+            }
+            former(info);
+        }));
+    });
 }
 
 /// Asserts that no panic has been counted.

@@ -8,7 +8,6 @@ use std::process::{Command, Stdio};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
-use rm_net::Client;
 use rm_test_support::process::{ChildGuard, Lines};
 
 use super::LEASE;
@@ -61,7 +60,7 @@ impl LightClient {
 
 /// Runs the light client until its input is closed.
 pub(crate) async fn run(address: &str, names: impl Iterator<Item = String>) -> Outcome {
-    let builder = Client::builder().endpoint(address).lease(LEASE);
+    let builder = rm_bench::client::builder(address).lease(LEASE);
     let client = builder.cache_for(Duration::ZERO).connect().await?;
     let mut guards = Vec::new();
     for name in names {

@@ -61,7 +61,7 @@ impl Neighbors {
     async fn start(address: &str, count: usize) -> Outcome<Self> {
         let mut neighbors = Self::with_held(address, (0..).map(|number| format!("held/{number}")))?;
         for number in 0..count {
-            let client = Client::builder().endpoint(address).lease(LEASE);
+            let client = rm_bench::client::builder(address).lease(LEASE);
             let client = client.connect().await?;
             let lock = client.rw_lock(format!("unrelated/{number}"));
             neighbors.guards.push(lock.write_owned().await?);

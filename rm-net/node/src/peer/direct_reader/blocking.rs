@@ -8,7 +8,7 @@ use std::fmt;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 
-use super::RequestOrigin;
+use super::mode::Wake;
 use crate::peer::Peer;
 use crate::peer::connection::Connection;
 use crate::sys::clock::read_lease_clock;
@@ -49,8 +49,10 @@ impl AnswerReader {
             is_handled
         });
         if !is_handled {
-            direct.control().is_exclusive = false;
-            direct.wake_session();
+            let wake = direct.control().mode.on_unhandled_input();
+            if wake == Wake::Session {
+                direct.wake_session();
+            }
         }
         is_handled.then_some(self)
     }
@@ -65,7 +67,7 @@ impl AsFd for AnswerReader {
 impl Drop for AnswerReader {
     fn drop(&mut self) {
         if let Some(direct) = &self.peer.direct {
-            direct.control().has_blocked_thread = false;
+            direct.control().mode.on_blocked_read_end();
         }
     }
 }
@@ -80,24 +82,21 @@ impl Peer {
     /// Prepares to read the answer to a request that this thread is about to send. Returns `false`
     /// if the thread has not offered to read it, or if another reader exists.
     pub(in crate::peer) fn expect_blocking_answer(self: &Arc<Self>) -> bool {
-        let offered = self.direct.as_ref().filter(|_| IS_OFFERING.take());
-        let Some((direct, connection)) = offered.zip(self.connection()) else {
+        let Some(direct) = &self.direct else {
+            return false;
+        };
+        if !IS_OFFERING.take() {
+            return false;
+        }
+        let Some(connection) = self.connection() else {
             return false;
         };
         let mut control = direct.control();
-        if control.has_blocked_thread || control.task.is_some() {
+        let Some(wake) = control.mode.on_blocking_request(read_lease_clock()) else {
             return false;
-        }
-        control
-            .pattern
-            .on_request(Some(RequestOrigin::BlockedThread), read_lease_clock());
-        let is_accepted = control.pattern.is_frequent();
-        control.has_blocked_thread = is_accepted;
-        let was_exclusive = std::mem::replace(&mut control.is_exclusive, is_accepted);
-        drop(control);
-        if was_exclusive != is_accepted {
-            self.changed.notify_one();
-        }
+        };
+        let is_accepted = control.mode.is_blocked_thread();
+        self.unlock_and_wake(control, wake);
         if is_accepted {
             let peer = Arc::clone(self);
             ACCEPTED.set(Some(AnswerReader { peer, connection }));
