@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use rm_core::coordination::LOST_PAST;
 use rm_node::client::DEFAULT_ENDPOINT;
 use rm_node::error::ConnectError;
+use rm_node::internal::task::spawn_blocking_on;
 use rm_node::internal::{ClientBuilderExt as _, ClientExt as _, ConnectErrorExt as _, host_name};
 use rm_node::{Client, ClientBuilder};
 
@@ -108,7 +109,7 @@ impl SessionOptions {
         let runtime = tokio::runtime::Handle::current();
         let notice = move |text: String| output.notice("rmctl", &escape_text(&text));
         let early =
-            client.on_warning(move |text| drop(runtime.spawn_blocking(move || notice(text))));
+            client.on_warning(move |text| drop(spawn_blocking_on(&runtime, move || notice(text))));
         early.into_iter().for_each(notice);
         if let Some((wanted, granted)) = self.lease.zip(client.lease())
             && let Some(notice) = lease_notice(wanted, granted)

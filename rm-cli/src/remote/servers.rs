@@ -11,6 +11,13 @@
 
 use std::sync::Arc;
 
+#[cfg(feature = "http")]
+use super::endpoints::addresses;
+use super::target::QueryTarget;
+use super::{contact, pages};
+use crate::args::agent;
+use crate::io::exit::{Exit, Failure};
+use crate::io::output::{Output, duration, escape_text};
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::inspect::{
     Answer, MembersView, NodeRole, NodeState, Query, ResourceView, StatusView, Summary, TopView,
@@ -18,17 +25,9 @@ use rm_core::inspect::{
 use rm_core::view::View;
 use rm_node::Operator;
 use rm_node::error::InspectError;
+use rm_node::internal::task::TaskSet;
 #[cfg(feature = "http")]
 use rm_node::node::Node;
-#[cfg(feature = "http")]
-use tokio::task::JoinSet;
-
-use super::endpoints::addresses;
-use super::target::QueryTarget;
-use super::{contact, pages};
-use crate::args::agent;
-use crate::io::exit::{Exit, Failure};
-use crate::io::output::{Output, duration, escape_text};
 
 /// Maximum number of creditors to follow up the tree. A longer chain indicates a cycle.
 const HOPS_MAX: usize = 8;
@@ -125,7 +124,7 @@ impl Servers {
         };
         let mut silent = Vec::new();
         let others = members.view.as_ref().map_or(&[][..], |view| view.members());
-        let mut queries = JoinSet::new();
+        let mut queries = TaskSet::default();
         for member in others.iter().filter(|member| member.reg != members.reg) {
             let mut server = ServerConnection {
                 name: String::from_utf8_lossy(&member.name).into_owned(),

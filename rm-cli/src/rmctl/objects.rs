@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use rm_node::internal::objects::{MaintenanceError, ObjectAdmin};
 #[cfg(feature = "objects")]
 use rm_node::internal::objects::{OfflineError, rename};
+use rm_node::internal::task::TaskSet;
 use schemars::JsonSchema;
 use serde::Serialize;
-use tokio::task::JoinSet;
 
 use super::txn::object_admin;
 use crate::args::{ObjectsArgs, ObjectsCommand, ServerCommandArgs};
@@ -91,7 +91,7 @@ where
     T: Send + 'static,
     F: Future<Output = Result<T, MaintenanceError>> + Send + 'static,
 {
-    let mut asked = JoinSet::new();
+    let mut asked = TaskSet::default();
     for (node, request) in requests {
         asked.spawn(async move {
             let reply = request.await;

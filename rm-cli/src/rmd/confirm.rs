@@ -9,8 +9,8 @@ use std::time::Duration;
 use rm_core::inspect::{Answer, MembersView, NodeRole, Query};
 use rm_node::Operator;
 use rm_node::etcd::{CoordinatorError, EtcdConfig};
+use rm_node::internal::task::TaskSet;
 use rm_node::transport::Transport;
-use tokio::task::JoinSet;
 
 use super::plan::{Coordinator, transport};
 use super::settings::DaemonSettings;
@@ -60,7 +60,7 @@ async fn running_without_etcd(
     let Some(view) = config.stored_view().await? else {
         return Ok(None);
     };
-    let mut queries = JoinSet::new();
+    let mut queries = TaskSet::default();
     for member in view.members() {
         let (transport, member) = (transport.clone(), member.clone());
         queries.spawn(async move {

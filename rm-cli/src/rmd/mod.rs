@@ -26,6 +26,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rm_node::error::StartError;
+use rm_node::internal::task;
 use rm_node::internal::{NodeBuilderExt as _, NodeExt as _, TypeList};
 use rm_node::node::{Node, NodeBuilder};
 use rustix::process::Signal;
@@ -145,7 +146,7 @@ pub(crate) async fn run(
     }
     notify::ready(&status);
     if let Some(every) = notify::watchdog_interval() {
-        tokio::spawn(feed_watchdog(liveness::LivenessCheck::of(&node), every));
+        task::spawn(feed_watchdog(liveness::LivenessCheck::of(&node), every));
     }
     let drain_timeout = settings.args.drain_timeout;
     let reload = reload::Reload {

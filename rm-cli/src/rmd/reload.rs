@@ -6,6 +6,7 @@ use std::ffi::OsString;
 use std::sync::Arc;
 
 use rm_node::Node;
+use rm_node::internal::task;
 use rm_node::internal::{NodeExt as _, TypeList};
 #[cfg(feature = "tls")]
 use rm_node::transport::Transport;
@@ -84,7 +85,7 @@ impl Reload<'_> {
             let node = self.node.clone();
             // Applying the rules checks every resource, so do it on another thread to keep handling
             // signals.
-            let enforced = tokio::task::spawn_blocking(move || node.set_rules(plan.rules)).await;
+            let enforced = task::spawn_blocking(move || node.set_rules(plan.rules)).await;
             enforced.map_err(|error| Failure::new(Exit::SYSTEM, error.to_string()))?;
         }
         if newer.args.log != settings.args.log {

@@ -13,9 +13,9 @@ use std::path::Path;
 use rm_node::clock::stamp_now;
 use rm_node::internal::objects::{ObjectAdmin, OpenBackup, SnapshotChunk};
 use rm_node::internal::sync_dir;
+use rm_node::internal::task::TaskSet;
 use schemars::JsonSchema;
 use serde::Serialize;
-use tokio::task::JoinSet;
 
 use self::file::{BackedUpServer, BackupManifest, BackupRecord, BackupWriter};
 use super::objects::{ask_each, maintenance_failure};
@@ -194,7 +194,7 @@ async fn download(
         async move { (server, fetched.await) }
     };
     let first = (0..).zip(open).map(|(server, _)| request(server, 1));
-    let (mut fetching, mut lines) = (first.collect::<JoinSet<_>>(), Vec::new());
+    let (mut fetching, mut lines) = (first.collect::<TaskSet<_>>(), Vec::new());
     while let Some(fetched) = fetching.join_next().await {
         let (server, chunk) = fetched.map_err(|error| Failure::new(Exit::SYSTEM, error))?;
         match chunk? {

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rm_node::Client;
+use rm_node::internal::task::TaskSet;
 use rm_rwlock::{AcquireError, RwLock};
-use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::tally::{ClientLine, DemoCounts, DemoFault, Tally};
@@ -71,8 +71,8 @@ pub(crate) async fn run(args: &DemoClientArgs) -> Result<Exit, Failure> {
 }
 
 impl Worker {
-    fn start(&self) -> JoinSet<()> {
-        let mut tasks = JoinSet::new();
+    fn start(&self) -> TaskSet<()> {
+        let mut tasks = TaskSet::default();
         tasks.spawn(self.clone().move_money());
         tasks.spawn(self.clone().delete_volumes());
         tasks.spawn(self.clone().use_private_lock());

@@ -8,6 +8,7 @@ use std::ffi::OsStr;
 use std::path::Path;
 use std::process::Stdio;
 
+use rm_node::internal::task;
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
@@ -84,7 +85,7 @@ impl ClientProcesses {
             }
             let (child, own_lines) = start("__demo-client", arguments)?;
             children.push(child);
-            tokio::spawn(forward(index as usize, own_lines, line.clone()));
+            task::spawn(forward(index as usize, own_lines, line.clone()));
         }
         Ok(Self {
             latest: vec![ClientLine::default(); children.len()],

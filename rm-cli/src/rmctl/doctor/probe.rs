@@ -14,8 +14,8 @@ use rm_node::clock::{BootClock, CLOCK_NAME, COUNTS_SUSPEND, stamp_now};
 use rm_node::error::{ConnectError, InspectError};
 use rm_node::internal::OperatorExt as _;
 use rm_node::internal::objects::{ObjectAdmin, PendingTransactions};
+use rm_node::internal::task::TaskSet;
 use rustix::process::{Resource, getrlimit};
-use tokio::task::JoinSet;
 
 use super::certificates::{self, Certificate};
 use crate::remote::contact::{TIMEOUT, look_up, not_understood};
@@ -146,7 +146,7 @@ struct ClockSample {
 
 /// Queries all addresses concurrently.
 pub(super) async fn ask_all(addresses: impl IntoIterator<Item = String>) -> Vec<DoctorProbe> {
-    let mut asked = JoinSet::new();
+    let mut asked = TaskSet::default();
     for address in addresses {
         asked.spawn(async move {
             let seen = ask(&address).await;

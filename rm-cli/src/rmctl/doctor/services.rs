@@ -9,8 +9,8 @@ use std::time::Duration;
 use rm_core::inspect::{Answer, MembersView, NodeRole, Query};
 use rm_core::view::View;
 use rm_node::internal::TransportExt as _;
+use rm_node::internal::task::TaskSet;
 use rm_node::{Operator, Transport};
-use tokio::task::JoinSet;
 
 use super::finding::{Finding, Severity};
 use crate::io::exit::{Exit, Failure};
@@ -27,7 +27,7 @@ const BRIEF_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Fails if `endpoints` lead to more than one lock service. Ignores slow endpoints.
 pub(crate) async fn require_one(endpoints: Vec<String>) -> Result<(), Failure> {
-    let mut surveys = JoinSet::new();
+    let mut surveys = TaskSet::default();
     for endpoint in endpoints {
         surveys.spawn(async move {
             let answers = tokio::time::timeout(BRIEF_TIMEOUT, survey(&[endpoint])).await;
@@ -42,13 +42,13 @@ pub(crate) async fn require_one(endpoints: Vec<String>) -> Result<(), Failure> {
 
 /// Returns the answers of all servers that can be reached through `endpoints`.
 pub(super) async fn survey(endpoints: &[String]) -> Vec<MembersView> {
-    let mut surveys = JoinSet::new();
+    let mut surveys = TaskSet::default();
     for endpoint in endpoints {
         let endpoint = endpoint.clone();
         surveys.spawn(async move {
             look_up(&endpoint).await;
             let routes = tokio::time::timeout(TIMEOUT, transport().routes_to(&endpoint)).await;
-            let mut queries = JoinSet::new();
+            let mut queries = TaskSet::default();
             for (_, route) in routes.unwrap_or_default() {
                 queries.spawn(ask_repeatedly(route, endpoint.clone()));
             }

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::{SigSet, Signal as NixSignal};
 use rm_node::clock::BootClock;
+use rm_node::internal::task;
 use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process_group, wait};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::AbortHandle;
@@ -48,7 +49,7 @@ impl Supervision {
         let wanted = [&ENDING[..], &[Signal::USR1, Signal::USR2, Signal::CONT]].concat();
         let signals = Signals::listen(&wanted)
             .map_err(|error| Failure::system("cannot listen for signals", &error))?;
-        let early_reaper = getpid().is_init().then(|| tokio::spawn(reap_orphans()));
+        let early_reaper = getpid().is_init().then(|| task::spawn(reap_orphans()));
         Ok(Self {
             signals,
             watchdog: Watchdog::default(),

@@ -12,6 +12,7 @@ use std::time::Duration;
 use ratatui::DefaultTerminal;
 use ratatui::crossterm::event::{self, Event, KeyEvent, KeyEventKind};
 use rm_core::id::ResourceKey;
+use rm_node::internal::task;
 use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval};
 
@@ -66,7 +67,7 @@ pub(super) async fn run(sampler: Sampler, duration: Duration) -> Result<Exit, Fa
     let mut screen = Screen::new(sampler.sort, &filter);
     let (orders, ordered) = mpsc::channel(QUEUE_MAX);
     let (tell, mut news) = mpsc::channel(QUEUE_MAX);
-    let asking = tokio::spawn(ask(sampler, duration, ordered, tell));
+    let asking = task::spawn(ask(sampler, duration, ordered, tell));
     let mut stage = TerminalGuard::set()?;
     let mut keys = Keyboard::listen();
     let done = loop {

@@ -12,6 +12,7 @@ use super::lost;
 use crate::args::LossPolicy;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::Output;
+use rm_node::internal::task;
 
 /// How long the agent waits for the `--dlm-on-lost` command to finish before exiting.
 pub(crate) const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
@@ -48,7 +49,7 @@ pub(crate) fn exit(on_lost: &LossPolicy, output: Output) -> ! {
 /// Spawns a task that exits the process if it panics, because unwinding would release locks that
 /// are in use.
 pub(crate) fn spawn(task: impl Future<Output = ()> + Send + 'static) -> tokio::task::AbortHandle {
-    tokio::spawn(without_unwinding(task)).abort_handle()
+    task::spawn(without_unwinding(task)).abort_handle()
 }
 
 /// Marks a future so that a panic inside it triggers the hook installed by [`on_panic`].

@@ -16,6 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use rm_dlm::manager::Lockspace;
+use rm_node::internal::task;
 use rm_process::Unpoisoned as _;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -104,7 +105,7 @@ impl LockspaceMembership {
         visible: watch::Sender<bool>,
     ) -> JoinHandle<()> {
         let (files, spaces) = (Arc::clone(&self.files), Arc::downgrade(&self.spaces));
-        tokio::spawn(async move {
+        task::spawn(async move {
             tokio::select! {
                 () = follow(Arc::clone(&files), name.clone(), space.clone(), visible) => {}
                 _ = space.lost() => {}

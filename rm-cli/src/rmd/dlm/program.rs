@@ -18,10 +18,10 @@ use rm_dlm::manager::{
     Notice, Session, Status, Unlock,
 };
 use rm_dlm::packet::{self, Answer, Code, Extension, Name, PACKET_MAX, Request, Value};
+use rm_node::internal::task::TaskSet;
 use rustix::net::SendFlags;
 use rustix::process::Pid;
 use tokio::sync::oneshot;
-use tokio::task::JoinSet;
 
 use super::processes::Processes;
 use super::server::{DlmContext, Ending};
@@ -205,7 +205,7 @@ impl Program {
     /// Handles calls until the program closes the socket or asks to leave the lockspace.
     async fn answer(&self, calls: &PacketSocket) -> io::Result<Option<packet::Leave>> {
         let mut room = [0; PACKET_MAX + 1];
-        let mut operations = JoinSet::new();
+        let mut operations = TaskSet::default();
         loop {
             let (request, origin) = match calls.receive_from(&mut room).await? {
                 ([], _) => return Ok(None),
@@ -253,7 +253,7 @@ impl Program {
     }
 
     /// Starts an operation on a counter. See [`packet::Count`].
-    fn count(&self, call: packet::Count, origin: PacketOrigin, operations: &mut JoinSet<()>) {
+    fn count(&self, call: packet::Count, origin: PacketOrigin, operations: &mut TaskSet<()>) {
         let Some(reply) = origin.descriptors.into_iter().next() else {
             return;
         };

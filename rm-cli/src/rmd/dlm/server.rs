@@ -9,11 +9,12 @@ use std::time::Duration;
 use rm_core::runtime::Domain;
 use rm_dlm::manager::{LeaveError, Manager};
 use rm_dlm::packet::{Answer, Code, List, Name};
+use rm_node::internal::task::TaskSet;
 use rm_process::Unpoisoned as _;
 use rustix::process::{Pid, Resource, getrlimit, setrlimit};
 use tokio::sync::oneshot;
 use tokio::sync::watch::Sender;
-use tokio::task::{AbortHandle, JoinSet};
+use tokio::task::AbortHandle;
 
 use super::lost::{self, LeaseLength};
 use super::membership::LockspaceMembership;
@@ -123,7 +124,7 @@ impl Drop for DlmServer {
 }
 
 async fn accept(mut listener: DlmListener, shared: &Arc<DlmContext>) -> Infallible {
-    let mut programs = JoinSet::new();
+    let mut programs = TaskSet::default();
     loop {
         tokio::select! {
             accepted = listener.accept() => match accepted {

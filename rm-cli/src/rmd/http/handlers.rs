@@ -13,6 +13,7 @@ use rm_core::access::{Forbidden, Target};
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::inspect::{Answer, HealthView, MembersView, Query, StatusView};
 use rm_node::internal::NodeExt as _;
+use rm_node::internal::task;
 use serde::Serialize;
 
 use super::blockers::{self, Front};
@@ -79,7 +80,7 @@ pub(super) async fn run_blocking<T: Send + 'static>(
 ) -> Option<T> {
     let turn = Arc::clone(&state.queries).acquire_owned().await.ok()?;
     let state = Arc::clone(state);
-    let done = tokio::task::spawn_blocking(move || {
+    let done = task::spawn_blocking(move || {
         let _turn = turn;
         work(&state)
     });

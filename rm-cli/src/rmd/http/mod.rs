@@ -37,6 +37,7 @@ use std::time::Duration;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use rm_node::internal::task;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -160,7 +161,7 @@ impl HttpListeners {
         });
         let sites = self.listeners.iter().map(|(_, site)| *site).collect();
         for (listener, site) in self.listeners {
-            tokio::spawn(accept(listener, site, Arc::clone(&state), stopping.clone()));
+            task::spawn(accept(listener, site, Arc::clone(&state), stopping.clone()));
         }
         HttpServer {
             sites,
@@ -235,7 +236,7 @@ async fn accept(
                     continue;
                 };
                 let state = Arc::clone(&state);
-                tokio::spawn(converse(
+                task::spawn(converse(
                     stream,
                     site,
                     peer,

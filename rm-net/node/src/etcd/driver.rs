@@ -29,7 +29,6 @@ use rm_core::session::lease::LeaseTerms;
 use rm_core::session::packet::Body;
 use rm_core::view::{RootId, View};
 use tokio::sync::{broadcast, mpsc, watch};
-use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::client::EtcdConnection;
@@ -42,6 +41,8 @@ use super::value;
 use crate::data_dir::{IfEmpty, MemberDir};
 use crate::error::etcd::CoordinatorError;
 use crate::sys::clock::BootClock;
+use crate::sys::executor::spawn_urgent;
+use crate::sys::task::TaskSet;
 
 mod session;
 mod traffic;
@@ -159,7 +160,7 @@ impl EtcdCoordinator {
             clean_up: CLEAN_UP_MIN.max(4 * member),
             lease: None,
         };
-        tokio::spawn(driver.run());
+        spawn_urgent(driver.run());
         let handle = EtcdHandle {
             requests,
             states: states.clone(),
@@ -490,7 +491,7 @@ impl EtcdDriver {
             connection: opened.connection,
             lease: opened.lease,
             mirror: opened.mirror,
-            tasks: JoinSet::new(),
+            tasks: TaskSet::default(),
             tickets: BTreeMap::new(),
             counter: 0,
             echo: None,

@@ -5,6 +5,7 @@ use std::io::Read as _;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
+use crate::sys::task;
 use rm_process::{FixedPath, Unpoisoned as _};
 
 /// Maximum number of bytes to read from the file.
@@ -31,7 +32,7 @@ impl Password {
     pub(super) async fn candidates(&self) -> Vec<String> {
         let mut candidates = Vec::new();
         if let Some(file) = self.file.clone() {
-            let read = tokio::task::spawn_blocking(move || first_line(file.resolved()));
+            let read = task::spawn_blocking(move || first_line(file.resolved()));
             candidates.extend(read.await.ok().flatten());
         }
         candidates.push(self.accepted.lock().unpoisoned().clone());

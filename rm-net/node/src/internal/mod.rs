@@ -47,6 +47,7 @@ pub use crate::data_dir::check_contents as check_data_dir;
 pub use crate::sys::durable::sync_dir;
 pub use crate::sys::executor::available;
 pub use crate::sys::process_identity::host_name;
+pub use crate::sys::task;
 pub use crate::transport::agent::{default_agent_socket, discover_endpoints, find_agent};
 pub use crate::transport::unix::{SocketFile, check_directory, place};
 

@@ -20,6 +20,7 @@ use super::wire::{self, pb};
 use super::{CommitError, Hold, Object, ObjectTransaction, Snapshot, fencing};
 use crate::Client;
 use crate::sys::executor::{Executor, Threads};
+use crate::sys::task::TaskSet;
 use crate::transport::Transport;
 
 mod backup;
@@ -200,7 +201,7 @@ impl ObjectClient {
         if !servers.contains(&first.node) {
             servers.push(first.node.clone());
         }
-        let mut asked = tokio::task::JoinSet::new();
+        let mut asked = TaskSet::default();
         for node in servers {
             let (client, query) = (Arc::clone(self), query.clone());
             asked.spawn(async move {

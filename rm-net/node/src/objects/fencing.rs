@@ -26,11 +26,11 @@ use std::time::Duration;
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::resource::ResourceType as _;
 use rm_core::runtime::{Fenced, HoldState};
-use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::error::CommitError;
 use crate::Client;
+use crate::sys::task::TaskSet;
 
 /// How long to wait before checking a lock again when the lock service gave no definite answer.
 const RECHECK_PAUSE: Duration = Duration::from_millis(100);
@@ -177,7 +177,7 @@ pub(crate) async fn confirm_all(
 ) -> Result<(), CommitError> {
     let until = until.max(Instant::now() + CHECK_MIN);
     let holds = holds.into_iter().filter(Hold::needs_check);
-    let mut checks: JoinSet<_> = holds
+    let mut checks: TaskSet<_> = holds
         .map(|hold| hold.confirm(client.cloned(), until))
         .collect();
     while let Some(checked) = checks.join_next().await {

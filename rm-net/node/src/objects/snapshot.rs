@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rm_txn::{ReadRound, ServerId};
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::client::ObjectClient;
@@ -17,6 +16,7 @@ use super::wire::pb::request::Question;
 use super::wire::pb::response::Answer;
 use super::wire::{self, pb};
 use super::{Object, Seen};
+use crate::sys::task::TaskSet;
 
 /// How long the servers may take to show that they respond after a read has timed out.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
@@ -140,7 +140,7 @@ impl Snapshot {
         &self,
         by_node: &BTreeMap<Arc<str>, Vec<bytes::Bytes>>,
     ) -> Result<(BTreeMap<Object, Seen>, Rounds), CommitError> {
-        let mut asked = JoinSet::new();
+        let mut asked = TaskSet::default();
         for (node, keys) in by_node {
             let (client, node) = (Arc::clone(&self.client), Arc::clone(node));
             let keys = pb::Keys { keys: keys.clone() };

@@ -9,6 +9,7 @@ use rm_core::time::Time;
 use super::{Handler, Peer, tell};
 use crate::sys::clock::read_lease_clock;
 use crate::sys::executor::AbortOnDrop;
+use crate::sys::task;
 
 impl Peer {
     /// Requests the end of this session because the same debtor process has opened a newer one. The
@@ -52,7 +53,7 @@ impl Peer {
     pub(crate) fn watch_exit(self: &Arc<Self>) -> Option<AbortOnDrop<()>> {
         let watch = self.connection()?.stream.take_exit_watch()?;
         let peer = Arc::clone(self);
-        Some(AbortOnDrop::new(tokio::spawn(async move {
+        Some(AbortOnDrop::new(task::spawn(async move {
             if watch.exited().await {
                 peer.note_exit();
             }

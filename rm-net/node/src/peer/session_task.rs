@@ -25,6 +25,7 @@ use crate::peer::connection::{Connection, PendingConnection};
 use crate::peer::node_state::SharedNodeState;
 use crate::sys::clock::{read_lease_clock, recent};
 use crate::sys::executor::AbortOnDrop;
+use crate::sys::task;
 
 const LOG_TARGET: &str = "rm_net::peer::session_task";
 
@@ -177,7 +178,7 @@ impl Peer {
     ) -> Option<Box<Reading>> {
         let connection = Arc::clone(&reading.connection);
         let writer = Arc::clone(self).run_writer(Arc::clone(&connection));
-        let mut writer = AbortOnDrop::new(tokio::spawn(writer));
+        let mut writer = AbortOnDrop::new(task::spawn(writer));
         let renewals = self.watch_renewals(&connection);
         handler.on_connection();
         let close = self.converse(reading, &mut writer, handler).await;
@@ -487,6 +488,6 @@ fn turn_away(node_state: &SharedNodeState, pending: PendingConnection, why: &str
                 reason: format!("{why}: open a new one"),
             },
         };
-        tokio::spawn(pending.turn_away(packet));
+        task::spawn(pending.turn_away(packet));
     }
 }

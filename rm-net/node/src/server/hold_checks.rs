@@ -10,11 +10,11 @@ use std::sync::Arc;
 use rm_core::inspect::{Answer, NodeRole, NodeState};
 use rm_core::runtime::{HoldQuery, HoldState};
 use rm_core::session::packet::Body;
-use tokio::task::JoinSet;
 
 use super::Server;
 use crate::context::hold_checks::{self, DEBTOR_WAIT, RELAY_WAIT};
 use crate::peer::Peer;
+use crate::sys::task::TaskSet;
 
 impl Server {
     pub(crate) fn on_hold_check(self: &Arc<Self>, peer: &Arc<Peer>, id: u64, query: HoldQuery) {
@@ -82,7 +82,7 @@ impl Server {
         query: &HoldQuery,
         wait: std::time::Duration,
     ) -> HoldState {
-        let mut asked = JoinSet::new();
+        let mut asked = TaskSet::default();
         for debtor in debtors {
             let (context, query) = (Arc::clone(&self.context), query.clone());
             asked.spawn(async move { hold_checks::ask(&context, debtor, query, wait).await });

@@ -19,6 +19,7 @@ use super::Server;
 use crate::context::BEFORE_RESTART;
 use crate::error::InspectError;
 use crate::peer::Peer;
+use crate::sys::task::TaskSet;
 
 pub(crate) mod via;
 
@@ -142,7 +143,7 @@ impl Server {
         let timeout = timeout(asker);
         let mut gathered = PartialAnswer::new(view);
         gathered.omit(unasked);
-        let mut asked = tokio::task::JoinSet::new();
+        let mut asked = TaskSet::default();
         for peer in peers {
             let (context, query) = (Arc::clone(&self.context), query.clone());
             asked.spawn(async move {

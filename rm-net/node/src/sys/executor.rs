@@ -47,6 +47,7 @@ use crate::error::INHERITED;
 use crate::sys::busy_poll;
 use crate::sys::standby::Standby;
 use crate::sys::suspend::{SuspendWatch, Suspendable};
+use crate::sys::task::{self, BlockingTask};
 
 const LOG_TARGET: &str = "rm_net::executor";
 
@@ -165,7 +166,7 @@ impl Executor {
         F: Future<Output: Send + 'static> + Send + 'static,
     {
         let confined = self.process.confine(future);
-        self.handle.spawn(async move {
+        task::spawn_on(&self.handle, async move {
             match confined.await {
                 Some(output) => output,
                 None => std::future::pending().await,
@@ -189,8 +190,8 @@ impl Executor {
     pub(crate) fn spawn_blocking<R: Send + 'static>(
         &self,
         f: impl FnOnce() -> R + Send + 'static,
-    ) -> JoinHandle<R> {
-        self.handle.spawn_blocking(f)
+    ) -> BlockingTask<R> {
+        task::spawn_blocking_on(&self.handle, f)
     }
 
     /// Runs `future` on this executor, and aborts it if the caller stops waiting. Fails if the
@@ -255,7 +256,7 @@ pub(crate) fn spawn_urgent(future: impl Future<Output = ()> + Send + 'static) {
         Some(executor) => executor.spawn_urgent(future),
         None => Err(future),
     };
-    drop(spawned.unwrap_or_else(tokio::spawn));
+    drop(spawned.unwrap_or_else(task::spawn));
 }
 
 /// Runs `future`, except while the executor of `watch` has been stalled for [`STALL_MAX`].

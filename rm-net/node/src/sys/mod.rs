@@ -10,3 +10,4 @@ pub(crate) mod heap;
 pub(crate) mod process_identity;
 mod standby;
 pub(crate) mod suspend;
+pub mod task;

@@ -46,7 +46,7 @@ impl Standby {
             }
             if is_stuck {
                 // The worker that runs this task then polls the sockets.
-                runtime.spawn(async {});
+                super::task::spawn_on(&runtime, async {});
             }
             tokio::time::sleep(INTERVAL).await;
             let has_not_run = |(worker, &count)| metrics.worker_park_unpark_count(worker) == count;

@@ -76,7 +76,7 @@ impl SuspendWatch {
         contexts.checked_at.get_or_insert_with(Instant::now);
         drop(contexts);
         if !was_watched {
-            runtime.spawn(Arc::clone(self).run());
+            super::task::spawn_on(runtime, Arc::clone(self).run());
         }
     }
 

@@ -24,7 +24,6 @@ use rm_core::id::PeerId;
 use rm_core::view::{RootId, View};
 use rm_process::Unpoisoned as _;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::dialing::Purpose;
@@ -33,6 +32,7 @@ use self::services::OtherServices;
 use crate::context::NodeContext;
 use crate::server::Server;
 use crate::sys::backoff::Backoff;
+use crate::sys::task::TaskSet;
 use crate::transport::Transport;
 use crate::upstream::supervisor::{ATTEMPT, ClientPhase, RestoredSession, Supervisor};
 
@@ -206,7 +206,7 @@ impl ClusterSessions {
     /// Like [`run`](Self::run), but starts with the sessions of this relay's predecessor.
     pub(crate) async fn resume(self: Arc<Self>, restored: Vec<RestoredSession>) {
         let _end = EndOfSessions(&self);
-        let mut tasks = JoinSet::new();
+        let mut tasks = TaskSet::default();
         let first = || Supervisor::first(&self, self.endpoints.clone(), self.phase.clone());
         if restored.is_empty() && !self.endpoints.is_empty() {
             tasks.spawn(first().run(None));
@@ -306,7 +306,7 @@ impl ClusterSessions {
     }
 
     /// Maintains a session with each member of the newest view.
-    async fn follow(self: &Arc<Self>, tasks: &mut JoinSet<()>) {
+    async fn follow(self: &Arc<Self>, tasks: &mut TaskSet<()>) {
         let mut views = self.newest.subscribe();
         views.mark_changed();
         let mut backoff = Backoff::new(ASK_AFTER_MIN, ASK_AFTER_MAX);
@@ -359,7 +359,7 @@ impl ClusterSessions {
     }
 
     /// Ends the sessions with members that have left, and starts sessions with new members.
-    fn connect(self: &Arc<Self>, view: &View, tasks: &mut JoinSet<()>) {
+    fn connect(self: &Arc<Self>, view: &View, tasks: &mut TaskSet<()>) {
         let mut members = self.members.lock().unpoisoned();
         members.retain(|root, left| {
             let stays = view.has(*root);

@@ -6,7 +6,6 @@ use std::time::Duration;
 use rm_core::coordination::{Answer, Command, Transaction};
 use rm_core::time::Time;
 use tokio::sync::mpsc;
-use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 use tonic::Streaming;
 
@@ -17,6 +16,7 @@ use crate::etcd::client::EtcdConnection;
 use crate::etcd::dialer::EtcdClient;
 use crate::etcd::generated::WatchResponse;
 use crate::etcd::mirror::Mirror;
+use crate::sys::task::TaskSet;
 
 /// The lease ID of a key that never expires.
 const NO_LEASE: i64 = 0;
@@ -63,7 +63,7 @@ pub(super) struct EtcdSession {
     pub(super) connection: EtcdConnection,
     pub(super) lease: i64,
     pub(super) mirror: Mirror,
-    pub(super) tasks: JoinSet<TaskOutcome>,
+    pub(super) tasks: TaskSet<TaskOutcome>,
     pub(super) tickets: BTreeMap<u64, RequestTag>,
     pub(super) counter: u64,
     /// A revision that the watch must deliver, and the deadline for delivering it.

@@ -32,6 +32,7 @@ use crate::server::{Server, TreePosition};
 use crate::server::{ServerLimits, accept};
 use crate::sys::executor::Executor;
 use crate::sys::process_identity::{fresh_ticket, host_name};
+use crate::sys::task;
 use crate::transport::{Address, Listeners, SOCKET_MODE_DEFAULT};
 use crate::upstream::cluster_sessions::ClusterSessions;
 
@@ -68,7 +69,7 @@ impl NodeBuilder {
             Some(data_dir) => {
                 let if_empty = self.if_empty;
                 let open = move || Store::open(data_dir, lease, if_empty);
-                let opened = tokio::task::spawn_blocking(open);
+                let opened = task::spawn_blocking(open);
                 Some(opened.await.map_err(std::io::Error::other)??)
             }
             None => None,
@@ -98,7 +99,7 @@ impl NodeBuilder {
         let dir = self.data_dir.clone().ok_or(StartError::NoDataDir)?;
         settings.address = self.advertise.clone().unwrap_or_else(|| first(addresses));
         let (transport, context) = (self.transport.clone(), Arc::clone(context));
-        let opened = tokio::task::spawn_blocking(move || {
+        let opened = task::spawn_blocking(move || {
             let server = ObjectServerHandle::open(&context, transport, &dir, settings)?;
             let _ = (context.operators.data_dir).set(DataDirMonitor::new(dir.resolved()));
             // Install the object server before any connection is accepted.
@@ -114,7 +115,7 @@ impl NodeBuilder {
         if let Some(dir) = self.data_dir.clone() {
             let _ = (context.operators.data_dir).set(DataDirMonitor::new(dir.resolved()));
             let name = context.name.clone();
-            let _ = tokio::task::spawn_blocking(move || record_name(dir.resolved(), &name)).await;
+            let _ = task::spawn_blocking(move || record_name(dir.resolved(), &name)).await;
         }
     }
 
@@ -230,7 +231,7 @@ impl NodeBuilder {
         let address = listeners.tcp();
         let (dir, lease) = (self.data_dir.clone(), terms.length());
         let open = move || dir.map(|dir| MemberDir::open(dir, lease)).transpose();
-        let opened = tokio::task::spawn_blocking(open).await;
+        let opened = task::spawn_blocking(open).await;
         let dir = opened.map_err(std::io::Error::other)??.map(Arc::new);
         #[cfg(feature = "objects")]
         self.keep_objects(&context, &addresses).await?;
@@ -373,7 +374,7 @@ async fn monitor_etcd_certificates(context: &NodeContext, etcd: &EtcdConfig) {
     if let Some((certificate, key)) = &tls.identity {
         files = files.identity(certificate, key);
     }
-    if let Ok(Ok(files)) = tokio::task::spawn_blocking(|| TlsConfig::load(files)).await {
+    if let Ok(Ok(files)) = task::spawn_blocking(|| TlsConfig::load(files)).await {
         context.operators.monitor_certificates(files.clone());
         context.executor.spawn(files.watch(context.ended.clone()));
     }

@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::data_dir::MemberDir;
 use crate::etcd::State;
+use crate::sys::task;
 
 const LOG_TARGET: &str = "rm_net::member::recorder";
 
@@ -78,7 +79,7 @@ pub(super) async fn record(
 
 async fn write(dir: &Arc<MemberDir>, view: Option<SeenView>, reg: Option<u64>) -> io::Result<()> {
     let dir = Arc::clone(dir);
-    let written = tokio::task::spawn_blocking(move || {
+    let written = task::spawn_blocking(move || {
         view.map_or(Ok(()), |view| dir.record_view(view))?;
         reg.map_or(Ok(()), |reg| dir.record_registration(reg))
     });

@@ -33,6 +33,7 @@ use tokio_util::sync::CancellationToken;
 use self::files::{Stamp, Validity, stamp};
 use super::DialError;
 use super::socket::Socket;
+use crate::sys::task;
 
 mod diagnosis;
 mod files;
@@ -342,7 +343,7 @@ impl TlsConfig {
             }
             let this = self.clone();
             // The check blocks on file I/O.
-            let _ = tokio::task::spawn_blocking(move || this.look()).await;
+            let _ = task::spawn_blocking(move || this.look()).await;
         }
     }
 

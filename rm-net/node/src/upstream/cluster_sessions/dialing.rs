@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::view::{RootId, View};
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::ClusterSessions;
 use super::services::ask_for_view;
+use crate::sys::task::TaskSet;
 use crate::transport::{DialError, Stream, Transport};
 use crate::upstream::supervisor::ATTEMPT;
 
@@ -111,12 +111,12 @@ impl ClusterSessions {
     /// that answered its first. Ignores the first address of the first endpoint. Never completes if
     /// no other address answers.
     pub(crate) async fn responsive_endpoint(self: &Arc<Self>) -> usize {
-        let mut queries = JoinSet::new();
+        let mut queries = TaskSet::default();
         for index in 0..self.endpoints.len() {
             let cluster = Arc::clone(self);
             queries.spawn(async move {
                 let endpoint = &cluster.endpoints[index];
-                let mut routes = JoinSet::new();
+                let mut routes = TaskSet::default();
                 let all = cluster.transport.routes_to(endpoint).await;
                 for (_, route) in all.into_iter().skip(usize::from(index == 0)) {
                     let (context, endpoint) = (Arc::clone(&cluster.context), endpoint.clone());
@@ -136,7 +136,7 @@ impl ClusterSessions {
     }
 }
 
-async fn first_answer<T: 'static>(mut queries: JoinSet<Option<T>>) -> Option<T> {
+async fn first_answer<T: 'static>(mut queries: TaskSet<Option<T>>) -> Option<T> {
     while let Some(answer) = queries.join_next().await {
         if let Ok(Some(answer)) = answer {
             return Some(answer);

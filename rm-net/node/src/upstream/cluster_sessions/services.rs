@@ -23,12 +23,12 @@ use rm_core::view::View;
 use rm_process::Unpoisoned as _;
 use rm_wire::frame::PacketCodec;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 use tokio_util::codec::{Decoder as _, Encoder as _};
 
 use super::{ASK_AFTER_MAX, ClusterSessions, LOG_TARGET};
 use crate::context::NodeContext;
 use crate::error::ConnectError;
+use crate::sys::task::TaskSet;
 use crate::transport::Transport;
 
 /// How long to wait for endpoints to report which service they belong to.
@@ -182,7 +182,7 @@ impl ClusterSessions {
                 routes.extend(found.into_iter().map(|route| (endpoint.clone(), route)));
             }
             let count = Some(routes.len() * connections).filter(|&count| count > 1);
-            let mut queries = JoinSet::new();
+            let mut queries = TaskSet::default();
             for (endpoint, (route, transport)) in
                 routes.into_iter().cycle().take(count.unwrap_or(0))
             {
