@@ -4,6 +4,6 @@
 //! features of crates such as `syn` and `libc`, and cargo would compile those crates and all their
 //! dependents again. Selecting this package as well makes the features the same in every run.
 //!
-//! List a feature only if the main workspace build enables it anyway, and if it adds no item that
-//! `rm-node` or `rm-cli` could use. Any other feature could hide a missing declaration, which is
-//! the mistake that the step looks for. `packaging/check` builds the crates without this one.
+//! List a feature only if the main workspace build enables it anyway, and if our crates do not use
+//! it. Any other feature could hide a missing declaration, which is the mistake that the step looks
+//! for. `packaging/check` builds the crates without this one.

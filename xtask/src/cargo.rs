@@ -92,10 +92,9 @@ impl Cargo {
     }
 
     /// Creates a command that runs a test binary in its package directory, as cargo does.
-    pub(crate) fn test_program(folder: &Path, program: &Path) -> Self {
+    pub(crate) fn test_program(folder: &Path, program: &Path, args: &[&str]) -> Self {
         let name = program.display().to_string();
-        Self::started_in(folder, program.as_os_str(), &name, [""; 0])
-            .env("CARGO_MANIFEST_DIR", folder)
+        Self::started_in(folder, program.as_os_str(), &name, args).env("CARGO_MANIFEST_DIR", folder)
     }
 
     fn started_in<A: AsRef<OsStr>>(

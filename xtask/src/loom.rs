@@ -85,22 +85,17 @@ pub(crate) fn interleavings(workspace: &Workspace, options: &Options) -> Cargo {
         .env("LOOM_MAX_PREEMPTIONS", options.bound.to_string())
 }
 
-/// Runs the models that `cargo xtask test` includes. These read-write lock models take only seconds
-/// unoptimized, whereas an optimized build takes minutes.
+/// Runs the model that `cargo xtask test` includes. It takes a second unoptimized, whereas an
+/// optimized build takes minutes.
 pub(crate) fn run_sample(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
-    models(
-        workspace,
-        "loom",
-        "dev",
-        &["--test", "models", "rw_lock::rw::exclusion_of_two"],
-    )
-    .env("LOOM_MAX_PREEMPTIONS", PREEMPTIONS.to_string())
-    .run_tests(report)
+    models(workspace, "loom", "dev", &["--test", "sample"])
+        .env("LOOM_MAX_PREEMPTIONS", PREEMPTIONS.to_string())
+        .run_tests(report)
 }
 
-/// Returns the command that builds the sample models without running them.
+/// Returns the command that builds the sample model without running it.
 pub(crate) fn build_sample(workspace: &Workspace) -> Cargo {
-    models(workspace, "loom", "dev", &["--test", "models", "--no-run"])
+    models(workspace, "loom", "dev", &["--test", "sample", "--no-run"])
 }
 
 pub(crate) fn run_random(

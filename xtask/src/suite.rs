@@ -35,8 +35,10 @@ pub(crate) const PACKAGES: [&str; 9] = [
 ];
 
 /// Cargo arguments that select the browser and integration tests, which `cargo xtask test` leaves
-/// out, and the clients of other lock services.
-const OTHERS: [&str; 8] = [
+/// out, and the clients of other lock services. `rm-feature-floor` lets them reuse its build.
+const OTHERS: [&str; 10] = [
+    "--package",
+    "rm-feature-floor",
     "--package",
     "rm-browser",
     "--package",
@@ -81,6 +83,18 @@ const FAULTS: [&str; 6] = [
 /// The number of CPU-intensive targets at the start of [`FAULTS`].
 const BUSY: usize = 4;
 
+/// Filters for the load tests in the other targets, and for the tests that wait for many seconds.
+/// The step `faults` runs them instead of the step `tests`.
+const SLOW: [&str; 7] = [
+    "a_program_gets_sigterm_in_each_outage",
+    "deadlocks::load::",
+    "ls_resumes_after_its_reader_pauses",
+    "one_sweep_returns_a_bounded_number_of_loans",
+    "server_returns_the_memory_of_evicted_locks",
+    "takeover_does_not_wait_for_lease",
+    "ten_thousand_locks_are_released",
+];
+
 /// Number of concurrent test threads for the targets that mostly wait.
 const CONCURRENT_WAITING: &str = "6";
 
@@ -100,7 +114,7 @@ pub(crate) enum Step {
     Proto,
     /// Unit, integration and documentation tests pass, and none is ignored
     Tests,
-    /// Two of the loom models pass
+    /// A loom model of the read-write lock passes
     Sample,
     /// Clippy reports no warnings for any target
     Clippy,
@@ -271,21 +285,24 @@ fn chosen_tests(workspace: &Workspace, names: &[&str]) -> Cargo {
     )
 }
 
-/// Runs the tests in `FAULTS`.
+/// Runs the tests in [`FAULTS`] and [`SLOW`].
 fn faults(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
     let (busy, waiting) = FAULTS.split_at(BUSY);
     let waiting = chosen_tests(workspace, waiting).env("RUST_TEST_THREADS", CONCURRENT_WAITING);
     let waited = run_all(waiting, report);
-    run_all(chosen_tests(workspace, busy), report).and(waited)
+    let slow = test_programs::run(workspace, &PACKAGES, &SLOW, report);
+    let busy = run_all(chosen_tests(workspace, busy), report);
+    waited.and(slow).and(busy)
 }
 
-/// Runs the test binaries of `packages`. Fails if any test is ignored.
+/// Runs the test binaries of `packages`, without the [`SLOW`] tests. Fails if any test is ignored.
 pub(crate) fn test(
     workspace: &Workspace,
     packages: &[&str],
     report: &mut Report,
 ) -> Result<(), String> {
-    test_programs::run(workspace, packages, report)?;
+    let skipped = SLOW.map(|filter| ["--skip", filter]);
+    test_programs::run(workspace, packages, skipped.as_flattened(), report)?;
     refuse_ignored(report)
 }
 

@@ -32,20 +32,26 @@ struct Program {
     path: PathBuf,
 }
 
-/// Builds and runs the test binaries of `cargo test SELECTION`, continuing after failures. Doctests
-/// are not included.
+/// Builds and runs the test binaries of `cargo test SELECTION`, continuing after failures. Each
+/// binary receives `args`. Doctests are not included.
 pub(crate) fn run(
     workspace: &Workspace,
     selection: &[&str],
+    args: &[&str],
     report: &mut Report,
 ) -> Result<(), String> {
     let built = Cargo::new(workspace, [&["test", "--no-run"], selection].concat()).messages()?;
     let by_source: BTreeMap<_, _> = built.iter().filter_map(Program::parse).collect();
     let logs = workspace.target("test-logs");
-    run_all(by_source.into_values().collect(), &logs, report)
+    run_all(by_source.into_values().collect(), args, &logs, report)
 }
 
-fn run_all(programs: Vec<Program>, logs: &Path, report: &mut Report) -> Result<(), String> {
+fn run_all(
+    programs: Vec<Program>,
+    args: &[&str],
+    logs: &Path,
+    report: &mut Report,
+) -> Result<(), String> {
     fs::create_dir_all(logs)
         .map_err(|error| format!("cannot create {}: {error}", logs.display()))?;
     let before = report.tally.passed;
@@ -59,7 +65,7 @@ fn run_all(programs: Vec<Program>, logs: &Path, report: &mut Report) -> Result<(
     let lane = || {
         let (mut own, mut failures) = (Report::default(), Vec::new());
         while let Some(program) = next() {
-            failures.extend(program.run(logs, &mut own).err());
+            failures.extend(program.run(args, logs, &mut own).err());
         }
         (own.tally, failures)
     };
@@ -92,7 +98,7 @@ impl Program {
     }
 
     /// Runs the binary and then prints its whole output.
-    fn run(&self, logs: &Path, report: &mut Report) -> Result<(), String> {
+    fn run(&self, args: &[&str], logs: &Path, report: &mut Report) -> Result<(), String> {
         let log = logs.join(self.path.file_name().unwrap_or_default());
         eprintln!("running, with output in {}", log.display());
         let show = || {
@@ -108,7 +114,7 @@ impl Program {
                     show();
                 }
             });
-            Cargo::test_program(&self.folder, &self.path).logged(&log)
+            Cargo::test_program(&self.folder, &self.path, args).logged(&log)
         })?;
         report.tally += tally;
         show();
@@ -137,6 +143,7 @@ mod tests {
         };
         run_all(
             commands.iter().map(program).collect(),
+            &[],
             logs.path(),
             &mut Report::default(),
         )

@@ -1,0 +1,12 @@
+//! The model that `cargo xtask test` runs. It has its own executable, because all models together
+//! take minutes to compile.
+
+#![cfg(rm_loom)]
+
+use rm_loom::local::Local;
+use rm_loom::rw::Rw;
+
+#[test]
+fn exclusion_of_two() {
+    rm_loom::suite::exclusion_of_two::<Local<Rw>>("exclusion_of_two");
+}
