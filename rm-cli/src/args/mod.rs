@@ -64,7 +64,7 @@ Examples:
 #[derive(Debug, Parser)]
 #[command(
     name = "rmctl",
-    version,
+    version = env!("PROGRAM_VERSION"),
     max_term_width = 100,
     disable_help_subcommand = true,
     after_help = EXAMPLES

@@ -22,7 +22,7 @@ use crate::args::agent;
 /// relay, which borrows locks from another server and lends them to its own clients. With
 /// --creditor and --agent it is a relay for the processes of one machine.
 #[derive(Debug, Parser)]
-#[command(name = "rmd", version, max_term_width = 100, after_help = RMD_HELP)]
+#[command(name = "rmd", version = env!("PROGRAM_VERSION"), max_term_width = 100, after_help = RMD_HELP)]
 pub(crate) struct Rmd {
     /// Read settings from this file. Flags and environment variables override it
     #[arg(long, env = "RM_CONFIG", value_name = "FILE")]
