@@ -10,6 +10,9 @@ use crate::mode::Mode;
 /// A handle to a named six-mode lock. Handles are cheap to clone, and all handles with the same
 /// name refer to the same lock.
 ///
+/// Labels that end in ` (libdlm)` are reserved. On a lock that `libdlm` programs also use, such a
+/// label can change their blocking callbacks and delay their refusals. It never affects exclusion.
+///
 /// # Examples
 /// ```
 /// # use rm_dlm::doc::{block_on, domain};

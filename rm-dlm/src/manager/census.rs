@@ -18,7 +18,8 @@ use rm_core::runtime::{Acquire, AcquireError, Ask, BlockerKind, Holder, WaitMode
 use rm_process::Unpoisoned as _;
 
 use super::events::EventCount;
-use super::rules::{LINUX_LABEL_SUFFIX, ManagerRules};
+use super::linux::LabelKind;
+use super::rules::ManagerRules;
 use crate::credit::{Level, Shares};
 use crate::guard::OwnedGuard;
 use crate::lock::DlmLock;
@@ -66,10 +67,7 @@ impl CensusHold {
 
     async fn request(&self, shares: Shares, wait: WaitMode) -> Result<OwnedGuard, AcquireError> {
         let mut ask = Ask::new(Level::new(shares, None)).wait_mode(wait);
-        ask.options().label = Some(match self.rules {
-            ManagerRules::Native => LABEL.into(),
-            ManagerRules::Linux => format!("{LABEL}{LINUX_LABEL_SUFFIX}"),
-        });
+        ask.options().label = Some(self.rules.label(LABEL));
         let held = Acquire::new(self.lock.handle()?.clone(), ask).await?;
         Ok(OwnedGuard::new(held, Mode::Cr))
     }
@@ -83,7 +81,7 @@ impl CensusHold {
             b: 0,
             ..*resource.capital()
         };
-        let is_linux = |it: &Holder| it.label.ends_with(LINUX_LABEL_SUFFIX);
+        let is_linux = |it: &Holder| LabelKind::of(&it.label).follows_linux_rules();
         for _ in 0..CHECKS_MAX {
             let holders = match self.request(pool_a, WaitMode::Try).await {
                 Err(AcquireError::Busy { holders }) => holders,

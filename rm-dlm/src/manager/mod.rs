@@ -72,13 +72,13 @@
 mod call;
 mod census;
 mod delay;
-mod driver;
 mod events;
 mod incarnation;
 mod linux;
 mod lock;
 mod lockspace;
 mod machine;
+mod native;
 mod notice;
 mod orphans;
 mod rules;

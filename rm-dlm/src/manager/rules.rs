@@ -1,5 +1,7 @@
 //! The choice between the two sets of rules that a manager can follow.
 
+use super::linux::linux_label;
+
 /// The rules for queuing, notices and value blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ManagerRules {
@@ -9,20 +11,12 @@ pub(super) enum ManagerRules {
     Linux,
 }
 
-/// The end of the label of every lock and request that follows the Linux rules. Such a request
-/// reports the mode that it asks for, whereas other conversions report the mode of their hold.
-pub(super) const LINUX_LABEL_SUFFIX: &str = " (libdlm)";
-
 impl ManagerRules {
-    /// Returns the label for the locks of `process`, which is 0 for a group.
-    pub(super) fn label(self, process: u32) -> String {
-        let suffix = match self {
-            Self::Native => "",
-            Self::Linux => LINUX_LABEL_SUFFIX,
-        };
-        match process {
-            0 => format!("a group{suffix}"),
-            process => format!("process {process}{suffix}"),
+    /// Returns the label for the locks of `owner`.
+    pub(super) fn label(self, owner: &str) -> String {
+        match self {
+            Self::Native => owner.into(),
+            Self::Linux => linux_label(owner),
         }
     }
 }

@@ -10,11 +10,11 @@ use rm_core::runtime::block_on;
 use rm_process::Unpoisoned as _;
 
 use super::call::{Call, CallError, CallTarget, Callback, Flags, LockId, Unlock, ValidCall};
-use super::driver::drive;
 use super::events::EventCount;
 use super::linux;
 use super::lock::ManagedLock;
 use super::machine::{Follows, Left};
+use super::native;
 use super::notice::{Completion, Notice, NoticeQueue};
 use super::rules::ManagerRules;
 use super::space::Space;
@@ -142,7 +142,11 @@ impl Session {
 
     /// Returns the text that identifies the owner in diagnostics.
     pub(super) fn label(&self) -> String {
-        self.owner.space.rules().label(self.owner.process)
+        let rules = self.owner.space.rules();
+        match self.owner.process {
+            0 => rules.label("a group"),
+            process => rules.label(&format!("process {process}")),
+        }
     }
 
     pub(super) const fn owner(&self) -> &Arc<LockOwner> {
@@ -200,7 +204,7 @@ impl Session {
         state.locks.insert(id, owned);
         drop(state);
         match space.rules() {
-            ManagerRules::Native => space.spawn(drive(lock, request, self.label())),
+            ManagerRules::Native => space.spawn(native::drive(lock, request, self.label())),
             ManagerRules::Linux => space.spawn(linux::drive(lock, request, self.label())),
         }
         Ok(id)

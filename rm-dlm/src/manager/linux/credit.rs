@@ -13,14 +13,12 @@ use rm_core::runtime::{
     Acquire, AcquireError, Ask, Convert, Handle, Held, Holder, LockTransaction, WaitMode,
 };
 
+use super::label::{self, LabelKind};
 use super::position::QueueEnd;
 use crate::credit::{DlmType, Level};
 use crate::manager::delay::as_conflict;
 use crate::manager::space::Space;
 use crate::mode::Mode;
-
-/// The label of requests and holds that end by themselves within moments.
-pub(super) const TRANSIENT_LABEL: &str = "check (libdlm)";
 
 /// Maximum number of tries that end without an answer, for callers that have an alternative.
 pub(super) const TRIES_MAX: u32 = 8;
@@ -50,7 +48,7 @@ impl<'a> CreditRequest<'a> {
             level: mode.level(resource.capital()),
             position,
             wait_mode: WaitMode::Try,
-            label: TRANSIENT_LABEL,
+            label: label::TRANSIENT,
             transaction: None,
         }
     }
@@ -116,7 +114,7 @@ impl<'a> CreditRequest<'a> {
 /// Returns `true` if the blocker is a lock or a queued request. A blocker without a mode is a node
 /// that has not answered a recall, and which may only be caching the credit.
 pub(super) fn is_lasting(blocker: &Holder) -> bool {
-    !blocker.mode.is_empty() && blocker.label != TRANSIENT_LABEL
+    !blocker.mode.is_empty() && LabelKind::of(&blocker.label) != LabelKind::Transient
 }
 
 /// Returns the pause after the failed attempt with this number, from 1 ms to about 0.5 s.

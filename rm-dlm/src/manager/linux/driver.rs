@@ -9,6 +9,7 @@ use rm_core::runtime::{QueueWatch, WaitMode};
 use rm_core::value::Value;
 
 use super::credit::{mode_of, within};
+use super::label::LabelKind;
 use super::names::NameUse;
 use super::request::{GrantState, LinuxCall};
 use super::value;
@@ -17,7 +18,6 @@ use crate::manager::call::{Flags, ValidCall};
 use crate::manager::lock::{LockEvent, ManagedLock, StepOutcome};
 use crate::manager::machine::{Release, Work};
 use crate::manager::notice::{GrantFlags, Status};
-use crate::manager::rules::LINUX_LABEL_SUFFIX;
 use crate::manager::transfer::Transfer;
 use crate::mode::Mode;
 
@@ -96,7 +96,7 @@ async fn next_event(lock: &ManagedLock, state: &mut GrantState) -> LockEvent {
             let Ok(waiter) = waiter else {
                 return Poll::Ready(LockEvent::Lost);
             };
-            has_other_waiter |= !waiter.label.ends_with(LINUX_LABEL_SUFFIX);
+            has_other_waiter |= !LabelKind::of(&waiter.label).follows_linux_rules();
             wanted.set(hold.wanted());
         }
         if !state.notified.can_rise(held) {

@@ -7,6 +7,7 @@
 //! | Module | Contents |
 //! |---|---|
 //! | `position` | The kernel's queues, as ranges of timestamps |
+//! | `label` | The labels that other hosts interpret |
 //! | `credit` | Requests for credit at a position, and tries that ignore transient blockers |
 //! | `waiters` | Blocking notices and conversion deadlocks |
 //! | `value` | Reading, writing and discarding value blocks |
@@ -17,6 +18,7 @@
 
 mod credit;
 mod driver;
+mod label;
 mod names;
 mod noqueue;
 mod position;
@@ -25,6 +27,7 @@ mod value;
 mod waiters;
 
 pub(super) use self::driver::drive;
+pub(super) use self::label::{LabelKind, linux_label};
 pub(super) use self::names::NameTable;
 pub(super) use self::noqueue::UnansweredNames;
 pub use self::position::is_conversion;

@@ -3,9 +3,8 @@
 use rm_core::effect::Conflict;
 use rm_core::id::Order;
 
-use super::credit::TRANSIENT_LABEL;
+use super::label::LabelKind;
 use super::position::is_conversion;
-use crate::manager::rules::LINUX_LABEL_SUFFIX;
 use crate::mode::Mode;
 
 fn label(waiter: &Conflict) -> &str {
@@ -14,13 +13,15 @@ fn label(waiter: &Conflict) -> &str {
 
 /// Returns the mode that a waiter asks for, or `None` if it does not follow the Linux rules.
 pub(super) fn requested_mode(waiter: &Conflict) -> Option<Mode> {
-    let mode = waiter.note.as_ref()?.mode.parse().ok();
-    mode.filter(|_| label(waiter).ends_with(LINUX_LABEL_SUFFIX))
+    if !LabelKind::of(label(waiter)).follows_linux_rules() {
+        return None;
+    }
+    waiter.note.as_ref()?.mode.parse().ok()
 }
 
 /// Returns `true` if the waiter is a refused `NOQUEUEBAST` request.
 pub(super) fn only_notifies(waiter: &Conflict) -> bool {
-    label(waiter) == TRANSIENT_LABEL
+    LabelKind::of(label(waiter)) == LabelKind::Transient
 }
 
 /// Returns the orders of the queued conversions that a lock in the mode `held` blocks.

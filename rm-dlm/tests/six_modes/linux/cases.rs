@@ -1,5 +1,7 @@
 //! Cases that the random scripts do not reach: timing, other rules, groups and callback data.
 
+use std::pin::pin;
+use std::task::{Context, Waker};
 use std::time::Duration;
 
 use rm_dlm::Mode::{self, Cr, Ex, Nl, Pr, Pw};
@@ -90,6 +92,38 @@ fn null_lock_on_a_host_with_other_rules_keeps_the_value() {
     hold(&mut hosts, &old, Nl);
     write_and_unlock(&mut hosts, &one);
     assert_eq!(read(&mut hosts, &other), b"v");
+}
+
+#[test]
+fn rust_holder_with_the_transient_label_delays_a_refusal_but_still_excludes() {
+    for (label, is_delayed) in [("check", false), ("check (libdlm)", true)] {
+        let (mut hosts, one, _) = two_hosts();
+        let lock = hosts.add_rust_caller("a");
+        let _guard = hosts.finish(lock.lock_owned(Ex).label(label)).unwrap();
+        let id = request(&one, Ex, Flags::NOQUEUE);
+        if is_delayed {
+            assert_eq!(statuses(&mut hosts, &one), []);
+        }
+        assert_eq!(statuses(&mut hosts, &one), [(id, Status::Busy)]);
+    }
+}
+
+#[test]
+fn rust_waiter_with_the_linux_suffix_is_reported_in_its_own_mode_instead_of_ex() {
+    for (label, reported) in [("backup", Ex), ("backup (libdlm)", Pr)] {
+        let (mut hosts, one, _) = two_hosts();
+        let lock = hosts.add_rust_caller("a");
+        hold(&mut hosts, &one, Ex);
+        let mut waiter = pin!(lock.lock_owned(Pr).label(label).into_future());
+        let mut cx = Context::from_waker(Waker::noop());
+        assert!(waiter.as_mut().poll(&mut cx).is_pending());
+        let notices = notices(&mut hosts, &one);
+        assert!(
+            matches!(notices[..], [Notice::Blocking { mode, .. }] if mode == reported),
+            "{label}: {notices:?}"
+        );
+        assert!(waiter.as_mut().poll(&mut cx).is_pending());
+    }
 }
 
 #[test]

@@ -12,8 +12,8 @@ use rm_core::id::{Boot, Incarnation, NodeId};
 use rm_core::runtime::{Domain, DomainSettings, Host, LeaseDeadline, OwnerSettings, Role};
 use rm_core::testing::random::Random;
 use rm_core::time::Time;
-use rm_dlm::DlmType;
 use rm_dlm::manager::{Join, Lockspace, Manager, Task};
+use rm_dlm::{DlmLock, DlmType, Mode};
 
 /// A first-in, first-out executor with simulated timers.
 #[derive(Default)]
@@ -88,6 +88,29 @@ impl Hosts {
         self.join(Manager::new(domain, self.spawner()));
     }
 
+    /// Adds a host without a manager. Returns its handle to the lock `name` of the lockspace.
+    pub(super) fn add_rust_caller(&mut self, name: &str) -> DlmLock {
+        let domain = self.add_domain(Role::Debtor);
+        let membership = DlmLock::new(&domain, "space/");
+        let guard = self.finish(membership.lock_owned(Mode::Pr)).expect("free");
+        let value = guard.value().ok().flatten().expect("the incarnation");
+        let incarnation = u64::from_be_bytes(value.bytes[..].try_into().expect("eight bytes"));
+        DlmLock::new(&domain, format!("space/{incarnation:x}/{name}"))
+    }
+
+    /// Runs the simulation until `future` completes.
+    pub(super) fn finish<F: IntoFuture>(&mut self, future: F) -> F::Output {
+        let mut future = pin!(future.into_future());
+        let mut cx = Context::from_waker(Waker::noop());
+        for _ in 0..100 {
+            self.advance(Duration::from_millis(60));
+            if let Poll::Ready(output) = future.as_mut().poll(&mut cx) {
+                return output;
+            }
+        }
+        panic!("the future should complete");
+    }
+
     fn add_domain(&mut self, role: Role) -> Domain {
         let node = self.domains.len();
         let incarnation = Incarnation {
@@ -139,18 +162,8 @@ impl Hosts {
     }
 
     fn join(&mut self, manager: Manager) {
-        {
-            let mut join = pin!(manager.join("space", Join::New));
-            let mut cx = Context::from_waker(Waker::noop());
-            let joined = (0..100).find_map(|_| {
-                self.advance(Duration::from_millis(60));
-                match join.as_mut().poll(&mut cx) {
-                    Poll::Ready(joined) => joined.ok(),
-                    Poll::Pending => None,
-                }
-            });
-            self.spaces.push(joined.expect("the join should succeed"));
-        }
+        let joined = self.finish(manager.join("space", Join::New));
+        self.spaces.push(joined.expect("the join should succeed"));
         self.managers.push(manager);
     }
 

@@ -1,5 +1,7 @@
-//! The background task (driver) of one lock. It sends the lock owner's requests to the cluster and
-//! reports the results to the lock's state machine.
+//! The background task (driver) of one lock that follows the native rules. It sends the lock
+//! owner's requests to the cluster and reports the results to the lock's state machine.
+//!
+//! The native rules are released, so they stay. Add new features only to the Linux rules.
 //!
 //! Only the lock's background task (the driver) waits for the cluster. To end a call early, the
 //! driver drops the call's future, which cancels the request.
