@@ -120,6 +120,16 @@ fn version_and_help_go_to_standard_output_with_code_0() {
 }
 
 #[test]
+fn version_names_the_release_and_the_commit() {
+    let output = finish(rmctl(&["--version"]));
+    let expected = format!("rmctl {}\n", env!("PROGRAM_VERSION"));
+    assert_eq!(stdout(&output), expected);
+    assert!(expected.contains(env!("CARGO_PKG_VERSION")), "{expected}");
+    let is_checkout = std::path::Path::new("../.git").exists();
+    assert!(!is_checkout || expected.ends_with(")\n"), "{expected}");
+}
+
+#[test]
 fn http_server_at_the_endpoint_is_identified() {
     use std::io::Write as _;
 

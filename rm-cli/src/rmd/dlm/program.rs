@@ -258,7 +258,7 @@ impl Program {
             return;
         };
         while operations.try_join_next().is_some() {}
-        if operations.len() >= counters::OPERATIONS_MAX {
+        if operations.count() >= counters::OPERATIONS_MAX {
             return reply_on(&reply, answer(Err(Code::TooMany)));
         }
         let space = self.space.clone();

@@ -78,6 +78,12 @@ impl<T: Send + 'static> TaskSet<T> {
         start(&mut self.0, Box::pin(async { Box::new(future.await) as _ }));
     }
 
+    /// Returns the number of tasks that have not been joined.
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.0.len()
+    }
+
     /// Waits for the next task to end. Returns `None` if the set is empty. Cancel safe.
     pub async fn join_next(&mut self) -> Option<Result<T, JoinError>> {
         Some(self.0.join_next().await?.map(unbox))

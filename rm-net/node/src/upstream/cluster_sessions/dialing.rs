@@ -136,7 +136,7 @@ impl ClusterSessions {
     }
 }
 
-async fn first_answer<T: 'static>(mut queries: TaskSet<Option<T>>) -> Option<T> {
+async fn first_answer<T: Send + 'static>(mut queries: TaskSet<Option<T>>) -> Option<T> {
     while let Some(answer) = queries.join_next().await {
         if let Ok(Some(answer)) = answer {
             return Some(answer);
