@@ -117,6 +117,14 @@ fn user_sees_locks_and_waiters_opens_why_and_quits() {
 }
 
 #[test]
+fn first_screen_names_the_holder_of_a_contended_lock() {
+    let (daemon, _parties) = busy();
+    let person = TerminalUser::starts(&daemon);
+    person.sees("HOLDER");
+    person.sees("nightly");
+}
+
+#[test]
 fn signal_restores_the_terminal() {
     let (daemon, _parties) = busy();
     let mut person = TerminalUser::starts(&daemon);

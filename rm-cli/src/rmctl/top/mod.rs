@@ -1,5 +1,5 @@
-//! `rmctl top`: shows the busiest locks and the longest waits, as a live view or as one snapshot
-//! for scripts.
+//! `rmctl top`: shows the busiest locks, the holders of contended locks and the longest waits, as a
+//! live view or as one snapshot for scripts.
 //!
 //! ```text
 //! sample   collects servers, locks and requests, and computes rates between two samples
@@ -14,6 +14,7 @@ use std::os::unix::ffi::OsStringExt as _;
 use crate::args::TopArgs;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{self, Output, duration, escape_text};
+use crate::report::contended::ContendedLine;
 use crate::report::long_wait::TopWaitLine;
 
 #[cfg(feature = "top")]
@@ -73,12 +74,14 @@ fn describe(line: &TopLine) -> String {
     locks.extend(line.locks.iter().map(lock_row));
     let mut waits = vec![strings(&WAITS)];
     waits.extend(line.waits.iter().map(wait_row));
-    let mut text = format!(
-        "{}\n\n{}\n\n{}",
-        output::table(&servers),
-        output::table(&locks),
-        output::table(&waits)
-    );
+    let mut tables = vec![servers, locks, waits];
+    if !line.contended.is_empty() {
+        let mut contended = vec![strings(&CONTENDED)];
+        contended.extend(line.contended.iter().map(contended_row));
+        tables.insert(1, contended);
+    }
+    let tables: Vec<_> = tables.iter().map(|rows| output::table(rows)).collect();
+    let mut text = tables.join("\n\n");
     if line.omitted > 0 {
         text.push_str(&format!("\nand {} more waiting", line.omitted));
     }
@@ -88,6 +91,7 @@ fn describe(line: &TopLine) -> String {
 const SERVERS: [&str; 7] = [
     "SERVER", "STATE", "SESSIONS", "LOCKS", "WAITING", "MOVES/S", "HITS",
 ];
+const CONTENDED: [&str; 3] = ["CONTENDED", "WAITING", "HOLDER"];
 const LOCKS: [&str; 5] = ["LOCK", "GRANTS/S", "RECALLS/S", "GRANTS", "RECALLS"];
 const WAITS: [&str; 5] = ["WAITED", "LOCK", "FOR", "NODE", "LABEL"];
 
@@ -103,6 +107,11 @@ fn server_row(server: &sample::ServerLine) -> Vec<String> {
             .hit_percent
             .map_or_else(|| "-".into(), |percent| format!("{percent} %")),
     ]
+}
+
+fn contended_row(lock: &ContendedLine) -> Vec<String> {
+    let holder = lock.held_by.as_deref().unwrap_or("-");
+    vec![lock.name.clone(), lock.waiting.to_string(), holder.into()]
 }
 
 fn lock_row(lock: &sample::HotLine) -> Vec<String> {

@@ -17,6 +17,7 @@ use crate::args::Sort;
 use crate::io::exit::Failure;
 use crate::io::output::{Output, hex, millis, readable};
 use crate::remote::servers::Servers;
+use crate::report::contended::{self, CONTENDED_MAX, ContendedLine};
 use crate::report::long_wait::TopWaitLine;
 use crate::report::status::node_state;
 
@@ -29,6 +30,8 @@ pub(crate) struct TopLine {
     pub(super) servers: Vec<ServerLine>,
     /// The locks with the most grants and recalls, in the requested sort order.
     pub(super) locks: Vec<HotLine>,
+    /// The locks with the longest waits, and their holders.
+    pub(super) contended: Vec<ContendedLine>,
     /// The longest-waiting requests.
     pub(super) waits: Vec<TopWaitLine>,
     /// The number of waiting requests that the servers omitted.
@@ -134,11 +137,15 @@ impl Sampler {
         // Query all names, so that the per-server totals are complete. The prefix filters only the
         // display.
         let views = servers.top(b"", TOP_MAX).await?;
+        let waits = views.iter().flat_map(|view| &view.waits);
+        let waits = waits.filter(|wait| wait.key.as_bytes().starts_with(&self.prefix));
+        // Record the counts first, because an unresponsive holder delays the queries.
+        let waits: Vec<_> = waits.cloned().collect();
+        let line = (!views.is_empty()).then(|| self.line(&statuses, views));
+        let contended = contended::find(&mut servers, waits.iter().collect(), CONTENDED_MAX).await;
         self.servers = Some(servers);
-        if views.is_empty() {
-            return Err(crate::remote::contact::not_understood());
-        }
-        Ok(self.line(&statuses, views))
+        let line = line.ok_or_else(crate::remote::contact::not_understood)?;
+        Ok(TopLine { contended, ..line })
     }
 
     /// Returns connections to all servers, reusing the previous ones if the server list is
@@ -332,6 +339,13 @@ pub(super) mod tests {
                 hit_percent: None,
             }],
             locks: vec![lock("b", 1.0, 5.0), lock("volumes/42", 8.0, 1.0)],
+            contended: vec![ContendedLine {
+                name: "volumes/42".into(),
+                name_hex: String::new(),
+                type_id: 1,
+                waiting: 1,
+                held_by: Some("backup-3 holds it for reading".into()),
+            }],
             waits: vec![wait],
             omitted: 0,
         }

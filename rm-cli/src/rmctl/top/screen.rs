@@ -11,7 +11,7 @@ use ratatui::text::Line;
 use ratatui::widgets::{Block, Clear, Paragraph, Row, Table, TableState, Wrap};
 
 use super::sample::TopLine;
-use super::{LOCKS, SERVERS, WAITS, lock_row, server_row, wait_row};
+use super::{CONTENDED, LOCKS, SERVERS, WAITS, contended_row, lock_row, server_row, wait_row};
 use crate::args::Sort;
 
 /// Maximum number of servers shown, to leave space for the locks.
@@ -179,9 +179,15 @@ impl Screen {
         select_first(&mut self.locks, self.line.locks.len());
         select_first(&mut self.waits, self.line.waits.len());
         let servers = self.line.servers.len().min(usize::from(SERVERS_SHOWN)) as u16;
-        let [head, top, locks, waits, foot] = Layout::vertical([
+        // The contended locks take at most a third of the screen, and no space if there are none.
+        let contended = match self.line.contended.len() {
+            0 => 0,
+            count => (count as u16 + 1).min(frame.area().height / 3),
+        };
+        let [head, top, holders, locks, waits, foot] = Layout::vertical([
             Constraint::Length(1),
             Constraint::Length(servers + 1),
+            Constraint::Length(contended),
             Constraint::Fill(3),
             Constraint::Fill(2),
             Constraint::Length(1),
@@ -190,6 +196,7 @@ impl Screen {
         let bold = Style::new().add_modifier(Modifier::BOLD);
         frame.render_widget(Line::styled(self.headline(), bold), head);
         self.draw_servers(frame, top);
+        self.draw_contended(frame, holders);
         self.draw_locks(frame, locks);
         self.draw_waits(frame, waits);
         frame.render_widget(Line::from(self.footline()), foot);
@@ -239,6 +246,16 @@ impl Screen {
             .chain([Constraint::Length(10); 6]);
         let table = Table::new(rows.map(|server| Row::new(server_row(server))), widths);
         frame.render_widget(table.header(header(&SERVERS)), area);
+    }
+
+    fn draw_contended(&self, frame: &mut Frame<'_>, area: Rect) {
+        let rows = self.line.contended.iter().map(contended_row).map(Row::new);
+        let widths = [
+            Constraint::Fill(1),
+            Constraint::Length(7),
+            Constraint::Fill(3),
+        ];
+        frame.render_widget(Table::new(rows, widths).header(header(&CONTENDED)), area);
     }
 
     fn draw_locks(&mut self, frame: &mut Frame<'_>, area: Rect) {
@@ -310,6 +327,7 @@ mod tests {
         for part in [
             "SERVER",
             "active",
+            "backup-3 holds it for reading",
             "GRANTS/S",
             "volumes/42",
             "12.0 s",
