@@ -64,6 +64,11 @@ pub(super) fn check(settings: &DaemonSettings, plan: &ServePlan) -> Result<Vec<S
         });
         settings.locate("data-dir", checked)?;
         settings.locate("data-dir", check_data_dir(path).map_err(Failure::from))?;
+        #[cfg(feature = "objects")]
+        if args.objects {
+            let checked = rm_node::internal::objects::check_database(path, args.name.as_deref());
+            settings.locate("data-dir", checked.map_err(Failure::from))?;
+        }
     }
     Ok(warnings)
 }

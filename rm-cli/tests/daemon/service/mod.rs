@@ -120,6 +120,8 @@ fn check_fails_like_the_start() {
     let dir = tempfile::tempdir().expect("a directory");
     std::fs::create_dir(dir.path().join("damaged")).expect("created");
     std::fs::write(dir.path().join("damaged/state.json"), "{").expect("written");
+    std::fs::create_dir(dir.path().join("garbled")).expect("created");
+    std::fs::write(dir.path().join("garbled/objects.db"), [7; 4096]).expect("written");
     for (data, flags) in [
         ("damaged", &[][..]),
         ("new", &["--listen", "unix:a.sock,unix:./a.sock"]),
@@ -127,6 +129,8 @@ fn check_fails_like_the_start() {
         ("new", &["--http-monitoring", "unix:b.sock"]),
         #[cfg(feature = "objects")]
         ("new", &["--objects", "--name", "a:b"]),
+        #[cfg(feature = "objects")]
+        ("garbled", &["--objects"]),
     ] {
         let [check, start] = [&["--check-config"][..], &[]].map(|mode| {
             let mut command = rmd(&dir.path().join(data));
@@ -136,6 +140,34 @@ fn check_fails_like_the_start() {
         assert_ne!(check, Some(0), "{data} {flags:?}");
         assert_eq!(check, start, "{data} {flags:?}");
     }
+}
+
+#[cfg(feature = "objects")]
+#[test]
+fn check_compares_the_name_with_the_owner_of_the_objects() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let named = |name| {
+        let mut command = rmd(dir.path());
+        command.args(["--objects", "--name", name]);
+        command
+    };
+    let assert_checks = || {
+        let [owner, other] = ["first", "second"].map(|name| {
+            let mut command = named(name);
+            command.arg("--check-config");
+            finish(command)
+        });
+        assert_eq!(code(&owner), Some(0), "{}", stderr(&owner));
+        assert!(stderr(&other).contains("belong to the server 'first'"));
+        assert_ne!(code(&other), Some(0));
+    };
+    let mut running = Running::start(named("first"));
+    address(&running);
+    assert_checks();
+    running.signal(Signal::TERM);
+    assert!(running.end().success());
+    assert_checks();
+    assert!(!dir.path().join("objects.db-wal").exists());
 }
 
 #[test]

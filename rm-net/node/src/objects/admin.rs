@@ -37,6 +37,8 @@ pub use self::pending::{
     PendingByServer, PendingState, PendingTransaction, PendingTransactions, SettleAction,
 };
 #[cfg(feature = "objects")]
+pub use super::server::check_database;
+#[cfg(feature = "objects")]
 pub use super::server::offline::{OfflineError, Restore, RestoreReport, rename};
 
 /// Maximum size of an object's value, in bytes.

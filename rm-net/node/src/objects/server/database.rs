@@ -36,6 +36,7 @@ use rusqlite::ffi::SQLITE_CANTOPEN;
 use rusqlite::types::FromSql;
 use rusqlite::{Connection, ErrorCode, OptionalExtension as _, Params, Row, params};
 
+pub(super) use self::check::inspect;
 pub(super) use self::dump::DatabaseSnapshot;
 use self::files::Checkpoints;
 pub(super) use self::files::DatabaseFiles;
@@ -199,18 +200,8 @@ impl Log {
             _ => {}
         }
         self.database.execute_batch(SCHEMA)?;
-        let format = self.meta::<i64>("format")?;
-        if let Some(later) = format.filter(|format| *format > FORMAT) {
-            let what = format!(
-                "it has format {later}, which belongs to a later version of rmd: start that \
-             version instead"
-            );
-            return Err(failure(SQLITE_CANTOPEN, what));
-        }
-        if !has_log {
-            self.check_complete()?;
-        }
-        self.load_identity(format.is_none())?;
+        check::check_usable(&self.database, has_log)?;
+        self.load_identity(self.meta::<i64>("format")?.is_none())?;
         self.load_outcomes()?;
         self.next_run()?;
         self.checkpoint();
@@ -261,10 +252,7 @@ impl Log {
     }
 
     fn meta<T: FromSql>(&self, name: &str) -> rusqlite::Result<Option<T>> {
-        let mut statement = self
-            .database
-            .prepare_cached("SELECT value FROM meta WHERE name = ?")?;
-        statement.query_row([name], |row| row.get(0)).optional()
+        check::meta(&self.database, name)
     }
 
     fn set_meta(&self, name: &str, value: impl rusqlite::ToSql) -> rusqlite::Result<()> {
@@ -509,6 +497,7 @@ fn server_ids_out(servers: &BTreeSet<ServerId>) -> Vec<u8> {
         .collect()
 }
 
+mod check;
 mod dump;
 mod files;
 mod find;

@@ -8,6 +8,7 @@
 //! ```
 
 use std::io;
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
@@ -35,6 +36,7 @@ use crate::data_dir::LockedDir;
 use crate::error::StartError;
 use crate::peer::connection::PendingConnection;
 use crate::sys::executor::{AbortOnDrop, Executor};
+use crate::sys::process_identity::host_name;
 use crate::transport::Transport;
 
 mod backups;
@@ -179,17 +181,40 @@ fn open_log(
         renamed_from: settings.renamed_from.as_deref(),
     };
     if let Some(owner) = log.other_owner(server).map_err(unusable)? {
-        let text = format!(
-            "its objects belong to the server '{owner}', not to '{name}': start with --name \
-             {owner}, or rename them with 'rmctl objects rename {owner} {name} --data-dir DIR'"
-        );
-        return Err(StartError::DataDir {
-            path: dir.given().into(),
-            source: io::Error::new(io::ErrorKind::InvalidData, text),
-        });
+        return Err(wrong_owner(dir, &owner, name));
     }
     log.claim(server).map_err(unusable)?;
     Ok(log)
+}
+
+fn wrong_owner(dir: &FixedPath, owner: &str, name: &str) -> StartError {
+    let text = format!(
+        "its objects belong to the server '{owner}', not to '{name}': start with --name {owner}, \
+         or rename them with 'rmctl objects rename {owner} {name} --data-dir DIR'"
+    );
+    StartError::DataDir {
+        path: dir.given().into(),
+        source: io::Error::new(io::ErrorKind::InvalidData, text),
+    }
+}
+
+/// Checks that a server could open the object database in `dir`, without changing the database.
+/// `name` is the server's name, or `None` if the server uses the host name.
+///
+/// # Errors
+/// Returns the error with which the start would fail.
+pub fn check_database(dir: &Path, name: Option<&str>) -> Result<(), StartError> {
+    let (dir, host) = (FixedPath::new(dir), host_name());
+    let server = ServerName {
+        name: name.unwrap_or(&host),
+        is_default: name.is_none(),
+        renamed_from: None,
+    };
+    match database::inspect(dir.resolved(), server) {
+        Ok(None) => Ok(()),
+        Ok(Some(owner)) => Err(wrong_owner(&dir, &owner, server.name)),
+        Err(error) => Err(start_error(&dir, error)),
+    }
 }
 
 impl ObjectServerHandle {

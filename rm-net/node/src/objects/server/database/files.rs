@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use rm_process::Unpoisoned as _;
 use rusqlite::config::DbConfig;
-use rusqlite::ffi::{SQLITE_CANTOPEN, SQLITE_CORRUPT};
+use rusqlite::ffi::SQLITE_CANTOPEN;
 use rusqlite::{Connection, OpenFlags};
 use thiserror::Error;
 
@@ -201,17 +201,6 @@ pub(super) struct Checkpoints {
 }
 
 impl Log {
-    /// Fails if the database file is incomplete because its write-ahead log is missing.
-    pub(super) fn check_complete(&self) -> rusqlite::Result<()> {
-        let marker = self.meta::<i64>(NEEDS_LOG)?;
-        if marker.is_none() || marker != self.meta("run")? {
-            return Ok(());
-        }
-        let text = "its write-ahead log objects.db-wal is missing, so it may lack recent \
-                    transactions (it was copied while in use, or the log was deleted)";
-        Err(failure(SQLITE_CORRUPT, text))
-    }
-
     /// Runs a checkpoint if the log has grown enough since the last one. `bytes` is the current
     /// size of the log.
     pub(super) fn checkpoint_if_due(&mut self, bytes: u64) {

@@ -122,19 +122,14 @@ impl Log {
     /// Returns the name of the database's owner if the database belongs to a different server.
     /// Returns `None` if `server` owns the database or is the renamed owner.
     pub(crate) fn other_owner(&self, server: ServerName<'_>) -> rusqlite::Result<Option<String>> {
-        let Some(owner) = self.meta::<String>("node")? else {
-            return Ok(None);
-        };
-        if owner == server.name {
-            return Ok(None);
-        }
-        let follows_host = server.is_default && self.meta("node_is_default")? == Some(true);
-        if !follows_host && server.renamed_from != Some(&owner) {
-            return Ok(Some(owner));
-        }
+        let other = super::check::other_owner(&self.database, server)?;
         let name = server.name;
-        tracing::warn!(target: LOG_TARGET, "the server was renamed: the objects {owner}:KEY are now {name}:KEY");
-        Ok(None)
+        if let (None, Some(owner)) = (&other, self.meta::<String>("node")?)
+            && owner != name
+        {
+            tracing::warn!(target: LOG_TARGET, "the server was renamed: the objects {owner}:KEY are now {name}:KEY");
+        }
+        Ok(other)
     }
 
     /// Stores the server's name in the database, and checks the database against the identity

@@ -19,9 +19,10 @@ use std::{fs, io};
 use prost::Message as _;
 use rm_process::FixedPath;
 use rm_txn::{Attempt, PartState, ServerId, Storage as _, Version};
-use rusqlite::{Connection, OpenFlags, OptionalExtension as _, params_from_iter};
+use rusqlite::{Connection, OptionalExtension as _, params_from_iter};
 use thiserror::Error;
 
+use super::check::open_read_only;
 use super::dump::{TableRows, quoted};
 use super::files::{FILES, NEEDS_LOG};
 use super::{FILE, Log, ServerName, fresh_id, since_2020};
@@ -288,7 +289,7 @@ impl Restore {
 
     /// Compares the previous database with the restored one.
     fn differences(&self) -> rusqlite::Result<(u64, Vec<Vec<u8>>)> {
-        let previous = self.previous()?;
+        let previous = open_read_only(&self.dir.file(FILE))?;
         let restored = self.staging.join(FILE);
         previous.execute("ATTACH ? AS restored", [restored.to_string_lossy()])?;
         let mut changed = previous.prepare(
@@ -350,26 +351,13 @@ impl Restore {
         sync_dir(self.dir.path())
     }
 
-    /// Opens the previous database for reading. Avoids creating a write-ahead log, because a new
-    /// log would hide the fact that the original log is missing.
-    fn previous(&self) -> rusqlite::Result<Connection> {
-        let (path, flags) = (self.dir.file(FILE), OpenFlags::SQLITE_OPEN_READ_ONLY);
-        if path.is_symlink() || self.dir.file(FILES[1]).exists() {
-            return Connection::open_with_flags(path, flags);
-        }
-        let bytes = path.as_os_str().as_encoded_bytes().iter();
-        let escaped: Vec<_> = bytes.map(|byte| format!("%{byte:02x}")).collect();
-        let uri = format!("file:{}?immutable=1", escaped.concat());
-        Connection::open_with_flags(uri, flags | OpenFlags::SQLITE_OPEN_URI)
-    }
-
     /// Fails if the previous database belongs to a server with a different name. Succeeds if that
     /// database is too damaged to read, so that it can be replaced.
     fn check_name(&self) -> Result<(), OfflineError> {
         let (sql, name) = ("SELECT value FROM meta WHERE name = 'node'", &self.name);
         let read =
             |database: Connection| database.query_row(sql, [], |row| row.get::<_, String>(0));
-        match self.previous().and_then(read) {
+        match open_read_only(&self.dir.file(FILE)).and_then(read) {
             Ok(owner) if owner != *name => Err(OfflineError::Refused(format!(
                 "its objects belong to the server '{owner}', not to '{name}': check --data-dir, \
                  or run 'rmctl objects rename {owner} {name}' on it first"
