@@ -129,7 +129,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the clock on {{ $labels.instance }} differs from the Prometheus clock by {{ $value | humanizeDuration }}"
-          description: "Requests may be served out of order. Synchronize the clocks with NTP. If this alert fires for every server, the Prometheus clock is wrong."
+          description: "Valid certificates may be rejected. Synchronize the clocks with NTP. If this alert fires for every server, the Prometheus clock is wrong."
 
       - alert: RmdCertificateExpiresSoon
         expr: rmd_certificate_expiry_seconds - time() < 14 * 86400

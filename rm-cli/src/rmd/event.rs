@@ -134,7 +134,7 @@ impl ServeEvent {
             }
             #[cfg(feature = "http")]
             Self::Monitoring { address } => {
-                format!("/metrics, /healthz and /readyz at http://{address}")
+                format!("/metrics, /healthz, /readyz and /routez at http://{address}")
             }
             Self::Stopped { clean: true, .. } => "stopped: all credit was returned".into(),
             Self::Stopped { loans, .. } => format!(

@@ -23,7 +23,7 @@ mod transactions;
 /// The `subject` of a finding that is not about any particular server.
 const ALL: &str = "all";
 const HERE: &str = "this machine";
-/// Wall-clock offset in seconds above which requests are noticeably served out of order.
+/// Wall-clock offset in seconds above which the doctor warns.
 const WALL_OFFSET_MAX: f64 = 1.0;
 /// Free space below which the next write to the data directory may fail.
 const FREE_BYTES_MIN: u64 = 1 << 20;
@@ -355,7 +355,7 @@ fn clocks(address: &str, seen: &ServerFacts) -> Vec<Finding> {
             Severity::Fail,
             "wall clock",
             address,
-            format!("{wall}: the requests of the node that is ahead can starve"),
+            format!("{wall}: valid certificates can be rejected"),
             "synchronize the clocks with NTP or PTP",
         )
     } else if off > WALL_OFFSET_MAX {
@@ -363,7 +363,7 @@ fn clocks(address: &str, seen: &ServerFacts) -> Vec<Finding> {
             Severity::Warn,
             "wall clock",
             address,
-            format!("{wall}: requests are served out of order"),
+            format!("{wall}: the times in logs are misleading"),
             "synchronize the clocks with NTP or PTP",
         )
     } else {

@@ -178,12 +178,6 @@ impl SharedNodeState {
         self.good_until.store(until.as_nanos(), Ordering::Release);
     }
 
-    /// Returns the highest timestamp seen.
-    pub(crate) fn highest_stamp(&self) -> Stamp {
-        self.domain()
-            .map_or(Stamp(0), |domain| domain.stamps().highest())
-    }
-
     /// Wraps `body` in a packet of `epoch`. Handshakes and renewals carry the current time, and
     /// other packets carry the highest timestamp seen, which needs no clock read.
     pub(crate) fn packet(&self, epoch: u32, body: Body) -> Packet {

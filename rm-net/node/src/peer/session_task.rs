@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use rm_core::session::packet::{Body, Packet, RefuseCode};
+use rm_core::session::packet::{Body, RefuseCode};
 use rm_core::session::{EndReason, SessionEffects};
 use rm_core::time::Time;
 use rm_process::Unpoisoned as _;
@@ -480,14 +480,8 @@ async fn wait_for_peer_close(connection: &Connection, step: Duration) {
 fn turn_away(node_state: &SharedNodeState, pending: PendingConnection, why: &str) {
     // Only an incoming connection gets a reply. An outgoing connection is simply dropped.
     if pending.hello.is_some() {
-        let packet = Packet {
-            epoch: node_state.epoch(),
-            stamp: node_state.highest_stamp(),
-            wall_nanos: 0,
-            body: Body::Gone {
-                reason: format!("{why}: open a new one"),
-            },
-        };
+        let reason = format!("{why}: open a new one");
+        let packet = node_state.packet(node_state.epoch(), Body::Gone { reason });
         task::spawn(pending.turn_away(packet));
     }
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use rm_core::runtime::Host as _;
-use rm_core::session::packet::{Body, Packet, RefuseCode};
+use rm_core::session::packet::{Body, RefuseCode};
 use tokio_util::sync::CancellationToken;
 
 use super::refusals::RefusedCallers;
@@ -47,12 +47,8 @@ impl NoServer {
     async fn explain(self, caller: Caller, refused: &RefusedCallers) {
         let (text, host) = (self.why, caller.from().host());
         let code = RefuseCode::Stopping;
-        let packet = Packet {
-            epoch: self.context.node_state.epoch(),
-            stamp: self.context.node_state.highest_stamp(),
-            wall_nanos: 0,
-            body: Body::Refuse { code, text },
-        };
+        let node_state = &self.context.node_state;
+        let packet = node_state.packet(node_state.epoch(), Body::Refuse { code, text });
         let opened = async {
             let (stream, _) = caller.open().await.ok()?;
             // A health check sends nothing, and is not logged.

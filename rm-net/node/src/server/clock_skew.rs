@@ -1,5 +1,5 @@
-//! Tracks clients with skewed wall clocks in order to warn operators. Such clients' requests are
-//! served out of order.
+//! Tracks clients with skewed wall clocks in order to warn operators. A wrong clock can reject
+//! valid certificates, and it reorders the requests of clients that predate the service time.
 //!
 //! Each client sends its wall clock time with its lease renewals. Its request timestamps would not
 //! reveal the skew, because they follow the highest timestamp that the client has seen.
@@ -99,7 +99,7 @@ impl WrongClocks {
             .iter()
             .filter(|seen| now.since(seen.at) < FORGOTTEN_AFTER);
         let told = fresh.map(|WrongClock { node, off, .. }| {
-            format!("{WARNING}{node} is {off}: its requests are served out of order")
+            format!("{WARNING}{node} is {off}: synchronize the clocks with NTP")
         });
         told.collect()
     }

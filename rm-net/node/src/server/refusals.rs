@@ -1,6 +1,6 @@
-//! The record of refused callers, for the log and for operators. Even unauthenticated callers can cause refusals, so
-//! they could otherwise flood the log. Only some refusals are logged, and the next line reports how
-//! many were suppressed.
+//! The record of refused callers, for the log and for operators. Even unauthenticated callers can
+//! cause refusals, so they could otherwise flood the log. Only some refusals are logged, and the
+//! next line reports how many were suppressed.
 
 use std::sync::Mutex;
 use std::time::Duration;
