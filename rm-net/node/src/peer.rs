@@ -454,6 +454,18 @@ pub(crate) trait Handler: Send {
         true
     }
 
+    /// Returns `true` while a session waits for the answer to its resumption. Until then, the
+    /// connection may lead to another program.
+    fn is_resuming(&self) -> bool {
+        false
+    }
+
+    /// Returns `true` if a `Gone` packet should be treated as out-of-band, because it may come from
+    /// another server than the session's.
+    fn doubts_gone(&self) -> bool {
+        false
+    }
+
     /// Called with the epoch and the clock readings of a packet, before its body is processed.
     fn on_head(&mut self, now: Time, packet: &Packet);
 

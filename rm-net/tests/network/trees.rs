@@ -291,6 +291,50 @@ async fn client_fails_over_to_the_next_relay() {
     assert_no_panics();
 }
 
+/// Breaks a holder's connection through a proxy, and leads the next connections to `stranger` before
+/// they reach the holder's relay again.
+async fn assert_lock_survives_a_detour(cluster: &Cluster, stranger: &str) {
+    let (_own, own_at) = relay("own", &cluster.endpoint, LONG).await;
+    let proxy = Proxy::to(&own_at).await;
+    let client = connect(&proxy.endpoint, "holder").await;
+    let guard = client.rw_lock("x").write_owned().await.expect("free");
+    proxy.set(Cable::Cut);
+    until("the connection is closed", || !client.is_connected()).await;
+    proxy.lead_to(stranger);
+    let before = proxy.connections();
+    proxy.set(Cable::Good);
+    until("the client tries again", || {
+        proxy.connections() > before + 2
+    })
+    .await;
+    proxy.lead_to(&own_at);
+    until("the session is resumed", || client.is_connected()).await;
+    assert!(guard.is_valid());
+}
+
+#[tokio::test]
+async fn holder_resumes_after_a_balancer_has_chosen_another_relay() {
+    let cluster = Cluster::new(LONG).await;
+    let (_other, other_at) = relay("other", &cluster.endpoint, LONG).await;
+    assert_lock_survives_a_detour(&cluster, &other_at).await;
+}
+
+#[tokio::test]
+async fn holder_resumes_after_a_web_server_has_answered() {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await;
+    let listener = listener.expect("a port");
+    let address = listener.local_addr().expect("bound").to_string();
+    tokio::spawn(async move {
+        while let Ok((mut stream, _)) = listener.accept().await {
+            let _ = stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").await;
+            let _ = stream.read_to_end(&mut Vec::new()).await;
+        }
+    });
+    assert_lock_survives_a_detour(&Cluster::new(LONG).await, &address).await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn query_to_the_root_shows_holders_below_a_relay() {
     let cluster = Cluster::new(LONG).await;

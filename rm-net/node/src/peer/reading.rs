@@ -129,7 +129,8 @@ impl Peer {
                 self.node_state.follow(packet.stamp);
             }
             handler.on_head(now, &packet);
-            if is_out_of_band(&packet.body) {
+            let is_doubted = matches!(packet.body, Body::Gone { .. }) && handler.doubts_gone();
+            if is_out_of_band(&packet.body) || is_doubted {
                 drop(inbox);
                 conduct = handler.on_out_of_band(packet.body).and(conduct);
                 continue;

@@ -7,6 +7,7 @@
 //! Unread data was not acknowledged, so the peer resends it.
 
 use std::io;
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -81,6 +82,12 @@ impl Peer {
             NextConnection::Open(place) => place.take().map(|pending| *pending),
             NextConnection::Closed => None,
         }
+    }
+
+    /// Returns the remote address of the connection, if it uses TCP.
+    pub(crate) fn remote_address(&self) -> Option<SocketAddr> {
+        let (_, remote) = self.connection()?.stream.ends()?;
+        Some(remote)
     }
 
     /// Closes an unresponsive connection. The session's task then treats it as broken.
@@ -314,6 +321,11 @@ impl Peer {
             Some(InputFailure::Closed) => Some(Close::Over),
             Some(InputFailure::Broken(error)) => {
                 handler.on_broken(&error);
+                Some(Close::Over)
+            }
+            Some(InputFailure::Offense(why)) if handler.is_resuming() => {
+                let text = format!("the address answers, but not as a lock server: {why}");
+                handler.on_broken(&io::Error::other(text));
                 Some(Close::Over)
             }
             Some(InputFailure::Offense(why)) => Some(Close::Offense(why)),

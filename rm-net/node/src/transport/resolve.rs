@@ -33,6 +33,8 @@ struct KnownName {
     /// The most recent lookup, which has no result while it is running.
     lookup: Option<watch::Receiver<Option<LookupResult>>>,
     last: Option<LastAddress>,
+    /// The address at which the expected service most recently answered.
+    confirmed: Option<SocketAddr>,
 }
 
 #[derive(Clone)]
@@ -117,9 +119,31 @@ pub(super) fn is_unresolved(address: &HostPort) -> bool {
     lookup.is_some_and(|it| it.borrow().as_ref().is_none_or(|it| it.sockets.is_err()))
 }
 
-/// Returns the address of the host that most recently accepted a connection.
-pub(super) fn last_address(address: &HostPort) -> Option<SocketAddr> {
-    with_name(address, |name| name.last.map(LastAddress::socket)).flatten()
+/// Returns the address of the host that worked last, unless the most recent lookup has returned it.
+pub(super) fn unlisted_address(address: &HostPort) -> Option<SocketAddr> {
+    let unlisted = with_name(address, |name| {
+        let socket = name.confirmed.or(name.last.map(LastAddress::socket))?;
+        let result = name.lookup.as_ref()?.borrow();
+        let listed = result.as_ref().and_then(|it| it.sockets.as_ref().ok());
+        (!listed.is_some_and(|all| all.contains(&socket))).then_some(socket)
+    });
+    unlisted.flatten()
+}
+
+/// Returns `true` if the last connection to the host proved useless, and went to another address
+/// than the one that worked last.
+pub(super) fn has_misled(address: &HostPort) -> bool {
+    let has_misled = with_name(address, |name| match (name.last, name.confirmed) {
+        (Some(LastAddress::Hung(last)), Some(confirmed)) => last != confirmed,
+        _ => false,
+    });
+    has_misled == Some(true)
+}
+
+/// Records that the expected service has answered at `socket`, and [prefers](prefer) that address.
+pub(super) fn confirm(address: &HostPort, socket: SocketAddr) {
+    with_name(address, |name| name.confirmed = Some(socket));
+    prefer(address, socket);
 }
 
 /// Makes `socket` the first address of the next attempt.

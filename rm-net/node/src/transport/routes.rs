@@ -17,6 +17,8 @@ use super::{Address, DialError, HostPort, Plain, Stream, Transport, resolve};
 
 /// How long a host name lookup may take before the last address that worked is tried too.
 const LOOKUP_HEAD_START: Duration = Duration::from_millis(250);
+/// Timeout for an address that the name no longer lists. Its machine is probably gone.
+const FORMER_ADDRESS_TIMEOUT: Duration = Duration::from_secs(1);
 
 fn host_of(endpoint: &str) -> Option<HostPort> {
     match endpoint.parse() {
@@ -62,16 +64,29 @@ impl Transport {
         })
     }
 
-    /// Awaits `by_name`. If the lookup of `endpoint` is slow or fails, also passes the
-    /// [fallback route](Self::fallback_route) to `by_address`, which must verify that the same
-    /// service answers there. Cancel safe.
+    /// Awaits `by_name`. If the lookup of `endpoint` is slow, fails or leads to a useless address,
+    /// also passes the [fallback route](Self::fallback_route) to `by_address`, which must verify
+    /// that the same service answers there. Cancel safe.
     pub(crate) async fn or_last_address<T, E, F: Future<Output = Option<T>>>(
         &self,
         endpoint: &str,
         by_name: impl Future<Output = Result<T, E>>,
         by_address: impl Fn(Self) -> F,
     ) -> Result<T, E> {
-        let fallback = || async { by_address(self.fallback_route(endpoint)?).await };
+        let host = host_of(endpoint);
+        let fallback = || async {
+            let attempt = by_address(self.fallback_route(endpoint)?);
+            let limit = match host.as_ref().is_some_and(resolve::is_unresolved) {
+                true => Duration::MAX,
+                false => FORMER_ADDRESS_TIMEOUT,
+            };
+            tokio::time::timeout(limit, attempt).await.ok()?
+        };
+        if host.as_ref().is_some_and(resolve::has_misled)
+            && let Some(connection) = fallback().await
+        {
+            return Ok(connection);
+        }
         let slow_lookup = async {
             tokio::time::sleep(LOOKUP_HEAD_START).await;
             match fallback().await {
@@ -105,17 +120,23 @@ impl Transport {
         resolve::fix(&host_of(endpoint).expect("a host and port"), sockets);
     }
 
-    /// Returns the route to the address of `endpoint` that last accepted a connection, if the name
-    /// cannot be resolved now. That address may have been given to another service since.
+    /// Returns the route to the address of `endpoint` that worked last, if the name does not resolve
+    /// to that address now. The address may have been given to another service since.
     pub(crate) fn fallback_route(&self, endpoint: &str) -> Option<Self> {
-        let host = host_of(endpoint).filter(resolve::is_unresolved)?;
-        resolve::last_address(&host).map(|socket| self.route(socket))
+        resolve::unlisted_address(&host_of(endpoint)?).map(|socket| self.route(socket))
     }
 
-    /// Makes the next attempt to reach `endpoint` start with the address of this route.
+    /// [Confirms](Self::confirm_address) the address of this route.
     pub(crate) fn prefer_route(&self, endpoint: &str) {
-        if let Some((host, socket)) = host_of(endpoint).zip(self.pinned) {
-            resolve::prefer(&host, socket);
+        if let Some(socket) = self.pinned {
+            Self::confirm_address(endpoint, socket);
+        }
+    }
+
+    /// Records that the service at `endpoint` works at `socket`. The next attempt starts there.
+    pub(crate) fn confirm_address(endpoint: &str, socket: SocketAddr) {
+        if let Some(host) = host_of(endpoint) {
+            resolve::confirm(&host, socket);
         }
     }
 

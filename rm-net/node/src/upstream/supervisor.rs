@@ -59,6 +59,9 @@ const HEAD_START: Duration = Duration::from_millis(400);
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 /// Maximum pause between attempts.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// Maximum pause after a relay has refused a resumption. A load balancer may need many attempts to
+/// choose the session's relay again.
+const PAUSE_AFTER_REFUSAL: Duration = Duration::from_millis(250);
 /// Delay before opening a new session after a lease has expired. The new session tells the server
 /// that the previous one was dropped, so the server lends its credit again. The delay gives a
 /// holder time to finish reacting to the loss, for example by killing a process.
@@ -326,7 +329,11 @@ impl Supervisor {
             // succeeded.
             backoff.reset();
             while matches!(*seen.borrow(), Connectivity::Broken(_)) {
-                tokio::time::sleep(backoff.next_pause()).await;
+                let mut pause = backoff.next_pause();
+                if seen.borrow().was_refused() {
+                    pause = pause.min(PAUSE_AFTER_REFUSAL);
+                }
+                tokio::time::sleep(pause).await;
                 match self.dial(endpoint, Purpose::Resumption).await {
                     Ok(stream) if connectivity.send_if_modified(Connectivity::on_dialed) => {
                         peer.offer(self.pending(stream));

@@ -22,7 +22,7 @@ pub(crate) enum Purpose {
 }
 
 impl ClusterSessions {
-    /// Connects to `endpoint`. If its name cannot be resolved, connects to the last address that
+    /// Connects to `endpoint`. If its name does not work, connects to the last address that
     /// worked, provided that the same lock service answers there. Cancel safe.
     pub(crate) async fn dial(&self, endpoint: &str, purpose: Purpose) -> Result<Stream, DialError> {
         let by_name = self.transport.dial(endpoint);
@@ -101,10 +101,11 @@ impl ClusterSessions {
 
     /// Returns `true` if a server answers on a new connection to `endpoint`.
     pub(crate) async fn answers_at(&self, endpoint: &str) -> bool {
-        let transport = self.transport.fallback_route(endpoint);
-        let transport = transport.as_ref().unwrap_or(&self.transport);
-        let answer = timeout(ATTEMPT, ask_for_view(&self.context, transport, endpoint));
-        matches!(answer.await, Ok(Ok(_)))
+        let by_name = ask_for_view(&self.context, &self.transport, endpoint);
+        let by_address =
+            |route| async move { ask_for_view(&self.context, &route, endpoint).await.ok() };
+        let answer = (self.transport).or_last_address(endpoint, by_name, by_address);
+        matches!(timeout(ATTEMPT, answer).await, Ok(Ok(_)))
     }
 
     /// Returns the index of the endpoint that is quickest to return a view, and makes the address

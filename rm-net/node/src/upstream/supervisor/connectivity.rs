@@ -10,25 +10,53 @@ use tokio::time::Instant;
 pub(super) enum Connectivity {
     /// The session has a connection, or is waiting for its first `Welcome` packet.
     Connected,
-    /// The session has had no connection since the given time.
-    Broken(Instant),
-    /// The connection broke at the given time, and the session is waiting for the `Welcome` packet
-    /// on a new connection.
-    Calling(Instant),
+    /// The session has no connection.
+    Broken(Outage),
+    /// The session is waiting for the `Welcome` packet on a new connection.
+    Calling(Outage),
     /// The session cannot be resumed.
     Over,
+}
+
+/// A period in which a session has no working connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Outage {
+    since: Instant,
+    /// Whether a relay has answered that it does not know the session.
+    was_refused: bool,
+}
+
+impl Outage {
+    pub(super) fn begin() -> Self {
+        Self {
+            since: Instant::now(),
+            was_refused: false,
+        }
+    }
 }
 
 impl Connectivity {
     /// Returns how long the session has been disconnected, or `None` if it is connected or cannot
     /// be resumed.
     pub(super) fn broken_for(self) -> Option<Duration> {
-        self.broken_since().map(|since| since.elapsed())
+        self.outage().map(|outage| outage.since.elapsed())
     }
 
-    const fn broken_since(self) -> Option<Instant> {
+    /// Returns `true` if a relay has refused to resume the session during the current outage.
+    pub(super) fn was_refused(self) -> bool {
+        self.outage().is_some_and(|outage| outage.was_refused)
+    }
+
+    /// Records that a relay does not know the session.
+    pub(super) const fn on_refused(&mut self) {
+        if let Self::Calling(outage) = self {
+            outage.was_refused = true;
+        }
+    }
+
+    const fn outage(self) -> Option<Outage> {
         match self {
-            Self::Broken(since) | Self::Calling(since) => Some(since),
+            Self::Broken(outage) | Self::Calling(outage) => Some(outage),
             Self::Connected | Self::Over => None,
         }
     }
@@ -38,7 +66,7 @@ impl Connectivity {
     pub(super) fn on_effect(&mut self, effect: &SessionEffect) -> bool {
         *self = match effect {
             SessionEffect::Disconnected(_) => {
-                Self::Broken(self.broken_since().unwrap_or_else(Instant::now))
+                Self::Broken(self.outage().unwrap_or_else(Outage::begin))
             }
             SessionEffect::Resumed => Self::Connected,
             SessionEffect::Ended(_) | SessionEffect::Void(_) => Self::Over,
@@ -56,10 +84,10 @@ impl Connectivity {
 
     /// Records that a new connection was made. Returns `true` if the session needs it.
     pub(super) const fn on_dialed(&mut self) -> bool {
-        let Self::Broken(since) = *self else {
+        let Self::Broken(outage) = *self else {
             return false;
         };
-        *self = Self::Calling(since);
+        *self = Self::Calling(outage);
         true
     }
 }

@@ -89,8 +89,10 @@ impl Supervisor {
         // In a cluster with several members, the other endpoints lead to different members and are
         // not alternatives.
         let elsewhere = self.endpoints.len() > 1 && !(is_member && self.cluster.has_many());
-        connectivity == Connectivity::Over
-            || (elsewhere && connectivity.broken_for() >= Some(UNREACHABLE_MAX))
+        let is_long = connectivity.broken_for() >= Some(UNREACHABLE_MAX);
+        // A relay first tries for a while, because giving up costs its debtors their locks.
+        let is_refused = connectivity.was_refused() && (self.server.is_none() || is_long);
+        connectivity == Connectivity::Over || is_refused || (elsewhere && is_long)
     }
 
     /// Returns `true` if the connection is broken and disconnecting now would lose locally written

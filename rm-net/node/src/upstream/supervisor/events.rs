@@ -16,7 +16,7 @@ use rm_core::view::{RootId, View};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::connectivity::Connectivity;
+use super::connectivity::{Connectivity, Outage};
 use super::{ClientPhase, SessionOutcome, SupervisedMember, Supervisor, own_phase, set};
 use crate::context::NodeContext;
 use crate::error::ConnectError;
@@ -123,7 +123,7 @@ impl ClientHandler {
 
     /// Makes this the handler of a restored session, which is established but has no connection.
     pub(super) fn restored(mut self, welcome: Welcome) -> Self {
-        let broken = Connectivity::Broken(tokio::time::Instant::now());
+        let broken = Connectivity::Broken(Outage::begin());
         self.connectivity.send_replace(broken);
         self.outcome = SessionOutcome::Established;
         self.lease = welcome.lease;
@@ -255,6 +255,9 @@ impl ClientHandler {
 
     fn on_connected(&self) {
         self.cluster.on_connected(self.root());
+        if let Some(socket) = self.peer.remote_address() {
+            Transport::confirm_address(&self.endpoint, socket);
+        }
         self.set(ClientPhase::Connected {
             peer: self.peer.id,
             lease: self.lease,
@@ -283,6 +286,16 @@ impl ClientHandler {
         }
     }
 
+    /// Handles a relay's refusal to resume the session like a broken connection.
+    fn on_doubted_gone(&mut self, why: String) {
+        self.connectivity.send_modify(Connectivity::on_refused);
+        self.broke = Some(why.clone());
+        let endpoint = self.endpoint.clone();
+        let refusal = ConnectError::NotResumed { endpoint, why };
+        self.cluster.on_refusal(None, &self.endpoint, refusal);
+        self.peer.hang_up();
+    }
+
     fn on_semaphore_notice(&self, key: &ResourceKey, notice: SemaphoreNotice) {
         match notice {
             SemaphoreNotice::OtherLimit(other) => {
@@ -306,6 +319,16 @@ impl ClientHandler {
 }
 
 impl Handler for ClientHandler {
+    fn is_resuming(&self) -> bool {
+        matches!(*self.connectivity.borrow(), Connectivity::Calling(_))
+    }
+
+    // A load balancer or a name with several addresses may have chosen another relay. A cluster
+    // member answers such a connection with its view.
+    fn doubts_gone(&self) -> bool {
+        self.is_resuming() && self.member.is_none() && self.peer.remote_address().is_some()
+    }
+
     fn on_head(&mut self, _: Time, packet: &Packet) {
         if self.member.is_none() {
             self.context.node_state.set_epoch(packet.epoch);
@@ -322,6 +345,7 @@ impl Handler for ClientHandler {
                 let outcome = commands::turn_away(&command);
                 self.peer.say(Body::Commanded { id, outcome });
             }
+            Body::Gone { reason } => self.on_doubted_gone(reason),
             Body::View(view) => self.on_view(view),
             Body::ReportAck { .. } => {
                 if let Some(member) = &self.member
