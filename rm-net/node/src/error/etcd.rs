@@ -123,6 +123,16 @@ pub enum CoordinatorError {
         /// The endpoint that requires a CA.
         endpoint: String,
     },
+    /// The endpoints lead to more than one etcd cluster.
+    #[error(
+        "etcd at {endpoint} belongs to another etcd cluster than other endpoints or earlier \
+         connections: compare the cluster IDs and revisions in 'etcdctl endpoint status -w \
+         fields', and correct or stop the wrong server"
+    )]
+    OtherCluster {
+        /// The endpoint that differs.
+        endpoint: String,
+    },
     /// The user may not read or write the keys.
     #[error(
         "etcd at {endpoint} denied access: {what}; give the user read and write permission \

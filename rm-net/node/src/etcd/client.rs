@@ -30,6 +30,7 @@ use tonic_prost::ProstCodec;
 use super::config::EtcdConfig;
 use super::keys::KeyLayout;
 use super::password::Password;
+use super::position::EtcdPosition;
 use super::{generated as pb, value};
 use crate::error::etcd::CoordinatorError;
 use crate::error::tls_text::in_plain_words;
@@ -60,8 +61,8 @@ struct Login {
 #[derive(Clone, Debug)]
 pub(super) struct EtcdConnection {
     channel: Channel,
-    /// The ID of the etcd cluster that answered.
-    pub(super) cluster_id: u64,
+    /// The position of the etcd cluster when the connection was made.
+    pub(super) position: EtcdPosition,
     endpoint: Arc<str>,
     keys: KeyLayout,
     login: Option<Arc<Login>>,
@@ -85,7 +86,7 @@ impl EtcdConnection {
         });
         let mut connection = Self {
             channel,
-            cluster_id: 0,
+            position: EtcdPosition::default(),
             endpoint: endpoint.into(),
             keys: KeyLayout::new(config.prefix.clone()),
             login,
@@ -93,10 +94,18 @@ impl EtcdConnection {
             timeout: time_limit,
         };
         connection.log_in().await?;
-        let keys = &connection.keys;
-        let answer = connection.count(keys.begin(), keys.end()).await?;
-        connection.cluster_id = answer.header.unwrap_or_default().cluster_id;
+        connection.position = connection.read_position().await?;
         Ok(connection)
+    }
+
+    pub(super) async fn read_position(&self) -> Result<EtcdPosition, CoordinatorError> {
+        let answer = self.count(self.keys.begin(), self.keys.end()).await?;
+        let header = answer.header.unwrap_or_default();
+        Ok(EtcdPosition {
+            cluster_id: header.cluster_id,
+            revision: u64::try_from(header.revision).unwrap_or(0),
+            has_keys: answer.count > 0,
+        })
     }
 
     pub(super) fn keys(&self) -> KeyLayout {
@@ -106,6 +115,12 @@ impl EtcdConnection {
     /// Creates an error that reports this endpoint as unreachable.
     pub(super) fn broken(&self, what: impl Into<String>) -> CoordinatorError {
         unreachable(&self.endpoint, what.into())
+    }
+
+    /// Creates an error that reports this endpoint as part of another etcd cluster.
+    pub(super) fn other_cluster(&self) -> CoordinatorError {
+        let endpoint = self.endpoint.to_string();
+        CoordinatorError::OtherCluster { endpoint }
     }
 
     /// Reads all keys under the cluster's prefix.

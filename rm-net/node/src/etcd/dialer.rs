@@ -1,25 +1,34 @@
 //! Connection attempts to etcd, over the same [routes](Transport::routes_to) as a client's.
 //!
 //! An address counts as working only after it has answered a read. TLS verifies the endpoint's
-//! name, whichever address is dialed. While the name cannot be resolved, a node also tries the last
-//! address that worked. It accepts only the same etcd cluster there, because another cluster would
-//! look like a loss of all data.
+//! name, whichever address is dialed. If the name does not work, a node also tries the last
+//! address that worked.
+//!
+//! Another etcd cluster looks like a loss of all data, so a member that used it would form a second
+//! lock service. A node therefore stays with the etcd cluster that it knows while any address leads
+//! there. It adopts a cluster only if all addresses that answer belong to that cluster.
 
 use std::fs;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use tokio::time::timeout;
+use futures_util::future::join_all;
+use rm_core::coordination::Snapshot;
+use tokio::time::{Instant, timeout, timeout_at};
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 
 use super::client::{EtcdConnection, reach_error, unreachable};
 use super::config::EtcdConfig;
+use super::position::{EtcdPosition, find_outlier};
 use crate::error::etcd::CoordinatorError;
 use crate::transport::Transport;
 
 /// Timeout for a host name lookup that is not retried. The system resolver waits 5 s for each name
 /// server.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a first connection waits for the other addresses to name their etcd cluster.
+const FIRST_SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A client that connects to the configured endpoints, and to their addresses, in round-robin
 /// order.
@@ -30,8 +39,10 @@ pub(super) struct EtcdClient {
     timeout: Duration,
     /// The index of the endpoint of the previous attempt.
     previous: Option<usize>,
-    /// The ID of the etcd cluster of the previous connection.
-    cluster_id: Option<u64>,
+    /// The latest position of the etcd cluster that this node has used.
+    known: Option<EtcdPosition>,
+    /// The time of the first attempt since the previous connection.
+    outage_began: Option<Instant>,
 }
 
 impl EtcdClient {
@@ -40,7 +51,8 @@ impl EtcdClient {
             config,
             timeout,
             previous: None,
-            cluster_id: None,
+            known: None,
+            outage_began: None,
         }
     }
 
@@ -58,25 +70,96 @@ impl EtcdClient {
         }
         let index = self.previous.map_or(0, |it| (it + 1) % endpoints.len());
         self.previous = Some(index);
-        let attempt = &EtcdAttempt {
-            config: &self.config,
-            endpoint: &endpoints[index],
-            timeout: self.timeout,
-        };
-        let known = self.cluster_id;
+        let outage_began = *self.outage_began.get_or_insert_with(Instant::now);
+        let attempt = &self.attempt(&endpoints[index], self.known);
         let by_address = |route| async move {
-            let known = known?;
-            let connection = attempt.over(route).await.ok()?;
-            (connection.cluster_id == known).then_some(connection)
+            attempt.known?;
+            attempt.over(route).await.ok()
         };
         // A lookup that outlasts this attempt continues, and the next attempt uses its result.
         let (address, by_name) = (address_of(attempt.endpoint), attempt.by_name(self.timeout));
         let transport = Transport::default();
-        let connection = transport
-            .or_last_address(address, by_name, by_address)
-            .await?;
-        self.cluster_id = Some(connection.cluster_id);
+        let outcome = transport.or_last_address(address, by_name, by_address);
+        let connection = match outcome.await {
+            Ok(first) if self.known.is_none() => self.check_first(first).await?,
+            Err(error @ CoordinatorError::OtherCluster { .. }) => {
+                self.choose_cluster(outage_began).await.ok_or(error)?
+            }
+            outcome => outcome?,
+        };
+        (self.known, self.outage_began) = (Some(connection.position), None);
         Ok(connection)
+    }
+
+    /// Records the last state that the previous connection has delivered.
+    pub(super) fn on_disconnected(&mut self, last: &Snapshot) {
+        if let Some(known) = &mut self.known {
+            known.revision = known.revision.max(last.revision);
+            known.has_keys = last.view.is_some();
+        }
+    }
+
+    const fn attempt<'a>(
+        &'a self,
+        endpoint: &'a str,
+        known: Option<EtcdPosition>,
+    ) -> EtcdAttempt<'a> {
+        EtcdAttempt {
+            config: &self.config,
+            endpoint,
+            timeout: self.timeout,
+            known,
+        }
+    }
+
+    /// Returns the first connection, unless another address leads to another etcd cluster.
+    async fn check_first(&self, first: EtcdConnection) -> Result<EtcdConnection, CoordinatorError> {
+        if let [only] = &self.config.endpoints[..]
+            && only.parse::<SocketAddr>().is_ok()
+        {
+            return Ok(first);
+        }
+        let answers = self.survey(FIRST_SURVEY_TIMEOUT).await.into_iter();
+        let mut all: Vec<_> = [first].into_iter().chain(answers.flatten()).collect();
+        match find_outlier(&all).await {
+            Some(index) => Err(all[index].other_cluster()),
+            None => Ok(all.swap_remove(0)),
+        }
+    }
+
+    /// Chooses a connection after another etcd cluster than the known one has answered.
+    async fn choose_cluster(&self, outage_began: Instant) -> Option<EtcdConnection> {
+        // A silent address may belong to the known cluster, which needs time to elect a leader.
+        let has_waited = outage_began.elapsed() >= 2 * self.timeout;
+        let answers = self.survey(self.timeout).await;
+        let is_complete = answers.iter().all(Option::is_some);
+        let answers: Vec<_> = answers.into_iter().flatten().collect();
+        let known = self.known?;
+        if let Some(same) = answers.iter().find(|it| it.position.continues(known)) {
+            return Some(same.clone());
+        }
+        if !(is_complete || has_waited) || find_outlier(&answers).await.is_some() {
+            return None;
+        }
+        answers.into_iter().next()
+    }
+
+    /// Connects to all addresses of all endpoints. An address that fails contributes `None`.
+    async fn survey(&self, limit: Duration) -> Vec<Option<EtcdConnection>> {
+        let deadline = Instant::now() + limit;
+        let of_endpoint = |endpoint| async move {
+            let (attempt, transport) = (&self.attempt(endpoint, None), Transport::default());
+            let address = address_of(endpoint);
+            let Ok(named) = timeout_at(deadline, transport.routes_to(address)).await else {
+                return vec![None];
+            };
+            let routes = named.into_iter().map(|(_, route)| route);
+            let routes = routes.chain(transport.fallback_route(address));
+            let over = |route| async { timeout_at(deadline, attempt.over(route)).await.ok()?.ok() };
+            join_all(routes.map(over)).await
+        };
+        let endpoints = self.config.endpoints.iter().map(String::as_str);
+        join_all(endpoints.map(of_endpoint)).await.concat()
     }
 }
 
@@ -90,6 +173,7 @@ pub(super) async fn connect_once(
         config,
         endpoint,
         timeout,
+        known: None,
     };
     attempt.by_name(LOOKUP_TIMEOUT).await
 }
@@ -99,6 +183,8 @@ struct EtcdAttempt<'a> {
     config: &'a EtcdConfig,
     endpoint: &'a str,
     timeout: Duration,
+    /// The position that the etcd cluster must continue, if one is known.
+    known: Option<EtcdPosition>,
 }
 
 impl EtcdAttempt<'_> {
@@ -150,7 +236,12 @@ impl EtcdAttempt<'_> {
         };
         let channel = timeout(self.timeout, connect).await;
         let late = |_| unreachable(endpoint, format!("no answer within {:?}", self.timeout));
-        EtcdConnection::over(channel.map_err(late)??, self.config, endpoint, self.timeout).await
+        let channel = channel.map_err(late)??;
+        let connection = EtcdConnection::over(channel, self.config, endpoint, self.timeout).await?;
+        match self.known {
+            Some(known) if !connection.position.continues(known) => Err(connection.other_cluster()),
+            Some(_) | None => Ok(connection),
+        }
     }
 }
 
@@ -185,7 +276,7 @@ fn read(path: &Path) -> Result<Vec<u8>, CoordinatorError> {
 
 #[cfg(all(test, feature = "testing"))]
 mod tests {
-    use std::net::{SocketAddr, TcpListener};
+    use std::net::TcpListener;
 
     use super::*;
     use crate::testing::Etcd;
@@ -213,11 +304,52 @@ mod tests {
     async fn last_address_is_used_without_dns_only_for_the_same_cluster() {
         let Some(etcd) = Etcd::start() else { return };
         let mut client = client("lost-etcd.test:1", &[socket(&etcd)]);
-        let known = client.connect().await.expect("connected").cluster_id;
+        let known = client.connect().await.expect("connected").position;
         Transport::fix_lookup("lost-etcd.test:1", &[]);
-        assert_eq!(client.connect().await.expect("the same").cluster_id, known);
-        client.cluster_id = Some(known ^ 1);
+        assert_eq!(client.connect().await.expect("the same").position, known);
+        client.known.as_mut().expect("connected").cluster_id ^= 1;
         let error = client.connect().await.expect_err("another cluster");
         assert!(error.to_string().contains("name server"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn first_connection_fails_if_the_addresses_lead_to_two_clusters() {
+        let Some((one, other)) = Etcd::start().zip(Etcd::start()) else {
+            return;
+        };
+        let mut client = client("two-etcds.test:1", &[socket(&one), socket(&other)]);
+        // Connect to both first, because a survey does not wait for a slow server.
+        assert!(
+            client
+                .survey(client.timeout)
+                .await
+                .iter()
+                .all(Option::is_some)
+        );
+        let error = client.connect().await.expect_err("ambiguous");
+        assert!(
+            matches!(error, CoordinatorError::OtherCluster { .. }),
+            "{error}"
+        );
+    }
+
+    #[tokio::test]
+    async fn known_cluster_is_kept_until_no_address_leads_to_it() {
+        let Some((mut known, other)) = Etcd::start().zip(Etcd::start()) else {
+            return;
+        };
+        let mut client = client("moved-etcd.test:1", &[socket(&known)]);
+        let id = client.connect().await.expect("connected").position;
+        for sockets in [&[socket(&other), socket(&known)][..], &[socket(&other)]] {
+            Transport::fix_lookup("moved-etcd.test:1", sockets);
+            assert_eq!(client.connect().await.expect("the same").position, id);
+        }
+        known.kill();
+        client
+            .connect()
+            .await
+            .expect_err("the known cluster may return");
+        client.outage_began = client.outage_began.map(|it| it - 2 * client.timeout);
+        assert_ne!(client.connect().await.expect("the new one").position, id);
     }
 }

@@ -504,6 +504,7 @@ impl EtcdDriver {
                 self.clean_up / 3,
             )
             .await;
+        self.client.on_disconnected(session.mirror.snapshot());
         // Transactions that are still in flight may or may not have been executed.
         for ticket in session.tickets.into_values() {
             self.core.on_answer(ticket, Answer::Unknown);

@@ -2,10 +2,12 @@
 
 use std::time::{Duration, Instant};
 
+use super::client::EtcdConnection;
 use super::config::EtcdConfig;
 use super::dialer::connect_once;
 use super::driver::EtcdCoordinator;
 use super::generated::StatusResponse;
+use super::position::find_outlier;
 use crate::address::is_loopback;
 use crate::error::etcd::CoordinatorError;
 
@@ -41,9 +43,22 @@ impl EtcdCoordinator {
     pub async fn check(
         config: &EtcdConfig,
     ) -> Vec<(String, Result<EndpointHealth, CoordinatorError>)> {
-        let mut all = Vec::new();
+        let (mut all, mut connections, mut places) = (Vec::new(), Vec::new(), Vec::new());
         for endpoint in config.endpoints() {
-            all.push((endpoint.clone(), check_one(config, endpoint).await));
+            let health = match connect_once(config, endpoint, TIMEOUT).await {
+                Ok(connection) => {
+                    connections.push(connection.clone());
+                    places.push(all.len());
+                    check_one(config, endpoint, &connection).await
+                }
+                Err(error) => Err(error),
+            };
+            all.push((endpoint.clone(), health));
+        }
+        if connections.len() > 1
+            && let Some(index) = find_outlier(&connections).await
+        {
+            all[places[index]].1 = Err(connections[index].other_cluster());
         }
         all
     }
@@ -52,8 +67,8 @@ impl EtcdCoordinator {
 async fn check_one(
     config: &EtcdConfig,
     endpoint: &str,
+    connection: &EtcdConnection,
 ) -> Result<EndpointHealth, CoordinatorError> {
-    let connection = connect_once(config, endpoint, TIMEOUT).await?;
     let status = match connection.status().await {
         // Since etcd 3.6, only the root user may query the status. Locking needs access only to the
         // cluster's keys.

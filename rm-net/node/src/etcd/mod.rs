@@ -84,6 +84,7 @@ mod health;
 mod keys;
 mod mirror;
 mod password;
+mod position;
 mod state;
 mod status;
 #[doc(hidden)]
