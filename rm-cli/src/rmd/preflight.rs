@@ -16,7 +16,7 @@ use rm_node::internal::{check_data_dir, check_directory};
 use rustix::fs::{Access, access};
 use tokio::net::TcpSocket;
 
-use super::plan::ServePlan;
+use super::plan::{Coordinator, ServePlan};
 use super::settings::DaemonSettings;
 use crate::args::agent;
 use crate::io::exit::Failure;
@@ -63,7 +63,10 @@ pub(super) fn check(settings: &DaemonSettings, plan: &ServePlan) -> Result<Vec<S
             StartError::DataDir { path, source }.into()
         });
         settings.locate("data-dir", checked)?;
-        settings.locate("data-dir", check_data_dir(path).map_err(Failure::from))?;
+        // A standalone server that is still running records the end of its loans when it stops.
+        let is_member = !matches!(plan.coordinator, Coordinator::Standalone) && !is_served(path);
+        let checked = check_data_dir(path, is_member);
+        settings.locate("data-dir", checked.map_err(Failure::from))?;
         #[cfg(feature = "objects")]
         if args.objects {
             let checked = rm_node::internal::objects::check_database(path, args.name.as_deref());

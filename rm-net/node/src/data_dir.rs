@@ -306,24 +306,27 @@ impl Store {
     }
 }
 
-/// Converts a lease to milliseconds. Rounds up, so that a server never waits less than the full
-/// lease.
 /// Checks the files in `dir` that a server cannot start without, and changes nothing.
 ///
 /// # Errors
 ///
 /// Fails as a start would if the lock file is not writable, or a state file is unreadable or
-/// damaged.
-pub fn check_contents(dir: &Path) -> Result<(), StartError> {
+/// damaged. For a cluster member, also fails if a standalone server may have left loans.
+pub fn check_contents(dir: &Path, is_member: bool) -> Result<(), StartError> {
     let writable = rustix::fs::access(dir.join(LockedDir::LOCK), rustix::fs::Access::WRITE_OK);
     found(writable.map_err(io::Error::from)).map_err(|source| StartError::DataDir {
         path: dir.into(),
         source,
     })?;
     membership::seen_view(dir)?;
-    read(&dir.join(STATE)).map(drop)
+    if read(&dir.join(STATE))?.is_some_and(|state| state.lent && is_member) {
+        return Err(StartError::DataDirStandsAlone { path: dir.into() });
+    }
+    Ok(())
 }
 
+/// Converts a lease to milliseconds. Rounds up, so that a server never waits less than the full
+/// lease.
 fn millis(lease: Duration) -> u64 {
     u64::try_from(lease.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
 }

@@ -142,6 +142,23 @@ fn check_fails_like_the_start() {
     }
 }
 
+#[cfg(feature = "etcd")]
+#[test]
+fn check_refuses_a_member_on_the_directory_of_a_crashed_standalone_server() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut running = Running::start(rmd(dir.path()));
+    let mut lock = program(&rm_test_support::cli::RMCTL);
+    lock.args(["--endpoints", &address(&running), "lock", "a", "--", "true"]);
+    assert_eq!(code(&finish(lock)), Some(0));
+    running.signal(Signal::KILL);
+    running.end();
+    let etcd = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let coordinator = format!("etcd={}", etcd.local_addr().expect("bound"));
+    let mut check = rmd(dir.path());
+    check.args(["--coordinator", &coordinator, "--check-config"]);
+    assert_eq!(code(&finish(check)), Some(73));
+}
+
 #[cfg(feature = "objects")]
 #[test]
 fn check_compares_the_name_with_the_owner_of_the_objects() {
