@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
+use rm_core::inspect::Query;
 use rm_core::message::Message;
 use rm_core::session::packet::{Body, Item};
 use rm_net::Client;
@@ -78,6 +79,13 @@ async fn first_packet_after(packets: &[usize], then: Option<Body>) -> usize {
         raw.bytes(&bytes).await;
         tasks.join_all().await;
         answered += count;
+    }
+    if then.is_some() {
+        // The session may have yielded before that packet. It answers a query after the packet.
+        let (id, query) = (1, Query::Status);
+        raw.say(Body::Inspect { id, query }).await;
+        let is_answer = |body| matches!(body, Body::Inspected { .. }).then_some(());
+        raw.hear_until("the answer", is_answer).await;
     }
     let locks = ["a", "b"].map(|name| client.rw_lock(name));
     let mut requests = locks
