@@ -23,7 +23,7 @@ use crate::peer::connection::{PendingConnection, send_and_close};
 use crate::peer::connection_limiter::ConnectionPermit;
 use crate::peer::role::is_operator;
 use crate::sys::clock::stamp_now;
-use crate::transport::{Caller, Unopened};
+use crate::transport::{Caller, Stream, Unopened};
 
 const LOG_TARGET: &str = "rm_net::server::admission";
 
@@ -44,25 +44,8 @@ impl Server {
     pub(super) async fn serve(self: Arc<Self>, caller: Caller, permit: ConnectionPermit) {
         let from = caller.from();
         let until = Instant::now() + self.hello_timeout;
-        let (stream, identity) = match timeout_at(until, caller.open()).await {
-            Ok(Ok(opened)) => opened,
-            #[cfg(feature = "tls")]
-            Ok(Err(Unopened::Unused)) => return,
-            Ok(Err(Unopened::Failed { why, stream })) => {
-                if let Some(suppressed) = self.refusals.note(self.context.now()) {
-                    tracing::info!(target: LOG_TARGET, %from, why, suppressed, unsaid = suppressed, "handshake failed");
-                }
-                self.refused_callers
-                    .note_handshake(self.context.now(), &from.host(), &why);
-                if let Some(stream) = stream {
-                    send_and_close(stream, self.packet(protocol(why))).await;
-                }
-                return;
-            }
-            Err(_) => {
-                tracing::debug!(target: LOG_TARGET, %from, "handshake timed out");
-                return;
-            }
+        let Some((stream, identity)) = self.handshake(caller, until).await else {
+            return;
         };
         let mut pending = PendingConnection {
             stream,
@@ -119,6 +102,28 @@ impl Server {
         }
         pending.turn_away(self.packet(answer)).await;
         drop(permit);
+    }
+
+    /// Completes the transport's handshake by the time `until`, and records a failure.
+    async fn handshake(&self, caller: Caller, until: Instant) -> Option<(Stream, Identity)> {
+        let from = caller.from();
+        match timeout_at(until, caller.open()).await {
+            Ok(Ok(opened)) => return Some(opened),
+            #[cfg(feature = "tls")]
+            Ok(Err(Unopened::Unused)) => {}
+            Ok(Err(Unopened::Failed { why, stream })) => {
+                if let Some(suppressed) = self.refusals.note(self.context.now()) {
+                    tracing::info!(target: LOG_TARGET, %from, why, suppressed, unsaid = suppressed, "handshake failed");
+                }
+                self.refused_callers
+                    .note_handshake(self.context.now(), &from.host(), &why);
+                if let Some(stream) = stream {
+                    send_and_close(stream, self.packet(protocol(why))).await;
+                }
+            }
+            Err(_) => tracing::debug!(target: LOG_TARGET, %from, "handshake timed out"),
+        }
+        None
     }
 
     /// Serves a connection to this node's object server. Such a connection needs no session.
