@@ -172,7 +172,7 @@ const CASE: &str = "case ";
 /// The exit status and standard error output of a model's process.
 struct Ended {
     status: ExitStatus,
-    said: String,
+    stderr: String,
 }
 
 /// Runs one model in a child process.
@@ -186,21 +186,21 @@ fn run(name: &str, variables: &[(&str, String)]) -> Ended {
         .expect("cannot run the test executable in a child process");
     Ended {
         status: output.status,
-        said: String::from_utf8_lossy(&output.stderr).into_owned(),
+        stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
     }
 }
 
 fn run_in_child_process(name: &str) {
-    let Ended { status, said } = run(name, &[]);
-    let report = said
+    let Ended { status, stderr } = run(name, &[]);
+    let report = stderr
         .lines()
         .find(|line| line.starts_with(&format!("model {name}: ")));
     match report {
         Some(report) if status.success() => println!("{report}"),
         _ => panic!(
             "model {name} failed, {status}:\n{}{}",
-            quoted(&said),
-            again(name, &said)
+            quoted(&stderr),
+            again(name, &stderr)
         ),
     }
 }
@@ -221,12 +221,12 @@ fn quoted(text: &str) -> String {
 }
 
 /// Returns the steps that led to the failure and the command that reproduces it.
-fn again(name: &str, said: &str) -> String {
+fn again(name: &str, stderr: &str) -> String {
     #[cfg(rm_loom)]
     {
-        let steps = steps::shortest(name, said).unwrap_or_default();
+        let steps = steps::shortest(name, stderr).unwrap_or_default();
         let command = again::command("loom", name);
-        let hint = if said.contains("deadlock; threads") {
+        let hint = if stderr.contains("deadlock; threads") {
             "timeouts and deadlock detection do not run in this kind of model; to check \
              application code, use `rm_loom::app::Model`\n"
         } else {
@@ -235,7 +235,7 @@ fn again(name: &str, said: &str) -> String {
         format!("{steps}{hint}the search is deterministic; to reproduce, run: {command}\n")
     }
     #[cfg(all(rm_shuttle, not(rm_loom)))]
-    random::again(name, said)
+    random::again(name, stderr)
 }
 
 #[cfg(test)]
@@ -244,9 +244,9 @@ mod tests {
 
     #[test]
     fn unrequested_backtrace_is_omitted() {
-        let said = "deadlock\nstack backtrace:\n   0: 0x1 - f\n      at f.rs:1\naborting";
+        let stderr = "deadlock\nstack backtrace:\n   0: 0x1 - f\n      at f.rs:1\naborting";
         if std::env::var_os("RUST_BACKTRACE").is_none() {
-            assert_eq!(quoted(said), "  | deadlock\n  | aborting\n");
+            assert_eq!(quoted(stderr), "  | deadlock\n  | aborting\n");
         }
     }
 }

@@ -118,6 +118,24 @@ pub(crate) fn build(workspace: &Workspace, engine: &str) -> Cargo {
     models(workspace, engine, PROFILE, &["--no-run"])
 }
 
+/// Runs clippy on the code that only the model checkers compile.
+pub(crate) fn lint(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
+    let targets = ["--lib", "--tests", "--test", "sample"];
+    let args = [
+        &["clippy", "--package", "rm-loom"],
+        &targets[..],
+        &["--", "-D", "warnings"],
+    ]
+    .concat();
+    ["loom", "shuttle"].into_iter().try_for_each(|engine| {
+        // The directory of the models may be locked by a build in the background.
+        let folder = workspace.target(&format!("lint-{engine}"));
+        Cargo::new(workspace, &args)
+            .flags(&format!("--cfg rm_{engine}"), &folder)
+            .run(report)
+    })
+}
+
 /// Returns the command that runs the models with `engine` in its own build directory. `which` holds
 /// extra cargo arguments that select models.
 fn models(workspace: &Workspace, engine: &str, profile: &str, which: &[&str]) -> Cargo {

@@ -222,14 +222,11 @@ impl Step {
                 clippy(workspace, &EVERYTHING, &ALL_TARGETS, report)?;
                 // `--all-targets` omits the tests that a plain `cargo test` skips, so name them
                 // explicitly.
-                let left_out = [
-                    &FAULTS[..],
-                    &explore::SIMULATIONS,
-                    &["explore", "sample", TYPE_CHECK],
-                ];
+                let left_out = [&FAULTS[..], &explore::SIMULATIONS, &["explore", TYPE_CHECK]];
                 let left_out = tests_named(&left_out.concat());
                 let left_out = [&ALL_TARGETS[1..], &["--lib", "--bins"], &left_out].concat();
-                clippy(workspace, &EVERYTHING, &left_out, report)
+                clippy(workspace, &EVERYTHING, &left_out, report)?;
+                loom::lint(workspace, report)
             }
             Self::Tests => {
                 let programs = test(workspace, &PACKAGES, report);

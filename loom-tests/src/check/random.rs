@@ -146,10 +146,10 @@ pub(super) fn asked_for(name: &str) -> Option<Asked> {
 }
 
 /// Parses the output of a failed model process, and builds the command that replays the failure.
-pub(super) fn again(name: &str, said: &str) -> String {
+pub(super) fn again(name: &str, stderr: &str) -> String {
     let mut case = None;
     let mut schedule = None;
-    let mut lines = said.lines();
+    let mut lines = stderr.lines();
     while let Some(line) = lines.next() {
         if let Some((index, _)) = line.strip_prefix(CASE).and_then(|l| l.split_once(':')) {
             case = Some(index);

@@ -109,19 +109,19 @@ fn tell() {
 }
 
 /// Returns the case and the steps of the failing execution with the fewest preemptions.
-pub(super) fn shortest(name: &str, fields: &str) -> Option<String> {
+pub(super) fn shortest(name: &str, stderr: &str) -> Option<String> {
     // A run that was truncated or never started has no failing execution.
-    failed_in(fields)?;
+    failed_in(stderr)?;
     (0..=PREEMPTIONS_MAX).find_map(|preemptions| {
         let bound = (PREEMPTIONS_VARIABLE, preemptions.to_string());
-        let Ended { fields, .. } = run(name, core::slice::from_ref(&bound));
-        let (case, execution) = failed_in(&fields)?;
+        let Ended { stderr, .. } = run(name, core::slice::from_ref(&bound));
+        let (case, execution) = failed_in(&stderr)?;
         let number = case.split(':').next()?;
-        let hear = (TRACE_VARIABLE, format!("{number}:{execution}"));
-        let Ended { fields, .. } = run(name, &[bound, hear]);
+        let trace = (TRACE_VARIABLE, format!("{number}:{execution}"));
+        let Ended { stderr, .. } = run(name, &[bound, trace]);
         let mut text =
             format!("shortest failing execution (preemptions: {preemptions}), on case {case}\n");
-        for step in fields.lines().filter_map(|line| line.strip_prefix(STEP)) {
+        for step in stderr.lines().filter_map(|line| line.strip_prefix(STEP)) {
             writeln!(text, "  {step}").expect("writing to a string cannot fail");
         }
         Some(text)
@@ -129,9 +129,9 @@ pub(super) fn shortest(name: &str, fields: &str) -> Option<String> {
 }
 
 /// Returns the case and the execution in which a search failed.
-fn failed_in(fields: &str) -> Option<(&str, &str)> {
-    let mut cases = fields.lines().filter_map(|line| line.strip_prefix(CASE));
-    let execution = fields.lines().find_map(|line| line.strip_prefix(FAILED))?;
+fn failed_in(stderr: &str) -> Option<(&str, &str)> {
+    let mut cases = stderr.lines().filter_map(|line| line.strip_prefix(CASE));
+    let execution = stderr.lines().find_map(|line| line.strip_prefix(FAILED))?;
     Some((cases.next_back()?, execution))
 }
 
