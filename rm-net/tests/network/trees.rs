@@ -291,16 +291,16 @@ async fn client_fails_over_to_the_next_relay() {
     assert_no_panics();
 }
 
-/// Breaks a holder's connection through a proxy, and leads the next connections to `stranger` before
+/// Breaks a holder's connection through a proxy, and leads the next connections to `other` before
 /// they reach the holder's relay again.
-async fn assert_lock_survives_a_detour(cluster: &Cluster, stranger: &str) {
+async fn assert_lock_survives_a_detour(cluster: &Cluster, other: &str) {
     let (_own, own_at) = relay("own", &cluster.endpoint, LONG).await;
     let proxy = Proxy::to(&own_at).await;
     let client = connect(&proxy.endpoint, "holder").await;
     let guard = client.rw_lock("x").write_owned().await.expect("free");
     proxy.set(Cable::Cut);
     until("the connection is closed", || !client.is_connected()).await;
-    proxy.lead_to(stranger);
+    proxy.lead_to(other);
     let before = proxy.connections();
     proxy.set(Cable::Good);
     until("the client tries again", || {

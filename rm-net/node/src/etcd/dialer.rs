@@ -20,7 +20,7 @@ use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 
 use super::client::{EtcdConnection, reach_error, unreachable};
 use super::config::EtcdConfig;
-use super::position::{EtcdPosition, find_outlier};
+use super::position::EtcdPosition;
 use crate::error::etcd::CoordinatorError;
 use crate::transport::Transport;
 
@@ -176,6 +176,15 @@ pub(super) async fn connect_once(
         known: None,
     };
     attempt.by_name(LOOKUP_TIMEOUT).await
+}
+
+/// Reads from each connection again, and returns the index of one that does not continue the most
+/// advanced connection. Ignores connections that fail.
+pub(super) async fn find_outlier(connections: &[EtcdConnection]) -> Option<usize> {
+    let positions = connections.iter().map(|it| it.position);
+    let newest = positions.max_by_key(|it| (it.has_keys, it.revision))?;
+    let reads = join_all(connections.iter().map(EtcdConnection::read_position)).await;
+    (reads.into_iter()).position(|read| read.is_ok_and(|it| !it.continues(newest)))
 }
 
 /// An attempt to connect to one endpoint.

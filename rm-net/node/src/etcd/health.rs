@@ -4,10 +4,9 @@ use std::time::{Duration, Instant};
 
 use super::client::EtcdConnection;
 use super::config::EtcdConfig;
-use super::dialer::connect_once;
+use super::dialer::{connect_once, find_outlier};
 use super::driver::EtcdCoordinator;
 use super::generated::StatusResponse;
-use super::position::find_outlier;
 use crate::address::is_loopback;
 use crate::error::etcd::CoordinatorError;
 

@@ -4,10 +4,6 @@
 //! default flags share one ID. Reads are linearizable, so a later read of the same cluster also
 //! never has a lower revision.
 
-use futures_util::future::join_all;
-
-use super::client::EtcdConnection;
-
 /// A point in the history of an etcd cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct EtcdPosition {
@@ -24,15 +20,6 @@ impl EtcdPosition {
             && self.revision >= earlier.revision
             && (self.has_keys || !earlier.has_keys)
     }
-}
-
-/// Reads from each connection again, and returns the index of one that does not continue the most
-/// advanced connection. Ignores connections that fail.
-pub(super) async fn find_outlier(connections: &[EtcdConnection]) -> Option<usize> {
-    let positions = connections.iter().map(|it| it.position);
-    let newest = positions.max_by_key(|it| (it.has_keys, it.revision))?;
-    let reads = join_all(connections.iter().map(EtcdConnection::read_position)).await;
-    (reads.into_iter()).position(|read| read.is_ok_and(|it| !it.continues(newest)))
 }
 
 #[cfg(test)]

@@ -36,12 +36,12 @@ use rusqlite::ffi::SQLITE_CANTOPEN;
 use rusqlite::types::FromSql;
 use rusqlite::{Connection, ErrorCode, OptionalExtension as _, Params, Row, params};
 
-pub(super) use self::check::inspect;
+pub(super) use self::check::{ServerName, inspect};
 pub(super) use self::dump::DatabaseSnapshot;
 use self::files::Checkpoints;
 pub(super) use self::files::DatabaseFiles;
 use self::identity::Lineage;
-pub(super) use self::identity::{OwnerRecord, ServerName};
+pub(super) use self::identity::OwnerRecord;
 use super::participants::{Job, Participants};
 use crate::data_dir::LockedDir;
 use crate::objects::wire::{self, pb};

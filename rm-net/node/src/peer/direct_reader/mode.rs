@@ -12,7 +12,7 @@ use crate::peer::request_pattern::RequestPattern;
 
 /// The readers of one connection. `R` identifies the runtime of the direct reader's task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Mode<R> {
+enum SocketReaders<R> {
     /// Only the session's task watches the socket.
     Background,
     /// The session's task and the reader's task both watch the socket.
@@ -48,14 +48,14 @@ pub(super) enum Wake {
 /// The mode of one connection, and the recent requests that determine it.
 #[derive(Clone, Debug)]
 pub(super) struct ReadMode<R> {
-    mode: Mode<R>,
+    mode: SocketReaders<R>,
     pub(super) pattern: RequestPattern<RequestOrigin<R>>,
 }
 
 impl<R> Default for ReadMode<R> {
     fn default() -> Self {
         Self {
-            mode: Mode::Background,
+            mode: SocketReaders::Background,
             pattern: RequestPattern::default(),
         }
     }
@@ -65,22 +65,24 @@ impl<R: Copy + PartialEq> ReadMode<R> {
     /// Returns `true` if the session's task runs its watchdog instead of watching the socket.
     pub(super) const fn is_exclusive(&self) -> bool {
         match self.mode {
-            Mode::Exclusive(_) | Mode::BlockedThread | Mode::BetweenBlockedReads => true,
-            Mode::Background
-            | Mode::Shared(_)
-            | Mode::EnteringExclusive(_)
-            | Mode::SharedWithBlockedThread => false,
+            SocketReaders::Exclusive(_)
+            | SocketReaders::BlockedThread
+            | SocketReaders::BetweenBlockedReads => true,
+            SocketReaders::Background
+            | SocketReaders::Shared(_)
+            | SocketReaders::EnteringExclusive(_)
+            | SocketReaders::SharedWithBlockedThread => false,
         }
     }
 
     /// Returns `true` if only the reader's task on `runtime` watches the socket.
     pub(super) fn is_exclusive_on(&self, runtime: R) -> bool {
-        self.mode == Mode::Exclusive(runtime)
+        self.mode == SocketReaders::Exclusive(runtime)
     }
 
     /// Returns `true` if only a blocked thread watches the socket.
     pub(super) const fn is_blocked_thread(&self) -> bool {
-        matches!(self.mode, Mode::BlockedThread)
+        matches!(self.mode, SocketReaders::BlockedThread)
     }
 
     /// Returns `true` if the reader's task should start on `runtime`, which made the last request.
@@ -98,7 +100,7 @@ impl<R: Copy + PartialEq> ReadMode<R> {
                 if self.is_exclusive() || !self.pattern.is_frequent() {
                     return Wake::Neither;
                 }
-                self.mode = Mode::EnteringExclusive(runtime);
+                self.mode = SocketReaders::EnteringExclusive(runtime);
                 Wake::Reader
             }
             // This request must not depend on another runtime or thread.
@@ -109,27 +111,30 @@ impl<R: Copy + PartialEq> ReadMode<R> {
     /// Handles a request from a thread that offers to read the answer. Returns `None`, and ignores
     /// the request, if another reader exists.
     pub(super) fn on_blocking_request(&mut self, now: Time) -> Option<Wake> {
-        if !matches!(self.mode, Mode::Background | Mode::BetweenBlockedReads) {
+        if !matches!(
+            self.mode,
+            SocketReaders::Background | SocketReaders::BetweenBlockedReads
+        ) {
             return None;
         }
         let origin = Some(RequestOrigin::BlockedThread);
         self.pattern.on_request(origin, now);
         Some(self.enter(if self.pattern.is_frequent() {
-            Mode::BlockedThread
+            SocketReaders::BlockedThread
         } else {
-            Mode::Background
+            SocketReaders::Background
         }))
     }
 
     /// Handles the start of the reader's task on `runtime`, which replaces any earlier task.
     pub(super) fn on_task_start(&mut self, runtime: R) -> Wake {
-        self.enter(Mode::Shared(runtime))
+        self.enter(SocketReaders::Shared(runtime))
     }
 
     /// Handles a poll of the reader's task.
     pub(super) fn on_reader_poll(&mut self) -> Wake {
-        if let Mode::EnteringExclusive(runtime) = self.mode {
-            return self.enter(Mode::Exclusive(runtime));
+        if let SocketReaders::EnteringExclusive(runtime) = self.mode {
+            return self.enter(SocketReaders::Exclusive(runtime));
         }
         Wake::Neither
     }
@@ -149,45 +154,51 @@ impl<R: Copy + PartialEq> ReadMode<R> {
     /// Handles the end of a blocked thread's wait. The session's task continues as before.
     pub(super) const fn on_blocked_read_end(&mut self) {
         self.mode = match self.mode {
-            Mode::BlockedThread => Mode::BetweenBlockedReads,
-            Mode::SharedWithBlockedThread => Mode::Background,
-            Mode::Background
-            | Mode::Shared(_)
-            | Mode::EnteringExclusive(_)
-            | Mode::Exclusive(_)
-            | Mode::BetweenBlockedReads => return,
+            SocketReaders::BlockedThread => SocketReaders::BetweenBlockedReads,
+            SocketReaders::SharedWithBlockedThread => SocketReaders::Background,
+            SocketReaders::Background
+            | SocketReaders::Shared(_)
+            | SocketReaders::EnteringExclusive(_)
+            | SocketReaders::Exclusive(_)
+            | SocketReaders::BetweenBlockedReads => return,
         };
     }
 
     /// Handles the end of the connection or of the reader's task.
     pub(super) fn on_stop(&mut self) -> Wake {
         self.pattern = RequestPattern::default();
-        self.enter(Mode::Background)
+        self.enter(SocketReaders::Background)
     }
 
     /// Returns the runtime of the reader's task, if there is a task.
     const fn runtime(&self) -> Option<R> {
         match self.mode {
-            Mode::Shared(it) | Mode::EnteringExclusive(it) | Mode::Exclusive(it) => Some(it),
-            Mode::Background
-            | Mode::BlockedThread
-            | Mode::SharedWithBlockedThread
-            | Mode::BetweenBlockedReads => None,
+            SocketReaders::Shared(it)
+            | SocketReaders::EnteringExclusive(it)
+            | SocketReaders::Exclusive(it) => Some(it),
+            SocketReaders::Background
+            | SocketReaders::BlockedThread
+            | SocketReaders::SharedWithBlockedThread
+            | SocketReaders::BetweenBlockedReads => None,
         }
     }
 
     /// Makes the session's task watch the socket, alongside any other reader.
     fn share(&mut self) -> Wake {
         self.enter(match self.mode {
-            Mode::Background | Mode::BetweenBlockedReads => Mode::Background,
-            Mode::Shared(it) | Mode::EnteringExclusive(it) | Mode::Exclusive(it) => {
-                Mode::Shared(it)
+            SocketReaders::Background | SocketReaders::BetweenBlockedReads => {
+                SocketReaders::Background
             }
-            Mode::BlockedThread | Mode::SharedWithBlockedThread => Mode::SharedWithBlockedThread,
+            SocketReaders::Shared(it)
+            | SocketReaders::EnteringExclusive(it)
+            | SocketReaders::Exclusive(it) => SocketReaders::Shared(it),
+            SocketReaders::BlockedThread | SocketReaders::SharedWithBlockedThread => {
+                SocketReaders::SharedWithBlockedThread
+            }
         })
     }
 
-    fn enter(&mut self, mode: Mode<R>) -> Wake {
+    fn enter(&mut self, mode: SocketReaders<R>) -> Wake {
         let was_exclusive = self.is_exclusive();
         self.mode = mode;
         if was_exclusive == self.is_exclusive() {
@@ -363,7 +374,7 @@ mod tests {
     #[test]
     fn reader_is_woken_to_enter_exclusive_mode() {
         explore(|model, _| {
-            model.is_reader_woken || !matches!(model.mode.mode, Mode::EnteringExclusive(_))
+            model.is_reader_woken || !matches!(model.mode.mode, SocketReaders::EnteringExclusive(_))
         });
     }
 }

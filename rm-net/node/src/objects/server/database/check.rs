@@ -9,7 +9,17 @@ use rusqlite::types::FromSql;
 use rusqlite::{Connection, OpenFlags, OptionalExtension as _};
 
 use super::files::NEEDS_LOG;
-use super::{FILE, FORMAT, ServerName, failure};
+use super::{FILE, FORMAT, failure};
+
+/// The name under which a server opens its database.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ServerName<'a> {
+    pub(crate) name: &'a str,
+    /// Whether the name defaulted to the host name, which may change when a container restarts.
+    pub(crate) is_default: bool,
+    /// The previous name, if the operator has renamed the server.
+    pub(crate) renamed_from: Option<&'a str>,
+}
 
 /// Reads an entry of the `meta` table.
 pub(super) fn meta<T: FromSql>(database: &Connection, name: &str) -> rusqlite::Result<Option<T>> {

@@ -37,6 +37,7 @@ use rm_txn::{Attempt, ServerId, TransactionId, Version};
 use rusqlite::params;
 use serde::{Deserialize, Serialize};
 
+use super::check::{self, ServerName};
 use super::{FILE, Log, number, out, server, since_2020};
 use crate::sys::clock::stamp_now;
 use crate::sys::durable::{publish, stage_private};
@@ -72,16 +73,6 @@ struct WitnessFile {
     database: String,
     generation: u64,
     version: Version,
-}
-
-/// The name under which a server opens its database.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct ServerName<'a> {
-    pub(crate) name: &'a str,
-    /// Whether the name defaulted to the host name, which may change when a container restarts.
-    pub(crate) is_default: bool,
-    /// The previous name, if the operator has renamed the server.
-    pub(crate) renamed_from: Option<&'a str>,
 }
 
 /// In-memory information about the database's history, such as its generation.
@@ -122,7 +113,7 @@ impl Log {
     /// Returns the name of the database's owner if the database belongs to a different server.
     /// Returns `None` if `server` owns the database or is the renamed owner.
     pub(crate) fn other_owner(&self, server: ServerName<'_>) -> rusqlite::Result<Option<String>> {
-        let other = super::check::other_owner(&self.database, server)?;
+        let other = check::other_owner(&self.database, server)?;
         let name = server.name;
         if let (None, Some(owner)) = (&other, self.meta::<String>("node")?)
             && owner != name
