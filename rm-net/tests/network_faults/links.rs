@@ -410,19 +410,22 @@ async fn holder_keeps_its_lock_until_the_deadline_if_server_forgot_the_session()
         })
         .await;
         drop(raw);
-        let mut raw = accept().await;
-        let Some(Body::Hello(hello)) = raw.hear().await else {
-            panic!("no hello");
-        };
-        let reason = "a new life".into();
-        raw.say(Body::Gone { reason }).await;
-        raw.end().await;
-        // Once the client holds nothing, it opens a new session.
-        let mut raw = accept().await;
-        let Some(Body::Hello(next)) = raw.hear().await else {
-            panic!("no hello");
-        };
-        (hello, next)
+        // The client asks again while it holds the lock, and then opens a new session.
+        let mut first = None;
+        loop {
+            let mut raw = accept().await;
+            let Some(Body::Hello(next)) = raw.hear().await else {
+                // The client gave up during this attempt.
+                continue;
+            };
+            let hello = first.get_or_insert_with(|| next.clone());
+            if next.session != hello.session {
+                break (hello.clone(), next);
+            }
+            let reason = "a new life".into();
+            raw.say(Body::Gone { reason }).await;
+            raw.end().await;
+        }
     });
     let client = Client::connect(&endpoint).await.expect("connected");
     let lock = client.rw_lock("x");
