@@ -11,13 +11,6 @@
 
 use std::sync::Arc;
 
-#[cfg(feature = "http")]
-use super::endpoints::addresses;
-use super::target::QueryTarget;
-use super::{contact, pages};
-use crate::args::agent;
-use crate::io::exit::{Exit, Failure};
-use crate::io::output::{Output, duration, escape_text};
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::inspect::{
     Answer, MembersView, NodeRole, NodeState, Query, ResourceView, StatusView, Summary, TopView,
@@ -25,9 +18,17 @@ use rm_core::inspect::{
 use rm_core::view::View;
 use rm_node::Operator;
 use rm_node::error::InspectError;
+#[cfg(feature = "http")]
 use rm_node::internal::task::TaskSet;
 #[cfg(feature = "http")]
 use rm_node::node::Node;
+
+use super::endpoints::addresses;
+use super::target::QueryTarget;
+use super::{contact, pages};
+use crate::args::agent;
+use crate::io::exit::{Exit, Failure};
+use crate::io::output::{Output, duration, escape_text};
 
 /// Maximum number of creditors to follow up the tree. A longer chain indicates a cycle.
 const HOPS_MAX: usize = 8;
