@@ -43,6 +43,7 @@ use crate::message::Step;
 use crate::owner::STEPS_MAX;
 use crate::policy::Policy;
 use crate::resource::{Lending, ResourceType};
+use crate::testing::compatibility::differ;
 
 /// The state of the fairness checks.
 pub(super) struct Fairness {
@@ -230,12 +231,22 @@ impl<T: ResourceType> World<'_, T> {
             let word = (links as u64).saturating_mul(self.fairness.delay_max);
             if self.fairness.bounds_bypass()
                 && !other.try_only
+                && !self.leaves_enough(client, passed)
                 && self.now - self.propagation_start(passed) > word
             {
                 return Err(self.passed(client, passed, &format!("{links} links away")));
             }
         }
         Ok(())
+    }
+
+    /// Returns `true` if the credit that remains free after the grant to `client` satisfies the
+    /// request of `passed`. A request for any two IDs does not need the IDs that the grant took.
+    fn leaves_enough(&self, client: usize, passed: usize) -> bool {
+        let (granted, other) = (&self.clients[client], &self.clients[passed]);
+        let free = self.issued.less(self.oracle.held_total());
+        !differ(T::class_of(&other.asked), granted.class)
+            && other.asked.draw_all(&free.less(&granted.holds)).is_some()
     }
 
     /// Returns `true` if the owner at `node` knows that a request needs some of `credit`, because
