@@ -8,7 +8,7 @@ use std::sync::mpsc::{self, Receiver};
 use std::thread;
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use serde_json::Value;
 
 /// The timeout for a line of output and for the exit of a process.
@@ -233,7 +233,13 @@ pub fn pid(child: &Child) -> Pid {
     Pid::from_raw(child.id().cast_signed()).expect("no process has the number 0")
 }
 
-/// Sends a signal to `child`, which must not have been reaped.
+/// Sends a signal to `child`, which must not have been reaped. After `SIGSTOP`, waits until all of
+/// its threads have stopped.
 pub fn send(child: &Child, signal: Signal) {
     kill_process(pid(child), signal).expect("the child has not been reaped");
+    if signal == Signal::STOP {
+        let options = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+        let wait = || waitid(WaitId::Pid(pid(child)), options);
+        rustix::io::retry_on_intr(wait).expect("the child has not been reaped");
+    }
 }

@@ -47,10 +47,14 @@ impl ObjectServers {
     }
 
     fn start_one(&self, name: &str, names: &[String]) -> Daemon {
+        Daemon::start_with(&self.flags(name, names).each_ref().map(String::as_str))
+    }
+
+    fn flags(&self, name: &str, names: &[String]) -> [String; 7] {
         let socket = |name: &str| format!("unix:{}", self.sockets.path().join(name).display());
         let places = names.iter().map(|name| format!("{name}={}", socket(name)));
         let places = places.collect::<Vec<_>>().join(",");
-        let flags = [
+        [
             "--name",
             name,
             "--listen",
@@ -58,8 +62,15 @@ impl ObjectServers {
             "--objects",
             "--homes",
             &places,
-        ];
-        Daemon::start_with(&flags)
+        ]
+        .map(String::from)
+    }
+
+    /// Kills a server and starts it again, which discards the messages that it has not read.
+    fn restart(&mut self, number: usize) {
+        let names: Vec<_> = (1..=self.servers.len()).map(|it| format!("n{it}")).collect();
+        let flags = self.flags(&names[number - 1], &names);
+        self.servers[number - 1].kill_and_start_again_with(&flags.each_ref().map(String::as_str));
     }
 
     /// Returns the server with the given number, counting from 1.
@@ -306,7 +317,8 @@ fn settle_commits_if_lost_coordinator_had_committed() {
     let mut servers = ObjectServers::start(3);
     let id = servers.commit_but_at_n2();
     servers.lose(1);
-    servers.server(2).signal(Signal::CONT);
+    // If `n2` only resumed, it could read the decision that `n1` has already sent.
+    servers.restart(2);
     let line = until(servers.server(2), "n2", |line| line["state"] == "prepared");
     assert_eq!(
         (text(&line["id"]), &line["coordinator"]),
