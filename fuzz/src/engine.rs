@@ -24,6 +24,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use arbitrary::{Result, Unstructured};
+use rm_core::credit::Classes;
 use rm_core::credit::Credit as _;
 use rm_core::effect::{Effect, Effects};
 use rm_core::error::LostReason;
@@ -256,7 +257,7 @@ impl World {
                     },
                     fence: hostile::number(bytes)?,
                     value: None,
-                    colour: None,
+                    classes: Classes::NONE,
                 },
                 _ => hostile::upward(bytes)?,
             },

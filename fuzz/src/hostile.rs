@@ -5,7 +5,7 @@ use core::time::Duration;
 use std::sync::Arc;
 
 use arbitrary::{Result, Unstructured};
-use rm_core::credit::CompatibilityClass;
+use rm_core::credit::{Classes, CompatibilityClass};
 use rm_core::id::{Boot, Class, Incarnation, LoanId, NodeId, Note, Order, Stamp, Version};
 use rm_core::message::{
     Blocker, BlockerKind, Blockers, Claim, Claimed, Grant, Message, Refusal, Step, Steps,
@@ -31,14 +31,14 @@ pub(crate) fn upward(bytes: &mut Unstructured<'_>) -> Result<RwMessage> {
             amount: credit(bytes)?,
             fence: number(bytes)?,
             value: value(bytes)?,
-            colour: class(bytes)?,
+            classes: Classes::of(class(bytes)?),
         }),
         3 => Message::Return {
             loan: loan(bytes)?,
             delta: credit(bytes)?,
             fence: number(bytes)?,
             value: value(bytes)?,
-            colour: class(bytes)?,
+            classes: Classes::of(class(bytes)?),
         },
         4 => Message::Unwant {
             order: order(bytes)?,
@@ -103,7 +103,7 @@ pub(crate) fn downward(bytes: &mut Unstructured<'_>) -> Result<RwMessage> {
             fence: number(bytes)?,
             limit: number(bytes)?,
             value: value(bytes)?,
-            colour: class(bytes)?,
+            classes: Classes::of(class(bytes)?),
         }),
     })
 }

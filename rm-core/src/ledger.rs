@@ -14,7 +14,7 @@
 
 use std::sync::Arc;
 
-use crate::credit::{CompatibilityClass, Credit};
+use crate::credit::{Classes, Credit};
 use crate::id::{Incarnation, LoanId, Order, PeerId};
 use crate::value::Value;
 
@@ -40,10 +40,12 @@ pub struct Ledger<C> {
     pub last_loan: LoanId,
     /// The value attached to the resource, if any.
     pub value: Option<Arc<Value>>,
-    /// The current compatibility class of the resource, if the root knew it.
-    pub colour: Option<CompatibilityClass>,
+    /// The compatibility classes that the root knew.
+    pub classes: Classes,
     /// Up to [`LEDGER_WAITING_MAX`] waiting requests of debtors, oldest first.
     pub waiting: Vec<Order>,
+    /// The digest of the capital that the root assumed. Set for custom types.
+    pub capital_digest: Option<u128>,
 }
 
 #[doc(hidden)]
@@ -69,8 +71,9 @@ impl<C> Ledger<C> {
             fence: self.fence,
             last_loan: self.last_loan,
             value: self.value,
-            colour: self.colour,
+            classes: self.classes,
             waiting: self.waiting,
+            capital_digest: self.capital_digest,
         })
     }
 }
@@ -123,8 +126,8 @@ pub struct Opening<C> {
     pub last_loan: LoanId,
     /// The value attached to the resource, if it has one and the value is known.
     pub value: Option<Arc<Value>>,
-    /// The current compatibility class of the resource, if known.
-    pub colour: Option<CompatibilityClass>,
+    /// The known compatibility classes.
+    pub classes: Classes,
     /// The requests that were waiting at the previous root. Each keeps its position ahead of newer
     /// requests until the requesting node contacts the new root, or for at most one second.
     pub waiting: Vec<Order>,
@@ -157,7 +160,7 @@ impl<C: Credit> Opening<C> {
             fence: 0,
             last_loan: LoanId::default(),
             value: None,
-            colour: None,
+            classes: Classes::NONE,
             waiting: Vec::new(),
         }
     }
@@ -197,7 +200,7 @@ impl<C: Credit> Opening<C> {
             fence: ledger.fence,
             last_loan: ledger.last_loan,
             value: ledger.value,
-            colour: ledger.colour,
+            classes: ledger.classes,
             waiting: ledger.waiting,
         }
     }

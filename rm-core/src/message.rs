@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use crate::credit::CompatibilityClass;
+use crate::credit::Classes;
 use crate::id::{Incarnation, LoanId, Note, Order, Version};
 use crate::value::Value;
 
@@ -101,8 +101,8 @@ pub enum Message<C, L = C> {
         fence: u64,
         /// The value attached to the resource, if the creditor does not know it yet.
         value: Option<Arc<Value>>,
-        /// The compatibility class of the returned credit, if it has one.
-        colour: Option<CompatibilityClass>,
+        /// The compatibility classes of the returned credit.
+        classes: Classes,
     },
     /// Creditor to debtor: demands the entire loan back, even if it is in use. Unlike a recall,
     /// this does not wait for holders.
@@ -193,8 +193,8 @@ pub struct Grant<C> {
     pub limit: u64,
     /// The value attached to the resource, if any.
     pub value: Option<Arc<Value>>,
-    /// The compatibility class of the granted credit, if it has one.
-    pub colour: Option<CompatibilityClass>,
+    /// The compatibility classes of the granted credit.
+    pub classes: Classes,
 }
 
 /// A debtor's request to the new root, asking it to take over a loan from the previous root.
@@ -219,8 +219,8 @@ pub struct Claim<C> {
     pub fence: u64,
     /// The value attached to the resource, as known to the debtor.
     pub value: Option<Arc<Value>>,
-    /// The compatibility class of the claimed credit, if it has one.
-    pub colour: Option<CompatibilityClass>,
+    /// The compatibility classes of the claimed credit.
+    pub classes: Classes,
 }
 
 /// A root's confirmation of a claim.
@@ -420,7 +420,7 @@ impl<C, L> Message<C, L> {
                 amount: f(claim.amount)?,
                 fence: claim.fence,
                 value: claim.value,
-                colour: claim.colour,
+                classes: claim.classes,
             }),
             Self::Claimed(claimed) => Message::Claimed(claimed),
             Self::Deny {
@@ -444,7 +444,7 @@ impl<C, L> Message<C, L> {
                 fence: grant.fence,
                 limit: grant.limit,
                 value: grant.value,
-                colour: grant.colour,
+                classes: grant.classes,
             }),
             Self::Limit { loan, limit } => Message::Limit { loan, limit },
             Self::Recall { loan, steps } => Message::Recall {
@@ -456,13 +456,13 @@ impl<C, L> Message<C, L> {
                 delta,
                 fence,
                 value,
-                colour: class,
+                classes,
             } => Message::Return {
                 loan,
                 delta: f(delta)?,
                 fence,
                 value,
-                colour: class,
+                classes,
             },
             Self::Revoke { loan, reason } => Message::Revoke { loan, reason },
             Self::Unclaimed { epoch, old, why } => Message::Unclaimed { epoch, old, why },

@@ -5,8 +5,9 @@ use core::hash::Hash;
 use std::borrow::Cow;
 
 use crate::access::Access;
-use crate::credit::{CompatibilityClass, Credit, Level};
+use crate::credit::{ClassMask, Classes, CompatibilityClass, Credit, Level, Opaque};
 use crate::id::{ResourceKey, TypeId};
+use crate::modes::Layout;
 use crate::policy::Policy;
 use crate::runtime::FastPath;
 
@@ -270,6 +271,76 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
         Self::NAME
     }
 
+    // The following methods generalize the ones above for conflict tables, which can have several
+    // class groups and can be declared at run time.
+
+    /// Returns the classes that a request needs.
+    #[doc(hidden)]
+    #[inline]
+    fn classes_of(ask: &Self::Level) -> Classes {
+        Classes::of(Self::class_of(ask))
+    }
+
+    /// Returns `level`, which has no classes, with the given classes.
+    #[doc(hidden)]
+    #[inline]
+    fn in_classes(level: Self::Level, classes: Classes) -> Self::Level {
+        match classes.only() {
+            Some(class) => Self::in_class(level, class),
+            None => level,
+        }
+    }
+
+    /// Returns the class groups of which `credit` has some part.
+    #[doc(hidden)]
+    #[inline]
+    fn class_groups(credit: &Self::Credit, capital: &Self::Credit) -> ClassMask {
+        let all = Self::classified_credit(capital);
+        match !all.is_empty() && !credit.restrict(&all).is_empty() {
+            true => Classes::ONLY_GROUP,
+            false => 0,
+        }
+    }
+
+    /// Returns all credit of the class groups that have a bit in `groups`.
+    #[doc(hidden)]
+    #[inline]
+    fn group_credit(groups: ClassMask, capital: &Self::Credit) -> Self::Credit {
+        match groups & Classes::ONLY_GROUP {
+            0 => Self::Credit::empty(),
+            _ => Self::classified_credit(capital),
+        }
+    }
+
+    /// Returns the layout of a conflict table.
+    #[doc(hidden)]
+    #[inline]
+    fn layout(_capital: &Self::Credit) -> Option<&'static Layout<'static>> {
+        None
+    }
+
+    /// Returns the ID and the name of the type. Generic code must use these instead of
+    /// [`ID`](Self::ID) and [`NAME`](Self::NAME).
+    #[doc(hidden)]
+    #[inline]
+    fn identity(_capital: &Self::Credit) -> (TypeId, &'static str) {
+        (Self::ID, Self::NAME)
+    }
+
+    /// Encodes credit for another node.
+    #[doc(hidden)]
+    #[inline]
+    fn encode_credit(credit: &Self::Credit, _capital: &Self::Credit) -> Opaque {
+        Opaque::of(credit)
+    }
+
+    /// Encodes a requested amount for another node.
+    #[doc(hidden)]
+    #[inline]
+    fn encode_level(level: &Self::Level, _capital: &Self::Credit) -> Opaque {
+        Opaque::of_level::<Self::Credit, _>(level)
+    }
+
     // The former names follow. The framework calls only the current names, which default to the
     // former ones, so a type may implement either. The built-in types implement the former names,
     // so that callers of both names get the same result.
@@ -311,7 +382,8 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
 }
 
 /// The lowest ID that is not reserved for built-in types.
-const FIRST_CUSTOM_ID: TypeId = TypeId(1_024);
+#[doc(hidden)]
+pub const FIRST_CUSTOM_ID: TypeId = TypeId(1_024);
 
 /// Describes a request by the name of its mode, or by its amount if a custom type names no mode.
 pub(crate) fn describe_mode<T: ResourceType>(
@@ -319,7 +391,7 @@ pub(crate) fn describe_mode<T: ResourceType>(
     capital: &T::Credit,
 ) -> Cow<'static, str> {
     let name = T::mode_name(ask, capital);
-    if T::ID >= FIRST_CUSTOM_ID && T::MODE_LEVELS.is_empty() && name == T::NAME {
+    if T::ID >= FIRST_CUSTOM_ID && T::layout(capital).is_none() && name == T::NAME {
         return format!("{name} {ask:?}").into();
     }
     name.into()

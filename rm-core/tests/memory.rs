@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use cap::Cap;
+use rm_core::credit::Classes;
 use rm_core::credit::Opaque;
 use rm_core::fake::FakeHost;
 use rm_core::id::{Class, Incarnation, LoanId, Order, PeerId, ResourceKey, Stamp, Version};
@@ -87,7 +88,7 @@ fn grant(number: u64) -> Item {
             fence: 2,
             limit: 100,
             value: None,
-            colour: None,
+            classes: Classes::NONE,
         }),
     )
 }

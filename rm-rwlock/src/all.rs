@@ -145,6 +145,8 @@ pub struct LockAll {
     /// The locks not yet requested, in acquisition order.
     left: vec::IntoIter<Named>,
     stage: AllState,
+    /// When the request first had to wait.
+    waits_since: Option<Instant>,
 }
 
 /// An alias for [`LockAll`], which is its own future.
@@ -178,6 +180,7 @@ impl LockAll {
             asking: None,
             left: names.into_iter(),
             stage: AllState::New,
+            waits_since: None,
         }
     }
 
@@ -263,9 +266,12 @@ impl LockAll {
                 self.asking = Some(self.ask(next));
                 continue;
             };
-            let outcome = ready!(asking.poll(cx));
+            let Poll::Ready(outcome) = asking.poll(cx) else {
+                self.waits_since.get_or_insert_with(Instant::now);
+                return Poll::Pending;
+            };
             let (name, _) = self.asking.take().expect("checked above");
-            match outcome {
+            match outcome.map_err(|why| why.waited_since(self.waits_since)) {
                 Ok(guard) => self.taken.push((name, guard)),
                 Err(why) => return Poll::Ready(Err(LockAllError::Lock { name, why })),
             }

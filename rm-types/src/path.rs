@@ -4,6 +4,11 @@
 //! write lock on the path itself. Intention locks are compatible with each other, so requests for
 //! unrelated paths never wait for each other.
 //!
+//! **The root.** Every request first takes an intention lock on `/`. Access rules allow every
+//! identity to read `/`, so the two intentions use the two read-only modes there: a writer's
+//! intention is `Read`, and a reader of the whole tree takes `IntentWrite`. Exchanging those two
+//! modes does not change the table.
+//!
 //! **Deadlocks.** Tasks that each hold one path at a time cannot deadlock. A second request can
 //! queue behind a request for a common ancestor, which in turn waits for the first guard. If tasks
 //! hold several paths, give all requests a timeout or a lock transaction.
@@ -41,7 +46,30 @@ rm_core::lock_type! {
     }
 }
 
+impl PathMode {
+    /// Returns the mode that has this mode's meaning on the root.
+    const fn on_root(self) -> Self {
+        match self {
+            Self::IntentWrite => Self::Read,
+            Self::Read => Self::IntentWrite,
+            Self::IntentRead | Self::Write => self,
+        }
+    }
+}
+
 impl PathType {
+    /// The name of the root's resource.
+    #[doc(hidden)]
+    pub const ROOT: &[u8] = b"/";
+
+    /// Returns the resources that a request for `path` locks, from the root down, with their modes.
+    #[doc(hidden)]
+    pub fn steps(path: &[u8], writes: bool) -> Result<Vec<(Vec<u8>, PathMode)>, AcquireError> {
+        let names = names(path)?;
+        let modes = modes(names.len(), writes);
+        Ok(names.into_iter().zip(modes).collect())
+    }
+
     /// Registers this resource type with a domain.
     ///
     /// This function is not generic, so the engine for this type is compiled once in this crate
@@ -73,52 +101,45 @@ pub struct PathLock {
 
 impl PathLock {
     /// Returns a handle to the lock on `path`, whose segments are separated by `/`. Leading,
-    /// trailing and repeated slashes are ignored.
+    /// trailing and repeated slashes are ignored. The path `/` covers all paths.
     ///
-    /// Every request fails if the path has no segment, has a segment `.` or `..`, or is longer than
-    /// 255 bytes.
+    /// Every request fails if the path is empty, has a segment `.` or `..`, or is longer than 255
+    /// bytes.
     pub fn new(domain: &Domain, path: impl AsRef<[u8]>) -> Self {
-        let locks = segments(path.as_ref()).map(|segments| {
-            let prefixes = (1..=segments.len()).map(|depth| segments[..depth].join(&b'/'));
-            prefixes.map(|prefix| Lock::new(domain, prefix)).collect()
-        });
+        let lock = |name| Lock::new(domain, name);
+        let locks = names(path.as_ref()).map(|names| names.into_iter().map(lock).collect());
         Self { locks }
     }
 
     /// Acquires shared access to the path and everything below it.
     #[track_caller]
     pub fn read(&self) -> PathRequest {
-        self.request(PathMode::IntentRead, PathMode::Read, WaitLimit::Forever)
+        self.request(false, WaitLimit::Forever)
     }
 
     /// Acquires exclusive access to the path and everything below it.
     #[track_caller]
     pub fn write(&self) -> PathRequest {
-        self.request(PathMode::IntentWrite, PathMode::Write, WaitLimit::Forever)
+        self.request(true, WaitLimit::Forever)
     }
 
     /// Like [`read`](Self::read), but fails with [`AcquireError::Busy`] instead of waiting.
     #[track_caller]
     pub fn try_read(&self) -> PathRequest {
-        self.request(PathMode::IntentRead, PathMode::Read, WaitLimit::Never)
+        self.request(false, WaitLimit::Never)
     }
 
     /// Like [`write`](Self::write), but fails with [`AcquireError::Busy`] instead of waiting.
     #[track_caller]
     pub fn try_write(&self) -> PathRequest {
-        self.request(PathMode::IntentWrite, PathMode::Write, WaitLimit::Never)
+        self.request(true, WaitLimit::Never)
     }
 
     #[track_caller]
-    fn request(
-        &self,
-        intention: PathMode,
-        mode: PathMode,
-        wait: WaitLimit<Instant>,
-    ) -> PathRequest {
+    fn request(&self, writes: bool, wait: WaitLimit<Instant>) -> PathRequest {
+        let locks = self.locks.as_deref().unwrap_or_default();
         let mut pending = Vec::new();
-        for lock in self.locks.as_deref().unwrap_or_default().iter().rev() {
-            let mode = if pending.is_empty() { mode } else { intention };
+        for (lock, mode) in locks.iter().zip(modes(locks.len(), writes)).rev() {
             pending.push(if wait == WaitLimit::Never {
                 lock.try_acquire_owned(mode)
             } else {
@@ -127,25 +148,48 @@ impl PathLock {
         }
         PathRequest {
             invalid: self.locks.as_ref().err().cloned(),
+            steps: pending.len(),
             pending,
             guards: Vec::new(),
+            waits_since: None,
             wait,
         }
     }
 }
 
-fn segments(path: &[u8]) -> Result<Vec<&[u8]>, AcquireError> {
+/// Returns the mode of each of `count` resources, from the root down.
+fn modes(
+    count: usize,
+    writes: bool,
+) -> impl DoubleEndedIterator<Item = PathMode> + ExactSizeIterator {
+    (0..count).map(move |depth| {
+        let mode = match (depth + 1 == count, writes) {
+            (false, false) => PathMode::IntentRead,
+            (false, true) => PathMode::IntentWrite,
+            (true, false) => PathMode::Read,
+            (true, true) => PathMode::Write,
+        };
+        if depth == 0 { mode.on_root() } else { mode }
+    })
+}
+
+/// Returns the resource names of the root, the other ancestors and the path itself.
+fn names(path: &[u8]) -> Result<Vec<Vec<u8>>, AcquireError> {
     BadName::check(path)?;
     let segments: Vec<_> = path
         .split(|&byte| byte == b'/')
         .filter(|segment| !segment.is_empty())
         .collect();
-    if segments.is_empty() || segments.iter().any(|it| matches!(*it, b"." | b"..")) {
+    if segments.iter().any(|it| matches!(*it, b"." | b"..")) {
         return Err(AcquireError::BadRequest {
-            why: "a path needs at least one segment, and no segment may be `.` or `..`",
+            why: "no segment of a path may be `.` or `..`",
         });
     }
-    Ok(segments)
+    let prefixes = (1..=segments.len()).map(|depth| segments[..depth].join(&b'/'));
+    Ok([PathType::ROOT.into()]
+        .into_iter()
+        .chain(prefixes)
+        .collect())
 }
 
 /// A request for a path or for one of its ancestors.
@@ -160,7 +204,11 @@ pub struct PathRequest {
     invalid: Option<AcquireError>,
     /// The requests that have not been granted, with the next one last.
     pending: Vec<SegmentRequest>,
+    /// The initial length of `pending`.
+    steps: usize,
     guards: Vec<OwnedLockGuard<PathType>>,
+    /// When the request first had to wait.
+    waits_since: Option<Instant>,
     wait: WaitLimit<Instant>,
 }
 
@@ -222,14 +270,22 @@ impl PathRequest {
         self.wait
             .start(|timeout| Instant::now().checked_add(timeout));
         while let Some(mut request) = self.pending.pop() {
+            let depth = self.steps - self.pending.len() - 1;
             if let WaitLimit::Until(deadline) = self.wait {
                 request = request.deadline(deadline);
             }
             let Poll::Ready(guard) = Pin::new(&mut request).poll(cx) else {
                 self.pending.push(request);
+                self.waits_since.get_or_insert_with(Instant::now);
                 return Poll::Pending;
             };
-            self.guards.push(guard?);
+            let is_root_intention = depth == 0 && !self.pending.is_empty();
+            match guard {
+                Ok(guard) => self.guards.push(guard),
+                // Older servers apply their access rules to the root too.
+                Err(AcquireError::NotAllowed { .. }) if is_root_intention => {}
+                Err(error) => return Poll::Ready(Err(error.waited_since(self.waits_since))),
+            }
         }
         Poll::Ready(Ok(()))
     }
@@ -247,7 +303,8 @@ impl Future for PathRequest {
         if let Some(why) = guards[1..].iter().find_map(OwnedLockGuard::why_lost) {
             return Poll::Ready(Err(AcquireError::SessionLost(why)));
         }
-        Poll::Ready(Ok(PathGuard { guards }))
+        let listed = (self.steps - 1).max(1);
+        Poll::Ready(Ok(PathGuard { guards, listed }))
     }
 }
 
@@ -259,6 +316,8 @@ impl Future for PathRequest {
 pub struct PathGuard {
     /// The guards of the path and its ancestors, from the bottom up, which is the order of release.
     guards: Vec<OwnedLockGuard<PathType>>,
+    /// The number of `guards` without the intention lock on the root.
+    listed: usize,
 }
 
 impl PathGuard {
@@ -270,8 +329,9 @@ impl PathGuard {
     }
 
     /// Returns the guard of the path itself, followed by those of its ancestors from the bottom up.
+    /// The root is not listed as an ancestor.
     pub fn guards(&self) -> &[OwnedLockGuard<PathType>] {
-        &self.guards
+        &self.guards[..self.listed]
     }
 
     /// Returns `true` if the guard is still valid according to this node's clock.

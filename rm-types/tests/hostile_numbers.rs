@@ -163,7 +163,7 @@ impl World {
                 delta: delta.clone(),
                 fence: 9,
                 value: None,
-                colour: None,
+                classes: Classes::NONE,
             },
             1 => Message::Unwant { order },
             2 => Message::AskLimit { loan },
@@ -199,7 +199,7 @@ impl World {
                 fence: 4,
                 limit: 100,
                 value: None,
-                colour: None,
+                classes: Classes::NONE,
             }),
         };
         Event::Message {

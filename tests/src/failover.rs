@@ -1,10 +1,13 @@
 //! Failover schedules for the simulator. Each is generated from a schedule kind and a seed.
 
+use rm_core::modes::ConflictTable as _;
 use rm_core::testing::failover::{Counts, Extra, Failure, Kind, Schedule};
 use rm_core::testing::random::Random;
 use rm_dlm::counter::CounterType;
 use rm_rwlock::{RwCredit, RwLockType};
 use rm_types::{SemaphoreType, Units};
+
+use crate::chain::Chain;
 
 /// The number of shares per lock. It is small enough that readers alone can exhaust them.
 const SHARES: u64 = 6;
@@ -89,4 +92,20 @@ fn of_locks<R>(
         replay,
     };
     run(&schedule)
+}
+
+/// Runs one schedule with a conflict table that has several class groups.
+///
+/// # Errors
+///
+/// Fails in the same cases as [`run`].
+pub fn run_with_table(kind: Kind, seed: u64, replay: &str) -> Result<Counts, Box<Failure>> {
+    let schedule = Schedule {
+        kind,
+        seed,
+        resource_type: &Chain,
+        ask: |random| Chain::MODES[random.index(Chain::MODES.len())].into(),
+        replay,
+    };
+    schedule.run_with_clean_stops()
 }

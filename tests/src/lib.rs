@@ -1,5 +1,6 @@
 //! Fixtures for tests that span the whole workspace.
 
+pub mod chain;
 pub mod exploration;
 pub mod failover;
 pub mod rings;

@@ -155,9 +155,9 @@ pub struct Lender {
     /// The loans taken over from the process that this lender replaces, if that process was a
     /// standalone server.
     inherited: Option<InheritedLoans>,
-    /// The resource types that are not registered at this member, and whose ledgers it therefore
-    /// dropped from other members' reports.
-    dropped_types: BTreeSet<TypeId>,
+    /// The ledgers of resources that belong to this member, but whose type it does not know. They
+    /// are passed on to the next root, which would otherwise open a held lock as free.
+    unserved: BTreeMap<Key, Copy>,
     is_over: bool,
 }
 
@@ -188,7 +188,7 @@ impl Lender {
             settled: 0,
             saved: None,
             inherited: None,
-            dropped_types: BTreeSet::new(),
+            unserved: BTreeMap::new(),
             is_over: false,
         }
     }
@@ -289,12 +289,6 @@ impl Lender {
         self.report(now, &domain, view);
         self.activate(now);
         Adopted::Present
-    }
-
-    /// Returns the resource types for which at least one resource lost its value at this member.
-    fn doubted_types(&self, domain: &Domain) -> BTreeSet<TypeId> {
-        let dropped = self.dropped_types.iter().copied();
-        domain.doubted_types().chain(dropped).collect()
     }
 
     /// Corrects a handover report from a member that runs the first release of this software. For

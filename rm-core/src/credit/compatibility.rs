@@ -1,7 +1,7 @@
 //! The amount type for requests that carry a compatibility class, which determines which requests
 //! may hold a resource together.
 
-use super::{CompatibilityClass, Credit, Level, Malformed};
+use super::{ClassTag, Classes, CompatibilityClass, Credit, Level, Malformed};
 
 /// An amount of credit with an optional compatibility class. Use it for resource types in which two
 /// modes conflict with each other, but each mode is compatible with itself.
@@ -10,18 +10,19 @@ use super::{CompatibilityClass, Credit, Level, Malformed};
 /// [`Level`](crate::resource::ResourceType::Level), the type of requested amounts. It also
 /// implements [`classified_credit`](crate::resource::ResourceType::classified_credit),
 /// [`class_of`](crate::resource::ResourceType::class_of) and
-/// [`in_class`](crate::resource::ResourceType::in_class).
+/// [`in_class`](crate::resource::ResourceType::in_class). Only [`lock_type!`](crate::lock_type)
+/// uses another `K` than the default.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[expect(
     clippy::exhaustive_structs,
     reason = "a plain pair that will not gain fields"
 )]
-pub struct InClass<C> {
+pub struct InClass<C, K = Option<CompatibilityClass>> {
     /// The amount of credit.
     pub amount: C,
     /// The compatibility class. A holder in one class excludes holders in all other classes. `None`
     /// accepts any class.
-    pub colour: Option<CompatibilityClass>,
+    pub colour: K,
 }
 
 impl<C> InClass<C> {
@@ -48,11 +49,13 @@ impl<C> InClass<C> {
     pub const fn class(&self) -> Option<CompatibilityClass> {
         self.colour
     }
+}
 
+impl<C, K: Copy> InClass<C, K> {
     const fn with(&self, amount: C) -> Self {
         Self {
             amount,
-            colour: self.class(),
+            colour: self.colour,
         }
     }
 }
@@ -60,12 +63,18 @@ impl<C> InClass<C> {
 /// The final byte of an encoded `InClass` that has a compatibility class. The preceding byte is the
 /// class.
 const HAS_CLASS: u8 = 1;
+/// The final byte of an encoded `InClass` whose type has several class groups. The preceding
+/// four bytes are the classes.
+const HAS_CLASSES: u8 = 2;
 /// The final byte of an encoded `InClass` that has no compatibility class.
 const PLAIN: u8 = 0;
 
-impl<C: Credit> Level<C> for InClass<C> {
+impl<C: Credit, K: ClassTag> Level<C> for InClass<C, K> {
     fn of(credit: &C) -> Self {
-        Self::any(credit.clone())
+        Self {
+            amount: credit.clone(),
+            colour: K::default(),
+        }
     }
 
     fn is_zero(&self) -> bool {
@@ -98,19 +107,33 @@ impl<C: Credit> Level<C> for InClass<C> {
 
     fn write(&self, out: &mut Vec<u8>) {
         self.amount.encode(out);
-        match self.class() {
-            Some(class) => out.extend([class.0, HAS_CLASS]),
-            None => out.push(PLAIN),
+        let classes = self.colour.classes();
+        match (classes.only(), classes.to_number()) {
+            (Some(class), _) => out.extend([class.0, HAS_CLASS]),
+            (None, Some(number)) => {
+                out.extend(number.to_le_bytes());
+                out.push(HAS_CLASSES);
+            }
+            (None, None) => out.push(PLAIN),
         }
     }
 
     fn read(bytes: &[u8]) -> Result<Self, Malformed> {
-        match bytes {
-            [amount @ .., class, HAS_CLASS] => {
-                Ok(Self::new(C::decode(amount)?, CompatibilityClass(*class)))
+        let (amount, colour) = match *bytes {
+            [ref amount @ .., PLAIN] => (amount, K::default()),
+            [ref amount @ .., class, HAS_CLASS] => {
+                (amount, K::store(CompatibilityClass(class).into()))
             }
-            [amount @ .., PLAIN] => Ok(Self::any(C::decode(amount)?)),
-            _ => Err(Malformed),
-        }
+            [ref amount @ .., a, b, c, d, HAS_CLASSES] => {
+                let colour = K::store(Classes::from_number(Some(u32::from_le_bytes([a, b, c, d]))));
+                if colour.classes().is_empty() || colour.classes().only().is_some() {
+                    return Err(Malformed);
+                }
+                (amount, colour)
+            }
+            _ => return Err(Malformed),
+        };
+        let amount = C::decode(amount)?;
+        Ok(Self { amount, colour })
     }
 }

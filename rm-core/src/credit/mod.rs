@@ -15,6 +15,7 @@
 //! memory.
 
 mod bits;
+mod classes;
 mod compatibility;
 mod intervals;
 mod product;
@@ -28,9 +29,12 @@ use thiserror::Error;
 #[doc(hidden)]
 pub use self::InClass as InColour;
 pub use self::bits::Bits;
+#[doc(hidden)]
+pub use self::classes::{ClassMask, ClassTag, Classes, InClasses};
 pub use self::compatibility::InClass;
 #[doc(hidden)]
 pub use self::intervals::Intervals;
+pub(crate) use self::product::{decode_element, encode_element};
 pub use self::units::Units;
 
 /// An amount of credit: the right to use part of a resource.
@@ -354,6 +358,13 @@ impl Opaque {
     #[must_use]
     pub fn of_level<C: Credit, L: Level<C>>(level: &L) -> Self {
         Self::written(|out| level.write(out))
+    }
+
+    /// Returns a hash that is the same on every node.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn digest(&self) -> u128 {
+        xxhash_rust::xxh3::xxh3_128(&self.0)
     }
 
     fn written(write: impl FnOnce(&mut Vec<u8>)) -> Self {

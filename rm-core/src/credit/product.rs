@@ -139,7 +139,7 @@ tuple_credit!(0: A, 1: B, 2: C, 3: D, 4: E);
 tuple_credit!(0: A, 1: B, 2: C, 3: D, 4: E, 5: F);
 
 /// Appends the length of the element's encoding, followed by that encoding.
-fn encode_element(element: &impl Credit, out: &mut Vec<u8>) {
+pub(crate) fn encode_element(element: &impl Credit, out: &mut Vec<u8>) {
     let start = out.len();
     element.encode(out);
     let length = out.len() - start;
@@ -148,7 +148,7 @@ fn encode_element(element: &impl Credit, out: &mut Vec<u8>) {
 }
 
 /// Decodes the first element of `bytes`, and advances `bytes` past it.
-fn decode_element<C: Credit>(bytes: &mut &[u8]) -> Result<C, Malformed> {
+pub(crate) fn decode_element<C: Credit>(bytes: &mut &[u8]) -> Result<C, Malformed> {
     let (length, rest) = number::decode(bytes)?;
     let length = usize::try_from(length).map_err(|_| Malformed)?;
     let (element, rest) = rest.split_at_checked(length).ok_or(Malformed)?;

@@ -1,17 +1,17 @@
-//! The error for an invalid conflict table, which is reported at compile time.
+//! The error for an invalid conflict table, which the macro reports at compile time.
 
 /// Maximum length of an error message, in bytes.
 const MESSAGE_BYTES_MAX: usize = 1_024;
 
 /// The reason why a conflict table is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct TableError {
+pub struct TableError<'a> {
     /// The message, in which each `@` stands for the next name in `modes`.
     template: &'static str,
-    modes: [&'static str; 3],
+    modes: [&'a str; 3],
 }
 
-impl TableError {
+impl<'a> TableError<'a> {
     pub(super) const TOO_MANY_MODES: Self = Self {
         template: "invalid conflict table: it has more than 16 modes; split it into two lock types",
         modes: [""; 3],
@@ -22,7 +22,7 @@ impl TableError {
         modes: [""; 3],
     };
 
-    pub(super) const fn one_sided(mode: &'static str, other: &'static str) -> Self {
+    pub(super) const fn one_sided(mode: &'a str, other: &'a str) -> Self {
         Self {
             template: "invalid conflict table: `@` conflicts with `@`, but the row of `@` omits \
                        that conflict; list it in both rows",
@@ -30,21 +30,10 @@ impl TableError {
         }
     }
 
-    pub(super) const fn no_classes(modes: [&'static str; 3]) -> Self {
-        Self {
-            template: "unsupported conflict table: the shared modes `@` and `@` conflict, while \
-                       `@` is compatible with both but conflicts with another shared mode; add a \
-                       conflict among these three modes, or use two lock types",
-            modes,
-        }
-    }
-
-    pub(super) const fn too_many_components(mode: &'static str) -> Self {
-        Self {
-            template: "unsupported conflict table: with the mode `@`, it needs more than 9 \
-                       components; merge similar modes, or use two lock types",
-            modes: [mode, "", ""],
-        }
+    /// Returns the name of the mode whose row is at fault, if there is one.
+    #[must_use]
+    pub fn mode(&self) -> Option<&'a str> {
+        Some(self.modes[0]).filter(|name| !name.is_empty())
     }
 
     /// Panics with the error message. In a constant, the panic becomes a compile error.
@@ -73,5 +62,13 @@ impl TableError {
             Ok(message) => panic!("{}", message),
             Err(_) => panic!("{}", self.template),
         }
+    }
+}
+
+impl core::fmt::Display for TableError<'_> {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        let mut parts = self.template.split('@');
+        f.write_str(parts.next().unwrap_or_default())?;
+        (parts.zip(self.modes)).try_for_each(|(part, mode)| write!(f, "{mode}{part}"))
     }
 }

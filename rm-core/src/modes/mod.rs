@@ -1,5 +1,8 @@
 //! Lock types that are defined by a conflict table. See [`lock_type!`](crate::lock_type).
 
+mod declared;
+mod derived;
+mod description;
 mod error;
 mod layout;
 mod table;
@@ -8,6 +11,12 @@ mod tests;
 
 use core::fmt::Debug;
 
+#[doc(hidden)]
+pub use self::declared::{Components, DeclaredType};
+#[doc(hidden)]
+pub use self::derived::{Derivation, Derived};
+#[doc(hidden)]
+pub use self::description::{ModeDescription, ModeTable, TYPES_MAX, TypeDescription};
 #[doc(hidden)]
 pub use self::error::TableError;
 pub use self::layout::COMPONENTS_MAX;
@@ -91,6 +100,8 @@ pub trait ConflictTable: ResourceType + Default {
 /// - `conflicts` lists every mode that cannot be held at the same time. To allow only one holder of
 ///   a mode, list the mode itself.
 ///
+/// The standard `rmd` serves the type if its `--lock-types` file has the same table.
+///
 /// All nodes must use the same table. If a client's table differs from the server's, its requests
 /// fail with [`Mismatch`](crate::runtime::AcquireError::Mismatch).
 ///
@@ -114,9 +125,7 @@ pub trait ConflictTable: ResourceType + Default {
 ///
 /// - Each conflict is listed in the rows of both modes.
 /// - At least one mode is `write`.
-/// - The table has at most [`MODES_MAX`] modes, and needs at most [`COMPONENTS_MAX`] components.
-/// - A mode is *shared* if it does not conflict with itself. If two shared modes conflict, any
-///   other shared mode conflicts either with one of the two or with no shared mode at all.
+/// - The table has at most [`MODES_MAX`] modes.
 ///
 /// ```compile_fail,E0080
 /// rm_core::lock_type! {
@@ -149,7 +158,7 @@ macro_rules! lock_type {
         }
 
         const _: () = {
-            const ROWS: &[$crate::modes::ModeRow] = &[$(
+            const ROWS: &[$crate::modes::ModeRow<'static>] = &[$(
                 $crate::modes::ModeRow::$access(stringify!($mode), &[$($enum::$other as usize),*]),
             )+];
             const LAYOUT: &$crate::modes::Layout<'static> = &match $crate::modes::Layout::new(ROWS) {
@@ -157,7 +166,13 @@ macro_rules! lock_type {
                 Err(error) => error.panic(),
             };
             type DerivedCredit = [$crate::credit::Units; LAYOUT.components()];
-            type DerivedLevel = $crate::credit::InClass<DerivedCredit>;
+            type DerivedTypes = $crate::modes::Derived<{ LAYOUT.components() }, { LAYOUT.is_general() }>;
+            type DerivedLevel =
+                $crate::credit::InClass<DerivedCredit, <DerivedTypes as $crate::modes::Derivation>::Tag>;
+            const GROUPS: $crate::credit::ClassMask =
+                LAYOUT.class_groups(&[$crate::credit::Units(1); LAYOUT.components()]);
+            // The released class methods describe only the compact layout.
+            const ONLY_GROUP: $crate::credit::ClassMask = if LAYOUT.is_general() { 0 } else { GROUPS };
 
             impl $crate::modes::ConflictTable for $type {
                 type Mode = $enum;
@@ -185,8 +200,7 @@ macro_rules! lock_type {
                 #[inline]
                 fn mode_fast_path(&self, _: &DerivedCredit) -> Option<$crate::runtime::FastPath> {
                     const PATHS: &[Option<$crate::runtime::FastPath>] = &[$({
-                        let level: DerivedLevel = LAYOUT.level($enum::$mode as usize);
-                        LAYOUT.fast_path(&level)
+                        LAYOUT.fast_path(&DerivedTypes::level(LAYOUT, $enum::$mode as usize).amount)
                     }),+];
                     PATHS[*self as usize]
                 }
@@ -205,10 +219,10 @@ macro_rules! lock_type {
                 const ID: $crate::id::TypeId = $crate::id::TypeId($id);
                 const NAME: &'static str = $name;
                 const MODE_LEVELS: &'static [DerivedLevel] =
-                    &[$(LAYOUT.level($enum::$mode as usize)),+];
+                    &[$(DerivedTypes::level(LAYOUT, $enum::$mode as usize)),+];
 
                 fn capital(&self, _: &$crate::id::ResourceKey) -> DerivedCredit {
-                    const { LAYOUT.capital() }
+                    [$crate::credit::Units(LAYOUT.size()); LAYOUT.components()]
                 }
 
                 fn written_with(_: &DerivedCredit) -> DerivedCredit {
@@ -216,18 +230,42 @@ macro_rules! lock_type {
                 }
 
                 fn coloured(_: &DerivedCredit) -> DerivedCredit {
-                    const { LAYOUT.classified_credit() }
+                    const { LAYOUT.group_credit(ONLY_GROUP) }
                 }
 
                 fn colour_of(ask: &DerivedLevel) -> Option<$crate::credit::CompatibilityClass> {
-                    ask.colour.filter(|_| LAYOUT.has_classes())
+                    Self::classes_of(ask).within(ONLY_GROUP).only()
                 }
 
                 fn in_colour(
                     ask: DerivedLevel,
                     class: $crate::credit::CompatibilityClass,
                 ) -> DerivedLevel {
-                    if LAYOUT.has_classes() { DerivedLevel::new(ask.amount, class) } else { ask }
+                    if ONLY_GROUP == 0 { ask } else { Self::in_classes(ask, class.into()) }
+                }
+
+                #[inline]
+                fn classes_of(ask: &DerivedLevel) -> $crate::credit::Classes {
+                    $crate::credit::ClassTag::classes(ask.colour).within(GROUPS)
+                }
+
+                #[inline]
+                fn in_classes(ask: DerivedLevel, classes: $crate::credit::Classes) -> DerivedLevel {
+                    DerivedLevel { colour: $crate::credit::ClassTag::store(classes), ..ask }
+                }
+
+                #[inline]
+                fn class_groups(credit: &DerivedCredit, _: &DerivedCredit) -> $crate::credit::ClassMask {
+                    LAYOUT.class_groups(credit)
+                }
+
+                #[inline]
+                fn group_credit(groups: $crate::credit::ClassMask, _: &DerivedCredit) -> DerivedCredit {
+                    LAYOUT.group_credit(groups)
+                }
+
+                fn layout(_: &DerivedCredit) -> Option<&'static $crate::modes::Layout<'static>> {
+                    Some(LAYOUT)
                 }
 
                 #[inline]
@@ -235,15 +273,15 @@ macro_rules! lock_type {
                     ask: &DerivedLevel,
                     _: &DerivedCredit,
                 ) -> Option<$crate::runtime::FastPath> {
-                    LAYOUT.fast_path(ask)
+                    LAYOUT.fast_path(&ask.amount)
                 }
 
                 fn access(ask: &DerivedLevel, _: &DerivedCredit) -> $crate::access::Access {
-                    LAYOUT.access(ask)
+                    LAYOUT.access(&ask.amount, Self::classes_of(ask))
                 }
 
                 fn mode_name(ask: &DerivedLevel, _: &DerivedCredit) -> &'static str {
-                    LAYOUT.mode_name(ask).unwrap_or($name)
+                    LAYOUT.mode_name(&ask.amount, Self::classes_of(ask)).unwrap_or($name)
                 }
             }
         };

@@ -46,16 +46,16 @@ pub(super) use {each, select};
 
 /// One row of a conflict table.
 #[derive(Clone, Copy, Debug)]
-pub struct ModeRow {
-    pub(super) name: &'static str,
+pub struct ModeRow<'a> {
+    pub(super) name: &'a str,
     pub(super) conflicts: ModeSet,
-    is_read_only: bool,
+    pub(super) is_read_only: bool,
 }
 
-impl ModeRow {
+impl<'a> ModeRow<'a> {
     /// Creates the row of a read-only mode that conflicts with the modes `others`.
     #[must_use]
-    pub const fn read(name: &'static str, others: &[usize]) -> Self {
+    pub const fn read(name: &'a str, others: &[usize]) -> Self {
         Self {
             is_read_only: true,
             ..Self::write(name, others)
@@ -64,7 +64,7 @@ impl ModeRow {
 
     /// Creates the row of a writing mode that conflicts with the modes `others`.
     #[must_use]
-    pub const fn write(name: &'static str, others: &[usize]) -> Self {
+    pub const fn write(name: &'a str, others: &[usize]) -> Self {
         let mut conflicts = 0;
         each!(index < others.len() => {
             // `validate` rejects a table in which this index would wrap.
@@ -90,8 +90,8 @@ impl ModeRow {
     }
 }
 
-/// Checks every rule for a table, except for the limit on components.
-pub(super) const fn validate(rows: &[ModeRow]) -> Result<(), TableError> {
+/// Checks every rule for a table.
+pub(super) const fn validate<'a>(rows: &[ModeRow<'a>]) -> Result<(), TableError<'a>> {
     if rows.len() > MODES_MAX {
         return Err(TableError::TOO_MANY_MODES);
     }
@@ -104,32 +104,35 @@ pub(super) const fn validate(rows: &[ModeRow]) -> Result<(), TableError> {
             return Err(TableError::one_sided(rows[mode].name, rows[first(omitted)].name));
         }
     });
-    each!(mode < rows.len() => {
-        let class = class_of(rows, mode);
-        each!(member < rows.len() => {
-            let rivals = class & rows[member].conflicts;
-            if contains(class, member) && rivals != 0 {
-                let modes = [rows[member].name, rows[first(rivals)].name, rows[mode].name];
-                return Err(TableError::no_classes(modes));
-            }
-        });
-    });
     Ok(())
 }
 
+/// Returns `true` if no [class](class_of) has two members that conflict.
+pub(super) const fn divides_into_classes(rows: &[ModeRow<'_>]) -> bool {
+    each!(mode < rows.len() => {
+        let class = class_of(rows, mode);
+        each!(member < rows.len() => {
+            if contains(class, member) && class & rows[member].conflicts != 0 {
+                return false;
+            }
+        });
+    });
+    true
+}
+
 /// Returns the modes that are not read-only.
-pub(super) const fn writers(rows: &[ModeRow]) -> ModeSet {
+pub(super) const fn writers(rows: &[ModeRow<'_>]) -> ModeSet {
     select!(it in rows => !rows[it].is_read_only)
 }
 
 /// Returns the modes that have every conflict of `mode`, including `mode` itself.
-pub(super) const fn at_least(rows: &[ModeRow], mode: usize) -> ModeSet {
+pub(super) const fn at_least(rows: &[ModeRow<'_>], mode: usize) -> ModeSet {
     select!(it in rows => rows[mode].conflicts & !rows[it].conflicts == 0)
 }
 
 /// Returns the members of the compatibility class of `mode`. The set is empty unless `mode` is a
 /// shared mode that conflicts with another shared mode.
-pub(super) const fn class_of(rows: &[ModeRow], mode: usize) -> ModeSet {
+pub(super) const fn class_of(rows: &[ModeRow<'_>], mode: usize) -> ModeSet {
     let shared = select!(it in rows => !rows[it].conflicts_with(it));
     let classified = shared & select!(it in rows => rows[it].conflicts & shared != 0);
     if contains(classified, mode) {
@@ -140,7 +143,7 @@ pub(super) const fn class_of(rows: &[ModeRow], mode: usize) -> ModeSet {
 }
 
 /// Returns the 32-bit FNV-1a hash of the table.
-pub(super) const fn fingerprint(rows: &[ModeRow]) -> u32 {
+pub(super) const fn fingerprint(rows: &[ModeRow<'_>]) -> u32 {
     const fn mix(mut hash: u32, bytes: &[u8]) -> u32 {
         each!(index < bytes.len() => {
             hash = (hash ^ bytes[index] as u32).wrapping_mul(0x0100_0193);

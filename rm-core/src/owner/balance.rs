@@ -259,16 +259,18 @@ impl<T: ResourceType> Owner<T> {
             item.blockers.insert(0, answer);
             return self.dismiss(&item, Refusal::Busy, fx);
         }
-        let wide = self.widened_then(walk, &item);
+        let switches = self.switches_then(walk, &item);
+        let wide = self.widen(&item.level, switches);
         let level = wide.as_ref().unwrap_or(&item.level);
         let (need, tail) = self.need(walk, &item, level);
-        let reclassifies = wide.is_some() && self.may_reclassify(walk, &item, &tail);
+        let switched = self.switchable(walk, &item, (switches, &tail));
+        let reclassifies = switched != 0;
         if let Some(mut taken) = need.draw_all(&walk.free)
             && (!reclassifies || self.fence.has_room())
         {
-            let mut level = level;
+            let (mut level, narrowed) = (level, self.widen(&item.level, switches & !switched));
             if reclassifies {
-                level = &item.level;
+                level = narrowed.as_ref().unwrap_or(&item.level);
                 taken = self.need(walk, &item, level).0.draw(&taken);
             }
             match item.requester {
@@ -279,7 +281,7 @@ impl<T: ResourceType> Owner<T> {
                         && !delta.is_empty()
                     {
                         if reclassifies {
-                            self.reclassify(level);
+                            self.reclassify(level, switched);
                             self.fence.tick();
                         }
                         let grant = PendingGrant::new(peer, item.order, version, delta);
@@ -294,7 +296,7 @@ impl<T: ResourceType> Owner<T> {
                     let ticks = self.advances_fence(&credit);
                     if !ticks || self.fence.has_room() {
                         if reclassifies {
-                            self.reclassify(level);
+                            self.reclassify(level, switched);
                         }
                         if reclassifies && !ticks {
                             self.fence.tick();
@@ -307,14 +309,29 @@ impl<T: ResourceType> Owner<T> {
                 }
             }
         }
+        if self.switch_early(walk, &item, (switches, level)) {
+            return self.visit(walk, now, item, fx);
+        }
+        self.keep_waiting(walk, item, &need, fx)
+    }
+
+    /// Denies a request that lacks part of `need` and cannot succeed. Otherwise reserves credit for
+    /// the request and returns it.
+    fn keep_waiting(
+        &mut self,
+        walk: &mut Walk<T::Credit, T::Level>,
+        mut item: Box<Waiting<T::Level>>,
+        need: &T::Level,
+        fx: &mut Effects<T>,
+    ) -> Option<Box<Waiting<T::Level>>> {
         if self.is_deadlocked(walk, &item) {
             return self.dismiss(&item, Refusal::Deadlock, fx);
         }
         let have = need.draw(&walk.free);
-        if item.try_only && self.cannot_succeed(walk, &item, &have, &need) {
+        if item.try_only && self.cannot_succeed(walk, &item, &have, need) {
             return self.dismiss(&item, Refusal::Busy, fx);
         }
-        self.reserve_and_ask(walk, &item, &have, &need);
+        self.reserve_and_ask(walk, &item, &have, need);
         item.busy.retain(|peer| self.debtors.contains(*peer));
         Some(item)
     }
@@ -368,7 +385,7 @@ impl<T: ResourceType> Owner<T> {
                 if T::LENDING == Lending::Loaned {
                     walk.loan = walk.loan.at_least(&level);
                 }
-                let level = self.with_class_of(level, &item.level);
+                let level = self.with_classes_of(level, &item.level);
                 walk.wanted.push((item.order, level));
             }
         }
@@ -451,7 +468,7 @@ impl<T: ResourceType> Owner<T> {
     }
 
     /// Records a grant to a debtor, both in the ledger and in the current pass over the queue.
-    fn lend(
+    pub(super) fn lend(
         &mut self,
         walk: &mut Walk<T::Credit, T::Level>,
         mut grant: PendingGrant<T::Credit>,
@@ -459,7 +476,7 @@ impl<T: ResourceType> Owner<T> {
         taken: &T::Credit,
         tail: &T::Credit,
     ) {
-        grant.class = self.class_for(&grant.delta);
+        grant.classes = self.classes_for(&grant.delta);
         let delta = &grant.delta;
         walk.free = walk.free.less(taken);
         if T::LENDING == Lending::Loaned {
@@ -496,7 +513,7 @@ impl<T: ResourceType> Owner<T> {
             self.debtors.place(peer);
         }
         self.lent = sum(&self.lent, delta);
-        self.forget_class();
+        self.forget_classes();
     }
 
     /// Grants a local request or conversion a hold of `credit`, and removes `taken` from the cache.

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use smallvec::SmallVec;
 
 use super::{Owner, Requester, Upstream, Waiting, WaitingView, sum};
-use crate::credit::{CompatibilityClass, Credit, Level};
+use crate::credit::{Classes, Credit, Level};
 use crate::deadlock::{DEBTORS_MAX, HOLDERS_MAX};
 use crate::id::{GroupId, Order, PeerId, Token};
 use crate::resource::{Lending, ResourceType};
@@ -72,7 +72,7 @@ pub(crate) struct OwnerBlockers {
 /// Requested or held credit, together with its compatibility class.
 struct ClassedCredit<C> {
     credit: C,
-    class: Option<CompatibilityClass>,
+    classes: Classes,
 }
 
 impl<T: ResourceType> Owner<T> {
@@ -148,7 +148,7 @@ impl<T: ResourceType> Owner<T> {
             };
             let held = ClassedCredit {
                 credit: hold.asked().clone(),
-                class: T::class_of(&self.level_held(hold.asked())),
+                classes: T::classes_of(&self.level_held(hold.asked())),
             };
             if self.exclude(&held, asked) {
                 blocking.insert(transaction, token);
@@ -245,35 +245,26 @@ impl<T: ResourceType> Owner<T> {
     fn asked_for(&self, level: &T::Level) -> ClassedCredit<T::Credit> {
         ClassedCredit {
             credit: level.draw(&self.capital),
-            class: T::class_of(level),
+            classes: T::classes_of(level),
         }
     }
 
     /// Returns `true` if the two credits can never be held at the same time.
     fn exclude(&self, one: &ClassedCredit<T::Credit>, other: &ClassedCredit<T::Credit>) -> bool {
-        let are_unlike = match (one.class, other.class) {
-            (Some(one), Some(other)) => one != other,
-            _ => false,
-        };
-        are_unlike || one.credit.conflicts(&other.credit, &self.capital)
+        one.classes.conflicts(other.classes) || one.credit.conflicts(&other.credit, &self.capital)
     }
 
     /// Returns `true` if the debtor with `loan` could have a hold that blocks the request. Such a
     /// hold may conflict by amount, or by a compatibility class that only the debtor knows.
     fn may_exclude(&self, loan: &T::Credit, asked: &ClassedCredit<T::Credit>) -> bool {
-        let has_classified = || {
-            !loan
-                .restrict(&T::classified_credit(&self.capital))
-                .is_empty()
-        };
-        loan.conflicts(&asked.credit, &self.capital) || (asked.class.is_some() && has_classified())
+        loan.conflicts(&asked.credit, &self.capital)
+            || asked.classes.known() & self.groups_in(loan) != 0
     }
 
     /// Returns `true` if every request that conflicts with `other` also conflicts with a request
     /// for `level`.
     fn covers(&self, level: &T::Level, other: &T::Level) -> bool {
-        let class = T::class_of(other);
-        level.reaches(other) && (class.is_none() || class == T::class_of(level))
+        level.reaches(other) && T::classes_of(level).includes(T::classes_of(other))
     }
 }
 

@@ -29,7 +29,7 @@ impl<T: ResourceType> Owner<T> {
         self.check_orphan();
         self.check_term();
         self.check_value();
-        self.check_class();
+        self.check_classes();
     }
 
     /// Asserts every invariant after an input, but only if debug assertions are enabled and the

@@ -39,7 +39,7 @@
 
 use super::value::check_size;
 use super::{Owner, Spare, Upstream};
-use crate::credit::{CompatibilityClass, Credit};
+use crate::credit::{Classes, Credit};
 use crate::effect::{Effect, Effects};
 use crate::error::{LostReason, PeerMisbehaved};
 use crate::id::{LoanId, PeerId};
@@ -66,7 +66,7 @@ pub(super) struct Orphan<C> {
 pub(super) struct SentClaim<C> {
     pub(super) epoch: u32,
     pub(super) amount: C,
-    pub(super) class: Option<CompatibilityClass>,
+    pub(super) classes: Classes,
 }
 
 impl<T: ResourceType> Owner<T> {
@@ -186,7 +186,7 @@ impl<T: ResourceType> Owner<T> {
     fn claim(&mut self, fx: &mut Effects<T>) {
         let (fence, value) = (self.fence.now(), self.claimed_value());
         let amount = self.borrowed.clone();
-        let class = self.class_for(&amount);
+        let classes = self.classes_for(&amount);
         let (Some(peer), Some(orphan)) = (self.creditor(), &mut self.orphan) else {
             return;
         };
@@ -197,7 +197,7 @@ impl<T: ResourceType> Owner<T> {
         orphan.claim = Some(SentClaim {
             epoch: orphan.view,
             amount: amount.clone(),
-            class,
+            classes,
         });
         let claim = Claim {
             epoch: orphan.view,
@@ -205,7 +205,7 @@ impl<T: ResourceType> Owner<T> {
             amount,
             fence,
             value,
-            colour: class,
+            classes,
         };
         fx.send(peer, Message::Claim(claim));
     }
@@ -238,7 +238,7 @@ impl<T: ResourceType> Owner<T> {
         if name <= old {
             return Err(PeerMisbehaved::LoanRenamed);
         }
-        let (amount, class) = (claim.amount.clone(), claim.class);
+        let (amount, classes) = (claim.amount.clone(), claim.classes);
         self.orphan = None;
         self.fence.observe(fence);
         let is_lost = self.borrowed.is_empty();
@@ -265,7 +265,7 @@ impl<T: ResourceType> Owner<T> {
                     delta: amount,
                     fence,
                     value,
-                    colour: class,
+                    classes,
                 },
             );
         }
@@ -318,7 +318,7 @@ impl<T: ResourceType> Owner<T> {
                 delta: grant.delta,
                 fence,
                 value: None,
-                colour: grant.colour,
+                classes: grant.classes,
             },
         );
     }

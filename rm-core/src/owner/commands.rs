@@ -38,7 +38,8 @@ impl<T: ResourceType> Owner<T> {
         }
         // Switching to another compatibility class requires a new fencing token, and all credit
         // that the classes apply to must be free.
-        let wide = self.widened(ask);
+        let switches = self.switches(ask);
+        let wide = self.widen(ask, switches);
         if let Some(wide) = &wide {
             wide.draw_all(&self.cached)?;
         }
@@ -50,7 +51,7 @@ impl<T: ResourceType> Owner<T> {
             return None;
         }
         if wide.is_some() {
-            self.reclassify(ask);
+            self.reclassify(ask, switches);
         }
         self.note_use(ask);
         self.cached = self.cached.less(&credit);

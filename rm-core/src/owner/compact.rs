@@ -19,7 +19,7 @@ use smallvec::SmallVec;
 use super::adaptive::UsagePattern;
 use super::takeover::{RootStage, RootTerm};
 use super::{Debtor, LoanName, Owner, Settings, Upstream, sum};
-use crate::credit::{CompatibilityClass, Credit};
+use crate::credit::{Classes, Credit};
 use crate::id::{LoanId, Note, PeerId, Token};
 use crate::resource::{Lending, ResourceType};
 use crate::time::Time;
@@ -58,7 +58,7 @@ pub(crate) struct CompactHold<C> {
 enum CompactUpstream<C> {
     Debtor {
         learned: UsagePattern,
-        class: Option<CompatibilityClass>,
+        classes: Classes,
         /// The session with the creditor.
         peer: PeerId,
         loan: LoanId,
@@ -67,7 +67,7 @@ enum CompactUpstream<C> {
     },
     Root {
         learned: UsagePattern,
-        class: Option<CompatibilityClass>,
+        classes: Classes,
         value: Option<Arc<Value>>,
     },
     /// A root in the most common state: it has no value and no compatibility class, and only its
@@ -125,10 +125,12 @@ impl<C: Credit> CompactOwner<C> {
     }
 
     /// Returns the compatibility class, if it was known when the owner was compacted.
-    pub(crate) const fn compatibility_class(&self) -> Option<CompatibilityClass> {
+    pub(crate) const fn classes(&self) -> Classes {
         match &self.source {
-            CompactUpstream::Debtor { class, .. } | CompactUpstream::Root { class, .. } => *class,
-            CompactUpstream::Lent { .. } => None,
+            CompactUpstream::Debtor { classes, .. } | CompactUpstream::Root { classes, .. } => {
+                *classes
+            }
+            CompactUpstream::Lent { .. } => Classes::NONE,
         }
     }
 
@@ -270,7 +272,7 @@ impl<T: ResourceType> Owner<T> {
             version: _,
             fence,
             known,
-            class,
+            classes,
             is_shut,
             // If set, a debtor still has revoked credit, and its loan will end soon.
             is_revoked,
@@ -315,7 +317,7 @@ impl<T: ResourceType> Owner<T> {
                 since: _,
             } => CompactUpstream::Debtor {
                 learned: *learned,
-                class: *class,
+                classes: *classes,
                 peer: peer?,
                 loan,
                 limit: fence.limit(),
@@ -335,12 +337,12 @@ impl<T: ResourceType> Owner<T> {
         &self,
         mut loans: SmallVec<[CompactLoan<T::Credit>; 1]>,
     ) -> CompactOwner<T::Credit> {
-        let (learned, class, value) = (self.learned, self.class, self.known.value.clone());
+        let (learned, classes, value) = (self.learned, self.classes, self.known.value.clone());
         let is_usual = |loan: &CompactLoan<_>| {
             loan.id == self.last_loan && !loan.unresponsive && loan.name == LoanName::Granted
         };
         let source = match &loans[..] {
-            [only] if is_usual(only) && class.is_none() && value.is_none() => {
+            [only] if is_usual(only) && classes.is_empty() && value.is_none() => {
                 let CompactLoan {
                     peer,
                     credit,
@@ -356,7 +358,7 @@ impl<T: ResourceType> Owner<T> {
             }
             _ => CompactUpstream::Root {
                 learned,
-                class,
+                classes,
                 value,
             },
         };
@@ -411,19 +413,19 @@ impl<T: ResourceType> Owner<T> {
             }
             CompactUpstream::Root {
                 learned,
-                class,
+                classes,
                 value,
             } => {
                 let mut owner =
                     Self::root(settings, capital, epoch, compact.fence, compact.last_loan);
                 owner.learned = *learned;
-                owner.class = *class;
+                owner.classes = *classes;
                 owner.known.value.clone_from(value);
                 owner
             }
             CompactUpstream::Debtor {
                 learned,
-                class,
+                classes,
                 peer,
                 loan,
                 limit,
@@ -431,7 +433,7 @@ impl<T: ResourceType> Owner<T> {
             } => {
                 let mut owner = Self::debtor(settings, capital, compact.fence, LoanId::default());
                 owner.learned = *learned;
-                owner.class = *class;
+                owner.classes = *classes;
                 owner.lend_above(compact.last_loan);
                 owner.upstream = Upstream::Debtor {
                     peer: Some(*peer),

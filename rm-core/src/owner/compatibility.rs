@@ -1,202 +1,266 @@
 //! Compatibility classes, which model modes that conflict with each other but not with themselves.
 //!
-//! A resource type can declare part of its credit as *class-tagged*
-//! ([`ResourceType::classified_credit`]). The class is not part of the credit amounts. Each owner
-//! stores it in one field, and sends it with every grant or return of class-tagged credit.
+//! A resource type can declare parts of its credit as [class groups](ClassMask). The class of a
+//! group is not part of the credit amounts. Each owner stores the classes in one field, and sends
+//! them with every grant or return of a group's credit. The following rules apply to each group.
 //!
-//! **Invariant.** All class-tagged credit of a resource has the same compatibility class, or has
-//! not been assigned one yet. An owner can change the class only if all of that credit is free
-//! locally or belongs to the hold being converted. This has several consequences:
+//! **Invariant.** All credit of a group has the same compatibility class, or has not been assigned
+//! one yet. An owner can change the class only if all of that credit is free locally or belongs to
+//! the hold being converted. This has several consequences:
 //!
-//! * A request for a different class is *widened* to a request for all class-tagged credit. Once
-//!   granted, it keeps the requested amount in the new class, and the rest is freed.
-//! * An owner without class-tagged credit does not know the class. Neither does an owner that has
-//!   lent all of it to one debtor, because that debtor may change the class. Such owners do not
-//!   widen requests, and learn the class from the first credit that arrives.
-//! * An owner that will have returned all class-tagged credit after serving older requests will no
+//! * A request for a different class is *widened* to a request for the whole group. Once granted,
+//!   it keeps the requested amount in the new class, and the rest is freed.
+//! * An owner without credit of the group does not know the class. Neither does an owner that has
+//!   lent the whole group to one debtor, because that debtor may change the class. Such owners do
+//!   not widen requests, and learn the class from the first credit that arrives.
+//! * An owner that will have returned its credit of the group after serving older requests will no
 //!   longer know the class, so it does not widen the request either.
 //! * If a requesting debtor already has credit in the wrong class, it is lent the rest in that same
-//!   class. It then has all class-tagged credit, and changes the class itself once its holders
-//!   release.
+//!   class. It then has the whole group, and changes the class itself once its holders release.
+//! * A request that also waits for other credit [changes the class
+//!   early](Owner::switch_early). Otherwise it would reserve the whole group meanwhile, and delay
+//!   requests in its own class.
 //!
 //! **Fencing.** A class change advances the fencing counter, so holds in the old and new class
 //! never share a token.
 //!
-//! If class-tagged credit has never been assigned a class, it does not match any requested class.
-//! For a resource type without compatibility classes, the field is always `None` and this module
-//! has no effect.
+//! A group that has never been assigned a class does not match any requested class. For a resource
+//! type without compatibility classes, the field is always empty and this module has no effect.
 
-use super::walk::Walk;
-use super::{Owner, Requester, Waiting};
-use crate::credit::{CompatibilityClass, Credit, Level};
+use super::walk::{PendingGrant, Walk};
+use super::{Owner, Requester, Waiting, sum};
+use crate::credit::{ClassMask, Classes, CompatibilityClass, Credit, Level};
 use crate::error::PeerMisbehaved;
+use crate::id::Version;
 use crate::resource::ResourceType;
 
+/// Returns the class groups that `credit` covers entirely.
+pub(crate) fn whole_groups<T: ResourceType>(credit: &T::Credit, capital: &T::Credit) -> ClassMask {
+    match T::class_groups(credit, capital) {
+        0 => 0,
+        some => some & !T::class_groups(&capital.less(credit), capital),
+    }
+}
+
 /// Converts `credit` to the equivalent request amount, given the resource's current compatibility
-/// class.
+/// classes.
 pub(crate) fn level_in<T: ResourceType>(
     credit: &T::Credit,
-    class: Option<CompatibilityClass>,
+    classes: Classes,
     capital: &T::Credit,
 ) -> T::Level {
-    let (level, all) = (T::Level::of(credit), T::classified_credit(capital));
-    let has_some = !all.is_empty() && !credit.restrict(&all).is_empty();
-    match class {
-        Some(class) if has_some && !credit.covers(&all) => T::in_class(level, class),
-        Some(_) | None => level,
-    }
+    let partial = T::class_groups(credit, capital) & !whole_groups::<T>(credit, capital);
+    T::in_classes(T::Level::of(credit), classes.within(partial))
 }
 
 impl<T: ResourceType> Owner<T> {
     /// Returns the resource's current compatibility class, if this owner knows it.
     #[must_use]
     pub const fn compatibility_class(&self) -> Option<CompatibilityClass> {
-        self.class
+        self.classes.only()
     }
 
-    /// Returns `true` if any part of `credit` is subject to compatibility classes.
-    fn is_classified(&self, credit: &T::Credit) -> bool {
-        let all = T::classified_credit(&self.capital);
-        !all.is_empty() && !credit.restrict(&all).is_empty()
+    /// Returns the current class of each class group, as far as this owner knows it.
+    #[must_use]
+    pub const fn classes(&self) -> Classes {
+        self.classes
     }
 
-    /// Returns `true` if credit that is subject to compatibility classes is cached or held here. In
-    /// that case the owner knows the current class, if one has been assigned.
-    fn has_classified(&self) -> bool {
-        self.is_classified(&self.borrowed.less(&self.lent))
+    /// Returns the class groups of which `credit` has some part.
+    pub(super) fn groups_in(&self, credit: &T::Credit) -> ClassMask {
+        T::class_groups(credit, &self.capital)
     }
 
-    /// Returns the amount needed to switch to the compatibility class of `ask`, which is `ask` plus
-    /// all credit that the classes apply to. Returns `None` if no switch is needed.
+    fn whole_in(&self, credit: &T::Credit) -> ClassMask {
+        whole_groups::<T>(credit, &self.capital)
+    }
+
+    /// Returns the class groups of which some credit is cached or held here. The owner knows their
+    /// classes, if they have been assigned.
+    fn groups_here(&self) -> ClassMask {
+        self.groups_in(&self.borrowed.less(&self.lent))
+    }
+
+    /// Returns the class groups whose class must change before `ask` can be granted.
+    pub(super) fn switches(&self, ask: &T::Level) -> ClassMask {
+        let asked = T::classes_of(ask);
+        if self.classes.includes(asked) {
+            return 0;
+        }
+        let unassigned = asked.known() & !self.classes.known() & self.groups_here();
+        let bits = asked.differing(self.classes) | unassigned;
+        self.groups_in(&T::group_credit(bits, &self.capital))
+    }
+
+    /// Returns `ask` plus all credit of the class groups `groups`, or `None` if there are none.
+    pub(super) fn widen(&self, ask: &T::Level, groups: ClassMask) -> Option<T::Level> {
+        (groups != 0).then(|| ask.at_least(&T::Level::of(&T::group_credit(groups, &self.capital))))
+    }
+
+    /// Returns the amount needed to switch to the compatibility classes of `ask`, or `None` if no
+    /// switch is needed.
     pub(super) fn widened(&self, ask: &T::Level) -> Option<T::Level> {
-        let asked = T::class_of(ask)?;
-        let is_other = match self.class {
-            Some(known) => known != asked,
-            None => self.has_classified(),
-        };
-        is_other.then(|| ask.at_least(&T::Level::of(&T::classified_credit(&self.capital))))
+        self.widen(ask, self.switches(ask))
     }
 
-    /// Returns the amount needed to switch compatibility classes, like `widened`, but accounts for
-    /// older entries in the queue. Returns `None` if the creditor is recalling, for older requests,
-    /// all credit that the classes apply to, and this request holds none of it. This owner will
-    /// then no longer know the class, whatever the older requests obtain.
-    pub(super) fn widened_then(
+    /// Like [`switches`](Self::switches), but accounts for older entries in the queue. Omits a
+    /// group if the creditor is recalling all of it for older requests, and this request holds none
+    /// of it. This owner will then no longer know its class, whatever the older requests obtain.
+    pub(super) fn switches_then(
         &self,
         walk: &Walk<T::Credit, T::Level>,
         item: &Waiting<T::Level>,
-    ) -> Option<T::Level> {
-        let wide = self.widened(&item.level)?;
-        let all = T::Level::of(&T::classified_credit(&self.capital));
+    ) -> ClassMask {
+        let switches = self.switches(&item.level);
+        if switches == 0 {
+            return 0;
+        }
         let left = T::Level::of(&self.borrowed).beyond(&walk.owed);
-        let is_here_then = !left.only_where(&all).is_zero();
-        let has = || self.is_classified(&self.has_already(item.requester, item.group));
-        (is_here_then || has()).then_some(wide)
+        let has = self.has_already(item.requester, item.group);
+        switches & (self.groups_in(&left.draw(&self.capital)) | self.groups_in(&has))
     }
 
-    /// Returns `true` if this owner may change the compatibility class when it grants a request
-    /// that asks for a different class.
+    /// Returns the groups among `switches` whose class this owner may change when it grants `item`.
     ///
-    /// The compatibility class cannot be changed for a debtor that already has credit in a class,
-    /// or will receive some for an older request. Nor can it be changed for a request group, whose
-    /// members may ask for different classes. A group instead holds all credit that the classes
-    /// apply to, in the existing class.
-    pub(super) fn may_reclassify(
+    /// The class cannot be changed for a debtor that already has credit of the group, or will
+    /// receive credit for an older request. Nor can it be changed for a request group, whose members
+    /// may ask for different classes. A request group instead holds the whole class group, in the
+    /// existing class.
+    pub(super) fn switchable(
         &self,
         walk: &mut Walk<T::Credit, T::Level>,
         item: &Waiting<T::Level>,
-        tail: &T::Level,
-    ) -> bool {
+        (switches, tail): (ClassMask, &T::Level),
+    ) -> ClassMask {
         match item.requester {
-            Requester::Convert(token) => {
-                let hold = self.holds.get(token);
-                hold.is_some_and(|hold| hold.group().is_none())
+            _ if switches == 0 => 0,
+            Requester::Debtor(peer, _) if tail.is_zero() => {
+                switches & !self.groups_in(&walk.plan(self, peer).keep)
             }
-            Requester::Debtor(peer, _) => {
-                tail.is_zero() && !self.is_classified(&walk.plan(self, peer).keep)
+            Requester::Convert(_) | Requester::Local(_) if self.group_of(item).is_none() => {
+                switches
             }
-            Requester::Local(_) => item.group.is_none(),
+            Requester::Convert(_) | Requester::Debtor(..) | Requester::Local(_) => 0,
         }
     }
 
-    /// Switches to the compatibility class of `ask`. All credit that is subject to classes must be
-    /// free here, and the caller must advance the fencing counter.
-    pub(super) fn reclassify(&mut self, ask: &T::Level) {
-        self.class = T::class_of(ask);
-    }
-
-    /// Returns `level`, the amount to request from the creditor, tagged with the compatibility
-    /// class of `ask`. The tag is omitted if the classes apply to none of that credit.
-    pub(super) fn with_class_of(&self, level: T::Level, ask: &T::Level) -> T::Level {
-        match T::class_of(ask) {
-            Some(class) => {
-                let all = T::Level::of(&T::classified_credit(&self.capital));
-                if level.only_where(&all).is_zero() {
-                    level
-                } else {
-                    T::in_class(level, class)
-                }
-            }
-            None => level,
-        }
-    }
-
-    /// Returns the amount and compatibility class of a local hold. Together they determine the lock
-    /// mode that is shown to users.
+    /// Prepares the class groups of a request that must keep waiting. `level` is its amount after
+    /// widening for `switches`. Returns `true` if the request now needs less credit.
     ///
-    /// If a hold has all the credit that compatibility classes apply to, it excludes holders of
-    /// every class, so it is reported without a class.
+    /// A group that is entirely free changes its class. A group that is free apart from the
+    /// requesting debtor's loan is lent to that debtor, which then changes the class.
+    pub(super) fn switch_early(
+        &mut self,
+        walk: &mut Walk<T::Credit, T::Level>,
+        item: &Waiting<T::Level>,
+        (switches, level): (ClassMask, &T::Level),
+    ) -> bool {
+        let asked = T::classes_of(&item.level).known();
+        if asked == 0 || item.try_only || self.group_of(item).is_some() {
+            return false;
+        }
+        let only_widened = switches & !self.whole_in(&item.level.draw(&self.capital));
+        let free = only_widened & self.whole_in(&walk.free);
+        if free != 0 && self.fence.has_room() {
+            self.reclassify(&item.level, free);
+            self.fence.tick();
+            return true;
+        }
+        let Some(peer) = item.requester.debtor() else {
+            return false;
+        };
+        let obtainable = sum(&walk.plan(self, peer).keep.clone(), &walk.free);
+        let needed = asked & self.whole_in(&level.draw(&self.capital));
+        let groups = T::group_credit(needed & self.whole_in(&obtainable) & !free, &self.capital);
+        let rest = walk.free.restrict(&groups);
+        if rest.is_empty() {
+            return false;
+        }
+        // No want has version 0, so the debtor's want stays pending.
+        let grant = PendingGrant::new(peer, item.order, Version(0), rest.clone());
+        let level = T::Level::of(&groups);
+        self.lend(walk, grant, &level, &rest, &T::Credit::empty());
+        true
+    }
+
+    /// Switches `groups` to the classes of `ask`. All credit of those groups must be free here, and
+    /// the caller must advance the fencing counter.
+    pub(super) fn reclassify(&mut self, ask: &T::Level, groups: ClassMask) {
+        self.set_classes(groups, T::classes_of(ask));
+    }
+
+    const fn set_classes(&mut self, groups: ClassMask, to: Classes) {
+        self.classes = to.within(groups).or(self.classes.within(!groups));
+    }
+
+    /// Returns `level`, the amount to request from the creditor, tagged with the classes that `ask`
+    /// needs for that credit.
+    pub(super) fn with_classes_of(&self, level: T::Level, ask: &T::Level) -> T::Level {
+        let asked = T::classes_of(ask);
+        if asked.is_empty() {
+            return level;
+        }
+        let groups = self.groups_in(&level.draw(&self.capital));
+        T::in_classes(level, asked.within(groups))
+    }
+
+    /// Returns the amount and compatibility classes of a local hold. Together they determine the
+    /// lock mode that is shown to users.
+    ///
+    /// A hold that has a whole class group excludes holders of every class, so it is reported
+    /// without a class for that group.
     pub(crate) fn level_held(&self, held: &T::Credit) -> T::Level {
-        level_in::<T>(held, self.class, &self.capital)
+        level_in::<T>(held, self.classes, &self.capital)
     }
 
-    /// Returns the compatibility class to send along with `delta`.
-    pub(super) fn class_for(&self, delta: &T::Credit) -> Option<CompatibilityClass> {
-        self.class.filter(|_| self.is_classified(delta))
+    /// Returns the compatibility classes to send along with `delta`.
+    pub(super) fn classes_for(&self, delta: &T::Credit) -> Classes {
+        self.classes.within(self.groups_in(delta))
     }
 
-    /// Checks that incoming credit has the same compatibility class as the credit already here.
+    /// Checks that incoming credit has the same compatibility classes as the credit already here.
     pub(super) fn check_arriving(
         &self,
         delta: &T::Credit,
-        class: Option<CompatibilityClass>,
+        classes: Classes,
     ) -> Result<(), PeerMisbehaved> {
-        let is_known = || self.class.is_some() || self.has_classified();
-        if self.is_classified(delta) && is_known() && class != self.class {
+        let groups = match self.groups_in(delta) {
+            0 => return Ok(()),
+            arriving => arriving & (self.classes.known() | self.groups_here()),
+        };
+        if classes.within(groups) != self.classes.within(groups) {
             return Err(PeerMisbehaved::WrongColour);
         }
         Ok(())
     }
 
-    /// Learns the compatibility class from incoming credit.
-    pub(super) fn learn_class(&mut self, delta: &T::Credit, class: Option<CompatibilityClass>) {
-        if self.is_classified(delta) {
-            self.class = class;
+    /// Learns the compatibility classes from incoming credit.
+    pub(super) fn learn_classes(&mut self, delta: &T::Credit, classes: Classes) {
+        self.set_classes(self.groups_in(delta), classes);
+    }
+
+    /// Forgets each class that another node could now change. That is the case if this owner has no
+    /// credit of the group left, or has lent all of it to one debtor. Called after credit is lent
+    /// or returned.
+    pub(super) fn forget_classes(&mut self) {
+        if !self.classes.is_empty() {
+            self.classes = self.classes.within(self.knowable_groups());
         }
     }
 
-    /// Forgets the compatibility class if another node could now change it. That is the case if
-    /// this owner has no credit left that is subject to the class, or has lent all of it to one
-    /// debtor. Called after credit is lent or returned.
-    pub(super) fn forget_class(&mut self) {
-        if self.class.is_some() && !self.can_know_class() {
-            self.class = None;
+    fn knowable_groups(&self) -> ClassMask {
+        let borrowed = self.groups_in(&self.borrowed);
+        if self.whole_in(&self.lent) == 0 {
+            return borrowed;
         }
+        let debtors = self.debtors.loan_holders();
+        debtors.fold(borrowed, |left, (_, it)| left & !self.whole_in(&it.loan))
     }
 
-    fn can_know_class(&self) -> bool {
-        let all = T::classified_credit(&self.capital);
-        self.is_classified(&self.borrowed)
-            && !self
-                .debtors
-                .loan_holders()
-                .any(|(_, d)| d.loan.covers(&all))
-    }
-
-    pub(super) fn check_class(&self) {
+    pub(super) fn check_classes(&self) {
         assert!(
-            self.class.is_none() || self.can_know_class(),
-            "the compatibility class may be known only while no other node can change it"
+            self.classes.is_empty() || self.classes.known() & !self.knowable_groups() == 0,
+            "a compatibility class may be known only while no other node can change it"
         );
     }
 }

@@ -45,7 +45,7 @@ impl<T: ResourceType> Owner<T> {
         }
         let is_possible = is_covered
             && (is_lone || claim.amount.is_empty())
-            && self.check_arriving(&claim.amount, claim.colour).is_ok();
+            && self.check_arriving(&claim.amount, claim.classes).is_ok();
         if !is_possible {
             self.unclaimed(peer, &claim, Unclaimed::Refused, fx);
             return;
@@ -69,8 +69,8 @@ impl<T: ResourceType> Owner<T> {
             }
             Some(_) | None => self.apply_claimed_value(&claim, highest, had_all),
         }
-        self.learn_class(&claim.amount, claim.colour);
-        self.forget_class();
+        self.learn_classes(&claim.amount, claim.classes);
+        self.forget_classes();
         let limit = self.debtors.get(peer).map_or(0, |debtor| debtor.limit);
         fx.send(
             peer,

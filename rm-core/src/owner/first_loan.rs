@@ -11,6 +11,7 @@
 use super::compact::CompactLoan;
 use super::{CompactOwner, LoanName, Origin, Owner, sum};
 use crate::access::Access;
+use crate::credit::Classes;
 use crate::credit::{Credit, Level, Opaque};
 use crate::effect::{Effect, Effects};
 use crate::id::PeerId;
@@ -40,7 +41,7 @@ impl<T: ResourceType> Owner<T> {
         let lends = self.is_root()
             && T::LENDING == Lending::Loaned
             && self.settings.wants_per_debtor_max > 0;
-        let has_class = self.class.is_some() || T::class_of(&want.level).is_some();
+        let has_class = !self.classes.or(T::classes_of(&want.level)).is_empty();
         if !lends
             || has_class
             || !self.is_idle()
@@ -74,12 +75,12 @@ impl<T: ResourceType> Owner<T> {
                 loan: loan.id,
                 order: want.order,
                 version: want.version,
-                delta: Opaque::of(&loan.credit),
+                delta: T::encode_credit(&loan.credit, &self.capital),
                 steps: Steps::new(),
                 fence,
                 limit: loan.limit,
                 value: self.known.value.clone(),
-                colour: None,
+                classes: Classes::NONE,
             },
             has_extra: !extra.is_empty(),
             ledger: self.compact_root([loan].into()),

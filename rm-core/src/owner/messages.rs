@@ -12,7 +12,7 @@ use super::{
     sum,
 };
 use crate::access::Access;
-use crate::credit::{CompatibilityClass, Credit, Level};
+use crate::credit::{Classes, Credit, Level};
 use crate::effect::Effects;
 use crate::error::{LostReason, PeerMisbehaved};
 use crate::fence::ROOM_MAX;
@@ -112,9 +112,9 @@ impl<T: ResourceType> Owner<T> {
                 delta,
                 fence,
                 value,
-                colour: class,
+                classes,
             } => {
-                self.on_return(from, loan, &delta, (fence, value, class))?;
+                self.on_return(from, loan, &delta, (fence, value, classes))?;
                 self.return_revoked(fx);
                 if self.after_return(now, from) == BalanceNeed::Unneeded {
                     return Ok(());
@@ -251,7 +251,7 @@ impl<T: ResourceType> Owner<T> {
         from: PeerId,
         loan: LoanId,
         delta: &T::Credit,
-        (fence, value, class): (u64, Option<Arc<Value>>, Option<CompatibilityClass>),
+        (fence, value, classes): (u64, Option<Arc<Value>>, Classes),
     ) -> Result<(), PeerMisbehaved> {
         check_size(value.as_ref(), self.settings.value_bytes_max)?;
         let Some(debtor) = self.debtors.get(from) else {
@@ -265,8 +265,8 @@ impl<T: ResourceType> Owner<T> {
         if !debtor.loan.covers(delta) {
             return Err(PeerMisbehaved::ReturnAboveLoan);
         }
-        self.check_arriving(delta, class)?;
-        self.learn_class(delta, class);
+        self.check_arriving(delta, classes)?;
+        self.learn_classes(delta, classes);
         let debtor = self
             .debtors
             .get_mut(from)
@@ -375,7 +375,7 @@ impl<T: ResourceType> Owner<T> {
             fence,
             limit,
             value,
-            colour: class,
+            classes,
         } = grant;
         let is_within = |sum: &T::Credit| self.capital.covers(sum);
         if is_loan && id != loan && !self.borrowed.is_empty() {
@@ -386,8 +386,8 @@ impl<T: ResourceType> Owner<T> {
         };
         check_steps(&steps)?;
         check_size(value.as_ref(), VALUE_BYTES_MAX)?;
-        self.check_arriving(&delta, class)?;
-        self.learn_class(&delta, class);
+        self.check_arriving(&delta, classes)?;
+        self.learn_classes(&delta, classes);
         if let Upstream::Debtor { loan, .. } = &mut self.upstream
             && core::mem::replace(loan, id) != id
             && is_loan

@@ -101,7 +101,7 @@ pub use self::settings::Settings;
 use self::takeover::{RootTerm, Succession};
 use self::value::KnownValue;
 use crate::access::Access;
-use crate::credit::{CompatibilityClass, Credit, Level};
+use crate::credit::{Classes, Credit, Level};
 use crate::effect::Effects;
 use crate::error::PeerMisbehaved;
 use crate::event::Event;
@@ -152,7 +152,7 @@ pub struct Owner<T: ResourceType> {
     fence: FenceClock,
     known: KnownValue,
     /// The resource's compatibility class, if known.
-    class: Option<CompatibilityClass>,
+    classes: Classes,
     /// Whether the owner has been shut down and makes no more decisions.
     is_shut: bool,
     /// Whether the creditor has revoked the loan while debtors still have part of it. See `revoke`.
@@ -372,7 +372,7 @@ impl<T: ResourceType> Owner<T> {
             version: Version(0),
             fence,
             known: KnownValue::default(),
-            class: None,
+            classes: Classes::NONE,
             is_shut: false,
             is_revoked: false,
             is_withholding: false,

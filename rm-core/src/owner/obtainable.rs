@@ -29,7 +29,8 @@ impl<T: ResourceType> Owner<T> {
         have: &T::Credit,
         need: &T::Level,
     ) -> bool {
-        if walk.keep_total.is_empty() {
+        // A request with classes uses each class group as soon as that group is free.
+        if walk.keep_total.is_empty() || !T::classes_of(&item.level).is_empty() {
             return false;
         }
         let all = T::Level::of(&self.capital);

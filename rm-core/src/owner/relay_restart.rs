@@ -70,7 +70,7 @@ impl<T: ResourceType> Owner<T> {
             fence: self.fence.now(),
             limit,
             value: None,
-            colour: self.class,
+            classes: self.classes,
         };
         let steps = self.recall.iter().map(|recalled| recalled.step.clone());
         let borrowed = Grant {
@@ -135,7 +135,7 @@ impl<T: ResourceType> Owner<T> {
         self.version = grant.version;
         self.borrowed = grant.delta.clone();
         self.cached = grant.delta;
-        self.class = grant.colour;
+        self.classes = grant.classes;
         self.recall = grant.steps.into_iter().map(RecallStep::new).collect();
         self.fence.observe(grant.fence);
         self.fence.raise_limit(grant.limit);

@@ -5,6 +5,7 @@
 //! responsible for tracking the lease between these two events.
 
 use super::{Debtor, Owner, Spare, Upstream, sum};
+use crate::credit::Classes;
 use crate::credit::Credit;
 use crate::effect::{Effect, Effects};
 use crate::error::LostReason;
@@ -73,7 +74,7 @@ impl<T: ResourceType> Owner<T> {
         self.cached = T::Credit::empty();
         self.lent = T::Credit::empty();
         self.forget_value();
-        self.class = None;
+        self.classes = Classes::NONE;
         // The loans to debtors were part of the credit that this owner has lost, so later returns
         // with those loan IDs are ignored. Also reset the debtors' fencing token limits, because
         // this owner's next loan may have a lower limit.

@@ -82,7 +82,7 @@ impl<T: ResourceType> Owner<T> {
         fx.decided(Decision::ExtraGranted);
         walk.free = walk.free.less(extra);
         let grant = &mut walk.grants[index];
-        grant.class = grant.class.or(self.class_for(extra));
+        grant.classes = grant.classes.or(self.classes_for(extra));
         grant.delta = sum(&grant.delta, extra);
         self.add_to_loan(grant.peer, extra);
     }
@@ -148,7 +148,7 @@ impl<T: ResourceType> Owner<T> {
         self.cached = self.cached.less(give);
         fx.push(Effect::Leaving);
         let (fence, value) = (self.fence.now(), self.take_news());
-        let (delta, class) = (give.clone(), self.class_for(give));
+        let (delta, classes) = (give.clone(), self.classes_for(give));
         fx.send(
             creditor,
             Message::Return {
@@ -156,10 +156,10 @@ impl<T: ResourceType> Owner<T> {
                 delta,
                 fence,
                 value,
-                colour: class,
+                classes,
             },
         );
-        self.forget_class();
+        self.forget_classes();
         if T::PROTECTS_VALUE && !Self::may_read(give, &self.capital) {
             // None of the returned credit is needed to write the resource's value, so do not record
             // the value as returned.
@@ -335,7 +335,7 @@ impl<T: ResourceType> Owner<T> {
                 order,
                 version,
                 delta,
-                class,
+                classes,
                 ..
             } in mine
             {
@@ -353,7 +353,7 @@ impl<T: ResourceType> Owner<T> {
                         fence,
                         limit: debtor.limit,
                         value,
-                        colour: class,
+                        classes,
                     }),
                 );
             }

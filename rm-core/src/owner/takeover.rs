@@ -166,7 +166,7 @@ impl<T: ResourceType> Owner<T> {
             fence,
             last_loan,
             value,
-            colour: class,
+            classes,
             waiting,
         } = opening;
         self.fence.enter_epoch(epoch.max(self.last_loan.epoch));
@@ -179,8 +179,8 @@ impl<T: ResourceType> Owner<T> {
             loans.into_iter().for_each(|loan| self.inherit(loan));
         }
         self.known.value = value;
-        self.class = class;
-        self.forget_class();
+        self.classes = classes;
+        self.forget_classes();
         self.bar(now, waiting);
         self.speak(now, fx);
     }
@@ -223,7 +223,7 @@ impl<T: ResourceType> Owner<T> {
             limit: self.fence.now(),
         };
         self.inherit(loan);
-        self.forget_class();
+        self.forget_classes();
     }
 
     /// Suspends this root because its cluster membership is uncertain. A suspended root only
@@ -326,11 +326,12 @@ impl<T: ResourceType> Owner<T> {
         waiting.dedup();
         waiting.truncate(LEDGER_WAITING_MAX);
         Ledger {
+            capital_digest: None,
             loans: loans.collect(),
             fence: self.fence.now(),
             last_loan: self.last_loan,
             value: self.known.value.clone(),
-            colour: self.class,
+            classes: self.classes,
             waiting,
         }
     }

@@ -156,7 +156,7 @@ impl<T: ResourceType> Owner<T> {
             last_loan: _,
             fence,
             known,
-            class,
+            classes,
             is_shut,
             is_revoked,
             is_withholding,
@@ -195,7 +195,7 @@ impl<T: ResourceType> Owner<T> {
         if clocks == FenceHashing::Kept {
             state.write_u64(fence.now());
         }
-        class.hash(state);
+        classes.hash(state);
         known.is_news.hash(state);
         known.is_receipt.hash(state);
         hash_value(known.value.as_ref(), clocks, state);

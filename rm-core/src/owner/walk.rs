@@ -10,7 +10,7 @@ use super::intervals::announced_max;
 use super::notice::Shortfall;
 use super::recall::{PlannedStep, PlannedSteps};
 use super::{Owner, sum};
-use crate::credit::{CompatibilityClass, Credit, Level, interval_count};
+use crate::credit::{Classes, Credit, Level, interval_count};
 use crate::id::{Class, GroupId, Note, Order, PeerId, Version};
 use crate::message::Blockers;
 use crate::resource::{Lending, ResourceType};
@@ -100,7 +100,7 @@ pub(super) struct PendingGrant<C> {
     pub(super) version: Version,
     pub(super) delta: C,
     /// The compatibility class of the credit in `delta`, if any of that credit has one.
-    pub(super) class: Option<CompatibilityClass>,
+    pub(super) classes: Classes,
 }
 
 impl<C> PendingGrant<C> {
@@ -112,7 +112,7 @@ impl<C> PendingGrant<C> {
             order,
             version,
             delta,
-            class: None,
+            classes: Classes::NONE,
         }
     }
 }

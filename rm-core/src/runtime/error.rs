@@ -168,6 +168,17 @@ impl AcquireError {
             | Self::Unavailable => &[],
         }
     }
+
+    /// Makes a timeout report the time of a whole request that takes several locks in turn. `since`
+    /// is when that request first had to wait.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn waited_since(mut self, since: Option<std::time::Instant>) -> Self {
+        if let (Self::Timeout { waited, .. }, Some(since)) = (&mut self, since) {
+            *waited = since.elapsed().max(*waited);
+        }
+        self
+    }
 }
 
 /// Converts the error for functions that return an I/O error. The original error is available as

@@ -100,7 +100,7 @@ pub(super) fn on_cached<T: ResourceType>(
     let mode = T::mode_name(ask, capital);
     shielded(|| {
         drop(tracing::trace_span!(
-            target: TARGET, "lock.acquire", kind = T::NAME, resource = %key, mode, cached = true, fence,
+            target: TARGET, "lock.acquire", kind = T::identity(capital).1, resource = %key, mode, cached = true, fence,
             outcome = Outcome::Granted.name(),
         ));
     });

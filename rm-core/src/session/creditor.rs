@@ -254,7 +254,9 @@ impl CreditorSession {
             | Body::Inspect { .. }
             | Body::CheckHold { .. }
             | Body::Inspected { .. }
+            | Body::ListTypes { .. }
             | Body::Look(_)
+            | Body::Types { .. }
             | Body::Report(_)
             | Body::Semaphore(..)
             | Body::View(_) => Ok(()),

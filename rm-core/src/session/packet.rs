@@ -127,6 +127,19 @@ pub enum Body {
         /// The hold.
         query: crate::runtime::HoldQuery,
     },
+    /// From an operator: asks for the node's resource types. Older software versions answer with
+    /// [`Answer::Unknown`].
+    ListTypes {
+        /// The request ID, which the answer echoes.
+        id: u64,
+    },
+    /// The answer to `ListTypes`.
+    Types {
+        /// The ID of the query.
+        id: u64,
+        /// The types, in the order of their IDs.
+        types: Vec<crate::modes::TypeDescription>,
+    },
     /// The answer to `Inspect` or `CheckHold`.
     Inspected {
         /// The ID of the query.
@@ -303,8 +316,28 @@ pub struct Capital {
     pub amount: Opaque,
 }
 
-/// Maximum encoded size, in bytes, of a resource's total credit when a node reports it. Amounts
-/// with a larger encoding are not compared.
+/// The capital of one resource, as a debtor states it in a request or claim.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "the wire format encodes it")]
+pub enum StatedCapital {
+    /// The encoded amount, of at most [`CAPITAL_BYTES_MAX`] bytes.
+    Amount(Opaque),
+    /// The digest of a longer encoding.
+    Digest(u128),
+}
+
+impl StatedCapital {
+    /// Returns the statement of an encoded capital.
+    #[must_use]
+    pub fn of(capital: Opaque) -> Self {
+        match capital.0.len() {
+            0..=CAPITAL_BYTES_MAX => Self::Amount(capital),
+            _ => Self::Digest(capital.digest()),
+        }
+    }
+}
+
+/// Maximum encoded size, in bytes, of a resource's total credit when a node reports it.
 pub const CAPITAL_BYTES_MAX: usize = 64;
 
 /// Maximum number of resource types whose total credit a node reports.
@@ -367,8 +400,7 @@ pub struct Item {
     /// The request that last released the transferred credit, if that request is part of a
     /// distributed trace. Used only for diagnostics.
     pub let_go: Option<Arc<Note>>,
-    /// The resource's total credit as the debtor defines it, encoded in at most
-    /// [`CAPITAL_BYTES_MAX`] bytes. It is sent with requests and claims if it differs from the
-    /// amount that the `Hello` packet reported for the type.
-    pub capital: Option<Box<Opaque>>,
+    /// The resource's total credit as the debtor defines it. It is sent with requests and claims if
+    /// the type is a custom one, or if it differs from the type's default.
+    pub capital: Option<Box<StatedCapital>>,
 }

@@ -27,7 +27,9 @@ impl Body {
             | Self::Commanded { .. }
             | Self::Inspect { .. }
             | Self::Inspected { .. }
+            | Self::ListTypes { .. }
             | Self::Look(_)
+            | Self::Types { .. }
             | Self::Report(_)
             | Self::ReportAck { .. }
             | Self::Semaphore(..) => true,

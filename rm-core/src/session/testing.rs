@@ -1,5 +1,6 @@
 //! Message fixtures for the session tests.
 
+use crate::credit::Classes;
 use crate::credit::Opaque;
 use crate::id::{Class, Incarnation, LoanId, Order, ResourceKey, Stamp, TypeId, Version};
 use crate::message::{Grant, Message, Want};
@@ -35,7 +36,7 @@ pub(super) fn grant(n: u64) -> Item {
         fence: 0,
         limit: 0,
         value: None,
-        colour: None,
+        classes: Classes::NONE,
     }))
 }
 

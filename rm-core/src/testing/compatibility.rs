@@ -1,50 +1,33 @@
 //! Helpers for checking compatibility classes. Two holds in different classes conflict regardless
 //! of how much credit each has.
 
-use crate::credit::{CompatibilityClass, Credit, Level};
+use crate::credit::{Classes, Level};
 use crate::resource::ResourceType;
 
-/// Builds a `Level`, which describes what a request needs, from the credit `ask` and a
-/// compatibility class.
-pub(super) fn level<T: ResourceType>(
-    ask: &T::Credit,
-    class: Option<CompatibilityClass>,
-) -> T::Level {
-    let level = T::Level::of(ask);
-    match class {
-        Some(class) => T::in_class(level, class),
-        None => level,
-    }
-}
-
-/// Returns `true` if two holds conflict because they are in different compatibility classes.
-pub(super) fn differ(one: Option<CompatibilityClass>, other: Option<CompatibilityClass>) -> bool {
-    one.is_some() && other.is_some() && one != other
+/// Builds a `Level`, which describes what a request needs, from the credit `ask` and its classes.
+pub(super) fn level<T: ResourceType>(ask: &T::Credit, classes: Classes) -> T::Level {
+    T::in_classes(T::Level::of(ask), classes)
 }
 
 /// Returns the amount of credit that a request must wait for, given that the resource is currently
-/// in compatibility class `present`.
-///
-/// Changing the resource's compatibility class requires all the credit that classes apply to. A
-/// request in a class other than `present` therefore needs all of that credit.
+/// in the classes `present`. Changing the class of a class group requires all of its credit.
 pub(super) fn reckoned<T: ResourceType>(
     ask: &T::Level,
-    present: Option<CompatibilityClass>,
+    present: Classes,
     capital: &T::Credit,
 ) -> T::Level {
-    let asked = T::class_of(ask);
-    if asked.is_some() && asked != present {
-        ask.at_least(&T::Level::of(&T::classified_credit(capital)))
-    } else {
-        ask.clone()
+    let asked = T::classes_of(ask);
+    match asked.differing(present) | (asked.known() & !present.known()) {
+        0 => ask.clone(),
+        groups => ask.at_least(&T::Level::of(&T::group_credit(groups, capital))),
     }
 }
 
-/// Returns the compatibility class of a hold after it is reduced to `keep`.
+/// Returns the compatibility classes of a hold after it is reduced to `keep`.
 pub(super) fn kept<T: ResourceType>(
-    class: Option<CompatibilityClass>,
+    classes: Classes,
     keep: &T::Credit,
     capital: &T::Credit,
-) -> Option<CompatibilityClass> {
-    class.filter(|_| !keep.restrict(&T::classified_credit(capital)).is_empty())
+) -> Classes {
+    classes.within(T::class_groups(keep, capital))
 }

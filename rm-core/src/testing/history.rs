@@ -63,8 +63,7 @@ use std::sync::Arc;
 use thiserror::Error;
 
 use self::sweep::Hold;
-use super::compatibility::differ;
-use crate::credit::{CompatibilityClass, Credit, InClass};
+use crate::credit::{Classes, CompatibilityClass, Credit, InClass};
 
 /// An event that a process observed for one of its requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -122,7 +121,8 @@ impl<C: Credit> Amount for InClass<C> {
 
 /// Returns `true` if two amounts cannot be held concurrently.
 fn conflict<A: Amount>(one: &A, other: &A, capital: &A::Credit) -> bool {
-    one.credit().conflicts(other.credit(), capital) || differ(one.colour(), other.colour())
+    one.credit().conflicts(other.credit(), capital)
+        || Classes::of(one.colour()).conflicts(Classes::of(other.colour()))
 }
 
 /// An event in the lifecycle of a request.

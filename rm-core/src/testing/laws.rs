@@ -15,6 +15,7 @@
 mod bytes;
 pub(super) mod compatibility;
 mod credit;
+mod large;
 mod level;
 mod memory;
 mod suspects;
@@ -29,6 +30,7 @@ use proptest::test_runner::{Config, RngSeed, TestCaseError, TestError, TestRunne
 use self::bytes::{Codec, check_bytes};
 use self::compatibility::check_classes;
 use self::credit::{bytes_of, credit_laws};
+pub(super) use self::large::check_large_amounts;
 pub use self::level::check_level;
 use crate::access::Access;
 use crate::credit::{Credit, Level};
@@ -155,46 +157,6 @@ pub fn check_credit<C: Credit>(
     })
 }
 
-/// Tests `join` and the encoding on large amounts, which it obtains by doubling each of `amounts`
-/// until the sum is undefined.
-pub(super) fn check_large_amounts<C: Credit>(
-    amounts: &[C],
-    settings: LawSettings,
-) -> Result<(), BrokenLaw> {
-    for amount in amounts {
-        let check = |law, holds: fn(&C) -> bool| {
-            let first_failure = |start: &C| {
-                let doubled = core::iter::successors(Some(start.clone()), |a| a.join(a));
-                match doubled.take(DOUBLINGS_MAX).find(|a| !holds(a)) {
-                    Some(a) => Err(format!(
-                        "doubling reaches a = {a:?}, where it does not hold,"
-                    )),
-                    None => Ok(()),
-                }
-            };
-            let describe = |start: &C| format!("the sample {start:?}");
-            run(
-                law,
-                &Just(amount.clone()),
-                settings.with_cases(1),
-                first_failure,
-                describe,
-            )
-        };
-        check("a + a covers a, or is undefined if it overflows", |a| {
-            a.join(a).is_none_or(|twice| twice.covers(a))
-        })?;
-        // A decoder may reject amounts that no resource can have.
-        check("decode(encode(a)) == a", |a| {
-            !C::decode(&bytes_of(a)).is_ok_and(|decoded| decoded != *a)
-        })?;
-    }
-    Ok(())
-}
-
-/// Maximum number of times that an amount is doubled, which suffices to overflow 128 bits.
-const DOUBLINGS_MAX: usize = 130;
-
 /// Tests the methods that determine which requests may write.
 fn check_writers<T: ResourceType>(
     capital: &T::Credit,
@@ -306,6 +268,16 @@ pub fn check_type<T: ResourceType>(
                 && sole
                     .iter()
                     .all(|level| drawn(level).as_ref() == Some(capital))
+        },
+    )?;
+    check_amounts(
+        "mode_name returns a name for a",
+        capital,
+        &samples,
+        settings,
+        |a, _, _| {
+            T::mode_name(&T::Level::of(&a.meet(capital)), capital);
+            true
         },
     )?;
     check_writers::<T>(capital, settings)?;

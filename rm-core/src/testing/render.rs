@@ -2,7 +2,7 @@
 
 use core::fmt::{Debug, Write as _};
 
-use crate::credit::CompatibilityClass;
+use crate::credit::Classes;
 use crate::id::Order;
 use crate::message::{Message, Steps};
 use crate::value::Value;
@@ -26,7 +26,7 @@ pub(crate) fn of_message<C: Debug, L: Debug>(
         Message::Grant(grant) => format!(
             "Grant {:?}{} for {} v{}{}{}",
             grant.delta,
-            describe_class(grant.colour),
+            describe_class(grant.classes),
             name(&grant.order),
             grant.version.0,
             of_steps(&grant.steps, name),
@@ -37,11 +37,11 @@ pub(crate) fn of_message<C: Debug, L: Debug>(
         Message::Return {
             delta,
             value,
-            colour: class,
+            classes,
             ..
         } => {
-            let (class, value) = (describe_class(*class), of_value(value.as_deref()));
-            format!("Return {delta:?}{class}{value}")
+            let (classes, value) = (describe_class(*classes), of_value(value.as_deref()));
+            format!("Return {delta:?}{classes}{value}")
         }
         Message::Revoke { .. } => "Revoke".into(),
         Message::Unclaimed { epoch, why, .. } => format!("Unclaimed in {epoch}: {why:?}"),
@@ -69,10 +69,11 @@ fn of_steps<C: Debug>(steps: &Steps<C>, name: &dyn Fn(&Order) -> String) -> Stri
     })
 }
 
-fn describe_class(class: Option<CompatibilityClass>) -> String {
-    class.map_or_else(String::new, |CompatibilityClass(number)| {
-        format!(" in class {number}")
-    })
+fn describe_class(classes: Classes) -> String {
+    match classes.is_empty() {
+        true => String::new(),
+        false => format!(" in class {classes:?}"),
+    }
 }
 
 /// Formats the value that a message carries, if any.

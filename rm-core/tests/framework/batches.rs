@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use rm_core::access::{Action, Allowance, Identity, Rule, Rules};
+use rm_core::credit::Classes;
 use rm_core::credit::{Credit as _, Opaque};
 use rm_core::fake::FakeHost;
 use rm_core::id::{LoanId, PeerId, ResourceKey, TypeId, Version};
@@ -153,7 +154,7 @@ fn client(value_bytes: usize) -> (Domain, Arc<Narrow>) {
             fence: 2,
             limit: 100,
             value: (value_bytes > 0).then(|| Arc::new(value.clone())),
-            colour: None,
+            classes: Classes::NONE,
         });
         let delivered = client.deliver(FORMER, item(number, grant));
         delivered.expect("a correct creditor");
@@ -349,7 +350,7 @@ fn idle_credit_is_returned_in_batches() {
             fence: 2,
             limit: 100,
             value: None,
-            colour: None,
+            classes: Classes::NONE,
         });
         client
             .deliver(PRESENT, item(number, grant))

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use rm_core::credit::Classes;
 use rm_core::credit::Opaque;
 use rm_core::error::LostReason;
 use rm_core::fake::FakeHost;
@@ -137,7 +138,7 @@ fn grant(name: &str, credit: RwCredit) -> Item {
             fence: 2,
             limit: 100,
             value: None,
-            colour: None,
+            classes: Classes::NONE,
         }),
     }
 }

@@ -15,6 +15,7 @@ use rm_core::view::{Member, MemberState, RootId, View};
 use crate::single_node;
 
 mod closed_borrowers;
+mod other_types;
 
 const LEASE: Duration = Duration::from_secs(15);
 const NOW: Time = Time::ZERO;

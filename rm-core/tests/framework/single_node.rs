@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::task::{Context, Waker};
 
+use rm_core::credit::Classes;
 use rm_core::credit::Opaque;
 use rm_core::fake::FakeHost;
 use rm_core::id::{Class, Incarnation, LoanId, Order, PeerId, ResourceKey, Stamp, Version};
@@ -90,7 +91,7 @@ pub(crate) fn lend_all(domain: &Domain) {
         fence: 2,
         limit: 100,
         value: None,
-        colour: None,
+        classes: Classes::NONE,
     });
     let delivered = domain.deliver(CREDITOR, item(grant));
     delivered.expect("no protocol violation");

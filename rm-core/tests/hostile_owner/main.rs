@@ -198,7 +198,7 @@ impl World {
                 fence: random.fence(),
                 limit: random.fence(),
                 value: random.value(),
-                colour: random.one_in(3).then_some(CompatibilityClass(1)),
+                classes: random.one_in(3).then_some(CompatibilityClass(1)),
             }),
             5 => Message::Limit {
                 loan,
@@ -213,7 +213,7 @@ impl World {
                 delta: random.credit(),
                 fence: random.fence(),
                 value: random.value(),
-                colour: random.one_in(3).then_some(CompatibilityClass(1)),
+                classes: random.one_in(3).then_some(CompatibilityClass(1)),
             },
             9 => Message::Unwant { order },
             10 | 11 => moves::message(random, loan, self.epoch),

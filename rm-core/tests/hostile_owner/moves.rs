@@ -29,7 +29,7 @@ pub(crate) fn message(random: &mut Random, loan: LoanId, epoch: u32) -> Message<
             amount: random.credit(),
             fence: random.fence(),
             value: random.value(),
-            colour: random.one_in(5).then_some(CompatibilityClass(1)),
+            classes: random.one_in(5).then_some(CompatibilityClass(1)),
         }),
         2 => Message::Claimed(Claimed {
             epoch,

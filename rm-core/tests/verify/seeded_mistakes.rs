@@ -33,6 +33,11 @@ enum Mistake {
     AccessAlwaysRead,
     CapitalChanges,
     WrittenWithTooLittle,
+    EqualityIgnoresField,
+    JoinSaturates,
+    JoinRoundsToF32,
+    LessMasks32Bits,
+    ModeNamePanics,
 }
 
 thread_local! {
@@ -44,8 +49,15 @@ fn has(mistake: Mistake) -> bool {
 }
 
 /// Two counts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, Eq, Hash)]
+#[expect(clippy::derived_hash_with_manual_eq, reason = "a seeded mistake")]
 struct Pair(u64, u64);
+
+impl PartialEq for Pair {
+    fn eq(&self, other: &Self) -> bool {
+        self.0 == other.0 && (self.1 == other.1 || has(EqualityIgnoresField))
+    }
+}
 
 impl Pair {
     fn each(&self, other: &Self, f: impl Fn(u64, u64) -> u64) -> Self {
@@ -70,10 +82,21 @@ impl Credit for Pair {
         if has(JoinWraps) {
             return Some(self.each(other, u64::wrapping_add));
         }
-        Some(Self(
-            self.0.checked_add(other.0)?,
-            self.1.checked_add(other.1)?,
-        ))
+        if has(JoinSaturates) {
+            return Some(self.each(other, u64::saturating_add));
+        }
+        let sum = Self(self.0.checked_add(other.0)?, self.1.checked_add(other.1)?);
+        #[expect(
+            clippy::cast_precision_loss,
+            clippy::cast_sign_loss,
+            reason = "a seeded mistake"
+        )]
+        let rounded = |count: u64, _| count as f32 as u64;
+        Some(if has(JoinRoundsToF32) {
+            sum.each(&sum, rounded)
+        } else {
+            sum
+        })
     }
 
     fn covers(&self, part: &Self) -> bool {
@@ -95,6 +118,8 @@ impl Credit for Pair {
     fn less(&self, other: &Self) -> Self {
         if has(LessWraps) {
             self.each(other, u64::wrapping_sub)
+        } else if has(LessMasks32Bits) {
+            self.each(other, |a, b| a.saturating_sub(b & 0xffff_ffff))
         } else {
             self.each(other, u64::saturating_sub)
         }
@@ -203,6 +228,11 @@ impl ResourceType for Quota {
         }
     }
 
+    fn mode_name(ask: &Pair, _: &Pair) -> &'static str {
+        assert!(ask.0 > 0 || !has(ModeNamePanics), "not a mode");
+        "quota"
+    }
+
     fn written_with(capital: &Pair) -> Pair {
         if has(WrittenWithTooLittle) {
             Pair(1, 0)
@@ -287,6 +317,11 @@ fn each_mistake_in_a_quota_is_traced_to_its_method() {
         (AccessAlwaysRead, "::access`"),
         (CapitalChanges, "::capital`"),
         (WrittenWithTooLittle, "::written_with`"),
+        (EqualityIgnoresField, "`PartialEq`"),
+        (JoinSaturates, "::join`"),
+        (JoinRoundsToF32, "::join`"),
+        (LessMasks32Bits, "::less`"),
+        (ModeNamePanics, "::mode_name`"),
     ];
     assert_found(&mistakes, || {
         Specification::new(Quota(Pair(2, 3)))

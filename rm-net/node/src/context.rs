@@ -32,12 +32,14 @@ use rm_core::access::Allowance;
 use rm_core::deadlock::Probe;
 use rm_core::id::{Incarnation, NodeId, PeerId, ResourceKey, TypeId};
 use rm_core::message::{Message, Refusal};
+use rm_core::resource::ResourceType as _;
 use rm_core::runtime::{Domain, Host, Quota};
 use rm_core::session::Ticket;
 use rm_core::session::packet::{Body, Item};
 use rm_core::time::Time;
 use rm_core::timestamp::Clocks;
 use rm_process::Unpoisoned as _;
+use rm_types::PathType;
 use smallvec::SmallVec;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
@@ -502,7 +504,15 @@ impl Host for NodeContext {
         if peer.identity.is_own_process() {
             return Allowance::Everything;
         }
-        self.rules.present().allowance(&peer.identity, type_id, key)
+        match self.rules.present().allowance(&peer.identity, type_id, key) {
+            // Every path lock takes an intention lock on the root.
+            Allowance::Nothing(why)
+                if (type_id, key.as_bytes()) == (PathType::ID, PathType::ROOT) =>
+            {
+                Allowance::Shares(why)
+            }
+            allowance => allowance,
+        }
     }
 
     fn rules_generation(&self) -> u64 {

@@ -11,6 +11,7 @@ use std::time::{Duration, SystemTime};
 use bytes::BytesMut;
 use rm_core::command::{Command, Outcome};
 use rm_core::inspect::{Answer, Query};
+use rm_core::modes::TypeDescription;
 use rm_core::session::packet::{Body, Packet, Welcome};
 use rm_core::session::{
     DebtorConfig, DebtorSession, EndReason, Refusal, SessionEffect, SessionEffects,
@@ -74,6 +75,7 @@ pub struct Operator {
 enum ServerReply {
     Answer(u64, Answer),
     Outcome(u64, Outcome),
+    Types(u64, Vec<TypeDescription>),
     Session,
 }
 
@@ -212,25 +214,23 @@ impl Operator {
     /// Fails if the access rules forbid the query, the connection is closed, or the server does not
     /// respond within 5 s.
     pub async fn ask(&mut self, query: Query) -> Result<Answer, InspectError> {
-        if self.stream.is_inherited() {
-            return Err(InspectError::Inherited);
-        }
-        let id = self.fresh_id();
-        self.aside.push_back(Body::Inspect { id, query });
-        let answered = async {
-            loop {
-                match self.step().await {
-                    Ok(ServerReply::Answer(of, Answer::NotAllowed { text })) if of == id => {
-                        return Err(InspectError::NotAllowed { text });
-                    }
-                    Ok(ServerReply::Answer(of, answer)) if of == id => return Ok(answer),
-                    Ok(_) => {}
-                    Err(_) => return Err(InspectError::Unavailable),
-                }
-            }
-        };
-        let timed = tokio::time::timeout(TIMEOUT, answered).await;
-        timed.unwrap_or(Err(InspectError::Timeout(TIMEOUT)))
+        let question = |id| Body::Inspect { id, query };
+        self.request(question, |reply| match reply {
+            ServerReply::Answer(id, answer) => Some((id, answer)),
+            _ => None,
+        })
+        .await
+    }
+
+    /// Returns the server's resource types, or `None` if the server is too old to list them.
+    pub(crate) async fn types(&mut self) -> Result<Option<Vec<TypeDescription>>, InspectError> {
+        let question = |id| Body::ListTypes { id };
+        self.request(question, |reply| match reply {
+            ServerReply::Types(id, types) => Some((id, Some(types))),
+            ServerReply::Answer(id, _) => Some((id, None)),
+            _ => None,
+        })
+        .await
     }
 
     /// Sends a command to the server and waits for its outcome. Dropping the future does not cancel
@@ -242,20 +242,38 @@ impl Operator {
     /// server does not respond within 5 s, in which case the command may or may not have been
     /// executed.
     pub async fn order(&mut self, command: Command) -> Result<Outcome, InspectError> {
+        let question = |id| Body::Command { id, command };
+        self.request(question, |reply| match reply {
+            ServerReply::Outcome(id, outcome) => Some((id, outcome)),
+            _ => None,
+        })
+        .await
+    }
+
+    /// Sends `question` with a new ID, and waits for the reply in which `response` finds that ID.
+    async fn request<R>(
+        &mut self,
+        question: impl FnOnce(u64) -> Body,
+        response: impl Fn(ServerReply) -> Option<(u64, R)>,
+    ) -> Result<R, InspectError> {
         if self.stream.is_inherited() {
             return Err(InspectError::Inherited);
         }
         let id = self.fresh_id();
-        self.aside.push_back(Body::Command { id, command });
+        self.aside.push_back(question(id));
         let answered = async {
             loop {
-                match self.step().await {
-                    Ok(ServerReply::Outcome(of, Outcome::NotAllowed { text })) if of == id => {
+                match self.step().await.map_err(|_| InspectError::Unavailable)? {
+                    ServerReply::Answer(of, Answer::NotAllowed { text })
+                    | ServerReply::Outcome(of, Outcome::NotAllowed { text })
+                        if of == id =>
+                    {
                         return Err(InspectError::NotAllowed { text });
                     }
-                    Ok(ServerReply::Outcome(of, outcome)) if of == id => return Ok(outcome),
-                    Ok(_) => {}
-                    Err(_) => return Err(InspectError::Unavailable),
+                    reply => match response(reply) {
+                        Some((of, response)) if of == id => return Ok(response),
+                        _ => {}
+                    },
                 }
             }
         };
@@ -324,6 +342,7 @@ impl Operator {
         self.epoch = packet.epoch;
         match packet.body {
             Body::Inspected { id, answer } => return ServerReply::Answer(id, answer),
+            Body::Types { id, types } => return ServerReply::Types(id, types),
             Body::Commanded { id, outcome } => return ServerReply::Outcome(id, outcome),
             body => {
                 let mut fx = SessionEffects::new();

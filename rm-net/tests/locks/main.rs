@@ -5,8 +5,10 @@ mod deadlocks;
 mod dlm;
 mod examples;
 mod many_ranges;
+mod several_locks;
 #[cfg(target_os = "linux")]
 mod signals;
+mod tables;
 mod type_mismatch;
 mod types;
 

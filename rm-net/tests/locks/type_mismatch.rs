@@ -119,3 +119,40 @@ async fn mismatch_is_detected_when_client_assumes_the_default_capital() {
 async fn per_name_capital_works_when_both_sides_agree() {
     assert_eq!(asked(2, 2).await, [Ok(()), Ok(())]);
 }
+
+/// A type in which only the resource `rack` has a fixed capital. Twenty counts are too long to send.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Racks {
+    default: u64,
+}
+
+impl ResourceType for Racks {
+    type Credit = [Units; 20];
+    type Level = [Units; 20];
+    const ID: TypeId = TypeId(5_011);
+    const NAME: &'static str = "racks";
+
+    fn capital(&self, name: &ResourceKey) -> [Units; 20] {
+        let is_fixed = name.as_bytes() == b"rack";
+        [Units(if is_fixed {
+            1 << 40
+        } else {
+            self.default << 40
+        }); 20]
+    }
+}
+
+#[tokio::test]
+async fn long_capitals_are_compared_for_each_name() {
+    let cluster = Cluster::with(LEASE, |server| server.register(Racks { default: 8 })).await;
+    let builder = Client::builder().endpoint(&cluster.endpoint);
+    let client = builder.register(Racks { default: 4 }).connect().await;
+    let client = client.expect("connected");
+    let acquire = |name| client.resource::<Racks>(name).acquire_owned([Units(1); 20]);
+    assert!(acquire("rack").await.is_ok());
+    let other = acquire("other").await;
+    assert!(
+        matches!(other, Err(AcquireError::Mismatch { .. })),
+        "{other:?}"
+    );
+}

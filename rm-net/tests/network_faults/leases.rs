@@ -427,7 +427,7 @@ async fn claim_share(endpoint: &str, name: &[u8]) -> Result<(), Unclaimed> {
         amount: credit(1, 0),
         fence: 0,
         value: None,
-        colour: None,
+        classes: Classes::NONE,
     });
     raw.items(1, vec![item(b"x", claim)]).await;
     let answer = raw.hear_item("an answer", |message| match message {

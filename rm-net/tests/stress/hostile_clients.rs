@@ -403,7 +403,7 @@ mod in_session {
                 delta,
                 fence,
                 value,
-                colour: None,
+                classes: Classes::NONE,
             };
             raw.items(2, vec![item(b"x", more)]).await;
             let (_, text) = raw.refusal().await;
@@ -434,7 +434,7 @@ mod in_session {
                 delta: all(),
                 fence: 0,
                 value: Some(Arc::new(value)),
-                colour: None,
+                classes: Classes::NONE,
             };
             raw.items(2, vec![item(b"x", large)]).await;
             let (_, text) = raw.refusal().await;

@@ -10,7 +10,7 @@ use proptest::prelude::*;
 use rm_core::cluster::{
     BorrowerChange, BorrowerChanges, KeptBorrowers, Report, ReportedLedger, ReportedPast,
 };
-use rm_core::credit::{CompatibilityClass, Opaque};
+use rm_core::credit::{Classes, Opaque};
 use rm_core::deadlock::{Link, Probe};
 use rm_core::id::{
     Boot, Class, Incarnation, LoanId, NodeId, Note, Order, ResourceKey, Stamp, TypeId, Version,
@@ -21,6 +21,7 @@ use rm_core::message::{
     Blocker, BlockerKind, Blockers, Claim, Claimed, Fragment, Grant, Message, Refusal, Step, Steps,
     Unclaimed, Want,
 };
+use rm_core::session::packet::StatedCapital;
 use rm_core::session::packet::{
     Body, Capital, EarlyData, Hello, HelloOptions, Item, Packet, Predecessor, RefuseCode,
     SemaphoreNotice, Welcome,
@@ -70,6 +71,7 @@ fn body() -> impl Strategy<Value = Body> {
         (any::<u64>(), outcome()).prop_map(|(id, outcome)| Body::Commanded { id, outcome }),
         data.prop_map(|(ack, first, items)| Body::Data { ack, first, items }),
         text().prop_map(|reason| Body::Gone { reason }),
+        queries::about_types(),
         hello().prop_map(Body::Hello),
         (any::<u64>(), query()).prop_map(|(id, query)| Body::Inspect { id, query }),
         (any::<u64>(), answer()).prop_map(|(id, answer)| Body::Inspected { id, answer }),
@@ -246,10 +248,10 @@ fn reported_ledger() -> impl Strategy<Value = ReportedLedger> {
         node: NodeId(node),
         reg,
     });
-    let rest = (any::<u64>(), loan(), value(), class(), vec(order(), 0..3));
+    let rest = (any::<u64>(), loan(), value(), classes(), vec(order(), 0..3));
     let head = (any::<u32>(), key(), any::<u32>(), vec(root, 0..3));
     (head, loans, rest).prop_map(|((type_id, key, version, given), loans, rest)| {
-        let (fence, last_loan, value, class, waiting) = rest;
+        let (fence, last_loan, value, classes, waiting) = rest;
         let (loans, remaining) = loans.into_iter().unzip();
         ReportedLedger {
             type_id: TypeId(type_id),
@@ -257,11 +259,12 @@ fn reported_ledger() -> impl Strategy<Value = ReportedLedger> {
             version,
             given,
             book: Ledger {
+                capital_digest: (fence % 2 == 0).then_some(u128::from(fence) << 60),
                 loans,
                 fence,
                 last_loan,
                 value,
-                colour: class,
+                classes,
                 waiting,
             },
             remaining,
@@ -338,8 +341,9 @@ fn refuse_code() -> impl Strategy<Value = RefuseCode> {
 }
 
 pub(crate) fn item() -> impl Strategy<Value = Item> {
-    let capital = vec(any::<u8>(), 0..=CAPITAL_BYTES_MAX);
-    let capital = option::of(capital.prop_map(|bytes| Box::new(Opaque(bytes.into()))));
+    let capital = vec(any::<u8>(), 0..=2 * CAPITAL_BYTES_MAX);
+    let stated = |bytes: Vec<u8>| Box::new(StatedCapital::of(Opaque(bytes.into())));
+    let capital = option::of(capital.prop_map(stated));
     (any::<u32>(), key(), message(), note(), capital).prop_map(
         |(type_id, key, message, let_go, capital)| Item {
             type_id: TypeId(type_id),
@@ -368,13 +372,13 @@ fn message() -> impl Strategy<Value = Message<Opaque>> {
         grant().prop_map(Message::Grant),
         (loan(), any::<u64>()).prop_map(|(loan, limit)| Message::Limit { loan, limit }),
         (loan(), steps()).prop_map(|(loan, steps)| Message::Recall { loan, steps }),
-        (loan(), credit(), any::<u64>(), value(), class()).prop_map(
-            |(loan, delta, fence, value, class)| Message::Return {
+        (loan(), credit(), any::<u64>(), value(), classes()).prop_map(
+            |(loan, delta, fence, value, classes)| Message::Return {
                 loan,
                 delta,
                 fence,
                 value,
-                colour: class,
+                classes,
             }
         ),
         (loan(), text()).prop_map(|(loan, reason)| Message::Revoke {
@@ -402,9 +406,9 @@ fn fragment() -> impl Strategy<Value = Fragment> {
 
 fn grant() -> impl Strategy<Value = Grant<Opaque>> {
     let numbers = any::<(u64, u64, u64)>();
-    let known = (value(), class());
+    let known = (value(), classes());
     (loan(), order(), credit(), steps(), numbers, known).prop_map(
-        |(loan, order, delta, steps, (version, fence, limit), (value, class))| Grant {
+        |(loan, order, delta, steps, (version, fence, limit), (value, classes))| Grant {
             loan,
             order,
             version: Version(version),
@@ -413,21 +417,21 @@ fn grant() -> impl Strategy<Value = Grant<Opaque>> {
             fence,
             limit,
             value,
-            colour: class,
+            classes,
         },
     )
 }
 
 fn claim() -> impl Strategy<Value = Claim<Opaque>> {
     let numbers = any::<(u32, u64)>();
-    (loan(), credit(), numbers, value(), class()).prop_map(
-        |(loan, amount, (epoch, fence), value, class)| Claim {
+    (loan(), credit(), numbers, value(), classes()).prop_map(
+        |(loan, amount, (epoch, fence), value, classes)| Claim {
             epoch,
             loan,
             amount,
             fence,
             value,
-            colour: class,
+            classes,
         },
     )
 }
@@ -450,8 +454,9 @@ fn unclaimed() -> impl Strategy<Value = Unclaimed> {
     prop_oneof![Just(Unclaimed::Again), Just(Unclaimed::Refused)]
 }
 
-fn class() -> impl Strategy<Value = Option<CompatibilityClass>> {
-    option::of(any::<u8>().prop_map(CompatibilityClass))
+fn classes() -> impl Strategy<Value = Classes> {
+    let known = prop_oneof![Just(0), Just(Classes::ONLY_GROUP), any::<u16>()];
+    (known, any::<u16>()).prop_map(|(known, bits)| Classes::new(known, bits))
 }
 
 fn value() -> impl Strategy<Value = Option<Arc<Value>>> {

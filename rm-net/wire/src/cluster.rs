@@ -10,7 +10,7 @@ use rm_core::cluster::{
     ReportedLedger, ReportedPast,
 };
 use rm_core::coordination::PromiseMessage;
-use rm_core::credit::{CompatibilityClass, Opaque};
+use rm_core::credit::{Classes, Opaque};
 use rm_core::id::{Boot, Incarnation, NodeId, TypeId};
 use rm_core::ledger::{Ledger, LedgerLoan, LoanHolder};
 use rm_core::time::Time;
@@ -313,7 +313,8 @@ fn ledger_out(reported: &ReportedLedger) -> Result<pb::Book, WireError> {
         fence: ledger.fence,
         last_loan: message_out::loan(ledger.last_loan),
         value: message_out::value(ledger.value.as_deref())?,
-        colour: ledger.colour.map(|class| u32::from(class.0)),
+        colour: ledger.classes.to_number(),
+        capital_digest: ledger.capital_digest.map(message_out::digest),
         waiting: ledger
             .waiting
             .iter()
@@ -365,10 +366,8 @@ fn ledger_in(ledger: pb::Book) -> Result<ReportedLedger, WireError> {
             fence: ledger.fence,
             last_loan: message_in::loan("Book.last_loan", ledger.last_loan)?,
             value: message_in::value(ledger.value)?,
-            colour: ledger
-                .colour
-                .and_then(|number| u8::try_from(number).ok())
-                .map(CompatibilityClass),
+            classes: Classes::from_number(ledger.colour),
+            capital_digest: message_in::digest("Book.capital_digest", ledger.capital_digest)?,
             waiting: waiting.collect::<Result<_, _>>()?,
         },
         remaining,

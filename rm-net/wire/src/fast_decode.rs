@@ -7,7 +7,7 @@
 use std::cell::RefCell;
 use std::sync::Arc;
 
-use rm_core::credit::{CompatibilityClass, Opaque};
+use rm_core::credit::{Classes, Opaque};
 use rm_core::id::{
     Boot, Class, Incarnation, LoanId, NodeId, Note, Order, ResourceKey, Stamp, TypeId, Version,
 };
@@ -95,14 +95,14 @@ fn item(mut fields: FieldReader<'_>) -> Option<Item> {
             let loan = loan(&mut it, 1)?;
             let delta = credit(&mut it, 2)?;
             let fence = it.number(3)?;
-            let class = class(&mut it, 5)?;
+            let classes = classes(&mut it, 5)?;
             it.end()?;
             Message::Return {
                 loan,
                 delta,
                 fence,
                 value: None,
-                colour: class,
+                classes,
             }
         }
         6 => {
@@ -153,7 +153,7 @@ fn grant(mut it: FieldReader<'_>) -> Option<Grant<Opaque>> {
         fence: it.number(6)?,
         limit: it.number(7)?,
         value: None,
-        colour: class(&mut it, 9)?,
+        classes: classes(&mut it, 9)?,
     };
     it.end()?;
     Some(grant)
@@ -233,12 +233,14 @@ fn credit(fields: &mut FieldReader<'_>, field: u8) -> Option<Opaque> {
     (bytes.len() <= CREDIT_BYTES_MAX).then(|| Opaque(SmallVec::from_slice(bytes)))
 }
 
-/// Reads an optional compatibility class. An out-of-range value is left to the generated decoder.
-fn class(fields: &mut FieldReader<'_>, field: u8) -> Option<Option<CompatibilityClass>> {
-    Some(match fields.optional(field)? {
-        Some(number) => Some(CompatibilityClass(number.try_into().ok()?)),
-        None => None,
-    })
+/// Reads optional compatibility classes. An out-of-range value is left to the generated decoder.
+fn classes(fields: &mut FieldReader<'_>, field: u8) -> Option<Classes> {
+    let number = fields
+        .optional(field)?
+        .map(u32::try_from)
+        .transpose()
+        .ok()?;
+    Some(Classes::from_number(number))
 }
 
 impl<'a> FieldReader<'a> {

@@ -7,7 +7,7 @@
 
 use core::time::Duration;
 
-use rm_core::credit::{CompatibilityClass, Opaque};
+use rm_core::credit::{Classes, Opaque};
 use rm_core::id::{Class, LoanId, Note, Order};
 use rm_core::message::{Grant, Message, Step, Want};
 use rm_core::session::packet::{Body, Item, Packet};
@@ -80,12 +80,12 @@ fn item(out: &mut Vec<u8>, item: &Item) -> Written {
             delta,
             fence,
             value: None,
-            colour: mark,
+            classes: mark,
         } => message(out, 5, |out| {
             loan(out, 1, *of)?;
             credit(out, 2, delta)?;
             number(out, 3, *fence);
-            class(out, 5, *mark);
+            classes(out, 5, *mark);
             Ok(())
         }),
         Message::Recall {
@@ -120,7 +120,7 @@ fn grant(out: &mut Vec<u8>, grant: &Grant<Opaque>) -> Written {
     steps(out, 5, &grant.steps)?;
     number(out, 6, grant.fence);
     number(out, 7, grant.limit);
-    class(out, 9, grant.colour);
+    classes(out, 9, grant.classes);
     Ok(())
 }
 
@@ -177,9 +177,9 @@ fn credit(out: &mut Vec<u8>, field: u8, credit: &Opaque) -> Written {
     Ok(())
 }
 
-fn class(out: &mut Vec<u8>, field: u8, class: Option<CompatibilityClass>) {
-    if let Some(class) = class {
-        optional(out, field, class.0.into());
+fn classes(out: &mut Vec<u8>, field: u8, classes: Classes) {
+    if let Some(number) = classes.to_number() {
+        optional(out, field, number.into());
     }
 }
 

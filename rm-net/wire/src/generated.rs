@@ -394,12 +394,16 @@ pub struct Book {
     /// The resource's value, if it has one.
     #[prost(message, optional, tag = "8")]
     pub value: ::core::option::Option<Value>,
-    /// The compatibility class of the credit that has one, from 0 to 255. Absent if unknown.
+    /// The compatibility classes, encoded like `Grant.colour`.
     #[prost(uint32, optional, tag = "9")]
     pub colour: ::core::option::Option<u32>,
     /// The requests that were waiting, oldest first. At most 64.
     #[prost(message, repeated, tag = "10")]
     pub waiting: ::prost::alloc::vec::Vec<Order>,
+    /// The digest of the capital that the root assumed. Sent for custom types. If the new root's
+    /// capital differs, it treats the ledger as lost.
+    #[prost(bytes = "bytes", optional, tag = "11")]
+    pub capital_digest: ::core::option::Option<::prost::bytes::Bytes>,
 }
 /// One loan in a ledger.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -599,11 +603,14 @@ pub struct Item {
     /// a distributed trace. Usually absent.
     #[prost(message, optional, tag = "16")]
     pub let_go: ::core::option::Option<Note>,
-    /// The resource's capital as the debtor defines it. Sent with a `Want` or `Claim` if it differs
-    /// from the capital of the resource named "any". Omitted if longer than 64 bytes. If the
-    /// creditor's capital differs, the creditor lends the debtor nothing of this resource.
+    /// The resource's capital as the debtor defines it. Sent with a `Want` or `Claim` if the type is a
+    /// custom one, or if the capital differs from that of the resource named "any". If the creditor's
+    /// capital differs, the creditor lends the debtor nothing of this resource.
     #[prost(bytes = "bytes", optional, tag = "17")]
     pub capital: ::core::option::Option<::prost::bytes::Bytes>,
+    /// Replaces a `capital` of more than 64 bytes with its digest: the little-endian xxh3_128 hash.
+    #[prost(bytes = "bytes", optional, tag = "18")]
+    pub capital_digest: ::core::option::Option<::prost::bytes::Bytes>,
     #[prost(oneof = "item::Message", tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 32")]
     pub message: ::core::option::Option<item::Message>,
 }
@@ -759,7 +766,9 @@ pub struct Grant {
     /// The resource's value. Present only if the grant opens the loan and a value exists.
     #[prost(message, optional, tag = "8")]
     pub value: ::core::option::Option<Value>,
-    /// The compatibility class of the granted credit, from 0 to 255. Absent if it has none.
+    /// The compatibility classes of the credit. Absent if it has none. A type with one class group
+    /// uses 0 to 255. Otherwise the high half is the mask of the groups that have a class, XOR 255,
+    /// and the low half has the class bit of each group.
     #[prost(uint32, optional, tag = "9")]
     pub colour: ::core::option::Option<u32>,
 }
@@ -778,7 +787,7 @@ pub struct Return {
     /// The resource's value. Present only if the creditor does not know it yet.
     #[prost(message, optional, tag = "4")]
     pub value: ::core::option::Option<Value>,
-    /// The compatibility class of the returned credit, from 0 to 255. Absent if it has none.
+    /// The compatibility classes, encoded like `Grant.colour`.
     #[prost(uint32, optional, tag = "5")]
     pub colour: ::core::option::Option<u32>,
 }
@@ -802,8 +811,7 @@ pub struct Claim {
     /// The value as the debtor knows it. Absent if there is no value or the debtor has no credit.
     #[prost(message, optional, tag = "5")]
     pub value: ::core::option::Option<Value>,
-    /// The compatibility class of the claimed credit, from 0 to 255. Absent if it has none or the
-    /// class is unknown.
+    /// The compatibility classes, encoded like `Grant.colour`.
     #[prost(uint32, optional, tag = "6")]
     pub colour: ::core::option::Option<u32>,
 }
@@ -980,7 +988,7 @@ pub struct Inspect {
     pub hold: ::core::option::Option<u64>,
     /// The query. An unknown query comes from a later version, and is answered with an `Inspected`
     /// that has no `answer`.
-    #[prost(oneof = "inspect::Query", tags = "2, 3, 4, 5, 6, 7")]
+    #[prost(oneof = "inspect::Query", tags = "2, 3, 4, 5, 6, 7, 10")]
     pub query: ::core::option::Option<inspect::Query>,
 }
 /// Nested message and enum types in `Inspect`.
@@ -1001,6 +1009,8 @@ pub mod inspect {
         Health(super::HealthQuery),
         #[prost(message, tag = "7")]
         Top(super::TopQuery),
+        #[prost(message, tag = "10")]
+        Types(super::TypesQuery),
     }
 }
 /// Lists the resources that have any state, sorted by type and name.
@@ -1048,6 +1058,34 @@ pub struct TopQuery {
     #[prost(uint32, tag = "2")]
     pub limit: u32,
 }
+/// Asks for the node's resource types. Every peer that may connect may ask.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TypesQuery {
+}
+/// Answers `TypesQuery`.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TypesAnswer {
+    /// The types in the order of their IDs, at most 256.
+    #[prost(message, repeated, tag = "1")]
+    pub types: ::prost::alloc::vec::Vec<ResourceType>,
+}
+/// A resource type that a node has registered.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ResourceType {
+    /// The ID of the type.
+    #[prost(uint32, tag = "1")]
+    pub type_id: u32,
+    /// The name of the type.
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// The digest of the capital of the resource named "any".
+    #[prost(bytes = "bytes", optional, tag = "3")]
+    pub capital_digest: ::core::option::Option<::prost::bytes::Bytes>,
+    /// The conflict table, if the type has one. Each mode consists of a little-endian 16-bit mask of
+    /// its conflicts, a byte that is 1 if it is read-only, the length of its name, and the name.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub table: ::prost::bytes::Bytes,
+}
 /// The answer to `Inspect`.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Inspected {
@@ -1055,7 +1093,7 @@ pub struct Inspected {
     #[prost(uint64, tag = "1")]
     pub id: u64,
     /// The answer. Absent if the query was not understood.
-    #[prost(oneof = "inspected::Answer", tags = "2, 3, 4, 5, 6, 7, 15")]
+    #[prost(oneof = "inspected::Answer", tags = "2, 3, 4, 5, 6, 7, 10, 15")]
     pub answer: ::core::option::Option<inspected::Answer>,
 }
 /// Nested message and enum types in `Inspected`.
@@ -1075,6 +1113,8 @@ pub mod inspected {
         Health(super::HealthAnswer),
         #[prost(message, tag = "7")]
         Top(super::TopAnswer),
+        #[prost(message, tag = "10")]
+        Types(super::TypesAnswer),
         #[prost(message, tag = "15")]
         NotAllowed(super::NotAllowedAnswer),
     }

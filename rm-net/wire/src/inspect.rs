@@ -8,6 +8,7 @@ use rm_core::inspect::{
     Answer, EDGES_MAX, ENTRIES_MAX, Entry, EntryKind, LIST_MAX, Query, ResourceView, StatusView,
     Summary,
 };
+use rm_core::modes::{ModeTable, TYPES_MAX, TypeDescription};
 use rm_core::runtime::HoldQuery;
 use rm_core::session::packet::Body;
 
@@ -59,6 +60,9 @@ pub(super) fn hold_query_out(id: u64, query: &HoldQuery) -> Result<pb::Inspect, 
 
 pub(super) fn inspect_in(question: pb::Inspect) -> Result<Body, WireError> {
     let id = question.id;
+    if let Some(pb::inspect::Query::Types(_)) = question.query {
+        return Ok(Body::ListTypes { id });
+    }
     Ok(match (query_in(question.query)?, question.hold) {
         (Query::Show { type_id, key }, Some(token)) => {
             let query = HoldQuery {
@@ -98,7 +102,7 @@ fn query_in(query: Option<pb::inspect::Query>) -> Result<Query, WireError> {
         Some(In::Members(_)) => Query::Members,
         Some(In::Health(_)) => Query::Health,
         Some(In::Top(query)) => top::query_in(&query)?,
-        None => Query::Unknown,
+        Some(In::Types(_)) | None => Query::Unknown,
     })
 }
 
@@ -127,9 +131,15 @@ pub(super) fn answer_out(id: u64, answer: &Answer) -> Result<pb::Inspected, Wire
     Ok(pb::Inspected { id, answer })
 }
 
-pub(super) fn answer_in(answer: Option<pb::inspected::Answer>) -> Result<Answer, WireError> {
+pub(super) fn inspected_in(inspected: pb::Inspected) -> Result<Body, WireError> {
     use pb::inspected::Answer as In;
-    Ok(match answer {
+    let id = inspected.id;
+    let answer = match inspected.answer {
+        Some(In::Types(list)) => {
+            let types = list.types.into_iter().map(type_in);
+            let types = types.collect::<Result<_, _>>()?;
+            return Ok(Body::Types { id, types });
+        }
         None => Answer::Unknown,
         Some(In::NotAllowed(it)) => Answer::NotAllowed {
             text: message_in::text("NotAllowedAnswer.text", it.text)?,
@@ -147,6 +157,40 @@ pub(super) fn answer_in(answer: Option<pb::inspected::Answer>) -> Result<Answer,
         Some(In::Members(view)) => Answer::Members(Box::new(members::members_in(view)?)),
         Some(In::Health(view)) => Answer::Health(Box::new(members::health_in(view)?)),
         Some(In::Top(view)) => Answer::Top(Box::new(top::top_in(view)?)),
+    };
+    Ok(Body::Inspected { id, answer })
+}
+
+pub(super) const fn types_query_out(id: u64) -> pb::Inspect {
+    pb::Inspect {
+        id,
+        hold: None,
+        query: Some(pb::inspect::Query::Types(pb::TypesQuery {})),
+    }
+}
+
+pub(super) fn types_out(id: u64, types: &[TypeDescription]) -> Result<pb::Inspected, WireError> {
+    limits::count("TypesAnswer.types", types.len(), TYPES_MAX)?;
+    let types = types.iter().map(|it| pb::ResourceType {
+        type_id: it.id.0,
+        name: message_out::text(&it.name),
+        capital_digest: Some(message_out::digest(it.capital_digest)),
+        table: it.table.encode().into(),
+    });
+    let types = types.collect();
+    let answer = Some(pb::inspected::Answer::Types(pb::TypesAnswer { types }));
+    Ok(pb::Inspected { id, answer })
+}
+
+fn type_in(it: pb::ResourceType) -> Result<TypeDescription, WireError> {
+    let digest = message_in::digest("ResourceType.capital_digest", it.capital_digest)?;
+    Ok(TypeDescription {
+        id: TypeId(it.type_id),
+        name: message_in::text("ResourceType.name", it.name)?,
+        capital_digest: message_in::required("ResourceType.capital_digest", digest)?,
+        table: ModeTable::decode(&it.table).map_err(|_| WireError::Malformed {
+            detail: "ResourceType.table is not a conflict table".into(),
+        })?,
     })
 }
 

@@ -6,7 +6,7 @@ use core::time::Duration;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rm_core::credit::{CompatibilityClass, Opaque};
+use rm_core::credit::{Classes, Opaque};
 use rm_core::id::{
     Boot, Class, Incarnation, LoanId, NodeId, Note, Order, ResourceKey, Stamp, TypeId, Version,
 };
@@ -14,7 +14,7 @@ use rm_core::message::{
     BLOCKER_VALUE_MAX, Blocker, BlockerKind, Blockers, Claim, Claimed, Fragment, Grant, Message,
     REASON_BYTES_MAX, Refusal, Step, Steps, Unclaimed, Want,
 };
-use rm_core::session::packet::Item;
+use rm_core::session::packet::{Item, StatedCapital};
 use rm_core::trace::TraceContext;
 use rm_core::value::{Value, ValueState};
 use smallvec::SmallVec;
@@ -31,22 +31,30 @@ pub(super) fn item(item: pb::Item) -> Result<Item, WireError> {
         // packet.
         let_go: note(item.let_go).unwrap_or_default(),
         key: key("Item.key", &item.key)?,
-        capital: item.capital.as_ref().map(own_capital).transpose()?,
+        capital: stated_capital(item.capital, item.capital_digest)?.map(Box::new),
         message: message(required("Item.message", item.message)?)?,
     })
 }
 
-fn own_capital(bytes: &Bytes) -> Result<Box<Opaque>, WireError> {
+fn stated_capital(
+    amount: Option<Bytes>,
+    hash: Option<Bytes>,
+) -> Result<Option<StatedCapital>, WireError> {
+    let Some(bytes) = amount else {
+        return Ok(digest("Item.capital_digest", hash)?.map(StatedCapital::Digest));
+    };
     limits::length("Item.capital", bytes.len(), 0, CAPITAL_BYTES_MAX)?;
-    credit("Item.capital", bytes).map(Box::new)
+    Ok(Some(StatedCapital::Amount(credit("Item.capital", &bytes)?)))
 }
 
-/// Decodes a compatibility class. An out-of-range value becomes `None`, and a receiver that
-/// requires a class then rejects the message.
-fn class(number: Option<u32>) -> Option<CompatibilityClass> {
-    number
-        .and_then(|number| u8::try_from(number).ok())
-        .map(CompatibilityClass)
+pub(super) fn digest(field: &'static str, bytes: Option<Bytes>) -> Result<Option<u128>, WireError> {
+    let decode = |bytes: Bytes| {
+        let mut digest = [0; 16];
+        limits::length(field, bytes.len(), digest.len(), digest.len())?;
+        digest.copy_from_slice(&bytes);
+        Ok(u128::from_le_bytes(digest))
+    };
+    bytes.map(decode).transpose()
 }
 
 #[expect(clippy::too_many_lines, reason = "one arm for each message")]
@@ -73,7 +81,7 @@ fn message(message: pb::item::Message) -> Result<Message<Opaque>, WireError> {
             fence: grant.fence,
             limit: grant.limit,
             value: value(grant.value)?,
-            colour: class(grant.colour),
+            classes: Classes::from_number(grant.colour),
         }),
         In::Fragment(fragment) => Message::Fragment(Fragment {
             is_downward: fragment.downward,
@@ -87,7 +95,7 @@ fn message(message: pb::item::Message) -> Result<Message<Opaque>, WireError> {
             delta: credit("Return.delta", &it.delta)?,
             fence: it.fence,
             value: value(it.value)?,
-            colour: class(it.colour),
+            classes: Classes::from_number(it.colour),
         },
         In::Recall(recall) => Message::Recall {
             loan: loan("Recall.loan", recall.loan)?,
@@ -119,7 +127,7 @@ fn message(message: pb::item::Message) -> Result<Message<Opaque>, WireError> {
             amount: credit("Claim.amount", &claim.amount)?,
             fence: claim.fence,
             value: value(claim.value)?,
-            colour: class(claim.colour),
+            classes: Classes::from_number(claim.colour),
         }),
         In::Claimed(claimed) => Message::Claimed(Claimed {
             epoch: claimed.epoch,

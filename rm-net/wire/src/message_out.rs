@@ -7,7 +7,7 @@ use bytes::Bytes;
 use rm_core::credit::Opaque;
 use rm_core::id::{Class, LoanId, Note, Order};
 use rm_core::message::{Blocker, BlockerKind, Message, REASON_BYTES_MAX, Refusal, Step, Unclaimed};
-use rm_core::session::packet::Item;
+use rm_core::session::packet::{Item, StatedCapital};
 use rm_core::value::Value;
 
 use super::limits::{
@@ -17,18 +17,28 @@ use super::limits::{
 use super::{WireError, generated as pb};
 
 pub(super) fn item(item: &Item) -> Result<pb::Item, WireError> {
+    let (capital, capital_digest) = match item.capital.as_deref() {
+        Some(StatedCapital::Amount(amount)) => (Some(own_capital(amount)?), None),
+        Some(StatedCapital::Digest(hash)) => (None, Some(digest(*hash))),
+        None => (None, None),
+    };
     Ok(pb::Item {
         type_id: item.type_id.0,
         key: bytes(item.key.as_bytes()),
         message: Some(message(&item.message)?),
         let_go: note(item.let_go.as_ref())?,
-        capital: item.capital.as_deref().map(own_capital).transpose()?,
+        capital,
+        capital_digest,
     })
 }
 
 fn own_capital(capital: &Opaque) -> Result<Bytes, WireError> {
     limits::length("Item.capital", capital.0.len(), 0, CAPITAL_BYTES_MAX)?;
     Ok(bytes(&capital.0))
+}
+
+pub(super) fn digest(digest: u128) -> Bytes {
+    bytes(&digest.to_le_bytes())
 }
 
 #[expect(clippy::too_many_lines, reason = "one arm for each message")]
@@ -49,7 +59,7 @@ fn message(message: &Message<Opaque>) -> Result<pb::item::Message, WireError> {
             amount: credit("Claim.amount", &claim.amount)?,
             fence: claim.fence,
             value: value(claim.value.as_deref())?,
-            colour: claim.colour.map(|class| class.0.into()),
+            colour: claim.classes.to_number(),
         }),
         Message::Claimed(claimed) => Out::Claimed(pb::Claimed {
             epoch: claimed.epoch,
@@ -87,7 +97,7 @@ fn message(message: &Message<Opaque>) -> Result<pb::item::Message, WireError> {
             fence: grant.fence,
             limit: grant.limit,
             value: value(grant.value.as_deref())?,
-            colour: grant.colour.map(|class| class.0.into()),
+            colour: grant.classes.to_number(),
         }),
         Message::Limit { loan: of, limit } => Out::Limit(pb::Limit {
             loan: loan(*of),
@@ -105,13 +115,13 @@ fn message(message: &Message<Opaque>) -> Result<pb::item::Message, WireError> {
             delta,
             fence,
             value: known,
-            colour: class,
+            classes,
         } => Out::Return(pb::Return {
             loan: loan(*of),
             delta: credit("Return.delta", delta)?,
             fence: *fence,
             value: value(known.as_deref())?,
-            colour: class.map(|class| class.0.into()),
+            colour: classes.to_number(),
         }),
         Message::Revoke { loan: of, reason } => Out::Revoke(pb::Revoke {
             loan: loan(*of),

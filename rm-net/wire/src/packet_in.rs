@@ -97,10 +97,7 @@ fn body(body: pb::packet::Body) -> Result<Body, WireError> {
             is_active: ack.is_active,
             borrowers: ack.borrowers,
         },
-        In::Inspected(it) => Body::Inspected {
-            id: it.id,
-            answer: inspect::answer_in(it.answer)?,
-        },
+        In::Inspected(it) => inspect::inspected_in(it)?,
     })
 }
 

@@ -45,6 +45,8 @@ fn body(body: &Body) -> Result<pb::packet::Body, WireError> {
         Body::CheckHold { id, query } => Out::Inspect(inspect::hold_query_out(*id, query)?),
         Body::Inspect { id, query } => Out::Inspect(inspect::query_out(*id, query)?),
         Body::Inspected { id, answer } => Out::Inspected(inspect::answer_out(*id, answer)?),
+        Body::ListTypes { id } => Out::Inspect(inspect::types_query_out(*id)),
+        Body::Types { id, types } => Out::Inspected(inspect::types_out(*id, types)?),
         Body::Look(it) => Out::Look(probe::probe_out(it)?),
         Body::Semaphore(key, notice) => Out::SemaphoreNotice(pb::SemaphoreNotice {
             key: key.as_bytes().to_vec().into(),

@@ -66,7 +66,14 @@ const INSPECTED: &[Field] = &[
     Field::new("Inspected.status", 4, 1, STATUS),
     Field::new("Inspected.members", 5, 1, STANDING),
     Field::new("Inspected.top", 7, 1, TOP),
+    Field::new("Inspected.types", 10, 1, TYPES),
 ];
+const TYPES: &[Field] = &[Field::new(
+    "TypesAnswer.types",
+    1,
+    rm_core::modes::TYPES_MAX,
+    &[],
+)];
 const LIST: &[Field] = &[Field::new(
     "ListAnswer.resources",
     1,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use proptest::collection::vec;
 use proptest::prelude::*;
+use rm_core::credit::Classes;
 use rm_core::credit::{CompatibilityClass, Opaque};
 use rm_core::deadlock::{Link, Probe};
 use rm_core::id::{
@@ -108,7 +109,7 @@ fn returning(bytes: &[u8]) -> Message<Opaque> {
         loan: LoanId::default(),
         delta: Opaque::default(),
         fence: 0,
-        colour: None,
+        classes: Classes::NONE,
         value: Some(Arc::new(Value {
             version: 300,
             state: ValueState::Doubtful,
@@ -166,7 +167,7 @@ fn a_credit_over_the_limit_is_refused() {
         delta: Opaque(vec![1; bytes].into()),
         fence: 0,
         value: None,
-        colour: None,
+        classes: Classes::NONE,
     };
     let most = data(vec![item(b"k", message(CREDIT_BYTES_MAX))]);
     assert_eq!(decode(encoded(&most)), Ok(most));

@@ -9,6 +9,7 @@ use core::time::Duration;
 use std::sync::Arc;
 use std::task::Wake;
 
+use rm_core::credit::Classes;
 use rm_core::credit::Opaque;
 use rm_core::error::LostReason;
 use rm_core::fake::FakeHost;
@@ -138,7 +139,7 @@ impl World {
                 fence: 1_000 * u64::from(self.sessions),
                 limit: 1_000 * u64::from(self.sessions) + 100,
                 value: None,
-                colour: None,
+                classes: Classes::NONE,
             }),
         };
         self.domain

@@ -130,6 +130,5 @@ impl<T: ResourceType, R: ResourceRef<T>, M: fmt::Debug> fmt::Debug for Convert<'
 
 /// Returns `true` if a holder of `level` has all the rights of a holder of `other`.
 pub(super) fn includes<T: ResourceType>(level: &T::Level, other: &T::Level) -> bool {
-    let classes = T::class_of(level).zip(T::class_of(other));
-    level.reaches(other) && classes.is_none_or(|(one, other)| one == other)
+    level.reaches(other) && !T::classes_of(level).conflicts(T::classes_of(other))
 }

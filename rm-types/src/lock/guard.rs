@@ -129,7 +129,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Guard<T, R> {
                 why: "the new mode is not weaker than the current one; use `convert` instead",
             });
         }
-        if T::class_of(&to).is_some() && T::class_of(&from).is_none() {
+        if !T::classes_of(&from).includes(T::classes_of(&to)) {
             // Entering a compatibility class takes a conversion, which no other holder can block.
             let mut cx = Context::from_waker(Waker::noop());
             return match Pin::new(&mut self.try_convert(to)).poll(&mut cx) {

@@ -6,7 +6,7 @@
 mod convert;
 mod guard;
 
-use rm_core::id::ResourceKey;
+use rm_core::id::{ResourceKey, TypeId};
 use rm_core::modes::ModeOf;
 use rm_core::resource::ResourceType;
 use rm_core::runtime::{AcquireError, Domain, Handle, Held, Resource, ResourceRef, WaitMode};
@@ -139,6 +139,13 @@ impl<T: ResourceType> Lock<T> {
 /// the resource's capital, or rejects the request.
 #[doc(hidden)]
 impl<T: ResourceType> Lock<T> {
+    /// Like [`new`](Self::new), for a type whose ID is known only at run time.
+    pub fn of_type(domain: &Domain, id: TypeId, key: &ResourceKey) -> Self {
+        Self {
+            resource: domain.resource_of(id, key).map_err(Box::new),
+        }
+    }
+
     #[inline(always)]
     #[track_caller]
     pub fn request<'a, O: Outcome<T, &'a Resource<T>>, M: ModeOf<T>>(

@@ -8,5 +8,6 @@ mod many_ranges;
 mod numbers;
 mod paths;
 mod pool_example;
+mod random_tables;
 mod semaphore;
 mod tables;

@@ -22,7 +22,7 @@ fn lock_conflicts_only_with_its_ancestors_and_descendants() {
     };
     for (first, second) in [(false, false), (false, true), (true, false), (true, true)] {
         let _guard = request("a/b", first).expect("free");
-        for related in ["a", "a/b", "/a//b/", "a/b/c/d"] {
+        for related in ["/", "a", "a/b", "/a//b/", "a/b/c/d"] {
             assert_eq!(
                 request(related, second).is_err(),
                 first || second,
@@ -37,7 +37,7 @@ fn lock_conflicts_only_with_its_ancestors_and_descendants() {
 
 #[test]
 fn invalid_paths_are_rejected() {
-    for path in ["", "/", "a/../b", "./a", &"a/".repeat(200)] {
+    for path in ["", "a/../b", "./a", &"a/".repeat(200)] {
         let outcome = block_on(PathLock::new(&domain(), path).read());
         assert!(
             matches!(
@@ -89,4 +89,16 @@ fn request_fails_if_an_ancestor_is_lost_while_it_waits() {
         block_on(request).err(),
         Some(AcquireError::SessionLost(LostReason::LeaseExpired))
     );
+}
+
+#[test]
+fn lock_on_the_root_covers_every_path() {
+    let domain = domain();
+    let [root, path] = ["/", "a/b"].map(|path| PathLock::new(&domain, path));
+    let reader = block_on(root.read()).expect("free");
+    assert!(block_on(root.try_read()).is_ok() && block_on(path.try_read()).is_ok());
+    assert!(block_on(root.try_write()).is_err() && block_on(path.try_write()).is_err());
+    drop(reader);
+    let _writer = block_on(root.write()).expect("free");
+    assert!(block_on(path.try_read()).is_err());
 }

@@ -19,6 +19,7 @@ mod rw_variants;
 mod semaphore;
 mod shutdown;
 mod six_mode;
+mod tables;
 mod values;
 mod verified;
 

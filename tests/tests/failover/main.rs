@@ -62,7 +62,7 @@
 
 use rm_core::testing::failover::{Counts, Extra, Failure, Kind};
 use rm_core::testing::simulate::seeds;
-use rm_tests::failover::{run, run_with, run_with_clean_stops};
+use rm_tests::failover::{run, run_with, run_with_clean_stops, run_with_table};
 
 /// Runs `count` schedules of a kind, and prints and returns their statistics.
 fn run_all(kind: Kind, count: u64, test: &str) -> Counts {
@@ -233,6 +233,14 @@ fn counters_are_current_or_doubtful_after_any_failure() {
         "current_or_doubtful",
     );
     assert!(sum.sure > 100 && sum.doubtful > 0);
+}
+
+#[test]
+fn classes_of_a_conflict_table_survive_every_failure() {
+    for kind in [Kind::Everything, Kind::Standalone] {
+        let sum = sum_of(run_with_table, kind, 8, "conflict_table");
+        assert!(sum.claimed > 10);
+    }
 }
 
 #[test]

@@ -135,14 +135,18 @@ impl Subject for Ours {
 }
 
 rm_core::lock_type! {
-    /// Multiple-granularity locks.
+    /// The modes of SQL Server, which need several class groups.
     struct Intention { id: 6_000, name: "intention" }
     enum Mode {
-        IS: read, conflicts [X];
-        IX: write, conflicts [S, SIX, X];
-        S: read, conflicts [IX, SIX, X];
-        SIX: write, conflicts [IX, S, SIX, X];
-        X: write, conflicts [IS, IX, S, SIX, X];
+        IS: read, conflicts [X, SchM, BU];
+        S: read, conflicts [IX, SIX, X, SchM, BU];
+        U: read, conflicts [U, IX, SIX, X, SchM, BU];
+        IX: write, conflicts [S, U, SIX, X, SchM, BU];
+        SIX: write, conflicts [S, U, IX, SIX, X, SchM, BU];
+        X: write, conflicts [IS, S, U, IX, SIX, X, SchM, BU];
+        SchS: read, conflicts [SchM];
+        SchM: write, conflicts [IS, S, U, IX, SIX, X, SchS, SchM, BU];
+        BU: write, conflicts [IS, S, U, IX, SIX, X, SchM];
     }
 }
 

@@ -176,10 +176,11 @@ impl Lender {
             let usable = newest
                 .filter(|copy| copy.version >= known && copy.given.iter().all(|&id| view.has(id)));
             if let Some(copy) = usable {
-                let peers = pending.peers_of(now, &copy, &mut self.pseudo_debtors);
                 if !domain.knows_type(key.0) {
-                    self.dropped_types.insert(key.0);
+                    self.unserved.insert(key, copy);
+                    continue;
                 }
+                let peers = pending.peers_of(now, &copy, &mut self.pseudo_debtors);
                 let ledger = ((key.0, &key.1), copy.ledger);
                 pending.is_readable &= domain.open(ledger.0, ledger.1, &peers, pending.unknown);
             }
@@ -219,6 +220,7 @@ impl Lender {
     pub(super) fn end(&mut self) {
         self.is_over = true;
         self.copies.clear();
+        self.unserved.clear();
         self.pending = None;
         if let Some(domain) = self.domain.upgrade() {
             domain.shut_down();

@@ -66,6 +66,19 @@ impl Lender {
             copies.clear();
             copies.push(copy);
         }
+        for (key, copy) in core::mem::take(&mut self.unserved) {
+            if is_mine(key.0, &key.1) {
+                self.unserved.insert(key, copy);
+            } else {
+                let copy = Copy {
+                    version,
+                    given: Vec::new(),
+                    is_own: true,
+                    ..copy
+                };
+                self.copies.insert(key, vec![copy]);
+            }
+        }
     }
 
     /// Updates each ledger copy with the member to which `view` assigns its resource.
@@ -92,7 +105,9 @@ impl Lender {
         let first = Report {
             epoch: view.epoch(),
             reg: self.me.reg,
-            past: self.history.reported(now, &self.doubted_types(domain)),
+            past: self
+                .history
+                .reported(now, &domain.doubted_types().collect()),
             keeps_borrowers: true,
             non_borrower: self.non_borrower,
             ..Report::default()

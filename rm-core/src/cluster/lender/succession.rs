@@ -107,7 +107,7 @@ impl Lender {
         if !omitted.is_empty() {
             missing = MissingValues::MayBeLent;
         } else if let MissingValues::Doubted(types) = &mut missing {
-            types.append(&mut self.doubted_types(&domain));
+            types.extend(domain.doubted_types());
         }
         let copies = core::mem::take(&mut self.copies).into_iter();
         let ledgers = copies.filter_map(|((type_id, key), copies)| {

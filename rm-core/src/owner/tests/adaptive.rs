@@ -2,6 +2,7 @@
 
 use super::units::*;
 use crate::access::Access;
+use crate::credit::Classes;
 use crate::error::LostReason;
 use crate::id::{LoanId, PeerId, Version};
 use crate::message::{Grant, Message, Step, Steps, Want};
@@ -60,7 +61,7 @@ impl Leaf {
             fence: 0,
             limit: 1_000,
             value: None,
-            colour: None,
+            classes: Classes::NONE,
         };
         self.receive(Message::Grant(grant));
         assert_eq!(grants(&self.fx), [number]);
@@ -99,7 +100,7 @@ impl Leaf {
             delta: Units(units),
             fence: self.owner.fence().now(),
             value: None,
-            colour: None,
+            classes: Classes::NONE,
         }]
     }
 
@@ -150,7 +151,7 @@ fn give_back(top: &mut UnitsOwner, from: PeerId, counter: u32, units: u64) -> Fx
         delta: Units(units),
         fence: 0,
         value: None,
-        colour: None,
+        classes: Classes::NONE,
     };
     top.on_message(NOW, from, message, &mut fx)
         .expect("valid debtor message");
@@ -341,7 +342,7 @@ fn relay_forwards_credit_returned_by_its_last_debtor() {
         fence: 0,
         limit: 1_000,
         value: None,
-        colour: None,
+        classes: Classes::NONE,
     }));
     let [Message::Grant(Grant { loan, .. })] = relay.sent()[..] else {
         panic!("expected a grant from the relay");
@@ -352,7 +353,7 @@ fn relay_forwards_credit_returned_by_its_last_debtor() {
         delta: Units(1),
         fence: 0,
         value: None,
-        colour: None,
+        classes: Classes::NONE,
     };
     let owner = &mut relay.owner;
     owner

@@ -2,6 +2,7 @@
 
 use super::units::*;
 use crate::access::Access;
+use crate::credit::Classes;
 use crate::credit::Credit as _;
 use crate::effect::Effect;
 use crate::error::{LostReason, PeerMisbehaved};
@@ -133,7 +134,7 @@ fn grant_for_orphaned_loan_is_returned_to_sender() {
                 delta: Units(2),
                 fence: owner.fence().now(),
                 value: None,
-                colour: None,
+                classes: Classes::NONE,
             },
         };
         assert_eq!(fx.as_slice(), [back]);
@@ -159,7 +160,7 @@ fn claim_is_sent_first_and_then_wants_in_order() {
         amount: Units(5),
         fence,
         value: None,
-        colour: None,
+        classes: Classes::NONE,
     };
     assert_eq!(messages[0], Message::Claim(claim));
     assert_eq!(wants(&fx), [8, 9]);

@@ -2,6 +2,7 @@
 //! together, while cars in the other direction wait.
 
 use super::units::{ALL, CREDITOR, NOW, Units, converting, order, settings, token};
+use crate::credit::Classes;
 use crate::credit::{CompatibilityClass, Credit as _, Level, Malformed};
 use crate::effect::{Effect, Effects};
 use crate::error::PeerMisbehaved;
@@ -153,7 +154,7 @@ fn grant(number: u64, units: u64, class: Option<CompatibilityClass>) -> Message<
         fence: 2,
         limit: 1 << 40,
         value: None,
-        colour: class,
+        classes: Classes::of(class),
     })
 }
 
@@ -163,7 +164,7 @@ fn back(loan: LoanId, units: u64, class: Option<CompatibilityClass>) -> Message<
         delta: Units(units),
         fence: 0,
         value: None,
-        colour: class,
+        classes: Classes::of(class),
     }
 }
 
@@ -194,17 +195,8 @@ fn moved(fx: &Fx) -> Vec<(PeerId, u64, Option<CompatibilityClass>)> {
         Effect::Send {
             to,
             message:
-                Message::Grant(Grant {
-                    delta,
-                    colour: class,
-                    ..
-                })
-                | Message::Return {
-                    delta,
-                    colour: class,
-                    ..
-                },
-        } => Some((*to, delta.0, *class)),
+                Message::Grant(Grant { delta, classes, .. }) | Message::Return { delta, classes, .. },
+        } => Some((*to, delta.0, classes.only())),
         _ => None,
     };
     fx.as_slice().iter().filter_map(moved).collect()
@@ -585,7 +577,7 @@ fn type_without_classes_ignores_class_in_grant() {
     let Message::Grant(mut message) = grant(loan, 1, 1) else {
         unreachable!("expected a grant");
     };
-    message.colour = Some(WEST);
+    message.classes = WEST.into();
     let taken = owner.on_message(NOW, CREDITOR, Message::Grant(message), &mut fx);
     assert_eq!((taken, owner.compatibility_class()), (Ok(()), None));
 }

@@ -1,6 +1,7 @@
 //! Tests of a root owner that has only local requests.
 
 use super::units::*;
+use crate::credit::Classes;
 use crate::credit::Credit;
 use crate::effect::Effect;
 use crate::error::Denied;
@@ -257,7 +258,7 @@ fn merge_fails_if_no_fencing_token_is_available() {
             // Readers do not consume fencing tokens.
             limit: 2,
             value: None,
-            colour: None,
+            classes: Classes::NONE,
         };
         owner
             .on_message(

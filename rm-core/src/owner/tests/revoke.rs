@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::units::*;
+use crate::credit::Classes;
 use crate::credit::Credit as _;
 use crate::effect::Effect;
 use crate::error::LostReason;
@@ -156,7 +157,7 @@ fn relay_forwards_revocation_and_returns_all_credit() {
         delta: Units(3),
         fence: 0,
         value: None,
-        colour: None,
+        classes: Classes::NONE,
     };
     let mut fx = Fx::new();
     relay
@@ -185,7 +186,7 @@ fn hard_revocation_frees_credit_advances_tokens_and_ignores_late_return() {
         delta: Units(5),
         fence: 0,
         value: None,
-        colour: None,
+        classes: Classes::NONE,
     };
     top.on_message(NOW, DEBTOR, late, &mut Fx::new())
         .expect("a late message is not a violation");

@@ -1,6 +1,7 @@
 //! Tests of an owner's graceful shutdown.
 
 use super::units::*;
+use crate::credit::Classes;
 use crate::effect::Effect;
 use crate::error::{Denied, LostReason};
 use crate::id::{LoanId, PeerId, Version};
@@ -24,7 +25,7 @@ fn grant(units: u64) -> Message<Units> {
         fence: 2,
         limit: 100,
         value: None,
-        colour: None,
+        classes: Classes::NONE,
     })
 }
 
@@ -62,7 +63,7 @@ fn returned(units: u64) -> Message<Units> {
         delta: Units(units),
         fence: 2,
         value: None,
-        colour: None,
+        classes: Classes::NONE,
     }
 }
 
@@ -92,7 +93,7 @@ fn returned_by_debtor(units: u64) -> Message<Units> {
         delta: Units(units),
         fence: 2,
         value: None,
-        colour: None,
+        classes: Classes::NONE,
     }
 }
 

@@ -3,6 +3,7 @@
 
 use super::units::*;
 use crate::access::Access;
+use crate::credit::Classes;
 use crate::credit::Credit as _;
 use crate::effect::Effect;
 use crate::fence::epoch_start;
@@ -91,7 +92,7 @@ pub(super) fn claim_of(epoch: u32, old: LoanId, units: u64) -> Claim<Units> {
         amount: Units(units),
         fence: 20,
         value: None,
-        colour: None,
+        classes: Classes::NONE,
     }
 }
 
@@ -302,7 +303,7 @@ fn nothing_is_lent_under_an_id_that_the_debtor_rejects() {
         delta: Units(2),
         fence: 0,
         value: None,
-        colour: None,
+        classes: Classes::NONE,
     };
     assert_eq!(granted(&hear(&mut owner, OTHER, want(3, 2))), []);
     assert_eq!(granted(&hear(&mut owner, OTHER, back())), []);
@@ -329,7 +330,7 @@ fn late_return_with_claimed_loan_id_is_ignored() {
         delta: Units(2),
         fence: 0,
         value: None,
-        colour: None,
+        classes: Classes::NONE,
     };
     hear(&mut owner, DEBTOR, late);
     assert_eq!(owner.loan(DEBTOR), Some(&Units(3)));
@@ -416,7 +417,7 @@ fn suspended_root_records_inputs_but_sends_nothing() {
         delta: Units(1),
         fence: 0,
         value: None,
-        colour: None,
+        classes: Classes::NONE,
     };
     assert!(hear(&mut owner, OTHER, back).is_empty());
     assert_eq!(owner.loan(OTHER), Some(&Units(1)));
@@ -478,11 +479,12 @@ fn exported_ledger_lists_every_loan_and_restores_the_state() {
         limit: 100,
     };
     let expected = Ledger {
+        capital_digest: None,
         loans: vec![of_other, of_absent],
         fence: owner.fence().now(),
         last_loan: owner.last_loan(),
         value: Some(value(4, b"v")),
-        colour: None,
+        classes: Classes::NONE,
         waiting: vec![order(2)],
     };
     assert_eq!(ledger, expected);

@@ -4,6 +4,7 @@ use core::time::Duration;
 use std::sync::Arc;
 
 use super::units::*;
+use crate::credit::Classes;
 use crate::effect::Effect;
 use crate::error::{Denied, LostReason, PeerMisbehaved};
 use crate::id::{LoanId, PeerId};
@@ -232,7 +233,7 @@ fn grant_for_ended_loan_is_returned() {
         fence: 0,
         limit: 0,
         value: None,
-        colour: None,
+        classes: Classes::NONE,
     };
     leaf.on_message(NOW, CREDITOR, Message::Grant(late), &mut fx)
         .expect("no violation");
@@ -254,7 +255,7 @@ fn return_with_wrong_loan_id_is_ignored() {
         delta: Units(1),
         fence: 0,
         value: None,
-        colour: None,
+        classes: Classes::NONE,
     };
     top.on_message(NOW, DEBTOR, message, &mut Fx::new())
         .expect("no violation");
@@ -274,7 +275,7 @@ fn a_return_of_more_than_was_lent_is_a_violation_and_changes_nothing() {
         delta: Units(2),
         fence: 0,
         value: None,
-        colour: None,
+        classes: Classes::NONE,
     };
     let violation = top.on_message(NOW, DEBTOR, message, &mut Fx::new());
     assert_eq!(violation, Err(PeerMisbehaved::ReturnAboveLoan));
@@ -394,7 +395,7 @@ fn pending_limit_request_is_dropped_when_loan_ends() {
         delta: Units(4),
         fence: 2,
         value: None,
-        colour: None,
+        classes: Classes::NONE,
     };
     hear(DEBTOR, back);
     let limit = Message::Limit {

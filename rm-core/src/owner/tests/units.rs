@@ -3,6 +3,7 @@
 use core::cell::Cell;
 use std::sync::Arc;
 
+use crate::credit::Classes;
 use crate::credit::{self, Credit, Malformed};
 use crate::effect::{Effect, Effects};
 use crate::error::LostReason;
@@ -231,6 +232,6 @@ pub(super) fn grant(loan: LoanId, number: u64, units: u64) -> Message<Units> {
         fence: 2,
         limit: 1 << 40,
         value: None,
-        colour: None,
+        classes: Classes::NONE,
     })
 }

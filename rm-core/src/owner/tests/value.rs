@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::units::*;
+use crate::credit::Classes;
 use crate::error::{LostReason, PeerMisbehaved};
 use crate::id::{GroupId, LoanId, PeerId};
 use crate::message::{Grant, Message, Steps};
@@ -55,7 +56,7 @@ fn returned(delta: u64, fence: u64, value: Value) -> Message<Units> {
         delta: Units(delta),
         fence,
         value: Some(Arc::new(value)),
-        colour: None,
+        classes: Classes::NONE,
     }
 }
 
@@ -344,7 +345,7 @@ fn an_older_version_does_not_replace_a_newer_one() {
         delta: Units(1),
         fence: 0,
         value: Some(Arc::new(value(1, b"old"))),
-        colour: None,
+        classes: Classes::NONE,
     };
     top.on_message(NOW, DEBTOR, message, &mut Fx::new())
         .expect("no violation");
@@ -396,7 +397,7 @@ fn value_from_creditor_may_have_the_global_maximum_size() {
             fence: 2,
             limit: 2,
             value: Some(Arc::new(value(1, &vec![0; len]))),
-            colour: None,
+            classes: Classes::NONE,
         };
         let before = leaf.clone();
         let done = leaf.on_message(NOW, CREDITOR, Message::Grant(grant), &mut Fx::new());

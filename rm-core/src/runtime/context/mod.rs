@@ -211,7 +211,7 @@ impl DomainContext {
                 delta: grant.delta,
                 fence: 0,
                 value: None,
-                colour: grant.colour,
+                classes: grant.classes,
             },
             _ => return false,
         };
@@ -290,9 +290,14 @@ impl DomainContext {
 
     /// Updates the counters with the policy decisions, lost holds and credit transfers of one
     /// resource.
-    pub(super) fn count<T: ResourceType>(&self, key: &ResourceKey, fx: &mut Effects<T>) {
+    pub(super) fn count<T: ResourceType>(
+        &self,
+        key: &ResourceKey,
+        capital: &T::Credit,
+        fx: &mut Effects<T>,
+    ) {
         let moved = self.tally.count(fx);
-        self.hot_keys.count::<T>(key, moved);
+        self.hot_keys.count(T::identity(capital), key, moved);
     }
 
     /// Returns the resources with the most credit transfers.

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use super::Domain;
 use super::batches::{BatchJob, BatchProgress};
 use crate::access::{Access, Allowance, Forbidden};
-use crate::credit::CompatibilityClass;
+use crate::credit::Classes;
 use crate::error::PeerMisbehaved;
 use crate::id::{PeerId, ResourceKey, TypeId};
 use crate::message::Message;
@@ -51,16 +51,16 @@ impl<T: ResourceType> AnyPermit for Table<T> {
     fn note_beyond_rules(&self, found: &mut BTreeSet<PeerId>) {
         self.each(|place| match place {
             ShardEntry::Live(resource, _) => {
-                let allowance = |peer| self.context.host.allowance(peer, T::ID, resource.key());
+                let allowance = |peer| {
+                    self.context
+                        .host
+                        .allowance(peer, self.kind_id(), resource.key())
+                };
                 resource.with_owner(|owner| found.extend(owner.beyond(&allowance)));
             }
             ShardEntry::Compact(compact, _) => {
                 compact.ledger.owner.any_loan(&mut |peer, loan| {
-                    if !self.may_have(
-                        &compact.key,
-                        peer,
-                        (loan, compact.ledger.owner.compatibility_class()),
-                    ) {
+                    if !self.may_have(&compact.key, peer, (loan, compact.ledger.owner.classes())) {
                         found.insert(peer);
                     }
                     false
@@ -84,7 +84,7 @@ impl<T: ResourceType> Table<T> {
             return Ok(Ok(Access::Exclusive));
         }
         let host = &self.context.host;
-        let allowance = host.allowance(from, T::ID, &item.key);
+        let allowance = host.allowance(from, self.kind_id(), &item.key);
         let may_have = match &allowance {
             Allowance::Everything => return Ok(Ok(Access::Exclusive)),
             Allowance::Shares(_) => Access::Share,
@@ -95,7 +95,7 @@ impl<T: ResourceType> Table<T> {
             Message::Want(want) => want.level.read_level::<T::Credit, T::Level>(),
             Message::Claim(claim) => {
                 let credit = claim.amount.read::<T::Credit>();
-                credit.map(|credit| level_in::<T>(&credit, claim.colour, &capital))
+                credit.map(|credit| level_in::<T>(&credit, claim.classes, &capital))
             }
             _ => return Ok(Ok(may_have)),
         };
@@ -131,20 +131,18 @@ impl<T: ResourceType> Table<T> {
     }
 
     fn lends_too_much(&self, key: &ResourceKey, owner: &CompactOwner<T::Credit>) -> bool {
-        owner.any_loan(&mut |peer, loan| {
-            !self.may_have(key, peer, (loan, owner.compatibility_class()))
-        })
+        owner.any_loan(&mut |peer, loan| !self.may_have(key, peer, (loan, owner.classes())))
     }
 
     fn may_have(
         &self,
         key: &ResourceKey,
         peer: PeerId,
-        (loan, class): (&T::Credit, Option<CompatibilityClass>),
+        (loan, classes): (&T::Credit, Classes),
     ) -> bool {
         let capital = self.capital(key);
-        let access = T::access(&level_in::<T>(loan, class, &capital), &capital);
-        let allowance = self.context.host.allowance(peer, T::ID, key);
+        let access = T::access(&level_in::<T>(loan, classes, &capital), &capital);
+        let allowance = self.context.host.allowance(peer, self.kind_id(), key);
         allowance.check(access).is_ok()
     }
 }

@@ -1,27 +1,32 @@
 //! Checks that a debtor and its creditor agree on the resource types and their capitals. A
 //! resource's *capital* is the total amount of its credit.
 //!
-//! A resource must have the same capital (total credit) on every node. A node that assumes a
-//! smaller capital would mistake a part of it for exclusive access. A node that assumes a larger
-//! capital would wait for credit that does not exist. A debtor therefore announces its capitals in
-//! its hello message. If this node has a different capital for a type, or does not know the type,
-//! it lends the debtor no credit of that type. Requests for that type fail immediately with a
-//! description of the mismatch. Other types are unaffected.
+//! A resource must have the same capital on every node. A node that assumes a smaller capital would
+//! mistake a part of it for exclusive access. A node that assumes a larger capital would wait for
+//! credit that does not exist. If this node has a different capital for a resource, or does not know
+//! its type, it lends the debtor none of that resource. The request fails immediately with a
+//! description of the mismatch.
 //!
-//! A debtor's hello message gives one capital (total credit) per type, because most types use the
-//! same capital for all resources. If a resource has a different capital, the debtor includes it in
-//! its requests for that resource. A mismatch then affects only that resource.
+//! A debtor's hello message announces the default capital of each type. A request or claim states
+//! the resource's capital if it differs from that default. It always does so for a custom type,
+//! because a hello has room only for some capitals, and a resumed session may predate the type.
 
 use super::Domain;
 use crate::id::PeerId;
 use crate::message::Message;
+use crate::modes::{TYPES_MAX, TypeDescription};
 use crate::runtime::routing::mismatch::any_resource;
 use crate::runtime::table::erased::AnyTable;
-use crate::session::packet::{CAPITAL_BYTES_MAX, CAPITALS_MAX, Capital, Item};
+use crate::session::packet::{CAPITAL_BYTES_MAX, CAPITALS_MAX, Capital, Item, StatedCapital};
+
+/// Maximum size of the capitals in a hello message, which must fit in a connection's first frame.
+const ANNOUNCED_BYTES_MAX: usize = 2_800;
+
+/// Upper bound on the encoded size of a [`Capital`], excluding its amount.
+const CAPITAL_OVERHEAD: usize = 10;
 
 impl Domain {
-    /// Returns the total credit per resource for each of this node's resource types, to be
-    /// announced to a creditor.
+    /// Returns the default capitals to announce to a creditor.
     #[must_use]
     pub fn capitals(&self) -> Vec<Capital> {
         let key = any_resource();
@@ -29,10 +34,30 @@ impl Domain {
             let amount = self.table(type_id)?.capital_of(&key);
             (amount.0.len() <= CAPITAL_BYTES_MAX).then_some(Capital { type_id, amount })
         };
-        self.type_ids()
-            .filter_map(capital)
-            .take(CAPITALS_MAX)
-            .collect()
+        let mut bytes = 0;
+        let fits = |capital: &Capital| {
+            bytes += CAPITAL_OVERHEAD + capital.amount.0.len();
+            bytes <= ANNOUNCED_BYTES_MAX
+        };
+        let capitals = self.type_ids().filter_map(capital);
+        capitals.take_while(fits).take(CAPITALS_MAX).collect()
+    }
+
+    /// Describes this node's resource types.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn describe_types(&self) -> Vec<TypeDescription> {
+        let describe = |id| {
+            let table = self.table(id)?;
+            Some(TypeDescription {
+                id,
+                name: table.type_name().into(),
+                capital_digest: table.capital_of(&any_resource()).digest(),
+                table: table.modes(),
+            })
+        };
+        let types = self.type_ids().filter_map(describe);
+        types.take(TYPES_MAX).collect()
     }
 
     /// Checks that a debtor defines the same total credit for each resource type as this node does,
@@ -46,9 +71,8 @@ impl Domain {
             let table = self.table(capital.type_id);
             table.is_some_and(|table| table.capital_of(&key) != capital.amount)
         };
-        let strange = capitals.iter().filter(differs);
-        let types = strange.map(|capital| capital.type_id);
-        self.context().announced_capitals.add(debtor, types);
+        let others = capitals.iter().filter(differs).cloned().collect();
+        self.context().announced_capitals.add(debtor, others);
     }
 
     /// Returns `true` if `item` is a request or claim from a debtor that disagrees with this node
@@ -62,13 +86,20 @@ impl Domain {
         if !matches!(item.message, Message::Want(_) | Message::Claim(_)) {
             return false;
         }
-        let told = &self.context().announced_capitals;
-        let differs = match &item.capital {
-            Some(said) => **said != table.capital_of(&item.key),
-            // The message does not state the resource's total credit. If the debtor announced a
-            // default amount for each type, it must be assuming that default.
-            None => table.has_own_capital(&item.key) && told.has(from),
-        };
-        differs || told.has_other(from, item.type_id)
+        let (announced, here) = (&self.context().announced_capitals, || {
+            table.capital_of(&item.key)
+        });
+        if let Some(stated) = &item.capital {
+            return **stated != StatedCapital::of(here());
+        }
+        // The debtor assumes its default. Older versions do not state a long capital.
+        match announced.other(from, item.type_id) {
+            Some(default) => default != here(),
+            None => {
+                table.has_own_capital(&item.key)
+                    && here().0.len() <= CAPITAL_BYTES_MAX
+                    && announced.has(from)
+            }
+        }
     }
 }

@@ -16,7 +16,7 @@ use crate::credit::{Credit, Opaque};
 use crate::id::{PeerId, ResourceKey, TypeId};
 use crate::ledger::{Ledger, LedgerLoan, LoanHolder, Opening};
 use crate::message::CREDIT_BYTES_MAX;
-use crate::resource::ResourceType;
+use crate::resource::{FIRST_CUSTOM_ID, ResourceType};
 use crate::runtime::resource::Resource;
 use crate::runtime::table::Table;
 use crate::runtime::table::erased::{
@@ -138,7 +138,7 @@ impl<T: ResourceType> LenderTable for Table<T> {
         for shard in &self.shards {
             let gone: Vec<_> = {
                 let mut shard = shard.lock();
-                let others = shard.keys().filter(|key| !is_mine(T::ID, key));
+                let others = shard.keys().filter(|key| !is_mine(self.kind_id(), key));
                 let others: Vec<_> = others.cloned().collect();
                 let (seen, is_doubtful) = (shard.seen, shard.numbers.is_doubtful);
                 let gone = others.iter().filter_map(|key| {
@@ -158,7 +158,7 @@ impl<T: ResourceType> LenderTable for Table<T> {
             for resource in gone {
                 if let Some((ledger, is_collapsed)) = resource.close_loan(holder) {
                     ledgers.push(RemovedLedger {
-                        type_id: T::ID,
+                        type_id: self.kind_id(),
                         key: resource.key().clone(),
                         ledger,
                         is_collapsed,
@@ -176,14 +176,19 @@ impl<T: ResourceType> LenderTable for Table<T> {
         unknown: PeerId,
     ) -> bool {
         let capital = self.capital(key);
+        // Loans that were made under another capital say nothing about the free credit.
+        let differs = |digest| digest != Opaque::of(&capital).digest();
+        let is_foreign = !ledger.loans.is_empty() && ledger.capital_digest.is_some_and(differs);
         let mut peers = peers.iter().copied();
         let opening = ledger
             .try_map(|credit| credit.read::<T::Credit>())
             .map(|ledger| Opening::from_ledger(ledger, |_| peers.next().unwrap_or(unknown)));
-        let opening = opening.ok().filter(|opening| opening.is_sound(&capital));
+        let opening = opening
+            .ok()
+            .filter(|it| !is_foreign && it.is_sound(&capital));
         let is_readable = opening.is_some();
         let opening = opening.unwrap_or_else(|| {
-            tracing::warn!(target: "rm_core::runtime::lending", kind = T::NAME, resource = %key, "cannot read a ledger received in a handover");
+            tracing::warn!(target: "rm_core::runtime::lending", kind = self.kind_name(), resource = %key, "cannot read a ledger received in a handover");
             Opening::unknown(unknown, capital)
         });
         let debtors: Vec<_> = opening.loans.iter().map(|loan| loan.peer).collect();
@@ -197,7 +202,7 @@ impl<T: ResourceType> LenderTable for Table<T> {
         let live = self.shards[shard].lock().live();
         for resource in live.iter().filter(|resource| resource.is_recovering()) {
             let key = resource.key();
-            if let RootStatus::Active(absent) = term.root_status(now, T::ID, key) {
+            if let RootStatus::Active(absent) = term.root_status(now, self.kind_id(), key) {
                 if let MissingLedger::Unknown(peer, _) = absent {
                     self.shard(key).lock().note_known(key, &[peer]);
                 }
@@ -257,8 +262,11 @@ impl<T: ResourceType> Resource<T> {
             if !owner.is_recovering() {
                 let found = owner.ledger(|peer| (holder.borrow_mut())(peer));
                 let (found, is_collapsed) = collapse(found, owner.capital());
-                let opaque = found.try_map(|credit| Ok::<_, Infallible>(Opaque::of(&credit)));
-                ledger = opaque.ok().map(|ledger| (ledger, is_collapsed));
+                let encode = |it| Ok::<_, Infallible>(T::encode_credit(&it, owner.capital()));
+                let Ok(mut found) = found.try_map(encode);
+                found.capital_digest = (self.kind_id() >= FIRST_CUSTOM_ID)
+                    .then(|| Opaque::of(owner.capital()).digest());
+                ledger = Some((found, is_collapsed));
             }
             owner.shut_down(fx);
         });

@@ -199,7 +199,7 @@ impl<T: ResourceType> AnyInspect for Table<T> {
                 walk = self.scan(prefix, last.as_ref().or(after), limit);
                 continue;
             };
-            if is_visible(T::ID, &key) {
+            if is_visible(self.kind_id(), &key) {
                 found.extend(self.summary(&key));
             }
             last = Some(key);
@@ -243,15 +243,15 @@ impl<T: ResourceType> AnyInspect for Table<T> {
         // Skip compacted (idle) resources, which have no waiters.
         self.each_awake(|resource| {
             let key = resource.key();
-            if !key.as_bytes().starts_with(prefix) || !is_visible(T::ID, key) {
+            if !key.as_bytes().starts_with(prefix) || !is_visible(self.kind_id(), key) {
                 return;
             }
             resource.with_owner(|owner| {
                 for waiting in owner.waiting() {
                     let entry = waiting_entry(resource, &waiting, longest.now, names);
                     longest.add(LongWait {
-                        type_id: T::ID,
-                        type_name: T::NAME.into(),
+                        type_id: self.kind_id(),
+                        type_name: self.kind_name().into(),
                         key: resource.key().clone(),
                         node: entry.node,
                         via: entry.via,
@@ -300,15 +300,15 @@ impl<T: ResourceType> Table<T> {
             let place = shard.find(key)?;
             match place.live() {
                 Some(live) => live,
-                None => return summary(place),
+                None => return summary(self, place),
             }
         };
-        summary(&ShardEntry::of_live(live))
+        summary(self, &ShardEntry::of_live(live))
     }
 }
 
 /// Returns a summary of a resource, or `None` if it is idle.
-fn summary<T: ResourceType>(place: &ShardEntry<T>) -> Option<Summary> {
+fn summary<T: ResourceType>(table: &Table<T>, place: &ShardEntry<T>) -> Option<Summary> {
     // Only an uncompacted resource can be idle here. A resource without any state is evicted
     // instead of being compacted.
     if let ShardEntry::Live(resource, _) = place
@@ -319,8 +319,8 @@ fn summary<T: ResourceType>(place: &ShardEntry<T>) -> Option<Summary> {
     }
     let totals = place.totals();
     Some(Summary {
-        type_id: T::ID,
-        type_name: T::NAME.into(),
+        type_id: table.kind_id(),
+        type_name: table.kind_name().into(),
         key: place.key().clone(),
         holds: totals.holds as u32,
         debtors: totals.loans as u32,
@@ -339,9 +339,9 @@ fn view<T: ResourceType>(
     let here = (context.name.clone(), context.owner_settings.party.node);
     let mode = |held| describe_mode::<T>(&owner.level_held(held), owner.capital()).into_owned();
     // The amounts of a conflict table are derived, so only its mode names are meaningful to users.
-    let amount = |loan| match T::MODE_LEVELS {
-        [] => format!("{loan:?}"),
-        _ => mode(loan),
+    let amount = |loan| match T::layout(owner.capital()) {
+        None => format!("{loan:?}"),
+        Some(_) => mode(loan),
     };
     let graph = owner.wait_graph();
     let mut entries = Vec::new();
@@ -379,8 +379,8 @@ fn view<T: ResourceType>(
     }
     let omitted = (all - entries.len()) as u32;
     ResourceView {
-        type_id: T::ID,
-        type_name: T::NAME.into(),
+        type_id: resource.kind_id(),
+        type_name: resource.kind_name().into(),
         key: resource.key().clone(),
         entries,
         omitted,

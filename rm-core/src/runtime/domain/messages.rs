@@ -46,7 +46,8 @@ impl Domain {
         }
         match self.types().tables.get(&item.type_id) {
             Some(table) if self.has_capital_mismatch(from, &item, &**table) => {
-                let why = mismatch::other_capital(&table.describe_capital(&item.key));
+                let why =
+                    mismatch::other_capital(&table.describe_capital(&item.key), &table.modes());
                 self.context().turn_away(from, item, why);
                 Ok(())
             }

@@ -243,14 +243,15 @@ impl Domain {
     #[must_use]
     pub fn with_type<T: ResourceType>(mut self, resource_type: T) -> Self {
         let table = Arc::new(Table::new(resource_type, Arc::clone(self.context())));
+        let id = table.kind_id();
         let types = match &mut self.0 {
             Reference::User(user) => Arc::get_mut(user).map(|user| &mut user.types),
             Reference::Task(types) => Some(types),
         };
         let types = types.and_then(Arc::get_mut);
         let types = types.expect("resource types must be registered before the domain is shared");
-        let former = types.tables.insert(T::ID, table);
-        assert!(former.is_none(), "type {} is registered twice", T::ID.0);
+        let former = types.tables.insert(id, table);
+        assert!(former.is_none(), "type {} is registered twice", id.0);
         self
     }
 
@@ -285,13 +286,23 @@ impl Domain {
     /// [`AcquireError::Refused`] if the resource limit has been reached, and
     /// [`AcquireError::Inherited`] in a forked child.
     pub fn resource<T: ResourceType>(&self, key: &ResourceKey) -> Result<Handle<T>, AcquireError> {
+        self.resource_of(T::ID, key)
+    }
+
+    /// Like [`resource`](Self::resource), for a type whose ID is known only at run time.
+    #[doc(hidden)]
+    pub fn resource_of<T: ResourceType>(
+        &self,
+        id: TypeId,
+        key: &ResourceKey,
+    ) -> Result<Handle<T>, AcquireError> {
         if self.is_inherited() {
             return Err(AcquireError::Inherited);
         }
         let table = self
             .types()
             .tables
-            .get(&T::ID)
+            .get(&id)
             .and_then(|table| table.as_any().downcast_ref());
         let table: &Table<T> = table.ok_or(AcquireError::NotRegistered { type_name: T::NAME })?;
         let resource = table.resource(key).ok_or(AcquireError::Refused)?;

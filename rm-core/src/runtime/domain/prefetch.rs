@@ -7,8 +7,8 @@ use super::Domain;
 use crate::credit::Opaque;
 use crate::id::{Class, ResourceKey, Stamp, TypeId, Version};
 use crate::message::{Message, Want};
-use crate::resource::ResourceType;
-use crate::session::packet::Item;
+use crate::resource::{FIRST_CUSTOM_ID, ResourceType};
+use crate::session::packet::{Item, StatedCapital};
 
 /// Credit to request while connecting.
 #[derive(Clone, Debug)]
@@ -57,7 +57,8 @@ impl Prefetch {
             deadline: None,
             note: Some(domain.context().plain_note("")),
         };
-        let capital = table.has_own_capital(&key).then(|| table.capital_of(&key));
+        let is_stated = table.has_own_capital(&key) || type_id >= FIRST_CUSTOM_ID;
+        let capital = is_stated.then(|| StatedCapital::of(table.capital_of(&key)));
         let request = item(Message::Want(want), capital.map(Box::new));
         Some((request, item(Message::Unwant { order }, None)))
     }

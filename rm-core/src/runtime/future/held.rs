@@ -248,7 +248,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
             return None;
         }
         let reasons = &resource.context().reasons;
-        reasons.of(T::ID, resource.key())
+        reasons.of(resource.kind_id(), resource.key())
     }
 }
 
@@ -265,7 +265,11 @@ impl<T: ResourceType, R: ResourceRef<T>> crate::runtime::request::hold_check::Fe
     for Held<T, R>
 {
     fn fencing(&self) -> (crate::id::TypeId, &crate::id::ResourceKey, u64) {
-        (T::ID, self.resource().key(), self.fence())
+        (
+            self.resource().kind_id(),
+            self.resource().key(),
+            self.fence(),
+        )
     }
 }
 

@@ -39,7 +39,7 @@ impl RequestTelemetry {
         let mode = T::mode_name(&ask.level, resource.capital());
         let (key, label) = (resource.key(), ask.label());
         let span = tracing::info_span!(
-            target: TARGET, "lock.acquire", kind = T::NAME, resource = %key, mode, label, cached = Empty,
+            target: TARGET, "lock.acquire", kind = resource.kind_name(), resource = %key, mode, label, cached = Empty,
             queue_pos = Empty, waited_us = Empty, fence = Empty, outcome = Empty, error = Empty, trace_id = Empty,
             blocked_by.node = Empty, blocked_by.label = Empty, blocked_by.trace_id = Empty,
             blocked_by.span_id = Empty,
@@ -78,7 +78,7 @@ impl RequestTelemetry {
         let mode = T::mode_name(to, resource.capital());
         let key = resource.key();
         let span = tracing::info_span!(
-            target: TARGET, "lock.convert", kind = T::NAME, resource = %key, mode, waited_us = Empty,
+            target: TARGET, "lock.convert", kind = resource.kind_name(), resource = %key, mode, waited_us = Empty,
             fence = Empty, outcome = Empty, error = Empty, blocked_by.node = Empty, blocked_by.label = Empty,
             blocked_by.trace_id = Empty, blocked_by.span_id = Empty,
         );
@@ -186,7 +186,7 @@ impl RequestTelemetry {
         self.span.record("outcome", outcome.name());
         if let Some(observer) = &resource.context().observer {
             let subject = Subject {
-                type_name: T::NAME,
+                type_name: resource.kind_name(),
                 mode: self.mode,
                 key: resource.key(),
             };

@@ -231,11 +231,7 @@ impl<T: ResourceType> Resource<T> {
         compact.generation = compact.generation.wrapping_add(1);
         if self.context.observer.is_some() {
             let owner = &compact.ledger.owner;
-            let level = level_in::<T>(
-                owner.held(&hold)?,
-                owner.compatibility_class(),
-                &self.capital,
-            );
+            let level = level_in::<T>(owner.held(&hold)?, owner.classes(), &self.capital);
             *ending_hold = Some((T::mode_name(&level, &self.capital), hold.since));
         }
         None

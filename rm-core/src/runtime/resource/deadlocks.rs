@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use super::{Resource, ResourceState};
-use crate::credit::Opaque;
 use crate::deadlock::follow::{Older, ProbeBlockers, Wait};
 use crate::deadlock::schedule::ProbeBackoff;
 use crate::deadlock::{Cycle, Probe};
@@ -98,9 +97,9 @@ impl<T: ResourceType> Resource<T> {
         let waiting = inner.owner.asked_by(token)?;
         Some(Wait {
             request: waiting.order,
-            type_id: T::ID,
+            type_id: self.kind_id(),
             key: self.key.clone(),
-            level: Opaque::of_level::<T::Credit, _>(waiting.level),
+            level: T::encode_level(waiting.level, &self.capital),
             note: waiting.note.cloned(),
         })
     }
@@ -139,7 +138,7 @@ impl<T: ResourceType> ResourceState<T> {
         let Some(transaction) = self.slots.transaction(token) else {
             return false;
         };
-        let name = (T::ID, &resource.key);
+        let name = (resource.kind_id(), &resource.key);
         let is_conversion = self.owner.hold(token).is_some();
         let backoff = if is_conversion || transaction.has_several_members() {
             ProbeBackoff::EARLY

@@ -25,7 +25,7 @@ impl<T: ResourceType> Resource<T> {
     pub(in crate::runtime) fn give_up_loan(&self, reason: &Arc<str>) {
         self.input(|inner, now| {
             if inner.owner.holds().next().is_some() {
-                self.context.reasons.note(T::ID, &self.key, reason);
+                self.context.reasons.note(self.kind_id(), &self.key, reason);
             }
             inner.owner.give_up_loan(now, reason, &mut inner.fx);
         });
@@ -34,14 +34,14 @@ impl<T: ResourceType> Resource<T> {
     /// Returns `true` if every debtor that must return credit can be notified now.
     pub(in crate::runtime) fn can_enforce(&self) -> bool {
         let host = &self.context.host;
-        let allowance = |peer| host.allowance(peer, T::ID, &self.key);
+        let allowance = |peer| host.allowance(peer, self.kind_id(), &self.key);
         self.with_owner(|owner| owner.beyond(&allowance).all(|peer| host.has_room(peer)))
     }
 
     /// Applies the changed access rules to this resource.
     pub(in crate::runtime) fn enforce(&self) {
         let host = &self.context.host;
-        let allowance = |peer| host.allowance(peer, T::ID, &self.key);
+        let allowance = |peer| host.allowance(peer, self.kind_id(), &self.key);
         self.input(|inner, now| inner.owner.enforce(now, &allowance, &mut inner.fx));
     }
 }

@@ -55,6 +55,7 @@ use super::stats::totals::Totals;
 use super::unwind::shielded;
 use crate::effect::Effects;
 use crate::error::LostReason;
+use crate::id::TypeId;
 use crate::id::{Note, Order, ResourceKey, Token};
 use crate::monitor::{self, Operation};
 use crate::owner::Owner;
@@ -186,6 +187,18 @@ impl<T: ResourceType> Resource<T> {
         &self.capital
     }
 
+    /// Returns the ID of the resource type.
+    #[inline]
+    pub(super) fn kind_id(&self) -> TypeId {
+        T::identity(&self.capital).0
+    }
+
+    /// Returns the name of the resource type.
+    #[inline]
+    pub(super) fn kind_name(&self) -> &'static str {
+        T::identity(&self.capital).1
+    }
+
     /// Returns `true` if the resource belongs to a process that this one was forked from.
     #[inline]
     pub(super) fn is_inherited(&self) -> bool {
@@ -235,7 +248,7 @@ impl<T: ResourceType> Resource<T> {
         }
         if let (Some(observer), Some((mode, since))) = (&self.context.observer, ending_hold) {
             let subject = Subject {
-                type_name: T::NAME,
+                type_name: self.kind_name(),
                 mode,
                 key: &self.key,
             };
@@ -472,7 +485,7 @@ impl<T: ResourceType> Drop for Resource<T> {
 impl<T: ResourceType> fmt::Debug for Resource<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Resource")
-            .field("type", &T::NAME)
+            .field("type", &self.kind_name())
             .field("key", &self.key)
             .finish()
     }

@@ -40,7 +40,7 @@ impl<T: ResourceType> Resource<T> {
             if trace::may_listen(Level::DEBUG) {
                 let peer = self.context.host.peer_name(from);
                 let asks = (steps.len(), first.note.as_deref());
-                trace::on_recall(T::NAME, &self.key, &peer, asks);
+                trace::on_recall(self.kind_name(), &self.key, &peer, asks);
             }
         }
         let origin = Origin {

@@ -66,7 +66,7 @@ impl<T: ResourceType> Resource<T> {
         let is_first = (inner.asked_acquires, inner.cached_acquires) == (0, 0);
         let mut returns = false;
         if (is_first || self.returns_on_release()) && inner.owner.may_learn_from_first_use() {
-            match self.context.reuse.on_request(T::ID, &self.key) {
+            match self.context.reuse.on_request(self.kind_id(), &self.key) {
                 FirstUse::Cache if is_first => inner.owner.begin_first_use(),
                 FirstUse::Return => returns = is_first,
                 FirstUse::Cache | FirstUse::Repeated => {}
@@ -84,7 +84,7 @@ impl<T: ResourceType> Resource<T> {
     /// Records that the resource's credit is being recalled or evicted.
     pub(super) fn note_unused(&self, inner: &mut ResourceState<T>) {
         if inner.owner.end_first_use() {
-            self.context.reuse.on_unused(T::ID);
+            self.context.reuse.on_unused(self.kind_id());
         }
     }
 

@@ -14,13 +14,23 @@ impl<T: ResourceType> Resource<T> {
         self.input(|inner, now| saved = inner.owner.save(now, &mut inner.fx));
         let mut items = Vec::new();
         for (peer, message) in saved? {
-            Self::in_fragments(self.item_of(message, None), |item| items.push((peer, item)));
+            let item = Item {
+                capital: self.stated_capital(),
+                ..self.item_of(message, None)
+            };
+            Self::in_fragments(item, |item| items.push((peer, item)));
         }
         Some(items)
     }
 
     /// Loads a saved state into this new resource. Returns `false` if the state is invalid.
     pub(in crate::runtime) fn load(&self, saved: &[(PeerId, Item)]) -> bool {
+        let capital = self.stated_capital();
+        let differs =
+            |(_, item): &(PeerId, Item)| item.capital.is_some() && item.capital != capital;
+        if saved.iter().any(differs) {
+            return false;
+        }
         let mut fragments = Reassembly::default();
         let reassemble = |(peer, item): (PeerId, Item)| match T::Credit::INTERVALS {
             Some(it) => Some((

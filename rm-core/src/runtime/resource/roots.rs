@@ -26,7 +26,10 @@ impl<T: ResourceType> Resource<T> {
     pub(in crate::runtime) fn on_new(&self) {
         let (link, seen) = {
             let routes = self.context.routes();
-            (routes.find(T::ID, &self.key).cloned(), routes.epoch())
+            (
+                routes.find(self.kind_id(), &self.key).cloned(),
+                routes.epoch(),
+            )
         };
         self.input(|inner, now| {
             inner.seen = seen;
@@ -86,7 +89,7 @@ impl<T: ResourceType> Resource<T> {
     /// Applies a newly adopted view to this resource.
     pub(super) fn adopt(&self, adoption: &Adoption) {
         let view = &adoption.view;
-        let root = view.root_id(T::ID, &self.key);
+        let root = view.root_id(self.kind_id(), &self.key);
         self.input(|inner, now| {
             if inner.owner.is_root() || inner.seen >= view.epoch() {
                 return;
@@ -109,7 +112,7 @@ impl<T: ResourceType> Resource<T> {
                 let root = root.unwrap_or_default();
                 routes.orphan(&former, root, &self.context.ended)
             });
-            if let Some(link) = routes.find(T::ID, &self.key) {
+            if let Some(link) = routes.find(self.kind_id(), &self.key) {
                 link.connects.add(self.own.clone(), inner.is_used());
             }
         });
@@ -167,7 +170,7 @@ impl<T: ResourceType> ResourceState<T> {
             return;
         }
         let routes = resource.context.routes();
-        let link = routes.find(T::ID, &resource.key);
+        let link = routes.find(resource.kind_id(), &resource.key);
         let link = link.filter(|link| over.is_none_or(|peer| peer == link.peer));
         // If the resource has not seen the current view yet, do not connect it now. It is connected
         // when the view is applied to it.
@@ -253,7 +256,10 @@ impl<T: ResourceType> ResourceState<T> {
             return self.check_withheld(now);
         }
         let may_lend = !context.is_suspended(now)
-            && (!T::PROTECTS_VALUE || context.host.record_name(T::ID, key))
+            && (!T::PROTECTS_VALUE
+                || context
+                    .host
+                    .record_name(T::identity(self.owner.capital()).0, key))
             && (T::LENDING == Lending::Loaned || context.host.owns_epoch());
         if may_lend && self.owner.is_suspended() {
             self.owner.resume(now, &mut self.fx);

@@ -18,8 +18,8 @@ impl<T: ResourceType> Resource<T> {
         let context = &self.context;
         let now = context.host.now();
         let entry = |what| ShutdownBlocker {
-            type_id: T::ID,
-            type_name: T::NAME,
+            type_id: self.kind_id(),
+            type_name: self.kind_name(),
             key: self.key.clone(),
             what,
             node: context.name.clone(),

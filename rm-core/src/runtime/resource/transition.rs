@@ -18,14 +18,14 @@ use crate::effect::Effect;
 use crate::error::LostReason;
 use crate::id::{Note, PeerId};
 use crate::message::Message;
-use crate::resource::ResourceType;
+use crate::resource::{FIRST_CUSTOM_ID, ResourceType};
 use crate::runtime::context::DomainContext;
 use crate::runtime::context::shutdown_report::Draining;
 use crate::runtime::resource::slots::SlotState;
 use crate::runtime::routing::fragments;
 use crate::runtime::trace::{self, DeferredEvent};
 use crate::runtime::unwind::shielded;
-use crate::session::packet::{CAPITAL_BYTES_MAX, Item};
+use crate::session::packet::{Item, StatedCapital};
 use crate::sync::Ordering;
 use crate::time::Time;
 
@@ -169,7 +169,7 @@ impl<T: ResourceType> Resource<T> {
         // Run the deferred work before tracing, because callers may be waiting for it.
         after.run(&self.context);
         for one in happened {
-            shielded(|| one.emit(T::NAME, &self.key, &*self.context.host));
+            shielded(|| one.emit(self.kind_name(), &self.key, &*self.context.host));
         }
     }
 
@@ -188,7 +188,7 @@ impl<T: ResourceType> Resource<T> {
         inner.settle_link(*now);
         self.context.report_borrowers(&mut inner.fx);
         self.report_outages(&inner.owner, &mut inner.fx);
-        self.context.count(&self.key, &mut inner.fx);
+        self.context.count(&self.key, &self.capital, &mut inner.fx);
         if inner.fx.is_empty() && inner.owner.next_deadline().is_none() {
             return;
         }
@@ -264,12 +264,13 @@ impl<T: ResourceType> Resource<T> {
         released_by: Option<&Arc<Note>>,
     ) -> Item {
         let Ok(message) = message.try_map(
-            |credit| Ok::<_, Infallible>(Opaque::of(&credit)),
-            |level| Ok(Opaque::of_level::<T::Credit, _>(&level)),
+            |credit| Ok::<_, Infallible>(T::encode_credit(&credit, &self.capital)),
+            |level| Ok(T::encode_level(&level, &self.capital)),
         );
+        let asks = matches!(message, Message::Want(_) | Message::Claim(_));
         Item {
-            type_id: T::ID,
-            capital: self.capital_to_announce(&message),
+            type_id: self.kind_id(),
+            capital: asks.then(|| self.stated_capital()).flatten(),
             let_go: released_by.filter(|_| moves_credit(&message)).cloned(),
             key: self.key.clone(),
             message,
@@ -292,13 +293,10 @@ impl<T: ResourceType> Resource<T> {
         self.context.host.accepts_fragments(creditor)
     }
 
-    /// Returns the resource's total credit, to be included in a request or claim sent to the
-    /// creditor. Returns `None` if it is the type's default, which the creditor already knows.
-    fn capital_to_announce(&self, message: &Message<Opaque>) -> Option<Box<Opaque>> {
-        let asks = matches!(message, Message::Want(_) | Message::Claim(_));
-        let capital = (self.has_own_capital && asks).then(|| Opaque::of(&self.capital));
-        let capital = capital.filter(|capital| capital.0.len() <= CAPITAL_BYTES_MAX);
-        capital.map(Box::new)
+    /// Returns the resource's total credit, or `None` if the creditor already knows it.
+    pub(super) fn stated_capital(&self) -> Option<Box<StatedCapital>> {
+        let is_stated = self.has_own_capital || self.kind_id() >= FIRST_CUSTOM_ID;
+        is_stated.then(|| Box::new(StatedCapital::of(Opaque::of(&self.capital))))
     }
 }
 

@@ -185,7 +185,7 @@ mod tests {
                 delta: Opaque([1, 2, 3].repeat(bytes / 3).into()),
                 fence: 0,
                 value: None,
-                colour: None,
+                classes: crate::credit::Classes::NONE,
             },
             let_go: None,
             capital: None,

@@ -2,19 +2,24 @@
 //! such mismatches.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use smallvec::smallvec;
 
-use crate::id::{Incarnation, Note, PeerId, ResourceKey, TypeId};
-use crate::message::{Blocker, BlockerKind, Blockers};
+use crate::credit::Opaque;
+use crate::id::{Incarnation, NOTE_BYTES_MAX, Note, PeerId, ResourceKey, TypeId};
+use crate::message::{BLOCKER_VALUE_MAX, Blocker, BlockerKind, Blockers};
+use crate::modes::ModeTable;
 use crate::resource::ResourceType;
+use crate::session::packet::Capital;
 use crate::sync::{AtomicU64, Mutex, Ordering};
+use crate::value::Value;
 
 /// The debtors that have announced the total credit of their resource types. Each debtor is mapped
-/// to the types for which its amount differs from this node's.
+/// to its capitals that differ from this node's.
 #[derive(Debug, Default)]
 pub(in crate::runtime) struct AnnouncedCapitals {
-    others: Mutex<BTreeMap<PeerId, Vec<TypeId>>>,
+    others: Mutex<BTreeMap<PeerId, Vec<Capital>>>,
     /// The total number of mismatched types. When it is zero, message handling skips the lookup.
     count: AtomicU64,
 }
@@ -25,21 +30,19 @@ impl AnnouncedCapitals {
         self.others.lock().contains_key(&debtor)
     }
 
-    /// Returns `true` if the debtor defines a different total credit for the type than this node
-    /// does.
-    pub(in crate::runtime) fn has_other(&self, debtor: PeerId, type_id: TypeId) -> bool {
+    /// Returns the debtor's default capital for the type, if it differs from this node's.
+    pub(in crate::runtime) fn other(&self, debtor: PeerId, type_id: TypeId) -> Option<Opaque> {
         // Relaxed: any mismatch for a debtor is recorded before its first message is read.
-        self.count.load(Ordering::Relaxed) > 0
-            && self
-                .others
-                .lock()
-                .get(&debtor)
-                .is_some_and(|types| types.contains(&type_id))
+        if self.count.load(Ordering::Relaxed) == 0 {
+            return None;
+        }
+        let others = self.others.lock();
+        let found = others.get(&debtor)?.iter().find(|it| it.type_id == type_id);
+        found.map(|capital| capital.amount.clone())
     }
 
-    /// Records the types for which a debtor announced a total credit that differs from this node's.
-    pub(in crate::runtime) fn add(&self, debtor: PeerId, types: impl Iterator<Item = TypeId>) {
-        let types: Vec<_> = types.collect();
+    /// Records the capitals that a debtor announced and that differ from this node's.
+    pub(in crate::runtime) fn add(&self, debtor: PeerId, types: Vec<Capital>) {
         let mut others = self.others.lock();
         self.count.fetch_add(types.len() as u64, Ordering::Relaxed);
         self.forget(others.insert(debtor, types));
@@ -51,7 +54,7 @@ impl AnnouncedCapitals {
         self.forget(gone);
     }
 
-    fn forget(&self, types: Option<Vec<TypeId>>) {
+    fn forget(&self, types: Option<Vec<Capital>>) {
         let count = types.map_or(0, |types| types.len() as u64);
         self.count.fetch_sub(count, Ordering::Relaxed);
     }
@@ -73,9 +76,18 @@ pub(in crate::runtime) fn unknown_type() -> Blockers {
 }
 
 /// Returns the reason to report when denying a debtor that defines a different total credit for the
-/// resource. `here` describes this node's amount.
-pub(in crate::runtime) fn other_capital(here: &str) -> Blockers {
-    blocker(CAPITAL, here)
+/// resource. `here` describes this node's amount, and `table` is its conflict table, if any.
+pub(in crate::runtime) fn other_capital(here: &str, table: &ModeTable) -> Blockers {
+    let mut blockers = blocker(CAPITAL, here);
+    let bytes = table.encode();
+    if (1..=BLOCKER_VALUE_MAX).contains(&bytes.len()) {
+        let bytes = bytes.into();
+        blockers[0].value = Some(Arc::new(Value {
+            bytes,
+            ..Value::unknown()
+        }));
+    }
+    blockers
 }
 
 /// Returns a blocker that carries the tag `what` and a text, instead of describing a request.
@@ -94,20 +106,43 @@ pub(in crate::runtime) fn describe<T: ResourceType>(
     blockers: &Blockers,
     (key, capital): (&ResourceKey, &T::Credit),
 ) -> String {
+    let (TypeId(number), name) = T::identity(capital);
+    let is_it = |one: &&Blocker| one.note.as_ref().is_some_and(|note| note.mode == CAPITAL);
     let mut rules = blockers.iter().filter(|one| one.kind == BlockerKind::Rule);
-    let rule = rules.find_map(|one| one.note.as_deref());
-    let (name, number) = (T::NAME, T::ID.0);
-    match rule.filter(|rule| rule.mode == CAPITAL) {
-        Some(rule) => format!(
-            "the capital of {key} (type {name}) is {} on the server but {capital:?} on this \
-             node; register the type with the same capital on every node",
-            rule.label
-        ),
-        None => {
-            format!(
-                "the server does not know the type {name} (number {number}); register the type \
+    let Some(Blocker {
+        note: Some(note),
+        value,
+        ..
+    }) = rules.find(is_it)
+    else {
+        return format!(
+            "the server does not know the type {name} (number {number}); register the type \
              on the server too"
-            )
+        );
+    };
+    let theirs = value
+        .as_ref()
+        .and_then(|it| ModeTable::decode(&it.bytes).ok());
+    let (there, here) = ("on the server", "on this node");
+    let what = match (theirs, T::layout(capital)) {
+        (Some(theirs), Some(ours)) => theirs.difference(&ours.table(), there, here),
+        (Some(_), None) => Some(format!("it is a conflict table {there} but not {here}")),
+        (None, Some(_)) => Some(format!("the conflict table {here} is not the one {there}")),
+        (None, None) => {
+            let (theirs, ours) = (&note.label, format!("{capital:?}"));
+            let amounts = match ours.starts_with(theirs) && theirs.len() + 4 > NOTE_BYTES_MAX {
+                true => "differs between the server and this node beyond its first parts".into(),
+                false => format!("is {theirs} {there} but {ours} {here}"),
+            };
+            return format!(
+                "the capital of {key} (type {name}) {amounts}; register the type with the same \
+                 capital on every node"
+            );
         }
-    }
+    };
+    let what = what.unwrap_or_else(|| "the capitals differ".into());
+    format!(
+        "the type {name} (number {number}) differs between the nodes: {what}; use the same \
+         definition on every node"
+    )
 }

@@ -27,7 +27,6 @@ use rm_process::Unpoisoned as _;
 
 use crate::id::{ResourceKey, TypeId};
 use crate::inspect::HotResource;
-use crate::resource::ResourceType;
 
 /// The number of resources that are tracked at a time.
 const SLOTS: usize = 256;
@@ -74,12 +73,17 @@ struct CountedResource {
 
 impl HotKeys {
     /// Counts credit transfers for a resource.
-    pub(in crate::runtime) fn count<T: ResourceType>(&self, key: &ResourceKey, moved: Moved) {
+    pub(in crate::runtime) fn count(
+        &self,
+        kind: (TypeId, &'static str),
+        key: &ResourceKey,
+        moved: Moved,
+    ) {
         if moved == Moved::default() {
             return;
         }
         if let Ok(mut sketch) = self.0.try_lock() {
-            sketch.count((T::ID, T::NAME), key, moved);
+            sketch.count(kind, key, moved);
         }
     }
 

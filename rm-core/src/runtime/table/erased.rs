@@ -15,6 +15,7 @@ use crate::error::PeerMisbehaved;
 use crate::id::{LoanId, NodeId, Order, PeerId, ResourceKey, Token, TypeId};
 use crate::inspect::{LongWait, ResourceView, Summary};
 use crate::ledger::{Ledger, LoanHolder};
+use crate::modes::ModeTable;
 use crate::runtime::context::shutdown_report::{Draining, ShutdownReport};
 use crate::runtime::context::transaction_state::TransactionState;
 use crate::runtime::request::hold_check::HoldState;
@@ -52,6 +53,8 @@ pub(in crate::runtime) trait AnyTable:
     /// Returns the approximate number of resources, in constant time.
     fn resource_count(&self) -> u64;
     fn type_name(&self) -> &'static str;
+    /// Returns the type's conflict table, which is empty if it has none.
+    fn modes(&self) -> ModeTable;
     /// Returns a resource's total credit, as this node defines it.
     fn capital_of(&self, key: &ResourceKey) -> Opaque;
     /// Returns `true` if a resource's total credit differs from the type's default, which is that

@@ -52,7 +52,8 @@ impl<T: ResourceType> Table<T> {
         locked.note_known(key, &[from]);
         self.note_filled(key);
         context.tally.count_grant(first.has_extra);
-        context.hot_keys.count::<T>(
+        context.hot_keys.count(
+            T::identity(&self.usual_capital),
             key,
             Moved {
                 grants: 1,
@@ -60,7 +61,7 @@ impl<T: ResourceType> Table<T> {
             },
         );
         let grant = Item {
-            type_id: T::ID,
+            type_id: self.kind_id(),
             key: key.clone(),
             message: Message::Grant(first.grant),
             let_go: None,
@@ -98,7 +99,7 @@ impl<T: ResourceType> Table<T> {
             blockers: [answer].into_iter().collect(),
         };
         let answer = Item {
-            type_id: T::ID,
+            type_id: self.kind_id(),
             key: key.clone(),
             message,
             let_go: None,
@@ -152,7 +153,7 @@ impl<T: ResourceType> Table<T> {
         numbers: HighWaterMarks,
     ) -> Option<FirstLoan<T::Credit>> {
         let context = &self.context;
-        let ends = context.is_shut() || context.shut_down_types.of(T::ID).is_some();
+        let ends = context.is_shut() || context.shut_down_types.of(self.kind_id()).is_some();
         if ends || context.is_suspended(now) || context.unresponsive.has(from) {
             return None;
         }

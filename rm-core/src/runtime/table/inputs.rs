@@ -11,6 +11,7 @@ use crate::credit::{Credit as _, Opaque};
 use crate::error::PeerMisbehaved;
 use crate::id::{Order, PeerId, ResourceKey};
 use crate::message::{Blockers, Message};
+use crate::modes::{Layout, ModeTable};
 use crate::owner::{Owner, WaitingView};
 use crate::resource::ResourceType;
 use crate::runtime::context::shutdown_report::{Draining, ShutdownReport};
@@ -22,7 +23,7 @@ use crate::runtime::routing::routes::{Adoption, Connect};
 use crate::runtime::stats::totals::Totals;
 use crate::runtime::table::erased::AnyTable;
 use crate::runtime::table::shard::{Shard, ShardEntry};
-use crate::session::packet::{CAPITAL_BYTES_MAX, Item};
+use crate::session::packet::Item;
 use crate::sync::Ordering;
 use crate::time::Time;
 
@@ -237,7 +238,7 @@ impl<T: ResourceType> AnyTable for Table<T> {
     }
 
     fn type_name(&self) -> &'static str {
-        T::NAME
+        self.kind_name()
     }
 
     fn capital_of(&self, key: &ResourceKey) -> Opaque {
@@ -245,12 +246,18 @@ impl<T: ResourceType> AnyTable for Table<T> {
     }
 
     fn has_own_capital(&self, key: &ResourceKey) -> bool {
-        let capital = self.capital(key);
-        capital != self.usual_capital && Opaque::of(&capital).0.len() <= CAPITAL_BYTES_MAX
+        self.capital(key) != self.usual_capital
+    }
+
+    fn modes(&self) -> ModeTable {
+        T::layout(&self.usual_capital).map_or_else(ModeTable::default, Layout::table)
     }
 
     fn describe_capital(&self, key: &ResourceKey) -> String {
-        format!("{:?}", self.capital(key))
+        match self.modes().names().collect::<Vec<_>>().join(", ").as_str() {
+            "" => format!("{:?}", self.capital(key)),
+            modes => format!("a table of the modes {modes}"),
+        }
     }
 
     fn totals(&self) -> Totals {
@@ -283,7 +290,7 @@ impl<T: ResourceType> Table<T> {
             let former = compact.ledger.owner.creditor();
             let routes = self.context.routes();
             let former = former.and_then(|peer| routes.find_peer(peer));
-            let root = adoption.view.root_id(T::ID, place.key());
+            let root = adoption.view.root_id(self.kind_id(), place.key());
             former.is_some_and(|link| !adoption.is_next || Some(link.root) != root)
         };
         for place in shard.iter_mut() {

@@ -90,7 +90,7 @@ impl<T: ResourceType> AnyLeases for Table<T> {
             last = last.max(shard.lock().numbers.loan);
         }
         if let Some(buffers) = &self.fragments {
-            saved.extend(buffers.lock().save(T::ID));
+            saved.extend(buffers.lock().save(self.kind_id()));
         }
         Some(last)
     }

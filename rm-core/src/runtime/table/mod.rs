@@ -46,6 +46,7 @@ use super::settings::{Role, UNKNOWN};
 use crate::cluster::{MissingLedger, RootStatus};
 use crate::credit::Credit as _;
 use crate::effect::Effects;
+use crate::id::TypeId;
 use crate::id::{LoanId, PeerId, ResourceKey};
 use crate::message::Message;
 use crate::owner::Owner;
@@ -195,7 +196,7 @@ impl<T: ResourceType> Table<T> {
         if self.context.is_shut() {
             resource.shut_down();
         }
-        if let Some(order) = self.context.shut_down_types.of(T::ID) {
+        if let Some(order) = self.context.shut_down_types.of(self.kind_id()) {
             resource.shut_down_gracefully(order, None);
         }
         (resource, absent)
@@ -204,6 +205,18 @@ impl<T: ResourceType> Table<T> {
     fn resource_of(&self, key: &ResourceKey, owner: Owner<T>) -> Arc<Resource<T>> {
         let context = Arc::clone(&self.context);
         Resource::new(key.clone(), context, owner, &self.usual_capital)
+    }
+
+    /// Returns the ID of the resource type.
+    #[inline]
+    pub(super) fn kind_id(&self) -> TypeId {
+        T::identity(&self.usual_capital).0
+    }
+
+    /// Returns the name of the resource type.
+    #[inline]
+    pub(super) fn kind_name(&self) -> &'static str {
+        T::identity(&self.usual_capital).1
     }
 
     pub(super) fn capital(&self, key: &ResourceKey) -> T::Credit {
@@ -245,7 +258,7 @@ impl<T: ResourceType> Table<T> {
             return owner;
         };
         let now = now();
-        match term.root_status(now, T::ID, key) {
+        match term.root_status(now, self.kind_id(), key) {
             // Nothing is lent, so no recovery is needed. A newly created resource at a root already
             // has all its credit free.
             RootStatus::Active(MissingLedger::Free) if loan.epoch <= epoch => {}
@@ -268,18 +281,18 @@ impl<T: ResourceType> Table<T> {
 
     /// Returns `true` if the host can prove that the resource has neither a loan nor a value.
     pub(super) fn is_new_name(&self, key: &ResourceKey) -> bool {
-        T::PROTECTS_VALUE && self.context.host.is_new_name(T::ID, key)
+        T::PROTECTS_VALUE && self.context.host.is_new_name(self.kind_id(), key)
     }
 
     /// Tells the host that the resource `key` was evicted, if `owner` leaves no state behind.
     fn forget_name(&self, key: &ResourceKey, owner: &Owner<T>) {
         if T::PROTECTS_VALUE && owner.is_root() && owner.is_idle() && !self.context.is_shut() {
-            self.context.host.forget_name(T::ID, key);
+            self.context.host.forget_name(self.kind_id(), key);
         }
     }
 
     fn policy(&self, key: &ResourceKey) -> Policy {
-        let of_type = self.context.policies.get(&T::ID).copied();
+        let of_type = self.context.policies.get(&self.kind_id()).copied();
         of_type
             .or_else(|| self.resource_type.policy(key))
             .unwrap_or(self.context.owner_settings.policy)
@@ -475,7 +488,7 @@ impl<T: ResourceType> Table<T> {
     /// correct root.
     fn is_mine(&self, key: &ResourceKey) -> bool {
         let term = self.context.term();
-        term.is_none_or(|term| term.is_mine(T::ID, key))
+        term.is_none_or(|term| term.is_mine(self.kind_id(), key))
     }
 
     /// Returns `true` if the message should cause a missing resource to be created. This is the

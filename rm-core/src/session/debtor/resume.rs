@@ -59,7 +59,9 @@ impl DebtorSession {
             | Body::Inspect { .. }
             | Body::CheckHold { .. }
             | Body::Inspected { .. }
+            | Body::ListTypes { .. }
             | Body::Look(_)
+            | Body::Types { .. }
             | Body::Report(_)
             | Body::Semaphore(..)
             | Body::ReportAck { .. }

@@ -12,7 +12,7 @@ use super::channel::Channel;
 use super::plan::Plan;
 use super::store::Store;
 use super::world::{Phase, World};
-use crate::credit::{CompatibilityClass, Credit};
+use crate::credit::{Classes, Credit};
 use crate::message::{Claim, Claimed, Grant, Message, Steps, Want};
 use crate::owner::view::{
     FenceHashing, LinkNumbers, NumberKind, OWN_LINK, hash_order, hash_step, hash_value,
@@ -94,15 +94,15 @@ impl World {
                 u32::from(client.next) << 16 | (client.phase as u32) << 1 | u32::from(is_alone),
             );
             scratch.add(client.holds.number());
-            scratch.add(number_of(client.class));
+            scratch.add(number_of(client.classes));
             if plan.clocks == FenceHashing::Kept {
                 scratch.add_long(client.fence);
             }
         }
         if plan.clocks == FenceHashing::Kept {
-            for &((credit, class), fence) in &self.ended {
+            for &((credit, classes), fence) in &self.ended {
                 scratch.add(credit.number());
-                scratch.add(number_of(class));
+                scratch.add(number_of(classes));
                 scratch.add_long(fence);
             }
         }
@@ -110,8 +110,10 @@ impl World {
     }
 }
 
-fn number_of(class: Option<CompatibilityClass>) -> u32 {
-    class.map_or(0, |CompatibilityClass(number)| 1 + u32::from(number))
+fn number_of(classes: Classes) -> u32 {
+    classes
+        .to_number()
+        .unwrap_or(u32::from(Classes::ONLY_GROUP) << 16)
 }
 
 /// Hashes a message field by field, in the same way as an `Owner`. Loan IDs and want versions are
@@ -174,11 +176,11 @@ pub(super) fn hash_message<C: Credit, L: Hash>(
                 fence,
                 limit: _,
                 value,
-                colour: class,
+                classes,
             } = grant;
             numbers.note_loan(OWN_LINK, *loan);
             numbers.note_version(OWN_LINK, *version);
-            (4_u8, delta, class, fenced(fence)).hash(state);
+            (4_u8, delta, classes, fenced(fence)).hash(state);
             hash_order(order, state);
             hash_value(value.as_ref(), clocks, state);
             hash_steps(steps, state);
@@ -197,10 +199,10 @@ pub(super) fn hash_message<C: Credit, L: Hash>(
             delta,
             fence,
             value,
-            colour: class,
+            classes,
         } => {
             numbers.note_loan(OWN_LINK, *loan);
-            (7_u8, delta, class, fenced(fence)).hash(state);
+            (7_u8, delta, classes, fenced(fence)).hash(state);
             hash_value(value.as_ref(), clocks, state);
         }
         Message::Revoke { loan, reason: _ } => {
@@ -232,7 +234,7 @@ fn hash_claim<C: Credit>(
         amount,
         fence,
         value,
-        colour: class,
+        classes,
     } = claim;
     numbers.note_loan(OWN_LINK, *loan);
     let fence = if clocks == FenceHashing::Kept {
@@ -240,7 +242,7 @@ fn hash_claim<C: Credit>(
     } else {
         0
     };
-    (13_u8, epoch, amount, fence, class).hash(state);
+    (13_u8, epoch, amount, fence, classes).hash(state);
     hash_value(value.as_ref(), clocks, state);
 }
 

@@ -10,12 +10,12 @@ use super::plan::{Fault, Plan};
 use super::script::Step;
 use super::store::{CreditId, Store};
 use super::world::{ClientState, Phase, World};
-use crate::credit::{CompatibilityClass, Credit, Level};
+use crate::credit::{Classes, Credit, Level};
 use crate::id::{Order, PeerId};
 use crate::message::{Grant, Message};
 use crate::owner::Owner;
 use crate::resource::{Lending, ResourceType};
-use crate::testing::compatibility::{differ, level, reckoned};
+use crate::testing::compatibility::{level, reckoned};
 
 /// A request that has not been decided yet.
 struct Pending<L> {
@@ -132,9 +132,9 @@ impl<'a, T: ResourceType> Checked<'a, T> {
                 continue;
             }
             for (other_index, other) in world.clients.iter().enumerate().skip(index + 1) {
-                let (of_one, of_other) = (one.class, other.class);
+                let (of_one, of_other) = (one.classes, other.classes);
                 let (one, other) = (store.credit(one.holds), store.credit(other.holds));
-                if one.conflicts(other, &plan.capital) || differ(of_one, of_other) {
+                if one.conflicts(other, &plan.capital) || of_one.conflicts(of_other) {
                     return Err(Fault(format!(
                         "two conflicting holds at once: {} of client {} and {} of client {}",
                         mode::<T>(one, of_one, plan),
@@ -176,54 +176,47 @@ impl<'a, T: ResourceType> Checked<'a, T> {
     /// Checks that the resource has at most one compatibility class at a time. All nodes, messages
     /// and holders must agree on the class of the credit that classes apply to.
     fn check_classes(&self) -> Result<(), Fault> {
-        let all = T::classified_credit(&self.plan.capital);
-        if all.is_empty() {
+        let groups = |credit: &T::Credit| T::class_groups(credit, &self.plan.capital);
+        if groups(&self.plan.capital) == 0 {
             return Ok(());
         }
-        let is_classified = |credit: &T::Credit| !credit.restrict(&all).is_empty();
-        let here = |owner: &Owner<T>| is_classified(&owner.borrowed().less(owner.lent()));
-        let known = self
-            .owners()
-            .filter(|owner| owner.compatibility_class().is_some() || here(owner))
-            .map(Owner::compatibility_class);
+        let known = self.owners().map(|owner| {
+            let here = groups(&owner.borrowed().less(owner.lent()));
+            (here | owner.classes().known(), owner.classes())
+        });
         let in_flight = (0..self.world.queues.len()).flat_map(|channel| self.messages(channel));
         let sent = in_flight.filter_map(|message| match message {
-            Message::Grant(Grant {
-                delta,
-                colour: class,
-                ..
-            })
-            | Message::Return {
-                delta,
-                colour: class,
-                ..
-            } => is_classified(delta).then_some(*class),
+            Message::Grant(Grant { delta, classes, .. })
+            | Message::Return { delta, classes, .. } => Some((groups(delta), *classes)),
             _ => None,
         });
-        let held = self.world.clients.iter().map(|client| client.class);
-        let held = held.filter(Option::is_some);
-        let mut classes = known.chain(sent).chain(held);
-        let first = classes.next();
-        match classes.find(|&class| Some(class) != first) {
-            None => Ok(()),
-            Some(other) => Err(Fault(format!(
-                "credit of two compatibility classes is in use: {first:?} and {other:?}"
-            ))),
+        let held = self.world.clients.iter().map(|client| client.classes);
+        let held = held.map(|classes| (classes.known(), classes));
+        let (mut seen, mut first) = (0, Classes::NONE);
+        for (groups, other) in known.chain(sent).chain(held) {
+            if first.within(seen & groups) != other.within(seen & groups) {
+                return Err(Fault(format!(
+                    "credit of two compatibility classes is in use: {first:?} and {other:?}"
+                )));
+            }
+            (seen, first) = (seen | groups, first.or(other));
         }
+        Ok(())
     }
 
-    /// Returns the resource's current compatibility class. Only valid when no message is in flight.
-    fn compatibility_class(&self) -> Option<CompatibilityClass> {
-        self.owners().find_map(Owner::compatibility_class)
+    /// Returns the resource's current classes. Only valid when no message is in flight.
+    fn classes(&self) -> Classes {
+        let known = self.owners().map(Owner::classes);
+        known.fold(Classes::NONE, Classes::or)
     }
 
     /// Returns the amount that a request waits for when no message is in flight. If the request is
     /// not in the resource's current compatibility class, it waits for all the credit that classes
     /// apply to.
-    fn reckoned(&self, ask: &T::Credit, class: Option<CompatibilityClass>) -> T::Level {
+    fn reckoned(&self, ask: &T::Credit, classes: Classes) -> T::Level {
         reckoned::<T>(
-            &level::<T>(ask, class),
-            self.compatibility_class(),
+            &level::<T>(ask, classes),
+            self.classes(),
             &self.plan.capital,
         )
     }
@@ -239,12 +232,12 @@ impl<'a, T: ResourceType> Checked<'a, T> {
             let (need, try_only) = match &plan.clients[index].steps[step] {
                 Step::Acquire {
                     ask,
-                    class,
+                    classes,
                     try_only,
-                } => (self.reckoned(ask, *class), *try_only),
-                Step::Convert { to, class } => {
+                } => (self.reckoned(ask, *classes), *try_only),
+                Step::Convert { to, classes } => {
                     let has = T::Level::of(store.credit(client.holds));
-                    (self.reckoned(to, *class).beyond(&has), false)
+                    (self.reckoned(to, *classes).beyond(&has), false)
                 }
                 Step::Cancel
                 | Step::Reduce { .. }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::script::{self, Client, Place, Step, Tree};
 use super::store::{MessageId, Registers, Store};
-use crate::credit::{CompatibilityClass, Level};
+use crate::credit::{Classes, Level};
 use crate::effect::Effects;
 use crate::id::{Order, PeerId, Token};
 use crate::owner::view::FenceHashing;
@@ -60,14 +60,10 @@ impl<T: ResourceType> Plan<T> {
     }
 
     /// Returns the credit and compatibility class that a client requests at `step`.
-    pub(super) fn asked(
-        &self,
-        client: usize,
-        step: usize,
-    ) -> (&T::Credit, Option<CompatibilityClass>) {
+    pub(super) fn asked(&self, client: usize, step: usize) -> (&T::Credit, Classes) {
         match &self.clients[client].steps[step] {
-            Step::Acquire { ask, class, .. } => (ask, *class),
-            Step::Convert { to, class } => (to, *class),
+            Step::Acquire { ask, classes, .. } => (ask, *classes),
+            Step::Convert { to, classes } => (to, *classes),
             Step::Cancel
             | Step::Reduce { .. }
             | Step::Release
@@ -125,10 +121,10 @@ impl<T: ResourceType> Plan<T> {
         match &self.clients[client].steps[step] {
             Step::Acquire {
                 ask,
-                class,
+                classes,
                 try_only,
             } => {
-                let ask = level::<T>(ask, *class);
+                let ask = level::<T>(ask, *classes);
                 let request = Request {
                     try_only: *try_only,
                     ..Request::new(token, self.order(client, step), ask)
@@ -139,9 +135,9 @@ impl<T: ResourceType> Plan<T> {
                 let is_there = owner.cancel(now, token, fx);
                 assert!(is_there, "the waiting request or conversion exists");
             }
-            Step::Convert { to, class } => {
+            Step::Convert { to, classes } => {
                 let order = self.order(client, step);
-                let to = level::<T>(to, *class);
+                let to = level::<T>(to, *classes);
                 owner.convert(now, Conversion::new(token, order, to), fx);
             }
             Step::Reduce { keep } => {

@@ -52,7 +52,6 @@ use super::store::{QueueId, Registers};
 use super::world::{Action, Actions, World};
 use crate::credit::Credit;
 use crate::resource::ResourceType;
-use crate::testing::compatibility::differ;
 
 /// A summary of which nodes and channels have an enabled step.
 struct EnabledSteps {
@@ -84,7 +83,7 @@ impl<T: ResourceType> Plan<T> {
         };
         asks().all(|(a, of_a)| {
             asks().all(|(b, of_b)| {
-                let conflicts = a.conflicts(b, &self.capital) || differ(of_a, of_b);
+                let conflicts = a.conflicts(b, &self.capital) || of_a.conflicts(of_b);
                 !(conflicts && fits(a, b))
             })
         })

@@ -10,6 +10,7 @@ use super::script::Step;
 use super::search::Found;
 use super::store::{OwnerOutput, Store};
 use super::world::{Action, Phase, World};
+use crate::credit::Classes;
 use crate::id::Order;
 use crate::message::Message;
 use crate::resource::ResourceType;
@@ -109,9 +110,9 @@ impl<T: ResourceType> Plan<T> {
         let Some(place) = self.requests.get(order.seq as usize) else {
             return format!("an unknown request {order}");
         };
-        let (ask, class) = match &self.clients[place.client].steps[place.step] {
-            Step::Acquire { ask, class, .. } => (ask, *class),
-            Step::Convert { to, class } => (to, *class),
+        let (ask, classes) = match &self.clients[place.client].steps[place.step] {
+            Step::Acquire { ask, classes, .. } => (ask, *classes),
+            Step::Convert { to, classes } => (to, *classes),
             Step::GracefulShutdown => {
                 let client = self.client_name(place.client);
                 return format!("{client}'s shutdown (#{})", order.seq);
@@ -127,7 +128,7 @@ impl<T: ResourceType> Plan<T> {
         format!(
             "{}'s {} (#{})",
             self.client_name(place.client),
-            mode::<T>(ask, class, self),
+            mode::<T>(ask, classes, self),
             order.seq
         )
     }
@@ -195,21 +196,24 @@ impl<T: ResourceType> Plan<T> {
                 let what = match &self.clients[client].steps[state.step()] {
                     Step::Acquire {
                         ask,
-                        class,
+                        classes,
                         try_only,
                     } => {
                         let verb = if *try_only { "tries" } else { "asks for" };
-                        format!("{verb} {} {ask:?}", mode::<T>(ask, *class, self))
+                        format!("{verb} {} {ask:?}", mode::<T>(ask, *classes, self))
                     }
                     Step::Cancel if state.phase == Phase::Holding => {
                         "cancels, but was already granted".into()
                     }
                     Step::Cancel => "cancels".into(),
-                    Step::Convert { to, class } => {
-                        format!("converts to {} {to:?}", mode::<T>(to, *class, self))
+                    Step::Convert { to, classes } => {
+                        format!("converts to {} {to:?}", mode::<T>(to, *classes, self))
                     }
                     Step::Reduce { keep } => {
-                        format!("reduces to {} {keep:?}", mode::<T>(keep, None, self))
+                        format!(
+                            "reduces to {} {keep:?}",
+                            mode::<T>(keep, Classes::NONE, self)
+                        )
                     }
                     Step::Release => "releases".into(),
                     Step::ReturnSpare => "makes its node return unused credit".into(),

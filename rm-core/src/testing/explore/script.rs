@@ -9,7 +9,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::credit::{CompatibilityClass, Credit};
+use crate::credit::{Classes, CompatibilityClass, Credit};
 use crate::id::{Class, Incarnation, NodeId, Order, Stamp};
 
 /// Maximum number of request orders in one exploration.
@@ -103,13 +103,13 @@ impl Tree {
 pub(super) enum Step<C> {
     Acquire {
         ask: C,
-        class: Option<CompatibilityClass>,
+        classes: Classes,
         try_only: bool,
     },
     Cancel,
     Convert {
         to: C,
-        class: Option<CompatibilityClass>,
+        classes: Classes,
     },
     Reduce {
         keep: C,
@@ -142,7 +142,7 @@ impl<C> Client<C> {
     pub fn acquire(self, ask: C) -> Self {
         self.then(Step::Acquire {
             ask,
-            class: None,
+            classes: Classes::NONE,
             try_only: false,
         })
     }
@@ -153,7 +153,7 @@ impl<C> Client<C> {
     pub fn try_acquire(self, ask: C) -> Self {
         self.then(Step::Acquire {
             ask,
-            class: None,
+            classes: Classes::NONE,
             try_only: true,
         })
     }
@@ -162,7 +162,10 @@ impl<C> Client<C> {
     /// continues at the release.
     #[must_use]
     pub fn convert(self, to: C) -> Self {
-        self.then(Step::Convert { to, class: None })
+        self.then(Step::Convert {
+            to,
+            classes: Classes::NONE,
+        })
     }
 
     /// Appends a step that reduces the held credit to `keep`. If units are interchangeable, the
@@ -220,9 +223,16 @@ impl<C> Client<C> {
     ///
     /// Panics if the last step is not an acquire or a conversion.
     #[must_use]
-    pub fn in_class(mut self, of: CompatibilityClass) -> Self {
+    pub fn in_class(self, of: CompatibilityClass) -> Self {
+        self.in_classes(of.into())
+    }
+
+    /// Like [`in_class`](Self::in_class), for a type with several class groups.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn in_classes(mut self, of: Classes) -> Self {
         match self.steps.last_mut() {
-            Some(Step::Acquire { class, .. } | Step::Convert { class, .. }) => *class = Some(of),
+            Some(Step::Acquire { classes, .. } | Step::Convert { classes, .. }) => *classes = of,
             _ => panic!("only an acquire or convert step can have a compatibility class"),
         }
         self
@@ -283,11 +293,11 @@ impl<C> Client<C> {
     }
 
     /// Returns every amount of credit that the script requests, with its compatibility class.
-    pub(super) fn asks(&self) -> impl Iterator<Item = (&C, Option<CompatibilityClass>)> {
+    pub(super) fn asks(&self) -> impl Iterator<Item = (&C, Classes)> {
         self.steps.iter().filter_map(|step| match step {
-            Step::Acquire { ask, class, .. } => Some((ask, *class)),
-            Step::Convert { to, class } => Some((to, *class)),
-            Step::Reduce { keep } => Some((keep, None)),
+            Step::Acquire { ask, classes, .. } => Some((ask, *classes)),
+            Step::Convert { to, classes } => Some((to, *classes)),
+            Step::Reduce { keep } => Some((keep, Classes::NONE)),
             Step::Cancel
             | Step::Release
             | Step::ReturnSpare

@@ -15,13 +15,13 @@ use super::mode::{Mode, mode};
 use super::plan::{Fault, Input, Plan};
 use super::script::{Client, Step};
 use super::store::{CreditId, Outcome, OwnerId, OwnerOutput, QueueId, Store};
-use crate::credit::{CompatibilityClass, Credit, Level};
+use crate::credit::{Classes, Credit, Level};
 use crate::effect::Effects;
 use crate::error::Denied;
 use crate::id::{LoanId, PeerId, Token};
 use crate::owner::Owner;
 use crate::resource::{Lending, ResourceType};
-use crate::testing::compatibility::{differ, kept};
+use crate::testing::compatibility::kept;
 use crate::time::Time;
 
 /// The phase of a client.
@@ -45,7 +45,7 @@ pub(super) struct ClientState {
     /// The credit that the client holds.
     pub(super) holds: CreditId,
     /// The compatibility class of the client's hold.
-    pub(super) class: Option<CompatibilityClass>,
+    pub(super) classes: Classes,
     /// The fencing token of the client's hold.
     pub(super) fence: u64,
 }
@@ -106,7 +106,7 @@ impl World {
             phase: Phase::Idle,
             is_alone: false,
             holds: CreditId::EMPTY,
-            class: None,
+            classes: Classes::NONE,
             fence: 0,
         };
         Self {
@@ -199,7 +199,7 @@ impl World {
             self.note_contention(index);
         }
         let client = &mut self.clients[index];
-        let (holds, class) = (client.holds, client.class);
+        let (holds, classes) = (client.holds, client.classes);
         client.next += 1;
         match (what, phase) {
             (Step::Acquire { .. }, _) => client.phase = Phase::Waiting,
@@ -230,7 +230,7 @@ impl World {
         if let Step::Reduce { keep } = what {
             let keep = T::Level::of(keep).draw(store.credit(holds));
             let client = &mut self.clients[index];
-            client.class = kept::<T>(class, &keep, &plan.capital);
+            client.classes = kept::<T>(classes, &keep, &plan.capital);
             (client.holds, client.fence) = (store.keep_credit(&keep), outcome.fence);
         }
         Ok((script.place, outcome))
@@ -294,7 +294,7 @@ impl World {
         (granted, fence): (CreditId, u64),
     ) -> Result<(), Fault> {
         let (index, step) = self.pending(plan, node, token)?;
-        let ((asked, class), credit) = (plan.asked(index, step), store.credit(granted));
+        let ((asked, classes), credit) = (plan.asked(index, step), store.credit(granted));
         if asked != credit && !T::Level::of(credit).reaches(&T::Level::of(asked)) {
             return Err(Fault(format!(
                 "client {} asked for {asked:?} and is granted {credit:?}",
@@ -307,7 +307,8 @@ impl World {
         }
         for &((ended, ended_class), ended_fence) in &self.ended {
             let ended = store.credit(ended);
-            let conflicts = ended.conflicts(credit, &plan.capital) || differ(ended_class, class);
+            let conflicts =
+                ended.conflicts(credit, &plan.capital) || ended_class.conflicts(classes);
             if T::LENDING == Lending::UsedUp && !converts && ended.conflicts(credit, &plan.capital)
             {
                 return Err(Fault(format!(
@@ -315,7 +316,7 @@ impl World {
                 )));
             }
             if ended_fence >= fence && conflicts {
-                let begins = mode::<T>(credit, class, plan);
+                let begins = mode::<T>(credit, classes, plan);
                 let ended = mode::<T>(ended, ended_class, plan);
                 return Err(Fault(format!(
                     "the token of this {begins}, {fence:#x}, is not above {ended_fence:#x}, \
@@ -326,7 +327,7 @@ impl World {
         let client = &mut self.clients[index];
         client.phase = Phase::Holding;
         client.holds = granted;
-        client.class = class;
+        client.classes = classes;
         client.fence = fence;
         Ok(())
     }
@@ -409,7 +410,7 @@ impl World {
         let client = &mut self.clients[index];
         client.phase = phase;
         let holds = core::mem::replace(&mut client.holds, CreditId::EMPTY);
-        let mode = (holds, client.class.take());
+        let mode = (holds, core::mem::take(&mut client.classes));
         let fence = core::mem::take(&mut client.fence);
         match self.ended.binary_search_by_key(&mode, |&(mode, _)| mode) {
             Ok(place) => self.ended[place].1 = fence.max(self.ended[place].1),

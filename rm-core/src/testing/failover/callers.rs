@@ -17,6 +17,7 @@ use super::driver::{Fault, Outbox};
 use super::listener::{Listener, SharedHold};
 use super::plan::Plan;
 use super::report::Counts;
+use crate::credit::Classes;
 use crate::credit::Level as _;
 use crate::id::ResourceKey;
 use crate::resource::ResourceType;
@@ -69,6 +70,7 @@ pub(super) struct PendingCall<T: ResourceType> {
     future: Acquire<T, Handle<T>>,
     pub(super) resource: usize,
     credit: T::Credit,
+    classes: Classes,
     pub(super) since: Time,
     /// When the caller drops the request if it is still waiting.
     drop_at: Time,
@@ -84,6 +86,7 @@ pub(super) struct Holding<T: ResourceType> {
     pub(super) listener: Option<Listener<T>>,
     pub(super) resource: usize,
     pub(super) credit: T::Credit,
+    pub(super) classes: Classes,
     until: Time,
     check_at: Time,
     wrote: Option<u64>,
@@ -171,7 +174,8 @@ impl<T: ResourceType> Caller<T> {
         let waited = stage.now.since(asking.since);
         match outcome {
             Ok(held) => {
-                let (resource, credit) = (asking.resource, asking.credit.clone());
+                let (resource, credit, classes) =
+                    (asking.resource, asking.credit.clone(), asking.classes);
                 if !asking.is_bounded {
                     stage.out.counts.on_wait(waited);
                 }
@@ -179,7 +183,7 @@ impl<T: ResourceType> Caller<T> {
                     let token = held.fence();
                     format!("  caller {name:?} holds {credit:?} of {resource}, token {token:#x}")
                 });
-                *self = Self::Holding(begin(held, resource, credit, stage)?);
+                *self = Self::Holding(begin(held, resource, credit, classes, stage)?);
                 Ok(())
             }
             Err(AcquireError::Busy { holders }) if asking.read_since.is_some() => {
@@ -228,7 +232,7 @@ fn ask<T: ResourceType>(
     let handle = domain.resource::<T>(&stage.keys[resource]);
     let handle = handle.map_err(|why| Fault(format!("cannot open the resource: {why}")))?;
     let level = (stage.plan.ask)(stage.random);
-    let credit = level.draw(handle.capital());
+    let (credit, classes) = (level.draw(handle.capital()), T::classes_of(&level));
     let mut ask = Ask::new(level);
     let mut drop_at = Time::MAX;
     match stage.random.below(16) {
@@ -263,6 +267,7 @@ fn ask<T: ResourceType>(
         future: Acquire::new(handle, ask),
         resource,
         credit,
+        classes,
         since: stage.now,
         drop_at,
         is_bounded,
@@ -273,12 +278,13 @@ fn begin<T: ResourceType>(
     held: Held<T, Handle<T>>,
     resource: usize,
     credit: T::Credit,
+    classes: Classes,
     stage: &mut Stage<'_, T>,
 ) -> Result<Holding<T>, Fault> {
     stage.out.counts.granted += 1;
     stage
         .oracle
-        .on_grant(stage.now, resource, &credit, held.fence())?;
+        .on_grant(stage.now, resource, (&credit, classes), held.fence())?;
     if let Ok(value) = held.value() {
         stage
             .oracle
@@ -306,6 +312,7 @@ fn begin<T: ResourceType>(
         held,
         resource,
         credit,
+        classes,
         until: stage.now.after(duration),
         check_at: stage.now.after(stage.plan.look.draw(stage.random)),
         wrote,

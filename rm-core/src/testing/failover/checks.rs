@@ -3,6 +3,7 @@
 
 use super::driver::Fault;
 use super::report::Counts;
+use crate::credit::Classes;
 use crate::credit::Credit as _;
 use crate::resource::ResourceType;
 use crate::time::Time;
@@ -17,7 +18,7 @@ pub(super) struct Oracle<T: ResourceType> {
 struct Known<T: ResourceType> {
     capital: T::Credit,
     /// For each amount of credit, the highest fencing token of any hold of that amount.
-    tokens: Vec<(T::Credit, u64)>,
+    tokens: Vec<(T::Credit, Classes, u64)>,
     /// The most recent value written by a hold that was not lost.
     written: Option<u64>,
     /// The time until which former holders may not know that an operator revoked their lock.
@@ -63,26 +64,27 @@ impl<T: ResourceType> Oracle<T> {
         &mut self,
         now: Time,
         resource: usize,
-        credit: &T::Credit,
+        (credit, classes): (&T::Credit, Classes),
         token: u64,
     ) -> Result<(), Fault> {
         let is_excused = self.is_excused(resource, now);
         let known = &mut self.resources[resource];
         let mut is_new = true;
-        for (other, highest) in &mut known.tokens {
-            if !is_excused && *highest >= token && other.conflicts(credit, &known.capital) {
+        for (other, of_other, highest) in &mut known.tokens {
+            let conflicts = other.conflicts(credit, &known.capital) || of_other.conflicts(classes);
+            if !is_excused && *highest >= token && conflicts {
                 return Err(Fault(format!(
                     "the token {token:#x} of a hold of {credit:?} is not above \
                      {highest:#x}, the token of an earlier hold of {other:?}"
                 )));
             }
-            if other == credit {
+            if other == credit && *of_other == classes {
                 *highest = token.max(*highest);
                 is_new = false;
             }
         }
         if is_new {
-            known.tokens.push((credit.clone(), token));
+            known.tokens.push((credit.clone(), classes, token));
         }
         Ok(())
     }

@@ -68,7 +68,8 @@ impl<T: ResourceType> World<T> {
                 let capital = self.oracle.capital(resource);
                 if other.1.resource == resource
                     && !self.oracle.is_excused(resource, self.now)
-                    && one.1.credit.conflicts(&other.1.credit, capital)
+                    && (one.1.credit.conflicts(&other.1.credit, capital)
+                        || one.1.classes.conflicts(other.1.classes))
                     && is_valid(one)
                     && is_valid(other)
                 {

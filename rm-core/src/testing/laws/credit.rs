@@ -19,8 +19,13 @@ pub(super) fn credit_laws<C: Credit>() -> Vec<(&'static str, Law<C>)> {
 }
 
 /// Returns the laws of addition and of the empty credit.
-fn monoid_laws<C: Credit>() -> [(&'static str, Law<C>); 5] {
+fn monoid_laws<C: Credit>() -> [(&'static str, Law<C>); 6] {
     [
+        // The other laws rely on `==`, so this one compares encodings.
+        (
+            "equality considers every field: a == b  =>  nothing remains of a without b",
+            |a, b, _, _| a != b || bytes_of(&a.less(b)) == bytes_of(&a.less(a)),
+        ),
         ("a + b == b + a", |a, b, _, _| a.join(b) == b.join(a)),
         ("(a + b) + c == a + (b + c)", |a, b, c, _| {
             let left = a.join(b).and_then(|ab| ab.join(c));

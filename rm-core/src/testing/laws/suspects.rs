@@ -14,6 +14,9 @@ const TERMS: &[(&str, &str)] = &[
         "`ResourceType::in_class` and `ResourceType::class_of` (formerly `ResourceType::in_colour` \
          and `ResourceType::colour_of`)",
     ),
+    ("equality", "`PartialEq`, which is best derived"),
+    ("is exact", "`Credit::join` and `Credit::less`"),
+    ("mode_name", "`ResourceType::mode_name`"),
     ("access is", "`ResourceType::access`"),
     ("written_with", "`ResourceType::written_with`"),
     ("capital is always", "`ResourceType::capital`"),

@@ -8,7 +8,7 @@ use super::clients::{Ask, Clients, halves};
 use super::oracle::Fault;
 use super::report::Group;
 use super::world::{Cause, World};
-use crate::credit::{CompatibilityClass, Credit, Level};
+use crate::credit::{Classes, Credit, Level};
 use crate::error::Denied;
 use crate::id::{Class, Incarnation, Order, Stamp, Token};
 use crate::owner::{Conversion, Request};
@@ -57,7 +57,7 @@ pub(super) struct Client<'a, T: ResourceType> {
     /// The held credit, which is empty if the client has no hold.
     pub(super) holds: T::Credit,
     /// The compatibility class of the hold.
-    pub(super) class: Option<CompatibilityClass>,
+    pub(super) classes: Classes,
     fence: u64,
     /// How much longer the client keeps its lock after a conversion.
     hold_left: u64,
@@ -86,7 +86,7 @@ impl<'a, T: ResourceType> Client<'a, T> {
             group: 0,
             passed: 0,
             holds: T::Credit::empty(),
-            class: None,
+            classes: Classes::NONE,
             fence: 0,
             hold_left: 0,
             told: false,
@@ -94,8 +94,8 @@ impl<'a, T: ResourceType> Client<'a, T> {
     }
 
     /// Returns the held credit and its compatibility class.
-    pub(super) fn mode(&self) -> (T::Credit, Option<CompatibilityClass>) {
-        (self.holds.clone(), self.class)
+    pub(super) fn mode(&self) -> (T::Credit, Classes) {
+        (self.holds.clone(), self.classes)
     }
 
     /// Returns `true` if the client is waiting for the request identified by `order`.
@@ -299,8 +299,8 @@ impl<T: ResourceType> World<'_, T> {
             self.schedule_client(client, left, Act::Release);
             return Ok(());
         }
-        let class = T::class_of(&to);
-        if (class.is_none() || class == self.clients[client].class)
+        let classes = T::classes_of(&to);
+        if self.clients[client].classes.includes(classes)
             && let Some(keep) = to.draw_all(&holds)
         {
             return self.reduce(client, keep);
@@ -323,12 +323,12 @@ impl<T: ResourceType> World<'_, T> {
         self.note(|world| format!("{} reduces to {to:?}", world.client_name(client)));
         let state = &self.clients[client];
         let (node, holds, left) = (state.node as usize, state.holds.clone(), state.hold_left);
-        let class = kept::<T>(state.class, &to, &self.plan.capital);
+        let classes = kept::<T>(state.classes, &to, &self.plan.capital);
         self.oracle.on_end(state.mode(), state.fence);
-        self.oracle.on_reduce((to.clone(), class))?;
+        self.oracle.on_reduce((to.clone(), classes))?;
         self.use_up(&holds.less(&to))?;
         self.clients[client].holds = to.clone();
-        self.clients[client].class = class;
+        self.clients[client].classes = classes;
         self.enter(client, Phase::Holding);
         self.schedule_client(client, left, Act::Release);
         let (token, cause) = (self.token(client), self.cause(client));
@@ -378,8 +378,8 @@ impl<T: ResourceType> World<'_, T> {
     fn end_hold(&mut self, client: usize) -> T::Credit {
         let state = &mut self.clients[client];
         let holds = core::mem::replace(&mut state.holds, T::Credit::empty());
-        let class = state.class.take();
-        self.oracle.on_end((holds.clone(), class), state.fence);
+        let classes = core::mem::take(&mut state.classes);
+        self.oracle.on_end((holds.clone(), classes), state.fence);
         holds
     }
 
@@ -406,9 +406,9 @@ impl<T: ResourceType> World<'_, T> {
         let owner = self.nodes[node].owner.as_ref();
         let hold = owner.and_then(|owner| owner.hold(token));
         let asked = &self.clients[client].asked;
-        let class = T::class_of(asked);
+        let classes = T::classes_of(asked);
         let holds = match hold {
-            Some(hold) if level::<T>(&hold.credit, class) == *asked && hold.fence == fence => {
+            Some(hold) if level::<T>(&hold.credit, classes) == *asked && hold.fence == fence => {
                 hold.credit.clone()
             }
             Some(_) | None => {
@@ -419,9 +419,9 @@ impl<T: ResourceType> World<'_, T> {
             }
         };
         self.use_up(&before.less(&holds))?;
-        self.oracle.on_grant((holds.clone(), class), fence)?;
+        self.oracle.on_grant((holds.clone(), classes), fence)?;
         let state = &mut self.clients[client];
-        (state.holds, state.class, state.fence) = (holds.clone(), class, fence);
+        (state.holds, state.classes, state.fence) = (holds.clone(), classes, fence);
         self.check_value(client)?;
         self.note_bypasses(client)?;
         self.note_wait(client, hops)?;

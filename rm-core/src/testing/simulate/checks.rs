@@ -5,11 +5,12 @@ use super::actions::Phase;
 use super::oracle::Fault;
 use super::shutdown::NO_CLIENT;
 use super::world::{World, both, request_name};
+use crate::credit::Classes;
 use crate::credit::{Credit, Level};
 use crate::id::{Order, PeerId};
 use crate::owner::Owner;
 use crate::resource::{Lending, ResourceType};
-use crate::testing::compatibility::{differ, reckoned};
+use crate::testing::compatibility::reckoned;
 use crate::testing::history;
 
 /// Owners with at least this many debtors are checked periodically instead of after every input.
@@ -115,8 +116,8 @@ impl<T: ResourceType> World<'_, T> {
     /// out the free credit oldest request first must not satisfy any waiting request.
     fn check_progress(&self) -> Result<(), Fault> {
         let mut free = self.issued.less(self.oracle.held_total());
-        let mut owners = self.nodes.iter().filter_map(|node| node.owner.as_ref());
-        let class = owners.find_map(|owner| owner.compatibility_class());
+        let owners = self.nodes.iter().filter_map(|node| node.owner.as_ref());
+        let classes = owners.fold(Classes::NONE, |known, owner| known.or(owner.classes()));
         for (_, client) in self.oracle.waiting() {
             let state = &self.clients[client as usize];
             let name = self.client_name(client as usize);
@@ -127,7 +128,7 @@ impl<T: ResourceType> World<'_, T> {
             }
             // Consumable credit is never recalled, so a request may wait even if another node has
             // some free.
-            let asked = reckoned::<T>(&state.asked, class, &self.plan.capital);
+            let asked = reckoned::<T>(&state.asked, classes, &self.plan.capital);
             let need = asked.beyond(&T::Level::of(&state.holds));
             if T::LENDING == Lending::Loaned && need.draw_all(&free).is_some() {
                 return Err(Fault(format!(
@@ -175,7 +176,8 @@ impl<T: ResourceType> World<'_, T> {
             let is_blocking = |&&other: &&u32| {
                 let asked = &self.clients[other as usize].asked;
                 let conflicts = asked.draw(capital).conflicts(&state.holds, capital);
-                other as usize != client && (conflicts || differ(T::class_of(asked), state.class))
+                other as usize != client
+                    && (conflicts || T::classes_of(asked).conflicts(state.classes))
             };
             if let Some(&other) = waiting.iter().find(is_blocking) {
                 return Err(Fault(format!(

@@ -43,7 +43,6 @@ use crate::message::Step;
 use crate::owner::STEPS_MAX;
 use crate::policy::Policy;
 use crate::resource::{Lending, ResourceType};
-use crate::testing::compatibility::differ;
 
 /// The state of the fairness checks.
 pub(super) struct Fairness {
@@ -66,7 +65,7 @@ impl Fairness {
         let (stalls, duration) = plan.stall;
         let stall = if stalls > 0 { duration.most() } else { 0 };
         let is_lent = T::LENDING == Lending::Loaned;
-        let has_classes = !T::classified_credit(&plan.capital).is_empty();
+        let has_classes = T::class_groups(&plan.capital, &plan.capital) != 0;
         let is_kept = is_lent && !has_classes && plan.tree.is_flat();
         Self {
             is_kept,
@@ -176,7 +175,7 @@ impl<T: ResourceType> World<'_, T> {
     /// there is no bound.
     fn due_max(&self, client: usize) -> Option<u64> {
         let asked = &self.clients[client].asked;
-        let its_kind = (asked.draw(&self.plan.capital), T::class_of(asked));
+        let its_kind = (asked.draw(&self.plan.capital), T::classes_of(asked));
         let excludes_its_kind = self.oracle.conflicts(asked, &its_kind);
         match self.plan.settings.policy {
             _ if excludes_its_kind => Some(self.fairness.round_trips(2)),
@@ -245,7 +244,7 @@ impl<T: ResourceType> World<'_, T> {
     fn leaves_enough(&self, client: usize, passed: usize) -> bool {
         let (granted, other) = (&self.clients[client], &self.clients[passed]);
         let free = self.issued.less(self.oracle.held_total());
-        !differ(T::class_of(&other.asked), granted.class)
+        !T::classes_of(&other.asked).conflicts(granted.classes)
             && other.asked.draw_all(&free.less(&granted.holds)).is_some()
     }
 

@@ -7,16 +7,16 @@
 use core::marker::PhantomData;
 use std::collections::BTreeMap;
 
-use crate::credit::{CompatibilityClass, Credit, Level};
+use crate::credit::{Classes, Credit, Level};
 use crate::id::Order;
 use crate::resource::{Lending, ResourceType};
-use crate::testing::compatibility::{differ, level};
+use crate::testing::compatibility::level;
 
 /// A human-readable description of a violation.
 pub(super) struct Fault(pub(super) String);
 
 /// The amount and compatibility class of a hold.
-type Mode<C> = (C, Option<CompatibilityClass>);
+type Mode<C> = (C, Classes);
 
 /// A global record of all holds and waiting requests.
 pub(super) struct Oracle<T: ResourceType> {
@@ -57,9 +57,9 @@ impl<T: ResourceType> Oracle<T> {
     /// Records a new hold. Checks that it conflicts with no current hold, and that its token
     /// exceeds those of all ended conflicting holds.
     pub(super) fn on_grant(&mut self, mode: Mode<T::Credit>, fence: u64) -> Result<(), Fault> {
-        let (credit, class) = &mode;
+        let (credit, classes) = &mode;
         let conflicts = |(other, of_other): &Mode<T::Credit>| {
-            other.conflicts(credit, &self.capital) || differ(*of_other, *class)
+            other.conflicts(credit, &self.capital) || of_other.conflicts(*classes)
         };
         if let Some((other, _)) = self.held.iter().find(|(other, _)| conflicts(other)) {
             return Err(Fault(format!(
@@ -151,8 +151,9 @@ impl<T: ResourceType> Oracle<T> {
     }
 
     /// Returns `true` if a request for `ask` conflicts with a hold in the given mode.
-    pub(super) fn conflicts(&self, ask: &T::Level, (credit, class): &Mode<T::Credit>) -> bool {
-        ask.draw(&self.capital).conflicts(credit, &self.capital) || differ(T::class_of(ask), *class)
+    pub(super) fn conflicts(&self, ask: &T::Level, (credit, classes): &Mode<T::Credit>) -> bool {
+        ask.draw(&self.capital).conflicts(credit, &self.capital)
+            || T::classes_of(ask).conflicts(*classes)
     }
 
     /// Returns the number of waiting requests.
@@ -174,7 +175,7 @@ impl<T: ResourceType> Oracle<T> {
         T::mode_name(ask, &self.capital)
     }
 
-    fn mode_of(&self, (credit, class): &Mode<T::Credit>) -> &'static str {
-        self.mode(&level::<T>(credit, *class))
+    fn mode_of(&self, (credit, classes): &Mode<T::Credit>) -> &'static str {
+        self.mode(&level::<T>(credit, *classes))
     }
 }

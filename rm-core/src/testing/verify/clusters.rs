@@ -9,6 +9,7 @@ use core::ops::AddAssign;
 use core::time::Duration;
 use std::time::Instant;
 
+use super::progress::Progress;
 use super::scenarios::Ask;
 use super::{Budget, Failed, policies};
 use crate::resource::{Lending, ResourceType};
@@ -70,12 +71,14 @@ pub(super) fn simulate<T: ResourceType>(
     resource_type: &T,
     asks: &[Ask<T::Credit>],
     budget: Budget,
+    progress: &mut Progress,
 ) -> Result<Simulated, Failed> {
     let started = Instant::now();
     let mut simulated = Simulated::default();
     for seed in seeds(budget.seeds()) {
         for (name, tree) in trees() {
             for policy in policies() {
+                progress.report(format_args!("simulated {} clusters", simulated.runs));
                 let simulation = Simulation::new(resource_type, tree.clone())
                     .policy(policy)
                     .delay(delay(seed))

@@ -8,8 +8,8 @@
 //! or one unit and all units. It runs these checks, cheapest first:
 //!
 //! 1. **Laws** ([`laws`]). It tests the laws of the credit, the levels and the type on the samples,
-//!    and on amounts derived from them by joining, meeting and subtracting. It also doubles the
-//!    samples until they overflow, to test `join` and the encoding on large amounts.
+//!    and on amounts derived from them by joining, meeting and subtracting. It then tests the
+//!    credit on large amounts, which it derives by doubling the samples and by changing their encoding.
 //! 2. **Exploration** ([`explore`]). It visits every interleaving of small scenarios built from the
 //!    samples. The scenarios cover compatible and conflicting requests, `try`, cancellation,
 //!    upgrades, downgrades and voluntary returns. They run under every policy on two leaves, on
@@ -21,6 +21,9 @@
 //!
 //! If the type has [compatibility classes](ResourceType::classified_credit), the samples are also
 //! requested in two of those classes.
+//!
+//! The laws take about a second. The other checks print their progress to standard error every five
+//! seconds.
 //!
 //! A law failure reports the law, the smallest counterexample and the methods to inspect. An
 //! exploration failure reports the scenario and a shortest trace. A simulation failure reports the
@@ -56,13 +59,16 @@
 //! ```
 
 mod clusters;
+mod progress;
 mod scenarios;
 mod specification;
 
 use core::fmt;
+use std::collections::HashSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 pub use self::clusters::Simulated;
+use self::progress::Progress;
 use self::scenarios::{Ask, Scenario};
 pub use self::specification::{Specification, verify_table};
 use super::any_key;
@@ -70,7 +76,7 @@ use super::explore::{self, Explorer, Violation};
 use super::laws::{self, BrokenLaw, LawSettings};
 use super::quiet::quietly;
 use super::simulate::Failure;
-use crate::credit::Credit;
+use crate::credit::{Credit, Opaque};
 use crate::policy::Policy;
 use crate::resource::ResourceType;
 
@@ -157,8 +163,8 @@ impl<C: Credit> Samples<C> {
             return Some("there are no samples: provide one for each kind of request".into());
         }
         asks.iter().find_map(|ask| {
-            // Do not use `is_empty`, which has not been tested yet.
-            if *ask == C::empty() {
+            // Do not use `is_empty` or `==`, which have not been tested yet.
+            if Opaque::of(ask) == Opaque::of(&C::empty()) {
                 Some(format!("{ask:?} asks for nothing"))
             } else if !capital.covers(ask) {
                 Some(format!("{ask:?} is more than the capital, {capital:?}"))
@@ -172,8 +178,11 @@ impl<C: Credit> Samples<C> {
     /// `capital` by joining, meeting and subtracting. Few amounts exceed `capital`, because the
     /// conflict laws hold trivially above it.
     fn amounts(&self, capital: &C) -> Vec<C> {
+        // Compare encodings, because `==` has not been tested yet.
+        let mut seen = HashSet::new();
         let mut amounts = vec![C::empty(), capital.clone()];
         amounts.extend(self.asks.iter().cloned());
+        seen.extend(amounts.iter().map(Opaque::of));
         let mut beyond = Vec::new();
         let mut next = 0;
         while next < amounts.len() {
@@ -192,7 +201,7 @@ impl<C: Credit> Samples<C> {
                         true => (&mut amounts, AMOUNTS_MAX),
                         false => (&mut beyond, AMOUNTS_BEYOND_MAX),
                     };
-                    if list.len() < most && !list.contains(&amount) {
+                    if list.len() < most && seen.insert(Opaque::of(&amount)) {
                         list.push(amount);
                     }
                 }
@@ -327,7 +336,7 @@ fn check_laws<T: ResourceType>(
     laws::check_level(resource_type, strategy(), settings)?;
     laws::check_type(resource_type, strategy(), settings)?;
     laws::check_asks(resource_type, &samples.asks, settings)?;
-    laws::check_large_amounts(&samples.asks, settings)?;
+    laws::check_large_amounts(&samples.asks, &capital, settings)?;
     Ok(amounts.len())
 }
 
@@ -341,13 +350,18 @@ fn check_protocol<T: ResourceType>(
     let capital = resource_type.capital(&any_key());
     let scenarios = scenarios::all::<T>(asks, &capital, budget);
     let mut explored = explore::Report::default();
-    for scenario in &scenarios {
+    let mut progress = Progress::new(T::identity(&capital).1);
+    for (done, scenario) in scenarios.iter().enumerate() {
         for policy in policies() {
+            progress.report(format_args!(
+                "explored {done} of {} scenarios",
+                scenarios.len()
+            ));
             let report = explore(resource_type, scenario, policy, budget)?;
             explored = explored.and(report);
         }
     }
-    let simulated = clusters::simulate(resource_type, asks, budget)?;
+    let simulated = clusters::simulate(resource_type, asks, budget, &mut progress)?;
     Ok(Verified {
         amounts,
         law_cases: budget.law_cases(),

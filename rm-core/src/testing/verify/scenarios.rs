@@ -8,9 +8,9 @@
 use core::fmt;
 
 use super::Budget;
-use crate::credit::{CompatibilityClass, Credit, Level};
+use crate::credit::{Classes, Credit, Level};
 use crate::resource::{Lending, ResourceType};
-use crate::testing::compatibility::{differ, level};
+use crate::testing::compatibility::level;
 use crate::testing::explore::{Client, Orders, Tree};
 use crate::testing::laws::compatibility::of_requests;
 
@@ -22,7 +22,7 @@ const CLASSES_MAX: usize = 2;
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Ask<C> {
     credit: C,
-    class: Option<CompatibilityClass>,
+    classes: Classes,
     /// The human-readable name of the mode.
     mode: &'static str,
 }
@@ -38,26 +38,23 @@ impl<C: Credit> Ask<C> {
     pub(super) fn of<T: ResourceType<Credit = C>>(level: &T::Level, capital: &C) -> Self {
         Self {
             credit: level.draw(capital),
-            class: T::class_of(level),
+            classes: T::classes_of(level),
             mode: T::mode_name(level, capital),
         }
     }
 
     /// Converts this request into the resource type's `Level`.
     pub(super) fn level<T: ResourceType<Credit = C>>(&self) -> T::Level {
-        level::<T>(&self.credit, self.class)
+        level::<T>(&self.credit, self.classes)
     }
 
     fn conflicts(&self, other: &Self, capital: &C) -> bool {
-        self.credit.conflicts(&other.credit, capital) || differ(self.class, other.class)
+        self.credit.conflicts(&other.credit, capital) || self.classes.conflicts(other.classes)
     }
 
     /// Applies this request's compatibility class to the client's most recent step.
     fn tint(&self, client: Client<C>) -> Client<C> {
-        match self.class {
-            Some(class) => client.in_colour(class),
-            None => client,
-        }
+        client.in_classes(self.classes)
     }
 }
 
@@ -73,11 +70,11 @@ pub(super) fn asks<T: ResourceType>(
     for credit in samples {
         let can_share = !credit.restrict(&all).is_empty() && !credit.covers(&all);
         let classes = classes.iter().take(CLASSES_MAX).filter(|_| can_share);
-        for class in core::iter::once(None).chain(classes.map(|&class| Some(class))) {
+        for classes in core::iter::once(Classes::NONE).chain(classes.map(|&it| it.into())) {
             asks.push(Ask {
                 credit: credit.clone(),
-                class,
-                mode: T::mode_name(&level::<T>(credit, class), capital),
+                classes,
+                mode: T::mode_name(&level::<T>(credit, classes), capital),
             });
         }
     }

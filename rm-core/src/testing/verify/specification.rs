@@ -3,11 +3,10 @@
 use super::scenarios::Ask;
 use super::{Budget, Failed, Samples, Verified, check_laws, check_protocol};
 use crate::access::Access;
-use crate::credit::{Credit, Level};
+use crate::credit::{Credit, Level, Opaque};
 use crate::modes::{ConflictTable, MODES_MAX};
 use crate::resource::ResourceType;
 use crate::testing::any_key;
-use crate::testing::compatibility::differ;
 
 /// Runs all checks on a type from [`lock_type!`](crate::lock_type).
 ///
@@ -153,7 +152,8 @@ impl<T: ResourceType> Specification<T> {
     fn check_laws(&self, instance: &T) -> Result<usize, Failed> {
         let capital = instance.capital(&any_key());
         let asks = self.modes.iter().map(|mode| mode.level.draw(&capital));
-        let samples = Samples::new(asks.filter(|ask| *ask != T::Credit::empty()));
+        let samples =
+            Samples::new(asks.filter(|ask| Opaque::of(ask) != Opaque::of(&T::Credit::empty())));
         check_laws(instance, &samples.with_budget(self.budget))
     }
 
@@ -178,7 +178,7 @@ impl<T: ResourceType> Specification<T> {
         };
         for other in &self.modes {
             let is_excluded = other.level.draw_all(&capital.less(&held)).is_none()
-                || differ(T::class_of(level), T::class_of(&other.level));
+                || T::classes_of(level).conflicts(T::classes_of(&other.level));
             if is_excluded != conflicts.contains(&other.name) {
                 let problem = if is_excluded {
                     "should be compatible, but exclude each other"

@@ -7,7 +7,7 @@ use core::fmt;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use rm_core::id::TypeId;
+use rm_core::id::{ResourceKey, TypeId};
 use rm_core::resource::ResourceType;
 use rm_core::runtime::Domain;
 #[cfg(feature = "dlm")]
@@ -40,15 +40,20 @@ impl TypeList {
     ///
     /// Panics if the list already contains a type with the same ID.
     pub fn register<T: ResourceType>(&mut self, resource_type: T) {
+        let key = ResourceKey::new(b"any").expect("the name is valid");
+        let (id, name) = T::identity(&resource_type.capital(&key));
         let register: Register = Arc::new(move |domain| domain.with_type(resource_type.clone()));
-        let former = self.by_id.insert(T::ID, (T::NAME, register));
-        if let Some((former, _)) = former {
+        if let Some((former, _)) = self.by_id.insert(id, (name, register)) {
             panic!(
-                "the resource types {former} and {} have the same number, {}",
-                T::NAME,
-                T::ID.0
+                "the resource types {former} and {name} have the same number, {}",
+                id.0
             );
         }
+    }
+
+    /// Returns the name of the type with the given ID.
+    pub fn name_of(&self, id: TypeId) -> Option<&'static str> {
+        self.by_id.get(&id).map(|(name, _)| *name)
     }
 
     /// Returns the names of the types.

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use rm_core::inspect::{Answer, Query};
+use rm_core::modes::TypeDescription;
 use rm_core::session::LeaseTerms;
 use rm_core::view::RootId;
 use rm_core::wait_histogram::Waits;
@@ -171,6 +172,11 @@ pub trait OperatorExt {
 
     /// Returns the name and the expiry time of the server's certificate, if it presented one.
     fn certificate(&self) -> Option<(String, SystemTime)>;
+
+    /// Returns the server's resource types, or `None` if the server is too old to list them.
+    fn types(
+        &mut self,
+    ) -> impl Future<Output = Result<Option<Vec<TypeDescription>>, InspectError>> + Send;
 }
 
 impl OperatorExt for Operator {
@@ -180,6 +186,10 @@ impl OperatorExt for Operator {
 
     fn certificate(&self) -> Option<(String, SystemTime)> {
         Self::certificate(self)
+    }
+
+    async fn types(&mut self) -> Result<Option<Vec<TypeDescription>>, InspectError> {
+        Self::types(self).await
     }
 }
 

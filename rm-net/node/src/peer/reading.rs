@@ -168,6 +168,7 @@ const fn is_out_of_band(body: &Body) -> bool {
             | Body::Inspect { .. }
             | Body::CheckHold { .. }
             | Body::Inspected { .. }
+            | Body::ListTypes { .. }
             | Body::Look(_)
             | Body::Report(_)
             | Body::Semaphore(..)

@@ -63,6 +63,11 @@ impl Handler for ServerHandler<'_> {
             Body::Inspected { id, answer } => {
                 server.context.queries.on_answer(peer.id, id, answer);
             }
+            // A client needs the tables to take locks, so every admitted peer may ask.
+            Body::ListTypes { id } => {
+                let types = domain.describe_types();
+                peer.say(Body::Types { id, types });
+            }
             Body::Look(probe) => domain.on_probe(peer.id, *probe),
             _ => return Err("sent a packet that only a creditor may send".into()),
         }

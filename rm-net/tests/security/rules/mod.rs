@@ -5,6 +5,7 @@ mod object_access;
 
 use rm_core::access::{Action, Rule, Rules};
 use rm_core::command::{self, Command, Force};
+use rm_core::credit::Classes;
 use rm_core::error::LostReason;
 use rm_core::id::{LoanId, ResourceKey};
 use rm_core::inspect::{Answer, Query};
@@ -266,7 +267,7 @@ async fn claim_of_forbidden_credit_is_refused() {
             amount,
             fence: 0,
             value: None,
-            colour: None,
+            classes: Classes::NONE,
         })
     };
     let claims = [("public/a", all()), ("private/a", credit(1, 0))];

@@ -1,5 +1,7 @@
 //! Strategies for queries and their responses.
 
+use rm_core::modes::{ModeDescription, ModeTable, TypeDescription};
+
 use super::*;
 
 pub(super) fn query() -> impl Strategy<Value = Query> {
@@ -145,4 +147,26 @@ fn status() -> impl Strategy<Value = StatusView> {
             }
         },
     )
+}
+
+/// Generates queries for resource types, and their answers.
+pub(super) fn about_types() -> impl Strategy<Value = Body> {
+    let mode = (text(), any::<(bool, u16)>()).prop_map(|(name, (is_read_only, conflicts))| {
+        ModeDescription {
+            name,
+            is_read_only,
+            conflicts,
+        }
+    });
+    let one = (any::<(u32, u128)>(), text(), vec(mode, 0..3));
+    let one = one.prop_map(|((id, capital_digest), name, modes)| TypeDescription {
+        id: TypeId(id),
+        name,
+        capital_digest,
+        table: ModeTable(modes),
+    });
+    prop_oneof![
+        any::<u64>().prop_map(|id| Body::ListTypes { id }),
+        (any::<u64>(), vec(one, 0..3)).prop_map(|(id, types)| Body::Types { id, types }),
+    ]
 }

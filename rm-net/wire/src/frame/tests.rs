@@ -4,12 +4,14 @@ use std::sync::Arc;
 
 use proptest::collection::vec;
 use proptest::prelude::*;
+use rm_core::credit::Classes;
 use rm_core::credit::{CompatibilityClass, Opaque};
 use rm_core::id::{
     Boot, Class, Incarnation, LoanId, NodeId, Note, Order, ResourceKey, Stamp, TypeId, Version,
 };
 use rm_core::inspect::{Answer, LIST_MAX, Summary};
 use rm_core::message::{Grant, Message, Step};
+use rm_core::session::packet::StatedCapital;
 use rm_core::session::packet::{Body, Item};
 use rm_core::trace::TraceContext;
 use rm_core::value::{Value, ValueState};
@@ -238,7 +240,7 @@ fn returning(fence: u64, bytes: usize) -> Item {
             delta: Opaque(vec![1; bytes].into()),
             fence,
             value: None,
-            colour: None,
+            classes: Classes::NONE,
         },
     }
 }
@@ -267,7 +269,9 @@ fn largest_item() -> Item {
     Item {
         type_id: TypeId(u32::MAX),
         let_go: Some(note),
-        capital: Some(Box::new(Opaque(vec![1; CAPITAL_BYTES_MAX].into()))),
+        capital: Some(Box::new(StatedCapital::of(Opaque(
+            vec![1; CAPITAL_BYTES_MAX].into(),
+        )))),
         key: ResourceKey::new(&[b'k'; NAME_BYTES_MAX]).unwrap(),
         message: Message::Grant(Grant {
             loan: LoanId {
@@ -280,7 +284,7 @@ fn largest_item() -> Item {
             steps: vec![step; STEPS_MAX].into(),
             fence: u64::MAX,
             limit: u64::MAX,
-            colour: Some(CompatibilityClass(u8::MAX)),
+            classes: CompatibilityClass(u8::MAX).into(),
             value: Some(Arc::new(Value {
                 version: u64::MAX,
                 state: ValueState::Doubtful,

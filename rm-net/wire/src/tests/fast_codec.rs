@@ -49,14 +49,14 @@ fn usual(item: Item) -> Option<Item> {
             loan,
             delta,
             fence,
-            colour: class,
+            classes,
             ..
         } => Message::Return {
             loan,
             delta,
             fence,
             value: None,
-            colour: class,
+            classes,
         },
         Message::Recall { loan, steps } => Message::Recall {
             loan,

@@ -2,6 +2,7 @@
 
 use rm_core::cluster::{MemberNote, Report};
 use rm_core::coordination::PromiseMessage;
+use rm_core::credit::Classes;
 use rm_core::message::Fragment;
 use rm_core::session::packet::{EarlyData, Predecessor};
 use rm_core::time::Time;
@@ -101,7 +102,7 @@ fn return_encoding_is_stable() {
         delta: credit(2),
         fence: 3,
         value: None,
-        colour: None,
+        classes: Classes::NONE,
     };
     assert_bytes(
         &data(vec![item(b"k", message)]),
@@ -125,7 +126,7 @@ fn return_with_compatibility_class_encoding_is_stable() {
         delta: Opaque::default(),
         fence: 0,
         value: None,
-        colour: Some(CompatibilityClass(3)),
+        classes: CompatibilityClass(3).into(),
     };
     assert_bytes(
         &data(vec![item(b"k", message)]),

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use rm_core::credit::Classes;
 use rm_core::credit::Opaque;
 use rm_core::id::{
     Boot, Class, Incarnation, LoanId, NodeId, Order, ResourceKey, Stamp, TypeId, Version,
@@ -107,7 +108,7 @@ pub fn grant(want: &Want<Opaque>, delta: Opaque, fence: u64, limit: u64) -> Mess
         fence,
         limit,
         value: None,
-        colour: None,
+        classes: Classes::NONE,
     })
 }
 
@@ -122,6 +123,6 @@ pub fn give_back(delta: Opaque) -> Message<Opaque> {
         delta,
         fence: 0,
         value: None,
-        colour: None,
+        classes: Classes::NONE,
     }
 }

@@ -6,6 +6,7 @@ use core::time::Duration;
 use std::sync::Arc;
 
 use rm_core::cluster::{Frozen, Lender};
+use rm_core::credit::Classes;
 use rm_core::id::PeerId;
 use rm_core::message::Message;
 use rm_core::runtime::{Domain, Host as _, block_on};
@@ -169,7 +170,7 @@ fn sessions(count: usize, level: &RwCredit) -> Duration {
                         delta: grant.delta,
                         fence: grant.fence,
                         value: None,
-                        colour: None,
+                        classes: Classes::NONE,
                     };
                     let item = Item {
                         message: back,

@@ -1,6 +1,7 @@
 //! Tests of how an owner uses a loan that no root has confirmed yet.
 
 use super::*;
+use crate::credit::Classes;
 
 #[test]
 fn orphaned_loan_serves_local_requests() {
@@ -119,7 +120,7 @@ fn relay_with_orphaned_loan_caches_returned_credit() {
         delta: Units(2),
         fence: 0,
         value: None,
-        colour: None,
+        classes: Classes::NONE,
     };
     assert!(hear(&mut relay, below, back).is_empty());
     assert_eq!(relay.cached(), &Units(2));

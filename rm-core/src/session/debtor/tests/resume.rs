@@ -1,6 +1,7 @@
 //! Tests of resuming a session on a new connection.
 
 use super::*;
+use crate::credit::Classes;
 use crate::session::packet::RefuseCode;
 use crate::session::sequence::CannotResume;
 
@@ -141,7 +142,7 @@ fn a_renewal_precedes_the_first_claim_of_a_view() {
         amount: crate::credit::Opaque::default(),
         fence: 0,
         value: None,
-        colour: None,
+        classes: Classes::NONE,
     });
     bench.session.push(claim.clone()).unwrap();
     assert!(matches!(
