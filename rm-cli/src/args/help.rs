@@ -17,7 +17,7 @@ pub(super) const GROUPS: [(&str, &[&str]); 6] = [
     ("Use locks", &["lock", "hold", "wait", "counter", "dlm"]),
     (
         "Inspect locks",
-        &["ls", "show", "why", "watch", "top", "tree"],
+        &["ls", "show", "why", "watch", "top", "tree", "types"],
     ),
     (
         "Operate servers",

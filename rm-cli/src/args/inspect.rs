@@ -86,8 +86,21 @@ pub(crate) enum Until {
 }
 
 #[derive(Args, Debug)]
+pub(crate) struct TypesArgs {
+    /// Name or numeric ID of the type whose conflict table to print
+    #[arg(value_name = "TYPE")]
+    pub(crate) name: Option<String>,
+}
+
+#[derive(Args, Debug)]
 #[command(after_help = WAIT_HELP)]
 pub(crate) struct WaitArgs {
+    /// Consider only the lock of this type, as in 'rmctl lock' [default: all types]
+    #[arg(long = "type", value_name = "TYPE")]
+    pub(crate) lock_type: Option<String>,
+    /// Ignore the holders and waiters that are compatible with this mode
+    #[arg(short, long, value_name = "MODE")]
+    pub(crate) mode: Option<String>,
     /// Maximum time to wait, such as 10, 0.5, 250ms or 2m
     #[arg(short, long, value_name = "SECS", value_parser = parse_duration)]
     pub(crate) wait: Option<Duration>,

@@ -25,7 +25,7 @@ pub(crate) struct LockArgs {
     /// Treat the names as local files or directories and lock them without a server. The locks
     /// interoperate with flock and fcntl locks. Without a command, lock the open descriptor FD
     /// until it is closed
-    #[arg(long, conflicts_with_all = ["mode", "label", "lease", "no_reclaim_on_exit"])]
+    #[arg(long, conflicts_with_all = ["mode", "lock_type", "label", "lease", "no_reclaim_on_exit"])]
     pub(crate) file: bool,
     #[command(flatten)]
     pub(crate) files: FileLockArgs,
@@ -66,7 +66,7 @@ impl LockArgs {
 
 /// The flags that are valid only with `--file`.
 #[derive(Args, Debug)]
-#[group(requires = "file", conflicts_with_all = ["mode", "label", "lease", "no_reclaim_on_exit"])]
+#[group(requires = "file", conflicts_with_all = ["mode", "lock_type", "label", "lease", "no_reclaim_on_exit"])]
 pub(crate) struct FileLockArgs {
     /// With --file, take only a flock(2) lock, as flock does. Use this if the command locks the
     /// file with fcntl(2), as SQLite does
@@ -108,7 +108,7 @@ impl FileLockArgs {
 const LOCK_HELP: &str = "\
 The command receives these environment variables:
   RM_LOCK   the name of the lock
-  RM_MODE   read or write; with --mode, the two-letter mode, such as PW
+  RM_MODE   read or write; with --mode, the name of the mode, such as PW
   RM_FENCE  the fencing token; pass it to your storage, which must reject lower
             tokens
   RM_HOLDS  the locks of this and all enclosing calls, for

@@ -11,14 +11,13 @@ use std::time::Duration;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use rm_core::id::ResourceKey;
-use rm_dlm::Mode;
 
 pub(crate) use self::counter::CounterArgs;
 #[cfg(target_os = "linux")]
 pub(crate) use self::dlm::{DlmArgs, DlmCommand, LossPolicy, ServingArgs, default_dlm_socket};
 pub(crate) use self::inspect::{
-    CompletionsArgs, ManArgs, SchemaArgs, SchemaFormat, Sort, TopArgs, TreeArgs, Until, WaitArgs,
-    WatchArgs, WhyArgs,
+    CompletionsArgs, ManArgs, SchemaArgs, SchemaFormat, Sort, TopArgs, TreeArgs, TypesArgs, Until,
+    WaitArgs, WatchArgs, WhyArgs,
 };
 pub(crate) use self::lock::LockArgs;
 #[cfg(feature = "objects")]
@@ -111,6 +110,8 @@ pub(crate) enum RmctlCommand {
     Watch(WatchArgs),
     /// Wait until a lock is free, without acquiring it
     Wait(WaitArgs),
+    /// List the lock types, or print the conflict table of one
+    Types(TypesArgs),
     /// Show the status of each server
     Status,
     /// Show the cluster's members, as seen by the first server that responds
@@ -167,10 +168,13 @@ pub(crate) struct ModeArgs {
     /// Take exclusive (write) locks; this is the default
     #[arg(short = 'x', short_alias = 'e', long)]
     pub(crate) exclusive: bool,
-    /// Take six-mode locks in this mode: nl, cr, cw, pr, pw or ex. A six-mode lock is independent
-    /// of the read-write lock with the same name
+    /// Type of the locks: rw-lock, path, dlm, or a custom type that 'rmctl types' lists. Locks of
+    /// different types are independent, even if they have the same name
+    #[arg(long = "type", value_name = "TYPE")]
+    pub(crate) lock_type: Option<String>,
+    /// Mode of the locks. Without --type, take six-mode locks in the mode nl, cr, cw, pr, pw or ex
     #[arg(short, long, value_name = "MODE", conflicts_with_all = ["shared", "exclusive"])]
-    pub(crate) mode: Option<Mode>,
+    pub(crate) mode: Option<String>,
     /// Fail immediately instead of waiting for a lock
     #[arg(short, long, aliases = ["nb", "nonblocking"], conflicts_with = "wait")]
     pub(crate) nonblock: bool,
@@ -188,6 +192,12 @@ pub(crate) struct ModeArgs {
 }
 
 impl ModeArgs {
+    /// Returns the flag that needs a later server than the first release, if one is set.
+    pub(crate) fn newer_flag(&self) -> Option<&'static str> {
+        let mode = self.mode.as_ref().map(|_| "--mode");
+        self.lock_type.as_ref().map(|_| "--type").or(mode)
+    }
+
     /// Returns `true` if the command must not wait for a lock. As in `flock`, a timeout of 0 is
     /// equivalent to `--nonblock`.
     pub(crate) fn is_try(&self) -> bool {

@@ -102,6 +102,10 @@ pub(crate) struct Rmd {
     #[cfg(target_os = "linux")]
     #[command(flatten)]
     pub(crate) serving: super::ServingArgs,
+    /// File of custom lock types, with [[lock-type]] sections. Give every server and agent the same
+    /// file
+    #[arg(long, env = "RM_LOCK_TYPES", value_name = "FILE", help_heading = None)]
+    pub(crate) lock_types: Option<PathBuf>,
     /// File of access rules, with [[allow]] and [[deny]] sections [default: any client that can
     /// connect has full access]
     #[arg(long, env = "RM_RULES", value_name = "FILE", help_heading = "Security")]

@@ -123,8 +123,7 @@ impl Failure {
                  certificate or user",
             ),
             AcquireError::Mismatch { .. } => of_lock(Exit::PROTOCOL).hint(
-                "the server may be too old: use the same version and the same resource types for \
-                 'rmctl' and the server",
+                "run 'rmctl doctor' to compare the versions and lock types of the servers and agents",
             ),
             AcquireError::Refused => of_lock(Exit::UNAVAILABLE)
                 .hint("check the server's version and load with 'rmctl status'"),

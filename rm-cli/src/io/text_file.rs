@@ -10,6 +10,12 @@ use super::exit::{Exit, Failure};
 /// Maximum size of a text file, in bytes.
 pub(crate) const FILE_BYTES_MAX: u64 = 1 << 20;
 
+/// Returns the 1-based line number of the byte offset `at`.
+pub(crate) fn line_of(text: &str, at: usize) -> usize {
+    let before = text.as_bytes().iter().take(at);
+    1 + before.filter(|byte| **byte == b'\n').count()
+}
+
 /// Reads the whole file. In error messages, `what` describes the contents and `hint` explains how
 /// to specify another file.
 ///

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rm_core::coordination::LOST_PAST;
+use rm_core::modes::DeclaredType;
 use rm_node::client::DEFAULT_ENDPOINT;
 use rm_node::error::ConnectError;
 use rm_node::internal::task::spawn_blocking_on;
@@ -57,6 +58,8 @@ pub(crate) struct SessionOptions {
     pub(crate) name: Option<String>,
     pub(crate) lease: Option<Duration>,
     pub(crate) reclaim: Reclaim,
+    /// A custom type to register.
+    pub(crate) declared: Option<DeclaredType>,
 }
 
 impl SessionOptions {
@@ -66,6 +69,7 @@ impl SessionOptions {
             name: Some(format!("rmctl@{}/{}", host_name(), std::process::id())),
             lease: None,
             reclaim: Reclaim::OnExit,
+            declared: None,
         }
     }
 
@@ -125,6 +129,9 @@ impl SessionOptions {
         }
         if let Some(lease) = self.lease {
             builder = builder.lease(lease);
+        }
+        if let Some(declared) = self.declared {
+            builder = builder.register(declared);
         }
         match &self.reclaim {
             Reclaim::OnExit => builder,

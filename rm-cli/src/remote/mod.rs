@@ -10,4 +10,5 @@ pub(crate) mod pages;
 pub(crate) mod servers;
 pub(crate) mod similar_names;
 pub(crate) mod target;
+pub(crate) mod types;
 pub(crate) mod wait_limit;

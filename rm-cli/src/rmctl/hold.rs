@@ -9,10 +9,11 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::lock::acquire::{self, Taken};
+use super::lock::selection::Selection;
 use super::lock::wait_for_termination;
 use crate::args::HoldArgs;
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::{Output, hex, readable};
+use crate::io::output::{Output, escape_text, hex, readable};
 use crate::io::signals::{ENDING, Signals};
 use crate::io::stdin;
 use crate::remote::connect::{Reclaim, SessionOptions, disconnect};
@@ -64,8 +65,14 @@ pub(crate) async fn run(
         signals.map_err(|error| Failure::system("cannot listen for signals", &error))?;
     let names = acquire::in_order(&args.names, |name| name.as_bytes())?;
     let limit = CommandWait::of(&args.wanted);
+    let selection = tokio::select! {
+        selection = Selection::of(endpoints, &args.wanted, limit) => selection?,
+        signal = wait_for_termination(&mut signals) => return Ok(Exit::signaled(signal.as_raw())),
+    };
+    let names = selection.keys(names)?;
     let session = SessionOptions {
         name: None,
+        declared: selection.declared(),
         lease: args.wanted.session.lease,
         reclaim: if args.wanted.session.no_reclaim_on_exit {
             Reclaim::AfterLease
@@ -77,7 +84,14 @@ pub(crate) async fn run(
         client = session.connect(endpoints, limit, output) => client?,
         signal = wait_for_termination(&mut signals) => return Ok(Exit::signaled(signal.as_raw())),
     };
-    let taking = acquire::take(&client, endpoints, &names, &args.wanted, limit, output);
+    let taking = acquire::take(
+        &client,
+        endpoints,
+        &names,
+        (selection, &args.wanted),
+        limit,
+        output,
+    );
     let done = hold(&client, taking, args, &mut signals, output).await;
     disconnect(&client, Exit::is_aborted(&done)).await;
     done
@@ -136,8 +150,14 @@ fn print_event(event: &HoldEvent, output: Output) -> Result<(), Failure> {
     output.print(event, || match event {
         HoldEvent::Held { mode, locks } => {
             let lines = locks.iter();
-            let lines =
-                lines.map(|lock| format!("held {} ({mode}), fence {}", lock.name, lock.fence));
+            let lines = lines.map(|lock| {
+                format!(
+                    "held {} ({}), fence {}",
+                    lock.name,
+                    escape_text(mode),
+                    lock.fence
+                )
+            });
             lines.collect::<Vec<_>>().join("\n")
         }
         HoldEvent::Lost { reason } => format!("lost: {reason}"),

@@ -32,6 +32,7 @@ mod status;
 mod top;
 mod tree;
 mod txn;
+mod types;
 mod wait;
 mod watch;
 mod why;
@@ -83,7 +84,7 @@ fn run(args: Rmctl, output: Output) -> Result<Exit, Failure> {
         RmctlCommand::DemoServer(server) => one_thread()?.block_on(demo::server::run(&server)),
         RmctlCommand::Hold(hold) => {
             let command = hold::run(endpoints, &hold, output);
-            let feature = hold.wanted.mode.map(|_| "--mode");
+            let feature = hold.wanted.newer_flag();
             one_thread()?.block_on(old_servers::explain(endpoints, feature, command))
         }
         RmctlCommand::Increment(increment) => increment::run(&increment.file),
@@ -105,6 +106,7 @@ fn run(args: Rmctl, output: Output) -> Result<Exit, Failure> {
         }
         RmctlCommand::Op(op) => one_thread()?.block_on(op::run(endpoints, op, output)),
         RmctlCommand::Txn(txn) => one_thread()?.block_on(txn::run(endpoints, txn, output)),
+        RmctlCommand::Types(args) => one_thread()?.block_on(types::run(endpoints, &args, output)),
         RmctlCommand::Wait(wait) => one_thread()?.block_on(wait::run(endpoints, &wait, output)),
         RmctlCommand::Watch(watch) => one_thread()?.block_on(watch::run(endpoints, &watch, output)),
         RmctlCommand::Why(why) => one_thread()?.block_on(why::run(endpoints, &why, output)),

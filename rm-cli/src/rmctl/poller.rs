@@ -3,7 +3,7 @@
 //! Each poll queries the servers once. If a connection has broken or the cluster view has changed,
 //! the poller reconnects once. If that does not help, the poll fails.
 
-use rm_core::id::ResourceKey;
+use rm_core::id::{ResourceKey, TypeId};
 
 use crate::io::exit::Failure;
 use crate::io::output::Output;
@@ -16,6 +16,8 @@ use crate::report::why::graph::Graph;
 pub(crate) struct ChangePoller<'a> {
     endpoints: &'a [String],
     name: &'a ResourceKey,
+    /// If set, these resources are polled instead of those that are called `name`.
+    only: Option<(TypeId, Vec<ResourceKey>)>,
     output: Output,
     servers: Option<Servers>,
     /// Whether unreachable servers have already been reported. They are reported only once.
@@ -31,10 +33,16 @@ impl<'a> ChangePoller<'a> {
         Self {
             endpoints,
             name,
+            only: None,
             output,
             servers: None,
             is_told: false,
         }
+    }
+
+    /// Makes each poll return one graph for each of the resources `keys` of one type.
+    pub(crate) fn restrict(&mut self, type_id: TypeId, keys: Vec<ResourceKey>) {
+        self.only = Some((type_id, keys));
     }
 
     /// Returns the current graph of each resource with this name, one per type. If there is none,
@@ -71,7 +79,15 @@ impl<'a> ChangePoller<'a> {
             servers.close().await;
             return Ok(None);
         }
-        let mut graphs = why::graphs(&mut servers, self.name).await?;
+        let mut graphs = Vec::new();
+        match &self.only {
+            None => graphs = why::graphs(&mut servers, self.name).await?,
+            Some((type_id, keys)) => {
+                for key in keys {
+                    graphs.push(why::graph_of(&mut servers, *type_id, key).await?);
+                }
+            }
+        }
         if graphs.is_empty() {
             graphs.push(why::unreported(&mut servers, self.name).await?);
         }

@@ -47,6 +47,7 @@ fn shapes() -> Vec<Shape> {
         shape::<top::sample::TopLine>("top", "one"),
         shape::<watch::WatchLine<'_>>("watch", "one at the start and one for each change"),
         shape::<wait::FreeLine>("wait", "one at the end, if the lock is free"),
+        shape::<super::types::TypeLine>("types", "one for each type"),
         shape::<status::StatusLine>("status", "one for each server"),
         shape::<members::MembersLine>("members", "one"),
         shape::<release::ReleaseLine>("release", "one"),

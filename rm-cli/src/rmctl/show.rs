@@ -6,6 +6,8 @@ use crate::io::output::Output;
 use crate::remote::servers::Servers;
 use crate::remote::similar_names::notice_similar;
 use crate::report::resource::{ShowLine, describe, unknown};
+use crate::report::why::graph::Graph;
+use crate::report::why::{is_type, notice_other_types};
 
 pub(crate) async fn run(
     endpoints: &[String],
@@ -20,8 +22,10 @@ pub(crate) async fn run(
     servers.warn_of_caveats(output).await;
     servers.close().await;
     let mut views = views?;
+    let graphs: Vec<_> = views.iter().cloned().map(Graph::new).collect();
+    notice_other_types(&graphs, args.resource_type.as_deref(), output);
     if let Some(wanted) = &args.resource_type {
-        views.retain(|view| view.type_name == *wanted || wanted.parse() == Ok(view.type_id.0));
+        views.retain(|view| is_type(wanted, view.type_id, &view.type_name));
     }
     if views.is_empty() {
         views.push(unknown(&args.name));

@@ -7,16 +7,22 @@
 
 use std::time::Instant;
 
+use rm_core::id::TypeId;
+use rm_core::resource::ResourceType as _;
+use rm_dlm::DlmType;
+use rm_types::PathType;
 use schemars::JsonSchema;
 use serde::Serialize;
 use tokio::time::sleep;
 
 use super::doctor::services;
+use super::lock::selection::{Selection, Step};
 use super::poller::ChangePoller;
-use crate::args::WaitArgs;
+use crate::args::{WaitArgs, parse_type};
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{Output, duration, hex, millis, readable};
 use crate::remote::endpoints::addresses;
+use crate::remote::types;
 use crate::remote::wait_limit::CommandWait;
 use crate::report::why::graph::Graph;
 use crate::report::why::render;
@@ -42,12 +48,21 @@ pub(crate) async fn run(
     let began = Instant::now();
     let limit = CommandWait::start(args.wait);
     let mut poller = ChangePoller::new(endpoints, &args.name, output);
+    let mut ignored = Vec::new();
+    if let Some((type_id, steps)) = steps(endpoints, args, limit).await? {
+        let keys;
+        (keys, ignored) = steps.into_iter().unzip();
+        poller.restrict(type_id, keys);
+    }
     loop {
         let graphs = match poller.poll().await {
             Err(failure) if limit.should_retry(&failure).await => continue,
             polled => polled?,
         };
-        let taken = graphs.iter().filter(|graph| !graph.is_free());
+        let taken = graphs.iter().enumerate().filter_map(|(index, graph)| {
+            let ignored = ignored.get(index).map_or(&[][..], Vec::as_slice);
+            (!graph.has_only(ignored)).then_some(graph)
+        });
         let Some(taken) = taken.min_by_key(|graph| graph.is_undecided()) else {
             break;
         };
@@ -75,6 +90,27 @@ pub(crate) async fn run(
     Ok(Exit::OK)
 }
 
+/// Returns the type and the resources that the flags select, or `None` for all types.
+async fn steps(
+    endpoints: &[String],
+    args: &WaitArgs,
+    limit: CommandWait,
+) -> Result<Option<(TypeId, Vec<Step>)>, Failure> {
+    let (kind, mode) = match (args.lock_type.as_deref(), args.mode.as_deref()) {
+        (None, None) => return Ok(None),
+        (Some(kind), None) if parse_type(kind) != Ok(PathType::ID) => {
+            let type_id = match parse_type(kind) {
+                Ok(type_id) => type_id,
+                Err(_) => limit.retry(|| types::find(endpoints, kind)).await?.id,
+            };
+            return Ok(Some((type_id, vec![(args.name.clone(), Vec::new())])));
+        }
+        (kind, mode) => (kind.unwrap_or(DlmType::NAME), mode),
+    };
+    let selection = Selection::resolve(endpoints, kind, mode, limit).await?;
+    Ok(Some((selection.type_id(), selection.steps(&args.name)?)))
+}
+
 fn not_free_error(graph: &Graph, args: &WaitArgs) -> Failure {
     let name = readable(args.name.as_bytes());
     let most = args.wait.unwrap_or_default();
@@ -86,6 +122,6 @@ fn not_free_error(graph: &Graph, args: &WaitArgs) -> Failure {
     }
     Failure::new(Exit(args.conflict_exit_code), error).hint(format!(
         "run 'rmctl why {}' to see what blocks it",
-        render::shell_word(args.name.as_bytes())
+        render::shell_word(graph.key.as_bytes())
     ))
 }

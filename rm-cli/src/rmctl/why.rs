@@ -11,7 +11,7 @@ use crate::remote::servers::Servers;
 use crate::remote::similar_names::notice_similar;
 use crate::report::why::graph::{Graph, GraphWait};
 use crate::report::why::paths::follow;
-use crate::report::why::{WhyLine, graphs, render, unreported};
+use crate::report::why::{WhyLine, graphs, notice_other_types, render, unreported};
 
 pub(crate) async fn run(
     endpoints: &[String],
@@ -30,6 +30,7 @@ async fn explain(servers: &mut Servers, args: &WhyArgs, output: Output) -> Resul
         notice_similar(servers, &args.name, output).await;
         graphs.push(unreported(servers, &args.name).await?);
     }
+    notice_other_types(&graphs, None, output);
     for graph in &graphs {
         let from = whose(graph, args.r#for.as_deref())?;
         let paths = follow(servers, graph).await?;

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `settings` | The settings from flags, environment and file, with their sources |
 //! | `values`, `warnings` | Validation of single settings; warnings about settings that have no effect |
+//! | `lock_types`, `rules` | The files of lock types and access rules |
 //! | `plan` | Consistency checks across settings |
 //! | `check`, `preflight` | `--check-config`; checks that the server could start on this host |
 //! | `logs`, `log_filter` | The log and its filter |
@@ -52,6 +53,7 @@ pub(super) mod event;
 #[cfg(feature = "http")]
 mod http;
 mod liveness;
+mod lock_types;
 mod log_filter;
 mod logs;
 mod notify;
@@ -98,10 +100,12 @@ pub(crate) struct Invocation {
 )]
 pub(crate) async fn run(
     told: Invocation,
-    types: TypeList,
+    built_in: TypeList,
     output: Output,
 ) -> Result<Exit, Failure> {
     let Invocation { argv, mut settings } = told;
+    let declared = lock_types::load(&settings, &built_in)?;
+    let types = lock_types::register(&declared, built_in.clone());
     if settings.args.check_config {
         return check::run(&settings, &types, output);
     }
@@ -156,6 +160,8 @@ pub(crate) async fn run(
         transport: plan.transport.clone(),
         node: &node,
         types,
+        built_in,
+        declared,
         status,
     };
     let (mut within, signal) = tokio::select! {

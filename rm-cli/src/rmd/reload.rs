@@ -11,6 +11,7 @@ use rm_node::internal::{NodeExt as _, TypeList};
 #[cfg(feature = "tls")]
 use rm_node::transport::Transport;
 
+use super::lock_types::{self, FileType};
 use super::logs::Logs;
 use super::notify;
 use super::settings::{DaemonSettings, SettingsError};
@@ -31,6 +32,9 @@ pub(super) struct Reload<'a> {
     pub(super) node: &'a Node,
     /// The resource types that rules can refer to.
     pub(super) types: TypeList,
+    /// The types of the program itself, and those that the file declared at startup.
+    pub(super) built_in: TypeList,
+    pub(super) declared: Vec<FileType>,
     /// The status line to send to the service manager after a reload.
     pub(super) status: String,
 }
@@ -65,6 +69,9 @@ impl Reload<'_> {
             SettingsError::Usage(error) => Failure::new(Exit::USAGE, in_one_line(&error)),
         })?;
         // Also validate the settings that require a restart, or the next restart would fail.
+        if lock_types::load(&newer, &self.built_in)? != self.declared {
+            tracing::warn!(target: LOG_TARGET, key = "lock-types", "the changed lock types take effect at the next start");
+        }
         let plan = super::checked_plan(&newer, &self.types)?;
         // The TLS files may have changed even if their paths have not.
         #[cfg(feature = "tls")]

@@ -26,7 +26,7 @@ use toml::Spanned;
 
 pub(crate) use self::lint::RuleContext;
 use crate::io::exit::{Exit, Failure};
-use crate::io::text_file;
+use crate::io::text_file::{self, line_of};
 use rm_node::internal::OBJECT_TYPE_NAME;
 use rm_node::internal::TypeList;
 
@@ -261,12 +261,6 @@ fn rule(section: Section, types: &TypeList) -> Result<Rule, BadSection> {
         rule = rule.types(ids)?;
     }
     Ok(rule)
-}
-
-/// Returns the 1-based line number of the byte offset `at`.
-fn line_of(text: &str, at: usize) -> usize {
-    let before = text.as_bytes().iter().take(at);
-    1 + before.filter(|byte| **byte == b'\n').count()
 }
 
 #[cfg(test)]

@@ -28,8 +28,9 @@ const CLUSTER_KEYS: [&str; 9] = [
 #[cfg(target_os = "linux")]
 const DLM_KEYS: [&str; 3] = ["dlm-socket-mode", "dlm-cluster", "dlm-on-lost"];
 /// Settings whose value is a path.
-const PATH_KEYS: [&str; 11] = [
+const PATH_KEYS: [&str; 12] = [
     "data-dir",
+    "lock-types",
     "rules",
     "dlm-socket",
     "tls-cert",

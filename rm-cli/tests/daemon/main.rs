@@ -6,6 +6,7 @@ mod environment;
 mod http;
 #[cfg(feature = "http")]
 mod http_metrics;
+mod lock_types;
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 mod memory;
 mod passwords;

@@ -206,6 +206,14 @@ impl Graph {
         self.holders.is_empty() && self.waits.is_empty() && self.is_complete()
     }
 
+    /// Returns `true` if every holder and waiter is known to have one of the given modes.
+    pub(crate) fn has_only(&self, modes: &[String]) -> bool {
+        let has_mode = |it: &GraphHolder| it.has == Possession::Held && modes.contains(&it.mode);
+        self.holders.iter().all(has_mode)
+            && self.waits.iter().all(|it| modes.contains(&it.mode))
+            && self.is_complete()
+    }
+
     /// Returns `true` if no holder is known, and the server cannot tell whether there is one.
     pub(crate) fn is_undecided(&self) -> bool {
         let is_unclaimed = |holder: &GraphHolder| holder.node == BEFORE_RESTART;

@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::incarnation;
 use crate::io::exit::Failure;
-use crate::io::output::{hex, millis, readable};
+use crate::io::output::{Output, escape_text, hex, millis, readable};
 use crate::remote::servers::Servers;
 
 pub(crate) mod graph;
@@ -175,6 +175,58 @@ pub(crate) async fn graphs(
         graph.doubts = servers.doubts(&[graph.type_id], name).await?;
     }
     Ok(graphs)
+}
+
+/// Returns the graph of the resource `name` of one type, which is empty if no server reports it.
+pub(crate) async fn graph_of(
+    servers: &mut Servers,
+    type_id: TypeId,
+    name: &ResourceKey,
+) -> Result<Graph, Failure> {
+    let is_listed = servers
+        .called(name)
+        .await?
+        .iter()
+        .any(|it| it.type_id == type_id);
+    let view = if is_listed {
+        servers.show(type_id, name).await?
+    } else {
+        None
+    };
+    let doubts = servers.doubts(&[type_id], name).await?;
+    Ok(match view {
+        Some(view) => Graph {
+            doubts,
+            ..Graph::new(view)
+        },
+        None => Graph::unreported(name, doubts),
+    })
+}
+
+/// Prints a notice if `graphs` show that their name is held under a type other than `asked`, or
+/// under several types.
+pub(crate) fn notice_other_types(graphs: &[Graph], asked: Option<&str>, output: Output) {
+    let held: Vec<_> = graphs.iter().filter(|graph| graph.is_held()).collect();
+    let is_other =
+        |it: &Graph| asked.is_some_and(|asked| !is_type(asked, it.type_id, &it.type_name));
+    let Some(first) = held.first() else { return };
+    if held
+        .iter()
+        .any(|it| it.type_id != first.type_id || is_other(it))
+    {
+        let types: Vec<_> = held.iter().map(|it| escape_text(&it.type_name)).collect();
+        let text = format!(
+            "'{}' is held as {}; locks of different types do not exclude each other",
+            readable(first.key.as_bytes()),
+            types.join(" and as ")
+        );
+        output.notice("rmctl", &text);
+    }
+}
+
+/// Returns `true` if `wanted` is the name or the numeric ID of a type.
+pub(crate) fn is_type(wanted: &str, id: TypeId, name: &str) -> bool {
+    name == wanted || wanted.parse() == Ok(id.0)
 }
 
 /// Returns an empty graph for `name`, with any reasons why it may have unreported holders.

@@ -7,6 +7,7 @@
 //! services      checks that all addresses lead to one lock service
 //! certificates  checks certificate expiry
 //! names         finds names that are held with several limits or lock types
+//! types         compares the custom types of servers and agents
 //! finding       the result of one check
 //! ```
 //!
@@ -29,6 +30,7 @@ pub(crate) mod finding;
 mod names;
 mod probe;
 pub(super) mod services;
+mod types;
 
 use self::finding::Severity;
 use self::probe::{DoctorProbe, MachineFacts};
@@ -49,8 +51,17 @@ pub(crate) async fn run(
     probes.extend(probe::ask_all(named).await);
     probe::watch_clocks(&mut probes, args.watch).await;
     let mut findings = checks::all(&MachineFacts::this(), &probes, &surveyed);
-    if let Some(probe) = probes.iter().find(|probe| probe.seen.is_ok()) {
-        findings.extend(names::check(std::slice::from_ref(&probe.address), output).await);
+    // The creditors of an agent may not be among the probed servers.
+    let mut creditors = services::creditors(&surveyed);
+    creditors.retain(|it| probes.iter().all(|probe| probe.address != *it));
+    let creditors = probe::ask_all(creditors).await;
+    findings.extend(types::check(probes.iter().chain(&creditors)));
+    let mut answered = probes
+        .iter()
+        .filter_map(|it| Some((it, it.seen.as_ref().ok()?)));
+    if let Some((probe, seen)) = answered.next() {
+        let (address, types) = (std::slice::from_ref(&probe.address), seen.types.as_deref());
+        findings.extend(names::check(address, types.unwrap_or_default(), output).await);
     }
     for finding in &findings {
         output.print(finding, || finding.describe())?;

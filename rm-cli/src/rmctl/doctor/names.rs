@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::inspect::{EntryKind, Summary};
-use rm_core::resource::ResourceType as _;
+use rm_core::modes::TypeDescription;
+use rm_core::resource::{FIRST_CUSTOM_ID, ResourceType as _};
 use rm_dlm::DlmType;
 use rm_rwlock::RwLockType;
 use rm_types::{ByteRangeType, SemaphoreType};
@@ -18,7 +19,7 @@ use crate::remote::pages::Pages;
 use crate::remote::servers::Servers;
 
 const CHECK: &str = "names";
-/// The lock types that a program could mistake for each other.
+/// The built-in lock types that a program could mistake for each other.
 const LOCK_TYPES: [TypeId; 3] = [RwLockType::ID, ByteRangeType::ID, DlmType::ID];
 /// Maximum number of pages to list, for each type and server.
 const PAGES_MAX: usize = 16;
@@ -28,7 +29,11 @@ const QUERIES_MAX: usize = 256;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns a warning for each such name. Other checks report the servers that do not answer.
-pub(super) async fn check(endpoints: &[String], output: Output) -> Vec<Finding> {
+pub(super) async fn check(
+    endpoints: &[String],
+    types: &[TypeDescription],
+    output: Output,
+) -> Vec<Finding> {
     let Ok(servers) = Servers::open(endpoints, output.quiet()).await else {
         return Vec::new();
     };
@@ -37,7 +42,18 @@ pub(super) async fn check(endpoints: &[String], output: Output) -> Vec<Finding> 
         findings: Vec::new(),
         is_cut: false,
     };
-    if tokio::time::timeout(TIMEOUT, search.run()).await.is_err() || search.is_cut {
+    let tables = types
+        .iter()
+        .filter(|it| it.id >= FIRST_CUSTOM_ID && !it.table.0.is_empty());
+    let locks: Vec<_> = LOCK_TYPES
+        .into_iter()
+        .chain(tables.map(|it| it.id))
+        .collect();
+    if tokio::time::timeout(TIMEOUT, search.run(&locks))
+        .await
+        .is_err()
+        || search.is_cut
+    {
         let text = "only some of the names were checked for conflicting limits and types";
         search.findings.push(Finding::ok(CHECK, "all", text));
     }
@@ -53,7 +69,7 @@ struct NameSearch {
 }
 
 impl NameSearch {
-    async fn run(&mut self) -> Result<(), Failure> {
+    async fn run(&mut self, lock_types: &[TypeId]) -> Result<(), Failure> {
         for (name, held) in self.held_twice(&[SemaphoreType::ID]).await? {
             let limits = held.iter().filter_map(|it| SemaphoreType::split(&it.key));
             let limits: BTreeSet<_> = limits.map(|(_, limit)| limit).collect();
@@ -65,7 +81,7 @@ impl NameSearch {
             );
             self.warn(text, "use one limit for each name");
         }
-        for (name, held) in self.held_twice(&LOCK_TYPES).await? {
+        for (name, held) in self.held_twice(lock_types).await? {
             let types: Vec<_> = held.iter().map(|it| &*it.type_name).collect();
             let text = format!(
                 "'{name}' is held as locks of the types {}, which do not exclude each other",

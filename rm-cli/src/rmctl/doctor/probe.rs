@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use rm_core::inspect::{Answer, HealthView, MembersView, Query, StatusView};
+use rm_core::modes::TypeDescription;
 use rm_core::session::packet::RefuseCode;
 use rm_node::Operator;
 use rm_node::clock::{BootClock, CLOCK_NAME, COUNTS_SUSPEND, stamp_now};
@@ -80,6 +81,8 @@ pub(super) struct ServerFacts {
     pub(super) members: MembersView,
     /// `None` if the server is too old to support the health query.
     pub(super) health: Option<HealthView>,
+    /// `None` if the server is too old to list its types.
+    pub(super) types: Option<Vec<TypeDescription>>,
     /// The object transactions in flight. `None` if the server stores no objects or does not report
     /// them.
     pub(super) transactions: Option<PendingTransactions>,
@@ -182,8 +185,10 @@ async fn ask(address: &str) -> Result<ServerFacts, ProbeError> {
         Answer::Health(health) => Some(*health),
         _ => None,
     };
+    let types = operator.types().await?;
     operator.close().await;
     Ok(ServerFacts {
+        types,
         transactions: transactions(address, &status.name).await,
         status,
         members,

@@ -13,7 +13,6 @@ use rm_core::id::{ResourceKey, TypeId};
 use rm_core::message::BlockerKind;
 use rm_core::resource::ResourceType as _;
 use rm_core::runtime::{Domain, Holder};
-use rm_dlm::{DlmType, Mode};
 use rm_node::Client;
 use rm_node::internal::{BEFORE_RESTART, ClientExt as _};
 use rm_node::objects::operation::{Operation, OperationError};
@@ -21,7 +20,9 @@ use rm_rwlock::all::{AllGuards, LOCKS_MAX, LockAllError, LostLock, Named};
 use rm_rwlock::{AcquireError, LockMode, RwLockType};
 
 use super::causes::{self, Awaited, Cause, CauseFilter};
-use super::{environment, files, six_modes};
+use super::in_turn::GuardsInTurn;
+use super::selection::{OtherLock, Selection};
+use super::{environment, files};
 use crate::args::ModeArgs;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{self, Output};
@@ -29,6 +30,9 @@ use crate::remote::wait_limit::CommandWait;
 
 /// A try request that fails after this long without naming a blocker has received no answer.
 const UNANSWERED_AFTER: Duration = Duration::from_millis(900);
+
+/// The type and mode of the locks, and the other flags of the request.
+pub(crate) type Wanted<'a> = (Selection, &'a ModeArgs);
 
 /// A set of held locks, sorted by name.
 #[derive(Debug)]
@@ -43,7 +47,7 @@ pub(crate) struct Taken {
 #[derive(Debug)]
 enum Guards {
     ReadWrite(AllGuards, LockMode),
-    SixModes(six_modes::SixModeGuards, Mode),
+    InTurn(GuardsInTurn, OtherLock),
     Files(files::FileGuards),
     Operation(Box<Working>),
 }
@@ -90,7 +94,7 @@ pub(crate) async fn take(
     client: &Client,
     endpoints: &[String],
     names: &[ResourceKey],
-    wanted: &ModeArgs,
+    wanted: Wanted<'_>,
     limit: CommandWait,
     output: Output,
 ) -> Result<Taken, Failure> {
@@ -111,19 +115,19 @@ async fn take_once(
     client: &Client,
     endpoints: &[String],
     names: &[ResourceKey],
-    wanted: &ModeArgs,
+    wanted: Wanted<'_>,
     wait: Option<Duration>,
     output: Output,
 ) -> Result<Taken, Failure> {
-    let conflict = Exit(wanted.conflict_exit_code);
+    let conflict = Exit(wanted.1.conflict_exit_code);
     let awaited = Awaited {
         endpoints,
-        type_id: wanted.mode.map_or(RwLockType::ID, |_| DlmType::ID),
+        type_id: wanted.0.type_id(),
         names,
     };
     let done = tokio::select! {
         done = ask(client, names, wanted, wait) => done,
-        name = causes::closed(awaited), if wanted.is_try() => Err(LockAllError::Lock {
+        name = causes::closed(awaited), if wanted.1.is_try() => Err(LockAllError::Lock {
             name: name.as_bytes().into(),
             why: AcquireError::Busy { holders: Vec::new() },
         }),
@@ -159,7 +163,7 @@ async fn take_once(
 async fn explain(
     client: &Client,
     awaited: Awaited<'_>,
-    wanted: &ModeArgs,
+    wanted: Wanted<'_>,
     mut why: AcquireError,
 ) -> Failure {
     let name = output::readable(awaited.names[0].as_bytes());
@@ -193,7 +197,7 @@ async fn explain(
             cause = Some(Cause::Closed("its server is not responding".into()));
         }
     }
-    let mut failure = Failure::acquire(&name, &why, Exit(wanted.conflict_exit_code));
+    let mut failure = Failure::acquire(&name, &why, Exit(wanted.1.conflict_exit_code));
     match cause {
         Some(Cause::Busy(text)) => failure.error = format!("{}: {text}", failure.error),
         Some(Cause::Recovering(text) | Cause::Closed(text)) => {
@@ -210,7 +214,7 @@ async fn explain(
 async fn is_answered(
     client: &Client,
     names: &[ResourceKey],
-    wanted: &ModeArgs,
+    wanted: Wanted<'_>,
     has_query_timed_out: bool,
 ) -> bool {
     let started = Instant::now();
@@ -232,17 +236,16 @@ async fn is_answered(
 async fn ask(
     client: &Client,
     names: &[ResourceKey],
-    wanted: &ModeArgs,
+    wanted: Wanted<'_>,
     wait: Option<Duration>,
 ) -> Result<Guards, LockAllError> {
-    if let Some(mode) = wanted.mode {
-        let guards = six_modes::SixModeGuards::take(client, names, mode, wanted, wait).await?;
-        return Ok(Guards::SixModes(guards, mode));
-    }
-    let mode = if wanted.shared {
-        LockMode::Read
-    } else {
-        LockMode::Write
+    let label = wanted.1.label.as_deref();
+    let mode = match wanted.0 {
+        Selection::ReadWrite(mode) => mode,
+        Selection::Other(lock) => {
+            let guards = GuardsInTurn::take(client, names, lock, label, wait).await?;
+            return Ok(Guards::InTurn(guards, lock));
+        }
     };
     let named = names.iter().map(|name| Named::new(name.as_bytes(), mode));
     let mut request = match wait {
@@ -250,7 +253,7 @@ async fn ask(
         Some(wait) => client.lock_all(named).timeout(wait),
         None => client.lock_all(named),
     };
-    if let Some(label) = &wanted.label {
+    if let Some(label) = label {
         request = request.label(label);
     }
     Ok(Guards::ReadWrite(request.await?, mode))
@@ -303,7 +306,7 @@ impl Taken {
     pub(crate) const fn type_id(&self) -> TypeId {
         match self.guards {
             Guards::ReadWrite(..) | Guards::Files(_) | Guards::Operation(_) => RwLockType::ID,
-            Guards::SixModes(..) => DlmType::ID,
+            Guards::InTurn(_, lock) => Selection::Other(lock).type_id(),
         }
     }
 
@@ -325,13 +328,18 @@ impl Taken {
     }
 
     /// Returns the name of the mode in which the locks are held.
-    pub(crate) const fn mode(&self) -> &'static str {
+    pub(crate) fn mode(&self) -> &'static str {
         match &self.guards {
             Guards::ReadWrite(_, mode) => mode.name(),
-            Guards::SixModes(_, mode) => mode.name(),
+            Guards::InTurn(_, lock) => Selection::Other(*lock).mode_name(),
             Guards::Files(guards) => guards.mode(),
             Guards::Operation(_) => LockMode::Write.name(),
         }
+    }
+
+    /// Returns `true` if the mode conflicts with no mode, so that its tokens cannot protect a write.
+    pub(crate) fn is_null(&self) -> bool {
+        matches!(self.guards, Guards::InTurn(_, lock) if Selection::Other(lock).is_null())
     }
 
     /// Returns each lock name with its fencing token. The token of a file lock is 0.
@@ -341,7 +349,7 @@ impl Taken {
                 let guards = guards.iter();
                 guards.map(|(name, guard)| (name, guard.fence())).collect()
             }
-            Guards::SixModes(guards, _) => guards.fences().collect(),
+            Guards::InTurn(guards, _) => guards.fences().collect(),
             Guards::Files(guards) => guards.names().map(|name| (name, 0)).collect(),
             Guards::Operation(working) => {
                 let tokens = working.tokens.iter();
@@ -360,7 +368,7 @@ impl Taken {
     pub(crate) fn valid_for(&self) -> Option<Duration> {
         match &self.guards {
             Guards::ReadWrite(guards, _) => guards.valid_for(),
-            Guards::SixModes(guards, _) => guards.valid_for(),
+            Guards::InTurn(guards, _) => guards.valid_for(),
             Guards::Files(_) => None,
             Guards::Operation(working) => working.operation.valid_for(),
         }
@@ -379,7 +387,7 @@ impl Taken {
     async fn loss(&self) -> LostLock {
         match &self.guards {
             Guards::ReadWrite(guards, _) => guards.lost().await,
-            Guards::SixModes(guards, _) => guards.lost().await,
+            Guards::InTurn(guards, _) => guards.lost().await,
             Guards::Files(_) | Guards::Operation(_) => std::future::pending().await,
         }
     }

@@ -37,8 +37,6 @@ const HOLDS_BYTES_MAX: usize = 120 * 1_024;
 /// but cannot make a fenced write, because the list would be incomplete.
 const OVERFLOW: &str = "overflow";
 const EMPTY_FIELD: &str = "-";
-/// The null lock mode. It conflicts with no other mode, so its token cannot protect a write.
-const NULL_MODE: &str = "nl";
 
 /// Lock names with their fencing tokens.
 pub(crate) type NamedTokens = Vec<(Vec<u8>, u64)>;
@@ -125,7 +123,11 @@ pub(crate) fn export(taken: &Taken, command: &mut Command) {
     }
     let tokens: Vec<_> = fences.iter().map(|(_, token)| token.to_string()).collect();
     command.env("RM_FENCE", tokens.join("\n"));
-    if taken.mode().eq_ignore_ascii_case(NULL_MODE) {
+    if taken.is_null() {
+        // `innermost_type` recognizes only the null mode of the six-mode lock.
+        if taken.type_id() != rm_dlm::DlmType::ID {
+            command.env_remove("RM_FENCE");
+        }
         return;
     }
     // An `rmctl lock` nested in `rmctl op run` keeps the variables that `op run` has set.
@@ -176,7 +178,7 @@ pub(crate) fn portable_addresses(endpoints: &[String]) -> Vec<String> {
 pub(crate) fn innermost_type(calls: &[CallHolds]) -> Option<TypeId> {
     let mode = env::var("RM_MODE").unwrap_or_default();
     let is_mode = |name: &str| mode.eq_ignore_ascii_case(name);
-    if is_mode(NULL_MODE) {
+    if is_mode(rm_dlm::Mode::Nl.name()) {
         None
     } else if calls.is_empty() && ["cr", "cw", "pr", "pw", "ex"].into_iter().any(is_mode) {
         Some(rm_dlm::DlmType::ID)

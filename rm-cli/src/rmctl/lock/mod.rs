@@ -2,8 +2,9 @@
 //!
 //! ```text
 //! target         parses the lock names and the command, in the forms that flock accepts
+//! selection      resolves `--type` and `--mode`
 //! acquire        acquires several locks, all or none
-//! six_modes      six-mode locks, for `--mode`
+//! in_turn        locks of other types than rw-lock, for `--type` and `--mode`
 //! files          file locks, for `--file`, which need no server
 //! descriptor     file locks on an inherited descriptor, without a command
 //! causes         explains why a lock is not granted
@@ -26,6 +27,7 @@ use std::time::{Duration, Instant};
 use rm_node::Client;
 use rustix::process::Signal;
 
+use self::selection::Selection;
 use crate::args::LockArgs;
 use crate::io::exit::{Exit, Failure};
 use crate::io::inherited;
@@ -44,9 +46,10 @@ mod descriptor;
 pub(crate) mod environment;
 mod exec;
 mod files;
+mod in_turn;
 mod lineage;
 mod process_table;
-mod six_modes;
+pub(super) mod selection;
 mod target;
 mod terminal;
 mod watchdog;
@@ -87,7 +90,7 @@ pub(crate) fn run(endpoints: &[String], args: &LockArgs, output: Output) -> Resu
             one_thread()?.block_on(run_with_files(&target, args, output))
         } else {
             let command = run_with_server(endpoints, &target, args, output);
-            let feature = args.wanted.mode.map(|_| "--mode");
+            let feature = args.wanted.newer_flag();
             one_thread()?.block_on(old_servers::explain(endpoints, feature, command))
         }
     };
@@ -168,8 +171,14 @@ async fn run_with_server(
     let mut supervision = Supervision::new()?;
     let progress = if args.quiet { output.quiet() } else { output };
     let limit = CommandWait::of(&args.wanted);
+    let selection = tokio::select! {
+        selection = Selection::of(endpoints, &args.wanted, limit) => selection?,
+        signal = wait_for_termination(&mut supervision.signals) => return Ok(Exit::signaled(signal.as_raw())),
+    };
+    let names = selection.keys(names)?;
     let session = SessionOptions {
         name: None,
+        declared: selection.declared(),
         lease: args.wanted.session.lease,
         reclaim: supervision
             .watchdog
@@ -179,7 +188,14 @@ async fn run_with_server(
         client = session.connect(endpoints, limit, progress) => client?,
         signal = wait_for_termination(&mut supervision.signals) => return Ok(Exit::signaled(signal.as_raw())),
     };
-    let taking = acquire::take(&client, endpoints, &names, &args.wanted, limit, progress);
+    let taking = acquire::take(
+        &client,
+        endpoints,
+        &names,
+        (selection, &args.wanted),
+        limit,
+        progress,
+    );
     let done = run_over(&client, taking, target, args, &mut supervision, output).await;
     // Return the locks immediately, even if the command failed.
     disconnect(&client, Exit::is_aborted(&done)).await;

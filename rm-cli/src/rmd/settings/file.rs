@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use toml::de::{DeTable, DeValue};
 
 use crate::io::exit::{Exit, Failure};
-use crate::io::text_file;
+use crate::io::text_file::{self, line_of};
 
 /// The section names. To add a section, list it here and define flags that start with its name.
 pub(super) const SECTIONS: [&str; 2] = ["etcd", "tls"];
@@ -70,6 +70,12 @@ impl File {
             match value.get_ref() {
                 DeValue::Table(section) if SECTIONS.contains(&key) => {
                     file.add_section(key, section, text)?;
+                }
+                DeValue::Array(_) if key == "lock-type" => {
+                    let error = "lock types are declared in a file of their own";
+                    let hint =
+                        "move these sections, and name their file with lock-types = \"FILE\"";
+                    return Err(file.error_at(line, error).hint(hint));
                 }
                 DeValue::Table(_) => {
                     let error = format_args!("there is no section '{key}'");
@@ -148,12 +154,6 @@ fn word(value: &DeValue<'_>) -> Option<String> {
         DeValue::Float(number) => Some(number.to_string()),
         DeValue::Boolean(_) | DeValue::Datetime(_) | DeValue::Array(_) | DeValue::Table(_) => None,
     }
-}
-
-/// Returns the 1-based line number of the byte offset `at`.
-fn line_of(text: &str, at: usize) -> usize {
-    let before = text.as_bytes().iter().take(at);
-    1 + before.filter(|byte| **byte == b'\n').count()
 }
 
 #[cfg(test)]

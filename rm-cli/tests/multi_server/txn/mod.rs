@@ -68,7 +68,9 @@ impl ObjectServers {
 
     /// Kills a server and starts it again, which discards the messages that it has not read.
     fn restart(&mut self, number: usize) {
-        let names: Vec<_> = (1..=self.servers.len()).map(|it| format!("n{it}")).collect();
+        let names: Vec<_> = (1..=self.servers.len())
+            .map(|it| format!("n{it}"))
+            .collect();
         let flags = self.flags(&names[number - 1], &names);
         self.servers[number - 1].kill_and_start_again_with(&flags.each_ref().map(String::as_str));
     }

@@ -42,6 +42,7 @@ fn view(epoch: u32, names: &[&str]) -> View {
 /// Returns the `ServerFacts` that a healthy server would report.
 fn well(name: &str) -> ServerFacts {
     ServerFacts {
+        types: None,
         status: StatusView {
             name: name.into(),
             software: "1.0.0".into(),

@@ -1,0 +1,65 @@
+//! Checks that all servers and agents have the same custom resource types.
+
+use std::collections::BTreeMap;
+
+use rm_core::modes::TypeDescription;
+use rm_core::resource::FIRST_CUSTOM_ID;
+
+use super::finding::{Finding, Severity};
+use super::probe::DoctorProbe;
+
+const CHECK: &str = "types";
+
+/// Returns a finding for each node that lacks a custom type or defines it differently. Returns
+/// nothing if no node has a custom type.
+pub(super) fn check<'a>(probes: impl Iterator<Item = &'a DoctorProbe>) -> Vec<Finding> {
+    let nodes = probes.filter_map(|it| Some((&*it.address, &it.seen.as_ref().ok()?.types)));
+    let nodes: BTreeMap<&str, _> = nodes.collect();
+    let mut first = BTreeMap::<_, (&str, &TypeDescription)>::new();
+    for (address, types) in &nodes {
+        for it in types.iter().flatten().filter(|it| it.id >= FIRST_CUSTOM_ID) {
+            first.entry(it.id).or_insert((address, it));
+        }
+    }
+    let mut findings = Vec::new();
+    for (address, types) in &nodes {
+        for &(other, theirs) in first.values() {
+            let (name, id) = (&theirs.name, theirs.id.0);
+            let ours = types.iter().flatten().find(|it| it.id == theirs.id);
+            let (level, text) = match (types, ours) {
+                (None, _) => (
+                    Severity::Warn,
+                    format!("it is too old to say whether it has the type '{name}'"),
+                ),
+                (_, None) => (
+                    Severity::Fail,
+                    format!("it lacks the type '{name}' (ID {id}), which {other} has"),
+                ),
+                (_, Some(ours)) if ours != theirs => {
+                    let what = difference(ours, theirs, &format!("at {other}"));
+                    (
+                        Severity::Fail,
+                        format!("the type '{name}' (ID {id}) differs: {what}"),
+                    )
+                }
+                _ => continue,
+            };
+            let advice = "restart every server and agent with the same --lock-types file";
+            findings.push(Finding::bad(level, CHECK, address, text, advice));
+        }
+    }
+    if findings.is_empty() && !first.is_empty() {
+        let names: Vec<_> = first.values().map(|(_, it)| &*it.name).collect();
+        let text = format!("every node that was checked has {}", names.join(", "));
+        findings.push(Finding::ok(CHECK, "all", text));
+    }
+    findings
+}
+
+fn difference(ours: &TypeDescription, theirs: &TypeDescription, there: &str) -> String {
+    let in_table = ours.table.difference(&theirs.table, "here", there);
+    in_table.unwrap_or_else(|| match ours.name == theirs.name {
+        true => format!("it has one capital here and another {there}"),
+        false => format!("it is called '{}' here", ours.name),
+    })
+}

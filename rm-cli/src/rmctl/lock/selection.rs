@@ -1,0 +1,206 @@
+//! The lock type and mode that `--type` and `--mode` select. The table of a custom type is learned
+//! from the server.
+
+use rm_core::id::{ResourceKey, TypeId};
+use rm_core::modes::{DeclaredType, ModeTable, TypeDescription};
+use rm_core::resource::{FIRST_CUSTOM_ID, ResourceType as _};
+use rm_dlm::{DlmType, Mode};
+use rm_rwlock::{LockMode, RwLockType};
+use rm_types::PathType;
+
+use crate::args::{ModeArgs, parse_type};
+use crate::io::exit::{Exit, Failure};
+use crate::io::output::{escape_text, readable};
+use crate::remote::types;
+use crate::remote::wait_limit::CommandWait;
+
+/// A resource that a request takes, with the names of the modes that do not block the request.
+pub(crate) type Step = (ResourceKey, Vec<String>);
+
+/// A lock type with one of its modes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Selection {
+    ReadWrite(LockMode),
+    Other(OtherLock),
+}
+
+/// A lock type other than the read-write lock, with one of its modes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum OtherLock {
+    SixModes(Mode),
+    Path(LockMode),
+    /// A conflict table and the index of a mode.
+    Declared(DeclaredType, usize),
+}
+
+impl Selection {
+    /// Resolves the flags of a command that takes locks.
+    pub(crate) async fn of(
+        endpoints: &[String],
+        args: &ModeArgs,
+        limit: CommandWait,
+    ) -> Result<Self, Failure> {
+        let mode = args.mode.as_deref().or(args.shared.then_some("read"));
+        let default = match args.mode {
+            Some(_) => DlmType::NAME,
+            None => RwLockType::NAME,
+        };
+        let kind = args.lock_type.as_deref().unwrap_or(default);
+        Self::resolve(endpoints, kind, mode, limit).await
+    }
+
+    /// Resolves a type's name or ID, and the name of a mode.
+    pub(crate) async fn resolve(
+        endpoints: &[String],
+        kind: &str,
+        mode: Option<&str>,
+        limit: CommandWait,
+    ) -> Result<Self, Failure> {
+        let read_or_write = || {
+            let index = find_mode(kind, &["read", "write"], mode.or(Some("write")))?;
+            Ok::<_, Failure>([LockMode::Read, LockMode::Write][index])
+        };
+        Ok(Self::Other(match parse_type(kind) {
+            Ok(RwLockType::ID) => return Ok(Self::ReadWrite(read_or_write()?)),
+            Ok(PathType::ID) => OtherLock::Path(read_or_write()?),
+            Ok(DlmType::ID) => {
+                let index = find_mode(kind, &Mode::ALL.map(Mode::name), mode)?;
+                OtherLock::SixModes(Mode::ALL[index])
+            }
+            _ => {
+                let found = limit.retry(|| types::find(endpoints, kind)).await?;
+                let declared = declare(&found)?;
+                let names: Vec<_> = found.table.names().collect();
+                OtherLock::Declared(declared, find_mode(kind, &names, mode)?)
+            }
+        }))
+    }
+
+    pub(crate) const fn type_id(self) -> TypeId {
+        match self {
+            Self::ReadWrite(_) => RwLockType::ID,
+            Self::Other(OtherLock::SixModes(_)) => DlmType::ID,
+            Self::Other(OtherLock::Path(_)) => PathType::ID,
+            Self::Other(OtherLock::Declared(declared, _)) => declared.id(),
+        }
+    }
+
+    /// Returns the type that a client must register, if it is not built in.
+    pub(crate) const fn declared(self) -> Option<DeclaredType> {
+        match self {
+            Self::Other(OtherLock::Declared(declared, _)) => Some(declared),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn mode_name(self) -> &'static str {
+        match self {
+            Self::ReadWrite(mode) | Self::Other(OtherLock::Path(mode)) => mode.name(),
+            Self::Other(OtherLock::SixModes(mode)) => mode.name(),
+            Self::Other(OtherLock::Declared(declared, mode)) => declared.layout().name(mode),
+        }
+    }
+
+    /// Returns `true` if the mode conflicts with no mode, so that its token cannot protect a write.
+    pub(crate) fn is_null(self) -> bool {
+        match self {
+            Self::Other(OtherLock::SixModes(mode)) => mode == Mode::Nl,
+            Self::Other(OtherLock::Declared(declared, mode)) => {
+                declared.layout().table().0[mode].conflicts == 0
+            }
+            Self::ReadWrite(_) | Self::Other(OtherLock::Path(_)) => false,
+        }
+    }
+
+    /// Returns the names of the resources for the given lock names, which must be sorted.
+    pub(crate) fn keys(self, names: Vec<ResourceKey>) -> Result<Vec<ResourceKey>, Failure> {
+        match (self, &names[..]) {
+            (Self::Other(OtherLock::Path(_)), [path]) => {
+                Ok(self.steps(path)?.pop().map(|it| it.0).into_iter().collect())
+            }
+            (Self::Other(OtherLock::Path(_)), _) => {
+                let error = "only one path can be locked, because two path locks can deadlock";
+                Err(Failure::new(Exit::USAGE, error).hint("lock a common ancestor instead"))
+            }
+            _ => Ok(names),
+        }
+    }
+
+    /// Returns each resource that a request for `name` takes, from the first to the last.
+    pub(crate) fn steps(self, name: &ResourceKey) -> Result<Vec<Step>, Failure> {
+        let compatible = match self {
+            Self::ReadWrite(LockMode::Read) => [LockMode::Read, LockMode::Upgradable]
+                .map(|it| it.name().into())
+                .into(),
+            Self::ReadWrite(_) => Vec::new(),
+            Self::Other(OtherLock::SixModes(mode)) => {
+                let all = Mode::ALL.iter().filter(|it| it.is_compatible_with(mode));
+                all.map(|it| it.name().into()).collect()
+            }
+            Self::Other(OtherLock::Declared(declared, mode)) => {
+                compatible(&declared.layout().table(), mode)
+            }
+            Self::Other(OtherLock::Path(mode)) => return path_steps(name, mode),
+        };
+        Ok(vec![(name.clone(), compatible)])
+    }
+}
+
+fn path_steps(path: &ResourceKey, mode: LockMode) -> Result<Vec<Step>, Failure> {
+    let invalid = |error: &dyn std::fmt::Display| {
+        let path = readable(path.as_bytes());
+        Failure::new(Exit::USAGE, format_args!("path '{path}': {error}"))
+    };
+    let steps = PathType::steps(path.as_bytes(), mode != LockMode::Read);
+    let table = PathType::layout(&PathType.capital(path)).map(|layout| layout.table());
+    let table = table.unwrap_or_default();
+    let step = |(name, mode): (Vec<u8>, usize)| {
+        let key = ResourceKey::new(&name).map_err(|error| invalid(&error))?;
+        Ok((key, compatible(&table, mode)))
+    };
+    let steps = steps.map_err(|error| invalid(&error))?;
+    steps
+        .into_iter()
+        .map(|(name, mode)| step((name, mode as usize)))
+        .collect()
+}
+
+fn compatible(table: &ModeTable, mode: usize) -> Vec<String> {
+    let modes = table.0.iter().filter(|it| !it.conflicts_with(mode));
+    modes.map(|it| it.name.clone()).collect()
+}
+
+fn declare(found: &TypeDescription) -> Result<DeclaredType, Failure> {
+    let name = escape_text(&found.name);
+    if found.table.0.is_empty() || found.id < FIRST_CUSTOM_ID {
+        let error = format_args!("the type '{name}' is not defined by a conflict table");
+        return Err(Failure::new(Exit::USAGE, error)
+            .hint("use rw-lock, dlm, path, or a custom type for which 'rmctl types' lists modes"));
+    }
+    DeclaredType::new(found.id, &found.name, &found.table).map_err(|error| {
+        let error = escape_text(&error.to_string());
+        Failure::new(
+            Exit::PROTOCOL,
+            format_args!("the server's type '{name}': {error}"),
+        )
+    })
+}
+
+/// Returns the index of the mode `wanted`. Case matters only if it distinguishes two modes.
+fn find_mode(kind: &str, names: &[&str], wanted: Option<&str>) -> Result<usize, Failure> {
+    let exact = names.iter().position(|name| Some(*name) == wanted);
+    let is_alike = |&at: &usize| wanted.is_some_and(|it| it.eq_ignore_ascii_case(names[at]));
+    let alike: Vec<_> = (0..names.len()).filter(is_alike).collect();
+    if let (Some(index), _) | (None, &[index]) = (exact, &alike[..]) {
+        return Ok(index);
+    }
+    let kind = escape_text(kind);
+    let error = match wanted {
+        Some(mode) => format!("the type '{kind}' has no mode '{}'", escape_text(mode)),
+        None => format!("a lock of the type '{kind}' needs a mode"),
+    };
+    let names = escape_text(&names.join(", "));
+    Err(Failure::new(Exit::USAGE, error).hint(format!(
+        "use --mode with one of {names}, or choose another --type"
+    )))
+}

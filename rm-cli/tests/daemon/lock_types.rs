@@ -1,0 +1,196 @@
+//! Tests of lock types that `rmd --lock-types` declares, and of `rmctl`'s `--type`.
+
+use std::process::Output;
+
+use rm_test_support::cli::{Daemon, objects};
+use rm_test_support::process::{code, stderr, stdout};
+use tempfile::TempDir;
+
+/// A table with several class groups, in which each mode conflicts with its neighbors.
+const CHAIN: &str = r#"
+[[lock-type]]
+name = "chain"
+id = 5001
+modes = [
+    { name = "A", access = "read", conflicts = ["B"] },
+    { name = "B", access = "write", conflicts = ["A", "C"] },
+    { name = "C", access = "read", conflicts = ["B", "D"] },
+    { name = "D", access = "write", conflicts = ["C"] },
+]
+"#;
+
+/// Writes `text` to a new file in `dir`, and returns its path.
+fn file(dir: &TempDir, name: &str, text: &str) -> String {
+    let path = dir.path().join(name);
+    std::fs::write(&path, text).expect("written");
+    path.display().to_string()
+}
+
+/// Starts a server with the type `chain`. The directory has the file that declares it.
+fn server(flags: &[&str]) -> (Daemon, String, TempDir) {
+    let dir = tempfile::tempdir().expect("a directory");
+    let types = file(&dir, "types.toml", CHAIN);
+    let server = Daemon::start_with(&[&["--lock-types", &types], flags].concat());
+    (server, types, dir)
+}
+
+fn relay(server: &Daemon, flags: &[&str]) -> Daemon {
+    Daemon::start_with(&[&["--creditor", &server.address], flags].concat())
+}
+
+fn try_lock(at: &Daemon, kind: &str, mode: &str, name: &str) -> Output {
+    at.run(&[
+        "lock",
+        "-n",
+        "--type",
+        kind,
+        "--mode",
+        mode,
+        name,
+        "-c",
+        "echo $RM_MODE",
+    ])
+}
+
+/// Returns the modes of `chain` in which the lock `x` can be taken.
+fn free_modes(at: &Daemon) -> String {
+    let outputs = ["a", "b", "c", "d"].map(|mode| try_lock(at, "chain", mode, "x"));
+    for output in &outputs {
+        assert!(matches!(code(output), Some(0 | 1)), "{}", stderr(output));
+    }
+    outputs.map(|it| stdout(&it).trim().to_owned()).concat()
+}
+
+#[test]
+fn modes_conflict_as_declared_through_a_relay() {
+    let (server, types, _dir) = server(&[]);
+    let relay = relay(&server, &["--lock-types", &types]);
+    for (held, free) in [("A", "ACD"), ("B", "BD"), ("C", "AC"), ("D", "ABD")] {
+        let mut holder = relay.hold(&["--type", "chain", "--mode", held, "x"], "read line");
+        assert_eq!(
+            [free_modes(&server), free_modes(&relay)],
+            [free; 2],
+            "{held}"
+        );
+        holder.close_stdin();
+        holder.end();
+    }
+}
+
+#[test]
+fn types_prints_the_declared_table() {
+    let (server, _, _dir) = server(&[]);
+    assert!(stdout(&server.run(&["types"])).contains("A B C D"));
+    let line = objects(&server.run(&["--json", "types", "chain"])).remove(0);
+    let row = serde_json::json!({"name": "B", "access": "write", "conflicts": ["A", "C"]});
+    assert_eq!((&line["id"], &line["modes"][1]), (&5_001.into(), &row));
+}
+
+#[test]
+fn unknown_type_or_mode_is_a_usage_error_that_lists_the_choices() {
+    let (server, _, _dir) = server(&[]);
+    for (kind, mode, choices) in [("chian", "A", "path, chain"), ("chain", "Z", "A, B, C, D")] {
+        let output = try_lock(&server, kind, mode, "x");
+        assert_eq!(code(&output), Some(64));
+        assert!(stderr(&output).contains(choices), "{}", stderr(&output));
+    }
+}
+
+#[test]
+fn wait_ignores_compatible_modes_and_other_types() {
+    let (server, _, _dir) = server(&[]);
+    let _table = server.hold(&["--type", "chain", "--mode", "B", "x"], "read line");
+    let _path = server.hold(&["--type", "path", "--shared", "/x/"], "read line");
+    for (flags, expected) in [
+        (&["--type", "chain", "x"][..], 1),
+        (&["--type", "chain", "--mode", "A", "x"], 1),
+        (&["--type", "chain", "--mode", "D", "x"], 0),
+        (&["--type", "rw-lock", "x"], 0),
+        (&["--type", "path", "x/y"], 1),
+        (&["--type", "path", "--mode", "read", "x/y"], 0),
+        (&["--type", "path", "/"], 1),
+    ] {
+        let output = server.run(&[&["wait", "-w", "0"], flags].concat());
+        assert_eq!(
+            code(&output),
+            Some(expected),
+            "{flags:?}: {}",
+            stderr(&output)
+        );
+    }
+}
+
+#[test]
+fn show_and_why_say_that_a_name_is_held_under_another_type() {
+    let (server, _, _dir) = server(&[]);
+    let _table = server.hold(&["--type", "chain", "--mode", "B", "x"], "read line");
+    let shown = server.run(&["show", "--type", "rw-lock", "x"]);
+    assert!(
+        stderr(&shown).contains("'x' is held as chain;"),
+        "{}",
+        stderr(&shown)
+    );
+    let _plain = server.hold(&["x"], "read line");
+    let why = server.run(&["why", "x"]);
+    assert!(
+        stderr(&why).contains("as rw-lock and as chain"),
+        "{}",
+        stderr(&why)
+    );
+}
+
+#[test]
+fn rules_apply_to_declared_modes_and_to_the_root_path() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let rules = "[[allow]]\nwho = ['*']\nwhat = ['read']\ntypes = ['chain']\n\
+                 [[allow]]\nwho = ['*']\nwhat = ['write']\nnames = ['team']\ntypes = ['path']";
+    let (server, _, _dir) = server(&["--rules", &file(&dir, "rules.toml", rules)]);
+    for (kind, mode, name, expected) in [
+        ("chain", "A", "x", 0),
+        ("chain", "B", "x", 77),
+        ("chain", "C", "x", 0),
+        ("chain", "D", "x", 77),
+        ("path", "write", "team/a", 0),
+        ("path", "read", "team/a", 0),
+        ("path", "read", "/", 77),
+    ] {
+        let output = try_lock(&server, kind, mode, name);
+        assert_eq!(
+            code(&output),
+            Some(expected),
+            "{mode} {name}: {}",
+            stderr(&output)
+        );
+    }
+}
+
+#[test]
+fn doctor_reports_a_relay_whose_types_differ() {
+    let (server, _, dir) = server(&[]);
+    let other = file(&dir, "other.toml", &CHAIN.replace("\"D\"", "\"E\""));
+    for (flags, expected) in [
+        (&[][..], "lacks the type 'chain'"),
+        (&["--lock-types", &other], "exists here but not at"),
+    ] {
+        let output = relay(&server, flags).run(&["doctor", "--watch", "0"]);
+        assert_eq!(code(&output), Some(1));
+        assert!(stdout(&output).contains(expected), "{}", stdout(&output));
+    }
+}
+
+#[test]
+fn relay_with_many_types_can_connect() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let one = |n: u32| {
+        CHAIN
+            .replace("chain", &format!("t{n}"))
+            .replace("5001", &(6_000 + n).to_string())
+    };
+    let types = file(&dir, "types.toml", &(0..128).map(one).collect::<String>());
+    let server = Daemon::start_with(&["--lock-types", &types]);
+    let relay = relay(&server, &["--lock-types", &types]);
+    let output = relay.run(&[
+        "lock", "-w", "30", "--type", "t127", "-m", "B", "x", "--", "true",
+    ]);
+    assert_eq!(code(&output), Some(0), "{}", stderr(&output));
+}
