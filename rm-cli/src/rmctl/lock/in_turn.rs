@@ -19,15 +19,15 @@ use rm_types::{Lock, OwnedLockGuard, PathGuard};
 use super::selection::OtherLock;
 
 /// The guard of a lock of any type.
-trait AnyGuard: Debug {
+trait ErasedGuard: Debug {
     fn fence(&self) -> u64;
     fn valid_for(&self) -> Option<Duration>;
     fn lost(&self) -> Pin<Box<dyn Future<Output = LostReason> + '_>>;
 }
 
-macro_rules! any_guard {
+macro_rules! erased_guard {
     ($($guard:ty),+) => {$(
-        impl AnyGuard for $guard {
+        impl ErasedGuard for $guard {
             fn fence(&self) -> u64 {
                 Self::fence(self)
             }
@@ -43,12 +43,12 @@ macro_rules! any_guard {
     )+};
 }
 
-any_guard!(rm_dlm::OwnedGuard, PathGuard, OwnedLockGuard<DeclaredType>);
+erased_guard!(rm_dlm::OwnedGuard, PathGuard, OwnedLockGuard<DeclaredType>);
 
 /// The held locks and their names.
 #[derive(Debug)]
 pub(crate) struct GuardsInTurn {
-    held: Vec<(Vec<u8>, Box<dyn AnyGuard>)>,
+    held: Vec<(Vec<u8>, Box<dyn ErasedGuard>)>,
 }
 
 impl GuardsInTurn {
@@ -110,7 +110,7 @@ async fn take_one(
     lock: OtherLock,
     label: Option<&str>,
     wait: Option<(Instant, Duration)>,
-) -> Result<Box<dyn AnyGuard>, AcquireError> {
+) -> Result<Box<dyn ErasedGuard>, AcquireError> {
     // The requests have the same options, but no common trait.
     macro_rules! acquire {
         ($waiting:expr, $trying:expr) => {{
