@@ -58,14 +58,18 @@ fn free_modes(at: &Daemon) -> String {
     for output in &outputs {
         assert!(matches!(code(output), Some(0 | 1)), "{}", stderr(output));
     }
-    outputs.map(|it| stdout(&it).trim().to_owned()).concat()
+    outputs
+        .map(|it| stdout(&it))
+        .concat()
+        .trim()
+        .replace('\n', " ")
 }
 
 #[test]
 fn modes_conflict_as_declared_through_a_relay() {
     let (server, types, _dir) = server(&[]);
     let relay = relay(&server, &["--lock-types", &types]);
-    for (held, free) in [("A", "ACD"), ("B", "BD"), ("C", "AC"), ("D", "ABD")] {
+    for (held, free) in [("A", "A C D"), ("B", "B D"), ("C", "A C"), ("D", "A B D")] {
         let mut holder = relay.hold(&["--type", "chain", "--mode", held, "x"], "read line");
         assert_eq!(
             [free_modes(&server), free_modes(&relay)],

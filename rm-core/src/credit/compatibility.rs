@@ -29,19 +29,13 @@ impl<C> InClass<C> {
     /// Creates the amount for a request that needs `amount` in the given compatibility class.
     #[must_use]
     pub const fn new(amount: C, class: CompatibilityClass) -> Self {
-        Self {
-            amount,
-            colour: Some(class),
-        }
+        Self::tagged(amount, Some(class))
     }
 
     /// Creates the amount for a request that needs `amount` in any compatibility class.
     #[must_use]
     pub const fn any(amount: C) -> Self {
-        Self {
-            amount,
-            colour: None,
-        }
+        Self::tagged(amount, None)
     }
 
     /// Returns the compatibility class, or `None` if any class is acceptable.
@@ -51,12 +45,26 @@ impl<C> InClass<C> {
     }
 }
 
-impl<C, K: Copy> InClass<C, K> {
-    const fn with(&self, amount: C) -> Self {
+#[doc(hidden)]
+impl<C, K: ClassTag> InClass<C, K> {
+    pub const fn tagged(amount: C, tag: K) -> Self {
         Self {
             amount,
-            colour: self.colour,
+            colour: tag,
         }
+    }
+
+    #[inline]
+    pub fn classes(&self) -> Classes {
+        self.tag().classes()
+    }
+
+    const fn tag(&self) -> K {
+        self.colour
+    }
+
+    const fn with(&self, amount: C) -> Self {
+        Self::tagged(amount, self.tag())
     }
 }
 
@@ -71,10 +79,7 @@ const PLAIN: u8 = 0;
 
 impl<C: Credit, K: ClassTag> Level<C> for InClass<C, K> {
     fn of(credit: &C) -> Self {
-        Self {
-            amount: credit.clone(),
-            colour: K::default(),
-        }
+        Self::tagged(credit.clone(), K::default())
     }
 
     fn is_zero(&self) -> bool {
@@ -107,7 +112,7 @@ impl<C: Credit, K: ClassTag> Level<C> for InClass<C, K> {
 
     fn write(&self, out: &mut Vec<u8>) {
         self.amount.encode(out);
-        let classes = self.colour.classes();
+        let classes = self.classes();
         match (classes.only(), classes.to_number()) {
             (Some(class), _) => out.extend([class.0, HAS_CLASS]),
             (None, Some(number)) => {
@@ -119,21 +124,21 @@ impl<C: Credit, K: ClassTag> Level<C> for InClass<C, K> {
     }
 
     fn read(bytes: &[u8]) -> Result<Self, Malformed> {
-        let (amount, colour) = match *bytes {
+        let (amount, tag) = match *bytes {
             [ref amount @ .., PLAIN] => (amount, K::default()),
             [ref amount @ .., class, HAS_CLASS] => {
                 (amount, K::store(CompatibilityClass(class).into()))
             }
             [ref amount @ .., a, b, c, d, HAS_CLASSES] => {
-                let colour = K::store(Classes::from_number(Some(u32::from_le_bytes([a, b, c, d]))));
-                if colour.classes().is_empty() || colour.classes().only().is_some() {
+                let tag = K::store(Classes::from_number(Some(u32::from_le_bytes([a, b, c, d]))));
+                if tag.classes().is_empty() || tag.classes().only().is_some() {
                     return Err(Malformed);
                 }
-                (amount, colour)
+                (amount, tag)
             }
             _ => return Err(Malformed),
         };
         let amount = C::decode(amount)?;
-        Ok(Self { amount, colour })
+        Ok(Self::tagged(amount, tag))
     }
 }

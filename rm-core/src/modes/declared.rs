@@ -69,10 +69,10 @@ impl DeclaredType {
     #[must_use]
     pub fn level(self, mode: usize) -> InClasses<Components> {
         let layout = &self.0.layout;
-        InClasses {
-            amount: Components::of(layout, |index| layout.amount(mode, index)),
-            colour: layout.classes(mode),
-        }
+        InClasses::tagged(
+            Components::of(layout, |index| layout.amount(mode, index)),
+            layout.classes(mode),
+        )
     }
 }
 
@@ -117,23 +117,20 @@ impl ResourceType for DeclaredType {
     }
 
     fn access(ask: &Self::Level, capital: &Components) -> Access {
-        capital.layout().access(&ask.amount.units, ask.colour)
+        capital.layout().access(&ask.amount.units, ask.classes())
     }
 
     fn mode_name(ask: &Self::Level, capital: &Components) -> &'static str {
-        let mode = capital.layout().mode_name(&ask.amount.units, ask.colour);
+        let mode = capital.layout().mode_name(&ask.amount.units, ask.classes());
         mode.unwrap_or(capital.declaration().name)
     }
 
     fn classes_of(ask: &Self::Level) -> Classes {
-        ask.colour
+        ask.classes()
     }
 
     fn in_classes(level: Self::Level, classes: Classes) -> Self::Level {
-        InClasses {
-            colour: classes,
-            ..level
-        }
+        InClasses::tagged(level.amount, classes)
     }
 
     fn class_groups(credit: &Components, capital: &Components) -> ClassMask {
@@ -158,8 +155,8 @@ impl ResourceType for DeclaredType {
     }
 
     fn encode_level(level: &Self::Level, capital: &Components) -> Opaque {
-        let (amount, colour) = (level.amount.padded(capital), level.colour);
-        Opaque::of_level::<Components, _>(&InClasses { amount, colour })
+        let padded = InClasses::tagged(level.amount.padded(capital), level.classes());
+        Opaque::of_level::<Components, _>(&padded)
     }
 }
 

@@ -27,10 +27,7 @@ impl<const N: usize> Derived<N, false> {
     /// Returns the amount and the class that `mode` requests.
     #[must_use]
     pub const fn level(layout: &Layout<'_>, mode: usize) -> InClass<[Units; N]> {
-        InClass {
-            amount: layout.amounts(mode),
-            colour: layout.classes(mode).only(),
-        }
+        InClass::tagged(layout.amounts(mode), layout.classes(mode).only())
     }
 }
 
@@ -38,10 +35,7 @@ impl<const N: usize> Derived<N, true> {
     /// Returns the amount and the classes that `mode` requests.
     #[must_use]
     pub const fn level(layout: &Layout<'_>, mode: usize) -> InClasses<[Units; N]> {
-        InClass {
-            amount: layout.amounts(mode),
-            colour: layout.classes(mode),
-        }
+        InClass::tagged(layout.amounts(mode), layout.classes(mode))
     }
 }
 

@@ -246,12 +246,12 @@ macro_rules! lock_type {
 
                 #[inline]
                 fn classes_of(ask: &DerivedLevel) -> $crate::credit::Classes {
-                    $crate::credit::ClassTag::classes(ask.colour).within(GROUPS)
+                    ask.classes().within(GROUPS)
                 }
 
                 #[inline]
                 fn in_classes(ask: DerivedLevel, classes: $crate::credit::Classes) -> DerivedLevel {
-                    DerivedLevel { colour: $crate::credit::ClassTag::store(classes), ..ask }
+                    DerivedLevel::tagged(ask.amount, $crate::credit::ClassTag::store(classes))
                 }
 
                 #[inline]

@@ -75,7 +75,7 @@ fn credit_conflicts_exactly_where_the_table_does() {
         let capital = [Units(layout.size()); COMPONENTS_MAX];
         for (a, b) in pairs(rows) {
             let conflict = levels[a].amount.conflicts(&levels[b].amount, &capital)
-                || levels[a].colour.conflicts(levels[b].colour);
+                || levels[a].classes().conflicts(levels[b].classes());
             assert_eq!(conflict, rows[a].conflicts_with(b), "{layout:?}");
         }
     });
@@ -91,7 +91,7 @@ fn stronger_mode_covers_weaker_mode() {
             {
                 let (strong, weak) = (levels[strong], levels[weak]);
                 assert!(strong.amount.covers(&weak.amount), "{layout:?}");
-                assert!(!strong.colour.conflicts(weak.colour), "{layout:?}");
+                assert!(!strong.classes().conflicts(weak.classes()), "{layout:?}");
             }
         }
     });
@@ -100,20 +100,13 @@ fn stronger_mode_covers_weaker_mode() {
 #[test]
 fn credit_determines_the_name_and_access_of_its_mode() {
     each_table(|rows, layout, levels| {
-        for (
-            row,
-            InClasses {
-                amount,
-                colour: classes,
-            },
-        ) in rows.iter().zip(levels)
-        {
+        for (row, level) in rows.iter().zip(levels) {
             assert_eq!(
-                layout.mode_name(amount, *classes),
+                layout.mode_name(&level.amount, level.classes()),
                 Some(row.name),
                 "{layout:?}"
             );
-            let is_shared = layout.access(amount, *classes) == Access::Share;
+            let is_shared = layout.access(&level.amount, level.classes()) == Access::Share;
             assert_eq!(is_shared, row.is_read_only(), "{layout:?}");
         }
     });

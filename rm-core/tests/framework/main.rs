@@ -11,6 +11,7 @@ mod access_rules;
 mod batches;
 #[cfg(feature = "testing")]
 mod bounds;
+mod capitals;
 mod deadlocks;
 mod direct_hand_over;
 mod domain;

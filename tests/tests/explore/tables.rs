@@ -6,6 +6,7 @@ use rm_core::testing::explore::{Client, Explorer, Orders, Tree};
 use rm_core::testing::verify::{Failed, verify_table};
 use rm_tests::chain::Link::{A, B, C, D, E};
 use rm_tests::chain::{Chain, Link};
+use rm_tests::exploration::is_long;
 
 type Script = Client<<Chain as ResourceType>::Credit>;
 
@@ -13,7 +14,7 @@ fn then(client: Script, mode: Link) -> Script {
     let level: <Chain as ResourceType>::Level = mode.into();
     client
         .acquire(level.amount)
-        .in_classes(level.colour)
+        .in_classes(level.classes())
         .release()
 }
 
@@ -44,7 +45,9 @@ fn class_changes_while_a_request_waits_for_other_credit() {
         (relay, [then(takes(2, B), A), takes(3, E), takes(1, C)]),
     ];
     for (tree, clients) in scenarios {
-        for policy in [Policy::Exact, Policy::slice(4), Policy::Max] {
+        // Slices in a tree with a relay have six million states.
+        let slices = (is_long() || tree.is_flat()).then_some(Policy::slice(4));
+        for policy in [Policy::Exact, Policy::Max].into_iter().chain(slices) {
             let explorer = Explorer::new(&Chain, tree.clone())
                 .policy(policy)
                 .orders(Orders::All)
