@@ -271,7 +271,9 @@ impl LockAll {
                 return Poll::Pending;
             };
             let (name, _) = self.asking.take().expect("checked above");
-            match outcome.map_err(|why| why.waited_since(self.waits_since)) {
+            match outcome.map_err(|why| {
+                why.waited_in_all(self.waits_since.map_or(Duration::ZERO, |it| it.elapsed()))
+            }) {
                 Ok(guard) => self.taken.push((name, guard)),
                 Err(why) => return Poll::Ready(Err(LockAllError::Lock { name, why })),
             }

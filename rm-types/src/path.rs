@@ -284,7 +284,11 @@ impl PathRequest {
                 Ok(guard) => self.guards.push(guard),
                 // Older servers apply their access rules to the root too.
                 Err(AcquireError::NotAllowed { .. }) if is_root_intention => {}
-                Err(error) => return Poll::Ready(Err(error.waited_since(self.waits_since))),
+                Err(error) => {
+                    return Poll::Ready(Err(error.waited_in_all(
+                        self.waits_since.map_or(Duration::ZERO, |it| it.elapsed()),
+                    )));
+                }
             }
         }
         Poll::Ready(Ok(()))

@@ -169,13 +169,12 @@ impl AcquireError {
         }
     }
 
-    /// Makes a timeout report the time of a whole request that takes several locks in turn. `since`
-    /// is when that request first had to wait.
+    /// Makes a timeout report the `total` time of a request that takes several locks in turn.
     #[doc(hidden)]
     #[must_use]
-    pub fn waited_since(mut self, since: Option<std::time::Instant>) -> Self {
-        if let (Self::Timeout { waited, .. }, Some(since)) = (&mut self, since) {
-            *waited = since.elapsed().max(*waited);
+    pub fn waited_in_all(mut self, total: Duration) -> Self {
+        if let Self::Timeout { waited, .. } = &mut self {
+            *waited = total.max(*waited);
         }
         self
     }

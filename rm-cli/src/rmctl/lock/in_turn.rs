@@ -67,7 +67,7 @@ impl GuardsInTurn {
             let guard = take_one(client, name, lock, label, wait.map(|wait| (started, wait))).await;
             let guard = guard.map_err(|why| LockAllError::Lock {
                 name: name.as_bytes().to_vec(),
-                why: why.waited_since(Some(started)),
+                why: why.waited_in_all(started.elapsed()),
             })?;
             held.push((name.as_bytes().to_vec(), guard));
         }
