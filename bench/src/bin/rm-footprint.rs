@@ -201,7 +201,7 @@ fn grant(number: usize) -> Message<Opaque> {
         fence: 2,
         limit: 100,
         value: None,
-        classes: Classes::NONE,
+        classes: rm_core::credit::Classes::NONE,
     })
 }
 
