@@ -400,7 +400,7 @@ impl<M: Mode, R: ResourceRef<RwLockType>> LockRequestState<M, R> {
 impl<M: Mode, R: ResourceRef<RwLockType>> Future for Request<M, R> {
     type Output = Result<Guard<M, R>, AcquireError>;
 
-    #[inline]
+    #[inline(always)]
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let Self { state, site } = &mut *self;
         let LockRequestState::Asked(acquire) = state else {

@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rm_core::credit::Classes;
 use rm_core::credit::{Credit, Level};
 use rm_core::effect::{Effect, Effects};
 use rm_core::event::Event;

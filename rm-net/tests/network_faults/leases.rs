@@ -6,6 +6,7 @@
 use std::future::IntoFuture as _;
 use std::time::Duration;
 
+use rm_core::credit::Classes;
 use rm_core::id::LoanId;
 use rm_core::message::{Claim, Message, Unclaimed};
 use rm_core::session::LeaseTerms;

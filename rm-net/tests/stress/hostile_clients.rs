@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rm_core::command::{Action, Command, Force, Outcome};
+use rm_core::credit::Classes;
 use rm_core::credit::Opaque;
 use rm_core::id::{LoanId, Stamp, TypeId, Version};
 use rm_core::inspect::{Answer, Query};
