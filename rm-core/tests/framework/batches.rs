@@ -11,7 +11,7 @@ use rm_core::credit::Classes;
 use rm_core::credit::{Credit as _, Opaque};
 use rm_core::fake::FakeHost;
 use rm_core::id::{LoanId, PeerId, ResourceKey, TypeId, Version};
-use rm_core::message::{Claim, Claimed, Grant, Message, Steps, Want};
+use rm_core::message::{Claim, Claimed, Grant, Message, Steps, Unclaimed, Want};
 use rm_core::owner::Settings;
 use rm_core::resource::ResourceType as _;
 use rm_core::runtime::{Domain, DomainSettings, Handle, Held, Host, LeaseDeadline, Role};
@@ -298,6 +298,39 @@ fn creditor_is_notified_when_the_last_claim_is_confirmed() {
     assert_eq!(pass(), 1, "{} claims are outstanding", open.len());
     confirm(&client, &open);
     assert_eq!(pass(), 2);
+}
+
+/// Restarts the server of a relay that has granted a lease of a minute. The server refuses the
+/// claims after `delay`. Returns the last epoch for which the relay has ended its claims.
+fn epoch_completed_after_refusals(delay: Duration) -> u32 {
+    let (relay, host) = client(0);
+    assert!(relay.lease_for(DEBTOR, Duration::from_mins(1)).is_some());
+    restart(&relay);
+    host.fake_host.clock.advance(delay);
+    for _ in 0..LOCKS {
+        for (key, claim) in claims(&host.hear()) {
+            let message = Message::Unclaimed {
+                epoch: claim.epoch,
+                old: claim.loan,
+                why: Unclaimed::Refused,
+            };
+            let item = Item {
+                key: key.clone(),
+                ..item(0, message)
+            };
+            relay.deliver(PRESENT, item).expect("a correct creditor");
+        }
+        host.wait();
+        relay.on_deadline(host.now());
+    }
+    assert!(!relay.is_claiming());
+    host.claims_said.load(Ordering::Relaxed)
+}
+
+#[test]
+fn creditor_is_not_notified_while_a_debtor_may_use_refused_credit() {
+    assert_eq!(epoch_completed_after_refusals(Duration::ZERO), 1);
+    assert_eq!(epoch_completed_after_refusals(Duration::from_mins(1)), 2);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use super::Domain;
 use crate::error::PeerMisbehaved;
 use crate::id::PeerId;
-use crate::message::{Blockers, Message};
+use crate::message::{Blockers, Message, Unclaimed};
 use crate::runtime::routing::mismatch;
 use crate::session::packet::Item;
 use crate::sync::Ordering;
@@ -40,10 +40,27 @@ impl Domain {
         // On a cluster member, ignore the arrival time. The membership that allows this node to
         // lend may have expired since the packet arrived.
         let now = now.filter(|_| self.context().lends_forever());
-        if let Message::Revoke { reason, .. } = &item.message {
-            let (type_id, key) = (item.type_id, &item.key);
-            self.context().reasons.note(type_id, key, reason);
+        match &item.message {
+            Message::Revoke { reason, .. } => {
+                self.context().reasons.note(item.type_id, &item.key, reason);
+            }
+            Message::Unclaimed {
+                why: Unclaimed::Refused,
+                ..
+            } => {
+                // The delivery may complete the claims, and a lease may be renewed during it.
+                self.note_refused_claim();
+                let delivered = self.dispatch(now, from, item);
+                self.note_refused_claim();
+                return delivered;
+            }
+            _ => {}
         }
+        self.dispatch(now, from, item)
+    }
+
+    #[inline]
+    fn dispatch(&self, now: Option<Time>, from: PeerId, item: Item) -> Result<(), PeerMisbehaved> {
         match self.types().tables.get(&item.type_id) {
             Some(table) if self.has_capital_mismatch(from, &item, &**table) => {
                 let why =

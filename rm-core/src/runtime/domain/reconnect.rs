@@ -14,7 +14,9 @@
 //! credit that it had assumed to be on loan, so the notification must not be sent early. It
 //! therefore waits for all table scans that may still find resources to connect. One scan runs when
 //! the session starts, and one for each new view. The notification also waits for the answers,
-//! because a claim must be repeated if the creditor has a newer view.
+//! because a claim must be repeated if the creditor has a newer view. A relay omits the
+//! notification while a debtor may still use credit whose claim was refused, so that the creditor
+//! waits for the leases to expire.
 //!
 //! **Backpressure.** This node stops sending claims while the session's send queue is nearly full
 //! or too many claims are unanswered. A root answers only the claims it has received, so the second
@@ -58,7 +60,9 @@ impl BatchJob for ConnectAll {
             return BatchProgress::More;
         };
         // Without a cluster view, no creditor waits to be told that all claims are complete.
-        if let Some(epoch) = claimed.filter(|&epoch| epoch > 0 && !is_over) {
+        if let Some(epoch) = claimed.filter(|&epoch| epoch > 0 && !is_over)
+            && !domain.may_have_lent_unclaimed()
+        {
             host.on_claims_said(link.peer, epoch);
             host.flush(link.peer);
         }

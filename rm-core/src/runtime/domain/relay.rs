@@ -111,11 +111,29 @@ impl Domain {
         })
     }
 
-    /// Shuts this relay down and returns its resources. Returns `None` if a claim is pending.
+    /// Records that a root has refused a claim. The credit is lost, but a paused debtor may use
+    /// it until its lease ends.
+    #[cold]
+    pub(super) fn note_refused_claim(&self) {
+        let mut routes = self.context().routes();
+        routes.unclaimed_until = routes.promised;
+    }
+
+    /// Returns `true` if a debtor may still use credit whose claim was refused.
+    pub(super) fn may_have_lent_unclaimed(&self) -> bool {
+        let until = self.context().routes().unclaimed_until;
+        until.is_some_and(|until| self.context().host.now() < until)
+    }
+
+    /// Shuts this relay down and returns its resources. Returns `None` if a claim is pending, or
+    /// if a debtor may still use credit whose claim was refused.
     ///
     /// The sessions must have stopped receiving, and must be saved after this call.
     #[must_use]
     pub fn save(&self) -> Option<SavedDomain> {
+        if self.may_have_lent_unclaimed() {
+            return None;
+        }
         let (mut entries, mut last_loan) = (Vec::new(), LoanId::default());
         for table in self.tables().values() {
             last_loan = last_loan.max(table.save(&mut entries)?);

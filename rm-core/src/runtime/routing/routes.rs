@@ -132,6 +132,8 @@ pub(in crate::runtime) struct Routes {
     is_adopting: bool,
     /// At a relay, the latest time until which any debtor's lease may be valid.
     pub(in crate::runtime) promised: Option<Time>,
+    /// At a relay, the time until which a debtor may still use credit whose claim was refused.
+    pub(in crate::runtime) unclaimed_until: Option<Time>,
     /// Whether the node has given up all borrowed credit permanently.
     is_closed: bool,
 }
