@@ -114,6 +114,9 @@ fn parse(path: &Path, text: &str, built_in: &TypeList) -> Result<Vec<FileType>, 
         let at = error.span().map_or(0, |span| span.start);
         failure(Mistake(at, error.message().into())).hint(SYNTAX)
     })?;
+    if file.types.is_empty() {
+        return Err(failure(Mistake(0, "the file declares no lock type".into())).hint(SYNTAX));
+    }
     let mut types = Vec::new();
     for section in &file.types {
         let checked = section.check(&types, built_in);
@@ -153,6 +156,9 @@ impl TypeSection {
 
     fn table(&self) -> Result<ModeTable, Mistake> {
         let index_of = |name: &str| self.modes.iter().position(|it| it.name.get_ref() == name);
+        if self.modes.is_empty() {
+            return Err(Mistake::at(&self.name, "a type needs at least one mode"));
+        }
         let mut table = ModeTable::default();
         // One surplus mode makes the table invalid.
         for mode in self.modes.iter().take(MODES_MAX + 1) {
@@ -258,6 +264,13 @@ modes = [
             let error = error(&JOURNAL.replace(old, new));
             assert!(error.starts_with(expected), "{error}");
         }
+    }
+
+    #[test]
+    fn file_without_types_or_type_without_modes_is_rejected() {
+        assert_eq!(error("# none\n"), "t:1: the file declares no lock type");
+        let error = error("[[lock-type]]\nname = 't'\nid = 2000\nmodes = []");
+        assert_eq!(error, "t:2: a type needs at least one mode");
     }
 
     #[test]

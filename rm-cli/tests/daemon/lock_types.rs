@@ -82,6 +82,28 @@ fn modes_conflict_as_declared_through_a_relay() {
 }
 
 #[test]
+fn busy_lock_names_the_conflicting_holder() {
+    let (server, _, _dir) = server(&[]);
+    let hold = |kind, mode, label, name| {
+        let lock = ["--type", kind, "--mode", mode, "--label", label, name];
+        server.hold(&lock, "read line")
+    };
+    let _holders = [
+        hold("chain", "A", "bystander", "x"),
+        hold("chain", "C", "rival", "x"),
+        hold("path", "write", "bystander", "other"),
+        hold("path", "write", "rival", "top"),
+    ];
+    for (kind, mode, name) in [("chain", "D", "x"), ("path", "read", "top/leaf")] {
+        let error = stderr(&try_lock(&server, kind, mode, name));
+        assert!(
+            error.contains("rival") && !error.contains("bystander"),
+            "{error}"
+        );
+    }
+}
+
+#[test]
 fn types_prints_the_declared_table() {
     let (server, _, _dir) = server(&[]);
     assert!(stdout(&server.run(&["types"])).contains("A B C D"));

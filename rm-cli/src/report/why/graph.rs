@@ -85,6 +85,11 @@ impl GraphWait {
 }
 
 impl GraphHolder {
+    /// Returns `true` if the holder is known to have one of the given modes.
+    pub(crate) fn holds_one_of(&self, modes: &[String]) -> bool {
+        self.has == Possession::Held && modes.contains(&self.mode)
+    }
+
     pub(crate) fn owner(&self) -> NodeRef<'_> {
         NodeRef::new(&self.node, self.boot)
     }
@@ -208,8 +213,7 @@ impl Graph {
 
     /// Returns `true` if every holder and waiter is known to have one of the given modes.
     pub(crate) fn has_only(&self, modes: &[String]) -> bool {
-        let has_mode = |it: &GraphHolder| it.has == Possession::Held && modes.contains(&it.mode);
-        self.holders.iter().all(has_mode)
+        self.holders.iter().all(|it| it.holds_one_of(modes))
             && self.waits.iter().all(|it| modes.contains(&it.mode))
             && self.is_complete()
     }

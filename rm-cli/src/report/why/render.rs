@@ -354,6 +354,19 @@ pub(crate) fn held_by(graph: &Graph) -> Option<String> {
     }
 }
 
+/// Describes what blocks a request that can share the lock with the `compatible` modes.
+pub(crate) fn conflict(mut graph: Graph, compatible: &[String]) -> Option<String> {
+    if graph.holders.iter().any(|it| !it.holds_one_of(compatible)) {
+        graph.holders.retain(|it| !it.holds_one_of(compatible));
+        return held_by(&graph);
+    }
+    let rival = graph
+        .waits
+        .iter()
+        .find(|it| !compatible.contains(&it.mode))?;
+    Some(format!("{}; {}", held_by(&graph)?, describe_wait(rival)))
+}
+
 /// Describes the holders and the waiters in one line.
 pub(crate) fn describe_contention(graph: &Graph) -> String {
     let mut text = held_by(graph).unwrap_or_else(|| no_holder(graph).into());

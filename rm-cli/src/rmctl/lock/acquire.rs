@@ -122,7 +122,7 @@ async fn take_once(
     let conflict = Exit(wanted.1.conflict_exit_code);
     let awaited = Awaited {
         endpoints,
-        type_id: wanted.0.type_id(),
+        lock: wanted.0,
         names,
     };
     let done = tokio::select! {
@@ -167,12 +167,12 @@ async fn explain(
     mut why: AcquireError,
 ) -> Failure {
     let name = output::readable(awaited.names[0].as_bytes());
-    let mut cause = None;
+    let (mut cause, type_id) = (None, awaited.lock.type_id());
     if why == AcquireError::Unavailable {
         let refusal = client
             .refusal()
             .map(|it| output::escape_text(&it.to_string()));
-        let unreachable = || client.describe_unreachable_root(awaited.type_id, &awaited.names[0]);
+        let unreachable = || client.describe_unreachable_root(type_id, &awaited.names[0]);
         cause = match refusal.or_else(unreachable) {
             Some(text) => Some(Cause::Closed(text)),
             None => causes::find(awaited, CauseFilter::Trouble).await,

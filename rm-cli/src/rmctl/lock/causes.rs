@@ -5,10 +5,11 @@ use std::future::pending;
 use std::io::{IsTerminal as _, stderr};
 use std::time::Duration;
 
-use rm_core::id::{ResourceKey, TypeId};
+use rm_core::id::ResourceKey;
 use rm_node::Client;
 use tokio::time::error::Elapsed;
 
+use super::selection::Selection;
 use crate::io::output::{Output, readable};
 use crate::remote::servers::{Caveat, Servers};
 use crate::report::why::{self, render};
@@ -28,7 +29,7 @@ const NAMES_MAX: usize = 4;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Awaited<'a> {
     pub(crate) endpoints: &'a [String],
-    pub(crate) type_id: TypeId,
+    pub(crate) lock: Selection,
     pub(crate) names: &'a [ResourceKey],
 }
 
@@ -74,17 +75,16 @@ async fn diagnose(awaited: Awaited<'_>, sought: CauseFilter) -> Option<Cause> {
     let mut found = None;
     if sought == CauseFilter::Anything {
         for name in awaited.names.iter().take(NAMES_MAX) {
-            let graphs = why::graphs(&mut servers, name).await.unwrap_or_default();
-            let mut graphs = graphs.iter();
-            let graph = graphs.find(|graph| graph.type_id == awaited.type_id);
-            let graph = graph.filter(|graph| !graph.is_undecided());
-            let holder = graph.and_then(render::held_by);
-            found = found.or(holder.map(Cause::Busy));
+            if found.is_none() {
+                found = blocker(&mut servers, awaited.lock, name)
+                    .await
+                    .map(Cause::Busy);
+            }
         }
     }
     for name in awaited.names.iter().take(NAMES_MAX) {
         if found.is_none() {
-            let caveat = servers.caveat_of(awaited.type_id, name).await;
+            let caveat = servers.caveat_of(awaited.lock.type_id(), name).await;
             found = caveat.map(|caveat| match caveat {
                 Caveat::Closed(text) => Cause::Closed(text),
                 Caveat::Restarted(text) => Cause::Recovering(text),
@@ -93,6 +93,21 @@ async fn diagnose(awaited: Awaited<'_>, sought: CauseFilter) -> Option<Cause> {
     }
     servers.close().await;
     found
+}
+
+/// Describes what conflicts with a request for `name`. For a path, the cause may be an ancestor.
+async fn blocker(servers: &mut Servers, lock: Selection, name: &ResourceKey) -> Option<String> {
+    for (key, compatible) in lock.steps(name).ok()?.iter().rev() {
+        let graphs = why::graphs(servers, key).await.unwrap_or_default();
+        let graph = graphs.into_iter().find(|it| it.type_id == lock.type_id());
+        let graph = graph.filter(|graph| !graph.is_undecided());
+        match graph.and_then(|graph| render::conflict(graph, compatible)) {
+            Some(text) if key == name => return Some(text),
+            Some(text) => return Some(format!("at '{}': {text}", readable(key.as_bytes()))),
+            None => {}
+        }
+    }
+    None
 }
 
 /// Checks once, after a short delay, whether any of the locks has no server that can grant it. If
