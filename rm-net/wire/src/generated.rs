@@ -394,7 +394,7 @@ pub struct Book {
     /// The resource's value, if it has one.
     #[prost(message, optional, tag = "8")]
     pub value: ::core::option::Option<Value>,
-    /// The compatibility classes, encoded like `Grant.colour`.
+    /// The compatibility classes, encoded as in a `Grant`.
     #[prost(uint32, optional, tag = "9")]
     pub colour: ::core::option::Option<u32>,
     /// The requests that were waiting, oldest first. At most 64.
@@ -787,7 +787,7 @@ pub struct Return {
     /// The resource's value. Present only if the creditor does not know it yet.
     #[prost(message, optional, tag = "4")]
     pub value: ::core::option::Option<Value>,
-    /// The compatibility classes, encoded like `Grant.colour`.
+    /// The compatibility classes, encoded as in a `Grant`.
     #[prost(uint32, optional, tag = "5")]
     pub colour: ::core::option::Option<u32>,
 }
@@ -811,7 +811,7 @@ pub struct Claim {
     /// The value as the debtor knows it. Absent if there is no value or the debtor has no credit.
     #[prost(message, optional, tag = "5")]
     pub value: ::core::option::Option<Value>,
-    /// The compatibility classes, encoded like `Grant.colour`.
+    /// The compatibility classes, encoded as in a `Grant`.
     #[prost(uint32, optional, tag = "6")]
     pub colour: ::core::option::Option<u32>,
 }
