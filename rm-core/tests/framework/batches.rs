@@ -304,7 +304,7 @@ fn creditor_is_notified_when_the_last_claim_is_confirmed() {
 /// claims after `delay`. Returns the last epoch for which the relay has ended its claims.
 fn epoch_completed_after_refusals(delay: Duration) -> u32 {
     let (relay, host) = client(0);
-    assert!(relay.lease_for(DEBTOR, Duration::from_mins(1)).is_some());
+    assert!(relay.lease_for(DEBTOR, Duration::from_secs(60)).is_some());
     restart(&relay);
     host.fake_host.clock.advance(delay);
     for _ in 0..LOCKS {
@@ -330,7 +330,7 @@ fn epoch_completed_after_refusals(delay: Duration) -> u32 {
 #[test]
 fn creditor_is_not_notified_while_a_debtor_may_use_refused_credit() {
     assert_eq!(epoch_completed_after_refusals(Duration::ZERO), 1);
-    assert_eq!(epoch_completed_after_refusals(Duration::from_mins(1)), 2);
+    assert_eq!(epoch_completed_after_refusals(Duration::from_secs(60)), 2);
 }
 
 #[test]
