@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rm_core::credit::{CompatibilityClass, Credit};
+use rm_core::credit::{Classes, CompatibilityClass, Credit};
 use rm_core::effect::{Effect, Effects};
 use rm_core::event::Event;
 use rm_core::id::{
@@ -198,7 +198,7 @@ impl World {
                 fence: random.fence(),
                 limit: random.fence(),
                 value: random.value(),
-                classes: random.one_in(3).then_some(CompatibilityClass(1)),
+                classes: Classes::of(random.one_in(3).then_some(CompatibilityClass(1))),
             }),
             5 => Message::Limit {
                 loan,
@@ -213,7 +213,7 @@ impl World {
                 delta: random.credit(),
                 fence: random.fence(),
                 value: random.value(),
-                classes: random.one_in(3).then_some(CompatibilityClass(1)),
+                classes: Classes::of(random.one_in(3).then_some(CompatibilityClass(1))),
             },
             9 => Message::Unwant { order },
             10 | 11 => moves::message(random, loan, self.epoch),

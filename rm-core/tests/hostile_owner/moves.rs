@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use rm_core::credit::{CompatibilityClass, Credit as _};
+use rm_core::credit::{Classes, CompatibilityClass, Credit as _};
 use rm_core::error::LostReason;
 use rm_core::event::Event;
 use rm_core::id::{Incarnation, LoanId, PeerId};
@@ -29,7 +29,7 @@ pub(crate) fn message(random: &mut Random, loan: LoanId, epoch: u32) -> Message<
             amount: random.credit(),
             fence: random.fence(),
             value: random.value(),
-            classes: random.one_in(5).then_some(CompatibilityClass(1)),
+            classes: Classes::of(random.one_in(5).then_some(CompatibilityClass(1))),
         }),
         2 => Message::Claimed(Claimed {
             epoch,
