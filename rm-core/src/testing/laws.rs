@@ -148,7 +148,7 @@ pub fn check_credit<C: Credit>(
             "decode does not allocate for a length that exceeds the input",
             "decode never panics on arbitrary bytes",
             "decode accepts only what encode writes",
-            "decoded values obey the laws: a <= a, meet(a, a) == a, sup(a, a) == a",
+            "decoded values obey the laws: a <= a, meet(a, a) == a, sup(a, a) == a, a - a is empty",
         ],
     };
     let values = samples.prop_map(|(a, _, _)| a);

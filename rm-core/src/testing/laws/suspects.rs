@@ -33,6 +33,10 @@ const TERMS: &[(&str, &str)] = &[
         "`ResourceType::shared` and `ResourceType::exclusive` (formerly `ResourceType::sole`)",
     ),
     ("an epoch", "`ResourceType::opening`"),
+    (
+        "a - a is empty",
+        "`Credit::decode` if the value is invalid, otherwise `Credit::less` and `Credit::covers`",
+    ),
     ("decode(encode", "`Credit::encode` and `Credit::decode`"),
     ("decode", "`Credit::decode`"),
     ("encode", "`Credit::encode`"),
