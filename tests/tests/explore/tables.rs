@@ -42,11 +42,14 @@ fn class_changes_while_a_request_waits_for_other_credit() {
             [takes(1, A), then(takes(2, B), E), takes(1, C)],
         ),
         (Tree::star(3), [takes(1, B), takes(2, C), takes(3, D)]),
-        (relay, [then(takes(2, B), A), takes(3, E), takes(1, C)]),
+        (
+            relay.clone(),
+            [then(takes(2, B), A), takes(3, E), takes(1, C)],
+        ),
     ];
     for (tree, clients) in scenarios {
         // Slices in a tree with a relay have six million states.
-        let slices = (is_long() || tree.is_flat()).then_some(Policy::slice(4));
+        let slices = (is_long() || tree != relay).then_some(Policy::slice(4));
         for policy in [Policy::Exact, Policy::Max].into_iter().chain(slices) {
             let explorer = Explorer::new(&Chain, tree.clone())
                 .policy(policy)
