@@ -16,6 +16,7 @@ async fn timeout_of_several_locks_reports_the_whole_wait() {
         node.path_lock("a/b").write().timeout(limit),
         node.lock_all(names).timeout(limit),
         async {
+            // Spend half of the limit on the first step. The reported wait must include that time.
             tokio::time::sleep(short).await;
             drop((ancestor, first));
         }
