@@ -37,10 +37,10 @@ impl<R: ResourceRef<RwLockType>> Guard<Upgradable, R> {
     /// # let lock = RwLock::new(&domain(), "volumes/42");
     /// let reader = lock.upgradable_read().await?;
     /// if reader.value().is_ok_and(|value| value.is_none()) {
-    ///     let writer = reader.upgrade().await?;
+    ///     let writer = reader.upgrade().or_release().await?;
     ///     writer.set_value(b"size=10").expect("the value is small and the guard is valid");
     /// }
-    /// # Ok::<(), rm_rwlock::AcquireError>(())
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// # }).unwrap();
     /// ```
     ///

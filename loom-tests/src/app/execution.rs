@@ -1,19 +1,20 @@
-//! One execution of a model: its tasks, its simulated server and its clock.
+//! One execution of a model: its tasks and its simulated server.
 //!
-//! **Steps.** Each task is a loom thread. Before each step, the task updates one atomic that all
-//! tasks share, so loom treats all steps as dependent and explores their orders. The step itself is
+//! **Steps.** Before each step, a task lets the [`Scheduler`] run other tasks. The step itself is
 //! atomic, and its messages are delivered before the next step. Races inside the library are covered
 //! by the library's own models.
 //!
-//! **Time.** The clock advances to the next timer when all tasks are blocked, or when the search
-//! injects an event. If no timer unblocks a task, the tasks are deadlocked.
-//!
-//! **Failures.** After a failure, all tasks are woken and dropped, so that loom's threads end
-//! normally. No `RefCell` is borrowed while loom switches threads.
+//! **Stopping.** After a failure, each task runs to its next `.await` and is dropped there.
+//! Unwinding instead could poison the application's mutexes. No `RefCell` is borrowed while
+//! application code runs.
+
+mod faults;
+mod operations;
 
 use core::cell::{Cell, RefCell};
 use core::fmt;
-use core::future::Future;
+use core::hash::Hash;
+use core::mem::ManuallyDrop;
 use core::pin::Pin;
 use core::task::{Context, Poll, Waker};
 use std::collections::BTreeMap;
@@ -21,449 +22,477 @@ use std::error::Error;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::Wake;
+use std::sync::atomic::Ordering;
 
-use loom::sync::atomic::AtomicUsize;
-use loom::thread::{self, JoinHandle, Thread};
 use rm_core::id::ResourceKey;
-use rm_core::monitor::{Monitor, Operation};
+use rm_core::monitor;
 use rm_core::runtime::Domain;
+use rm_core::testing::panic_text;
+use rm_core::testing::quiet::take_panic_site;
 use rm_core::testing::trial::Deployment;
 
-use super::trace::{CallSite, StepTrace};
-use super::{Failure, Model};
+use super::choice::Chooser;
+use super::clock::{Clock, WakeFlag};
+use super::trace::{CallSite, Site, StepTrace};
+use super::waits::Waits;
+use super::watchdog::Counters;
+use super::{Model, World};
 
-/// Maximum number of tasks in a model. Loom supports five threads, and the model itself uses two.
-pub const TASKS_MAX: usize = loom::MAX_THREADS - 2;
+/// Maximum number of tasks in one execution. The number of nodes has the same limit.
+pub const TASKS_MAX: usize = 200;
 
 /// Maximum number of steps in one execution. Exceeding it indicates an endless loop.
-pub const STEPS_MAX: usize = 1_000;
+pub const STEPS_MAX: usize = 120_000;
 
-/// Maximum number of timers to fire before blocked tasks are reported as deadlocked. A blocked lock
-/// transaction sends deadlock probes forever, so its timers never run out.
-const STALL_TIMERS_MAX: usize = 1_000;
+/// Maximum number of steps that a stopped execution takes before its tasks are unwound.
+const STOPPING_STEPS_MAX: usize = 1_000;
 
-/// Maximum number of timers that an injected delay fires.
-const DELAY_TIMERS_MAX: usize = 80;
-
-/// The stack size of a loom thread, in machine words.
-const STACK_WORDS: usize = 1 << 16;
+/// The stack size of a task, in machine words. It equals that of a test's thread.
+pub(super) const STACK_WORDS: usize = 1 << 18;
 
 pub(super) type TaskFuture = Pin<Box<dyn Future<Output = Result<(), Box<dyn Error>>>>>;
 
-/// An event, and the number of the step that it precedes.
-pub(super) type Injection = (InjectedEvent, usize);
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum InjectedEvent {
-    /// The running tasks are delayed until a blocked task's timer fires.
-    Delay,
-    /// The lease of the node with this index expires.
-    LeaseLoss(usize),
+thread_local! {
+    static CURRENT: RefCell<Option<Rc<Execution>>> = const { RefCell::new(None) };
 }
 
-loom::thread_local! {
-    /// The index of the task that this loom thread runs.
-    static TASK: Cell<Option<usize>> = Cell::new(None);
+/// The mechanism that suspends and resumes tasks.
+pub(super) trait Scheduler {
+    /// Returns the task that calls this method, if any.
+    fn current(&self) -> Option<u8>;
+
+    /// Runs other tasks until it is the turn of the current task, which has set its status.
+    fn switch(&self, execution: &Execution, task: u8);
+}
+
+/// The parts of a model that all its executions share.
+pub(super) struct Setup {
+    pub(super) model: Model,
+    pub(super) scenario: Box<dyn Fn(&World)>,
+    pub(super) counters: Arc<Counters>,
 }
 
 pub(super) struct Execution {
-    pub(super) deployment: RefCell<Deployment>,
+    pub(super) setup: Rc<Setup>,
+    pub(super) clock: Rc<Clock>,
+    pub(super) chooser: RefCell<Chooser>,
+    pub(super) tasks: RefCell<Vec<ModelTask>>,
     pub(super) final_checks: RefCell<Vec<Box<dyn FnOnce()>>>,
+    pub(super) steps: Cell<usize>,
+    /// A description of the first cycle of waits that a timeout ended.
+    pub(super) wait_cycle: RefCell<Option<String>>,
+    pub(super) trace: RefCell<StepTrace>,
+    scheduler: Rc<dyn Scheduler>,
+    deployment: RefCell<Deployment>,
     nodes: RefCell<Vec<(String, Domain)>>,
-    tasks: RefCell<Vec<ModelTask>>,
-    steps: AtomicUsize,
+    waits: RefCell<Waits>,
     local_locks: Cell<usize>,
-    loses_leases: bool,
-    injection: Option<Injection>,
-    possible: RefCell<Vec<Injection>>,
-    trace: RefCell<StepTrace>,
-    failure: RefCell<Option<String>>,
+    /// The value of `steps` when time last passed.
+    time_passed_at: Cell<usize>,
+    /// Why the execution has stopped, and the value of `steps` at that time.
+    stop: RefCell<Option<(Stop, usize)>>,
 }
 
-#[derive(Default)]
-struct ModelTask {
-    node: String,
-    name: String,
+/// The reason for which an execution stops.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Stop {
+    /// All foreground tasks have ended.
+    Finished,
+    Failed(String),
+    /// A fault had no effect, so the search has already seen the rest of the execution.
+    Redundant,
+    /// A task has called this function of tokio during this resumption.
+    Escaped(&'static str, usize),
+    /// The scenario uses a type of loom, which works only within a loom model.
+    NeedsLoom,
+    /// The scenario exceeds the limits of loom, for this reason.
+    ExceedsLoom(&'static str),
+    /// A task blocks on a type of loom while the tasks are not loom threads.
+    BlocksInLoom,
+}
+
+pub(super) struct ModelTask {
+    pub(super) name: Rc<str>,
+    pub(super) node: u8,
+    pub(super) status: TaskStatus,
+    /// The value that the task returned, if it has.
+    pub(super) result: Option<Result<(), String>>,
+    lifetime: Lifetime,
+    cancellation: Cancellation,
     future: Option<TaskFuture>,
-    status: ModelTaskStatus,
     wake_flag: Arc<WakeFlag>,
     /// The call site of the next operation on each lock. The key `None` applies to all locks.
     sites: BTreeMap<Option<ResourceKey>, CallSite>,
-    /// The lock of the task's undecided request.
-    requested: Option<String>,
-    error: Option<String>,
 }
 
-#[derive(Default)]
-enum ModelTaskStatus {
-    #[default]
-    Runnable,
-    Blocked(Thread),
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Lifetime {
+    Foreground,
+    Background,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Cancellation {
+    Never,
+    Possible,
+    /// The future is dropped the next time that it is pending.
+    Requested,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum TaskStatus {
+    Ready(Pause),
+    /// The future is pending.
+    Blocked,
     Done,
 }
 
-// Relaxed ordering suffices because all loom threads run on one system thread.
-#[derive(Default)]
-struct WakeFlag(AtomicBool);
-
-impl Wake for WakeFlag {
-    fn wake(self: Arc<Self>) {
-        self.0.store(true, Ordering::Relaxed);
-    }
+/// The tasks that may run while a task is paused before a step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Pause {
+    /// All tasks.
+    Open,
+    /// Only the tasks of other nodes. Applications check and drop guards while they hold a mutex
+    /// from `std`, and a task of the same node that locked that mutex would block all tasks.
+    Exclusive,
 }
 
 impl Execution {
-    pub(super) fn new(model: &Model, injection: Option<Injection>) -> Self {
-        Self {
-            deployment: RefCell::new(Deployment::new(&model.types)),
-            final_checks: RefCell::default(),
-            nodes: RefCell::default(),
+    /// Creates an execution, and makes it the current one of this thread.
+    pub(super) fn start(
+        setup: &Rc<Setup>,
+        clock: &Rc<Clock>,
+        scheduler: Rc<dyn Scheduler>,
+        chooser: Chooser,
+    ) -> Rc<Self> {
+        setup.counters.executions.fetch_add(1, Ordering::Relaxed);
+        setup.counters.steps.fetch_add(1, Ordering::Relaxed);
+        let execution = Rc::new(Self {
+            setup: Rc::clone(setup),
+            clock: Rc::clone(clock),
+            chooser: RefCell::new(chooser),
             tasks: RefCell::default(),
-            steps: AtomicUsize::new(0),
-            local_locks: Cell::new(0),
-            loses_leases: model.loses_leases,
-            injection,
-            possible: RefCell::default(),
+            final_checks: RefCell::default(),
+            steps: Cell::new(0),
+            wait_cycle: RefCell::default(),
             trace: RefCell::default(),
-            failure: RefCell::default(),
-        }
+            scheduler,
+            deployment: RefCell::new(Deployment::new(&setup.model.types)),
+            nodes: RefCell::default(),
+            waits: RefCell::default(),
+            local_locks: Cell::new(0),
+            time_passed_at: Cell::new(0),
+            stop: RefCell::default(),
+        });
+        monitor::install(Some(Rc::<Self>::clone(&execution)));
+        CURRENT.set(Some(Rc::clone(&execution)));
+        execution
     }
 
-    /// Returns the domain of the node called `name`, and connects that node if it is new.
-    pub(super) fn node(&self, name: &str) -> Domain {
+    pub(super) fn current() -> Option<Rc<Self>> {
+        CURRENT.try_with(|it| it.borrow().clone()).ok()?
+    }
+
+    /// Removes and returns the current execution of this thread.
+    pub(super) fn uninstall() -> Option<Rc<Self>> {
+        monitor::install(None);
+        CURRENT.take()
+    }
+
+    /// Returns the index and the domain of the node called `name`. Connects the node if it is new.
+    #[track_caller]
+    pub(super) fn node(&self, name: &str) -> (u8, Domain) {
         let mut nodes = self.nodes.borrow_mut();
-        if let Some((_, domain)) = nodes.iter().find(|(known, _)| known == name) {
-            return domain.clone();
+        let known = nodes.iter().position(|(known, _)| known == name);
+        let index = known.unwrap_or(nodes.len());
+        assert!(
+            index < TASKS_MAX,
+            "a model can have at most {TASKS_MAX} nodes"
+        );
+        if known.is_none() {
+            nodes.push((name.into(), self.deployment.borrow_mut().connect(name)));
         }
-        let domain = self.deployment.borrow_mut().connect(name);
-        nodes.push((name.into(), domain.clone()));
-        domain
+        (index as u8, nodes[index].1.clone())
     }
 
     #[track_caller]
-    pub(super) fn add_task(&self, node: &str, future: TaskFuture) {
+    pub(super) fn add_task(&self, node: u8, lifetime: Lifetime, future: TaskFuture) {
+        let count = self.tasks.borrow().len();
         assert!(
-            current_task().is_none(),
-            "a task cannot spawn tasks; spawn them in the scenario"
-        );
-        let mut tasks = self.tasks.borrow_mut();
-        assert!(
-            tasks.len() < TASKS_MAX,
+            count < TASKS_MAX,
             "a model can have at most {TASKS_MAX} tasks"
         );
+        let (mut tasks, node_name) = (self.tasks.borrow_mut(), self.node_name(node));
         let name = match tasks.iter().filter(|task| task.node == node).count() {
-            0 => node.into(),
-            earlier => format!("{node}#{}", earlier + 1),
+            0 => node_name,
+            earlier => format!("{node_name}#{}", earlier + 1),
+        };
+        let cancellation = match (lifetime, self.scheduler.current()) {
+            (Lifetime::Foreground, None) if self.setup.model.cancels_tasks => {
+                Cancellation::Possible
+            }
+            _ => Cancellation::Never,
         };
         tasks.push(ModelTask {
-            node: node.into(),
-            name,
+            name: name.into(),
+            node,
+            status: TaskStatus::Ready(Pause::Open),
+            result: None,
+            lifetime,
+            cancellation,
             future: Some(future),
-            ..ModelTask::default()
+            wake_flag: self.clock.wake_flag(),
+            sites: BTreeMap::new(),
         });
     }
 
-    /// Runs the scenario, its tasks and its final checks.
-    pub(super) fn run(self: &Rc<Self>, scenario: impl FnOnce()) -> Result<(), Failure> {
-        self.catch("the scenario", scenario);
-        let count = self.tasks.borrow().len();
-        let spawn = |task| {
-            let (this, driver) = (Rc::clone(self), thread::current());
-            spawn_local(move || this.run_task(task, &driver))
-        };
-        let threads: Vec<_> = (0..count).map(spawn).collect();
-        if threads.is_empty() {
+    fn node_name(&self, node: u8) -> String {
+        self.nodes.borrow()[usize::from(node)].0.clone()
+    }
+
+    pub(super) fn run_scenario(self: &Rc<Self>) {
+        let world = World::new(Rc::clone(self));
+        self.catch("the scenario", || (self.setup.scenario)(&world));
+        if !self.has_foreground_task() {
             self.fail("the scenario has no tasks; add them with `Node::spawn`".into());
-        } else {
-            // Waiting for each task separately would add schedules.
-            thread::park();
         }
-        threads.into_iter().for_each(|thread| drop(thread.join()));
+    }
+
+    /// Runs the final checks if the tasks have finished, and otherwise drops the checks.
+    pub(super) fn run_final_checks(&self) {
+        let has_finished = self.stop.borrow_mut().take_if(|it| it.0 == Stop::Finished);
         for check in self.final_checks.take() {
-            if !self.has_failed() {
-                self.catch("the final check", check);
-            }
-        }
-        self.failure
-            .take()
-            .map_or(Ok(()), |message| Err(self.failure(message)))
-    }
-
-    fn run_task(&self, task: usize, driver: &Thread) {
-        TASK.with(|own| own.set(Some(task)));
-        let (name, future, flag) = self.with_task(task, |it| {
-            (it.name.clone(), it.future.take(), Arc::clone(&it.wake_flag))
-        });
-        self.catch(&name, || {
-            let mut future = future.expect("a task runs only once");
-            let waker = Waker::from(Arc::clone(&flag));
-            while !self.has_failed() {
-                flag.0.store(false, Ordering::Relaxed);
-                match future.as_mut().poll(&mut Context::from_waker(&waker)) {
-                    Poll::Pending => self.wait(task, &flag),
-                    Poll::Ready(Ok(())) => break,
-                    Poll::Ready(Err(error)) => {
-                        self.record(format!("returns an error: {error}"), None);
-                        self.with_task(task, |it| it.error = Some(error.to_string()));
-                        break;
-                    }
+            self.catch("the final check", || {
+                if has_finished.is_some() && !self.has_stopped() {
+                    check();
                 }
-            }
+            });
+        }
+        self.stop(Stop::Finished);
+    }
+
+    /// Polls a task until it ends, and then drops its future.
+    pub(super) fn run_task(&self, task: u8) {
+        let (name, future, flag) = self.with_task(task, |it| {
+            (
+                Rc::clone(&it.name),
+                it.future.take(),
+                Arc::clone(&it.wake_flag),
+            )
         });
-        self.suspend(task, ModelTaskStatus::Done);
-        if self.count(|status| !matches!(status, ModelTaskStatus::Done)) == 0 {
-            driver.unpark();
+        // If loom unwinds this function, the future's loom objects can no longer be dropped.
+        let mut future = ManuallyDrop::new(future.expect("a task runs only once"));
+        let waker = Waker::from(Arc::clone(&flag));
+        while !self.must_end(task) {
+            flag.clear();
+            match self.catch(&name, || {
+                future.as_mut().poll(&mut Context::from_waker(&waker))
+            }) {
+                Some(Poll::Pending) if !self.must_end(task) => self.wait(task, &flag),
+                Some(Poll::Ready(result)) => {
+                    self.catch(&name, || self.on_return(task, result));
+                    break;
+                }
+                Some(Poll::Pending) | None => break,
+            }
+        }
+        self.catch(&name, || drop(ManuallyDrop::into_inner(future)));
+        self.with_task(task, |it| it.status = TaskStatus::Done);
+    }
+
+    fn must_end(&self, task: u8) -> bool {
+        self.has_stopped() || self.with_task(task, |it| it.cancellation == Cancellation::Requested)
+    }
+
+    fn on_return(&self, task: u8, result: Result<(), Box<dyn Error>>) {
+        let result = result.map_err(|error| error.to_string());
+        if let Err(error) = &result {
+            self.record("error", format!("returns an error: {error}"), None);
+        }
+        if !self.has_stopped() {
+            self.with_task(task, |it| it.result = Some(result));
         }
     }
 
-    /// Blocks a pending task until it is woken.
-    fn wait(&self, task: usize, flag: &WakeFlag) {
-        let has_yielded = flag.0.load(Ordering::Relaxed);
-        self.settle();
-        if !flag.0.load(Ordering::Relaxed) {
-            if let Some(lock) = self.with_task(task, |it| it.requested.clone()) {
-                self.trace_task(|trace, name| trace.outcome(name, &lock, format_args!("waits")));
-            }
-            self.suspend(task, ModelTaskStatus::Blocked(thread::current()));
-            if self.with_task(task, |it| matches!(it.status, ModelTaskStatus::Blocked(_))) {
-                thread::park();
-            }
-        } else if !has_yielded {
+    /// Suspends a pending task until it is woken.
+    fn wait(&self, task: u8, flag: &WakeFlag) {
+        let has_yielded = flag.is_set();
+        self.deployment.borrow_mut().settle();
+        if flag.is_set() && !has_yielded {
             // The server answered immediately, which belongs to the step of the request.
             return;
         }
-        self.step();
-    }
-
-    /// Marks a task as blocked or done. If no task can run then, advances the clock.
-    fn suspend(&self, task: usize, status: ModelTaskStatus) {
-        self.with_task(task, |it| it.status = status);
-        self.settle();
-        let is_stalled = self.count(|status| matches!(status, ModelTaskStatus::Runnable)) == 0;
-        if is_stalled && self.blocked() > 0 && !self.advance_clock(STALL_TIMERS_MAX) {
-            let describe = |task: &ModelTask| {
-                let cause = task.requested.as_deref().unwrap_or("a wakeup");
-                matches!(task.status, ModelTaskStatus::Blocked(_))
-                    .then(|| format!("{} waits for {cause}", task.name))
-            };
-            let waits: Vec<_> = self.tasks.borrow().iter().filter_map(describe).collect();
-            self.fail(format!("deadlock: {}", waits.join(", and ")));
-            self.settle();
+        for lock in self.waits.borrow_mut().newly_awaited_by(task) {
+            self.trace_task(|trace, name| trace.outcome(name, &lock, "waits"));
         }
+        self.suspend(task, TaskStatus::Blocked);
     }
 
-    /// Lets loom switch tasks, and injects the event that is due before the current task's step.
-    pub(super) fn step(&self) {
-        if current_task().is_none() || std::thread::panicking() {
+    /// Lets other tasks run before the current task's next step.
+    pub(super) fn step(&self, pause: Pause) {
+        let Some(task) = self.current_task() else {
             return;
+        };
+        let stopped_at = self.stop.borrow().as_ref().map(|(_, steps)| *steps);
+        match stopped_at {
+            None => self.suspend(task, TaskStatus::Ready(pause)),
+            Some(steps) if self.steps.get() < steps + STOPPING_STEPS_MAX => self.count_step(),
+            Some(_) => {
+                self.steps.set(self.steps.get() - STOPPING_STEPS_MAX);
+                resume_unwind(Box::new(()));
+            }
         }
-        self.settle();
-        // AcqRel: each step happens after all earlier steps, as the acquisition of a lock happens
-        // after its release.
-        let step = self.steps.fetch_add(1, Ordering::AcqRel);
-        if step >= STEPS_MAX {
-            self.fail(format!("the tasks are still running after {STEPS_MAX} steps; a loop that polls must call `Node::sleep`"));
-            resume_unwind(Box::new(()));
+    }
+
+    /// Lets other tasks run after a step, if the current task's node has any. Those tasks may share
+    /// memory with the current task, whose accesses the model cannot see.
+    pub(super) fn step_within_node(&self) {
+        let Some(task) = self.current_task() else {
+            return;
+        };
+        let node = self.with_task(task, |it| it.node);
+        let is_neighbor = |it: &ModelTask| it.node == node && it.status != TaskStatus::Done;
+        if self.count(is_neighbor) > 1 && !self.has_stopped() {
+            self.with_task(task, |it| it.status = TaskStatus::Ready(Pause::Open));
+            self.scheduler.switch(self, task);
         }
-        self.settle();
+    }
+
+    fn suspend(&self, task: u8, status: TaskStatus) {
+        self.count_step();
+        if self.steps.get() > STEPS_MAX {
+            let (name, waits) = (
+                self.with_task(task, |it| Rc::clone(&it.name)),
+                self.blocked(),
+            );
+            self.fail(format!(
+                "{name} is still running after {STEPS_MAX} steps{}{waits}; a loop that polls must \
+                 sleep, and a task that never ends needs `Node::spawn_background`",
+                if waits.is_empty() { "" } else { ", while " },
+            ));
+        }
+        self.with_task(task, |it| it.status = status);
+        self.scheduler.switch(self, task);
         self.deployment.borrow().tick();
-        match self.injection {
-            Some((event, due)) if due == step && !self.has_failed() => self.inject(event),
-            Some(_) => {}
-            None => self.find_possible_events(step),
-        }
     }
 
-    fn find_possible_events(&self, step: usize) {
-        let mut possible = self.possible.borrow_mut();
-        if self.blocked() > 0 && self.deployment.borrow().has_timer() {
-            possible.push((InjectedEvent::Delay, step));
-        }
-        for (node, (_, domain)) in self.nodes.borrow().iter().enumerate() {
-            if self.loses_leases && domain.totals().holds > 0 {
-                possible.push((InjectedEvent::LeaseLoss(node), step));
-            }
-        }
-    }
-
-    fn inject(&self, event: InjectedEvent) {
-        match event {
-            InjectedEvent::Delay => {
-                self.advance_clock(DELAY_TIMERS_MAX);
-            }
-            InjectedEvent::LeaseLoss(node) => {
-                let action = format!("the lease of {} expires", self.nodes.borrow()[node].0);
-                self.trace.borrow_mut().push("*", action, None);
-                self.deployment.borrow_mut().expire_lease(node);
-                self.settle();
-            }
-        }
-    }
-
-    /// Fires timers until a blocked task is woken. Returns `false` if none is woken.
-    fn advance_clock(&self, timers_max: usize) -> bool {
-        let (blocked, start) = (self.blocked(), self.deployment.borrow().now());
-        let has_woken = (0..timers_max).any(|_| {
-            self.deployment.borrow_mut().fire_timer();
-            self.settle();
-            self.blocked() < blocked
-        });
-        if has_woken {
-            let seconds = self.deployment.borrow().now().since(start).as_secs_f64();
-            self.trace
-                .borrow_mut()
-                .push("*", format!("{seconds:.3} s pass"), None);
-        }
-        has_woken
+    fn count_step(&self) {
+        self.steps.update(|steps| steps + 1);
+        self.setup.counters.steps.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Delivers all messages, and unblocks the tasks that were woken.
-    fn settle(&self) {
+    pub(super) fn settle(&self) {
         self.deployment.borrow_mut().settle();
-        for (index, task) in self.tasks.borrow_mut().iter_mut().enumerate() {
-            if let ModelTaskStatus::Blocked(thread) = &task.status
-                && (task.wake_flag.0.load(Ordering::Relaxed) || self.has_failed())
-            {
-                if current_task() != Some(index) {
-                    thread.unpark();
-                }
-                task.status = ModelTaskStatus::Runnable;
+        let has_stopped = self.has_stopped();
+        for task in self.tasks.borrow_mut().iter_mut() {
+            if task.status == TaskStatus::Blocked && (task.wake_flag.is_set() || has_stopped) {
+                task.status = TaskStatus::Ready(Pause::Open);
             }
         }
     }
 
-    fn blocked(&self) -> usize {
-        self.count(|status| matches!(status, ModelTaskStatus::Blocked(_)))
+    /// Returns `true` if a task that must end has not ended yet.
+    pub(super) fn has_foreground_task(&self) -> bool {
+        self.count(|it| it.lifetime == Lifetime::Foreground && it.status != TaskStatus::Done) > 0
     }
 
-    fn count(&self, is_counted: fn(&ModelTaskStatus) -> bool) -> usize {
+    pub(super) fn count(&self, is_counted: impl Fn(&ModelTask) -> bool) -> usize {
         self.tasks
             .borrow()
             .iter()
-            .filter(|task| is_counted(&task.status))
+            .filter(|it| is_counted(it))
             .count()
     }
 
-    fn with_task<R>(&self, task: usize, f: impl FnOnce(&mut ModelTask) -> R) -> R {
-        f(&mut self.tasks.borrow_mut()[task])
+    /// Describes what the blocked tasks wait for.
+    fn blocked(&self) -> String {
+        let (tasks, waits) = (self.tasks.borrow(), self.waits.borrow());
+        let describe = |(index, task): (u8, &ModelTask)| {
+            let lock = waits.awaited_by(index).last();
+            let is_idle = task.lifetime == Lifetime::Background && lock.is_none();
+            let cause = lock.map_or("a wakeup".into(), |lock| format!("`{lock}`"));
+            (task.status == TaskStatus::Blocked && !is_idle)
+                .then(|| format!("{} waits for {cause}", task.name))
+        };
+        let waits: Vec<_> = (0..).zip(tasks.iter()).filter_map(describe).collect();
+        waits.join(", and ")
     }
 
-    /// Adds an action of the current task to the trace.
-    pub(super) fn record(&self, action: String, site: Option<CallSite>) {
-        self.trace_task(|trace, name| trace.push(name, action, site));
+    pub(super) fn with_task<R>(&self, task: u8, f: impl FnOnce(&mut ModelTask) -> R) -> R {
+        f(&mut self.tasks.borrow_mut()[usize::from(task)])
     }
 
-    /// Calls `f` with the trace and the current task's name, unless the execution has failed.
-    fn trace_task(&self, f: impl FnOnce(&mut StepTrace, &str)) {
-        if let Some(task) = current_task()
-            && !self.has_failed()
-            && !std::thread::panicking()
+    /// Returns the running task, unless it is unwinding. No other task can run during a panic.
+    fn current_task(&self) -> Option<u8> {
+        (!std::thread::panicking()).then(|| self.scheduler.current())?
+    }
+
+    /// Adds an action of the current task to the trace. `identity` is the part of the action that
+    /// must be equal when the execution is repeated.
+    pub(super) fn record(&self, identity: impl Hash, action: String, site: Option<CallSite>) {
+        self.trace_task(|trace, name| {
+            let position = site.map(|site| (site.line(), site.column()));
+            self.chooser.borrow_mut().observe((identity, position));
+            trace.push(name, action, site.into());
+        });
+    }
+
+    /// Calls `f` with the trace and the current task's name, unless the execution has stopped.
+    fn trace_task(&self, f: impl FnOnce(&mut StepTrace, Rc<str>)) {
+        if let Some(task) = self.current_task()
+            && !self.has_stopped()
         {
-            self.with_task(task, |it| f(&mut self.trace.borrow_mut(), &it.name));
+            let name = self.with_task(task, |it| Rc::clone(&it.name));
+            f(&mut self.trace.borrow_mut(), name);
         }
     }
 
     /// Runs application code, and records its panic as the failure.
-    fn catch(&self, actor: &str, code: impl FnOnce()) {
-        if let Err(panic) = catch_unwind(AssertUnwindSafe(code)) {
-            self.fail(format!(
-                "{actor} panicked: {}",
-                rm_core::testing::panic_text(&*panic)
-            ));
+    fn catch<R>(&self, actor: &str, code: impl FnOnce() -> R) -> Option<R> {
+        let panic = match catch_unwind(AssertUnwindSafe(code)) {
+            Ok(output) => return Some(output),
+            Err(panic) => panic,
+        };
+        let text = panic_text(&*panic);
+        if let Some(stop) = super::loom_threads::stop_for_panic(text) {
+            self.stop(stop);
+        } else if !self.has_stopped() {
+            if let Some(site) = take_panic_site() {
+                let (actor, action) = match actor.strip_prefix("the ") {
+                    Some(_) => ("*", format!("{actor} panics")),
+                    None => (actor, "panics".into()),
+                };
+                (self.trace.borrow_mut()).push(actor.into(), action, Site::Panic(site));
+            }
+            self.fail(if text.contains("IO is disabled") {
+                format!("{actor} uses a socket of tokio; replace the connection with `Shared` data")
+            } else {
+                format!("{actor} panicked: {text}")
+            });
         }
+        None
     }
 
     fn fail(&self, message: String) {
-        self.failure.borrow_mut().get_or_insert(message);
+        self.stop(Stop::Failed(message));
     }
 
-    fn has_failed(&self) -> bool {
-        self.failure.borrow().is_some()
+    /// Stops the execution, unless it has stopped already.
+    pub(super) fn stop(&self, stop: Stop) {
+        self.stop
+            .borrow_mut()
+            .get_or_insert((stop, self.steps.get()));
     }
 
-    pub(super) fn failure(&self, message: String) -> Failure {
-        Failure {
-            message,
-            trace: self.trace.borrow().to_string(),
-        }
+    pub(super) fn has_stopped(&self) -> bool {
+        self.stop.borrow().is_some()
     }
 
-    pub(super) fn possible_injections(&self) -> Vec<Injection> {
-        self.possible.take()
-    }
-
-    /// Returns each task's name, and its error if it returned one.
-    pub(super) fn task_errors(&self) -> impl Iterator<Item = (String, Option<String>)> {
-        self.tasks
-            .take()
-            .into_iter()
-            .map(|task| (task.name, task.error))
-    }
-}
-
-impl Monitor for Execution {
-    fn on_call(&self, lock: Option<&ResourceKey>, site: CallSite) {
-        if let Some(task) = current_task() {
-            self.with_task(task, |it| it.sites.insert(lock.cloned(), site));
-        }
-    }
-
-    fn before(&self, key: &ResourceKey, operation: Operation<'_>) {
-        // Loom is not available if its own panic drops a guard.
-        if std::thread::panicking() {
-            return;
-        }
-        let Some(task) = current_task() else {
-            return;
-        };
-        self.step();
-        let lock = format!("`{key}`");
-        let site = self.with_task(task, |it| match operation {
-            Operation::Acquire(_) | Operation::Convert(_) => {
-                it.requested = Some(lock.clone());
-                it.sites
-                    .remove(&Some(key.clone()))
-                    .or(it.sites.get(&None).copied())
-            }
-            Operation::Release => None,
-            Operation::Check
-            | Operation::Downgrade
-            | Operation::ReadValue
-            | Operation::WriteValue => it.sites.remove(&Some(key.clone())),
-        });
-        let action = match operation {
-            Operation::Acquire(mode) => format!("requests {lock} ({mode})"),
-            Operation::Convert(mode) => format!("converts {lock} to {mode}"),
-            Operation::Downgrade => format!("downgrades {lock}"),
-            Operation::Check => format!("checks its guard of {lock}"),
-            Operation::ReadValue => format!("reads the value of {lock}"),
-            Operation::WriteValue => format!("writes the value of {lock}"),
-            Operation::Release => format!("releases {lock}"),
-        };
-        self.trace_task(|trace, name| {
-            trace.push(name, action, site);
-            trace.expect_outcome(lock);
-        });
-    }
-
-    fn after(&self, key: &ResourceKey, outcome: fmt::Arguments<'_>) {
-        let lock = format!("`{key}`");
-        self.trace_task(|trace, name| trace.outcome(name, &lock, outcome));
-        if let Some(task) = current_task() {
-            self.with_task(task, |it| {
-                it.requested.take_if(|requested| *requested == lock)
-            });
-        }
-    }
-
-    fn local_lock(&self) -> (Domain, String) {
-        self.local_locks.set(self.local_locks.get() + 1);
-        (
-            self.deployment.borrow().server().clone(),
-            format!("local lock {}", self.local_locks.get()),
-        )
+    /// Returns the reason for which the execution has stopped.
+    pub(super) fn outcome(&self) -> Stop {
+        let stop = self.stop.borrow().clone();
+        stop.map_or(Stop::Finished, |(stop, _)| stop)
     }
 }
 
@@ -471,27 +500,4 @@ impl fmt::Debug for Execution {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Execution").finish_non_exhaustive()
     }
-}
-
-fn current_task() -> Option<usize> {
-    TASK.with(Cell::get)
-}
-
-/// Spawns a loom thread with a large stack. Loom's builder requires a `Send` closure, so `work` is
-/// passed through a variable of the system thread.
-pub(super) fn spawn_local(work: impl FnOnce() + 'static) -> JoinHandle<()> {
-    thread_local! {
-        static NEXT_KEY: Cell<u64> = const { Cell::new(0) };
-        static WORK: RefCell<BTreeMap<u64, Box<dyn FnOnce()>>> = RefCell::default();
-    }
-    let key = NEXT_KEY.replace(NEXT_KEY.get() + 1);
-    WORK.with_borrow_mut(|all| all.insert(key, Box::new(work)));
-    let run = move || {
-        WORK.with_borrow_mut(|all| all.remove(&key))
-            .expect("it was inserted above")()
-    };
-    thread::Builder::new()
-        .stack_size(STACK_WORDS)
-        .spawn(run)
-        .expect("loom threads always start")
 }

@@ -1,9 +1,9 @@
 //! Model checking for application code that takes locks.
 //!
-//! A [`Model`] runs your tasks as loom threads, on clients of a simulated server. The locks are the
-//! production implementation. Loom explores the orders of the tasks' *steps*: their lock
-//! operations, their accesses to [`Shared`] data, and their uses of the primitives in [`sync`].
-//! Timeouts, deadlock detection and lease loss are explored too.
+//! A [`Model`] runs your tasks on clients of a simulated server. The locks are the production
+//! implementation. The model explores the orders of the tasks' *steps*: their lock operations,
+//! their accesses to [`Shared`] data, and the points at which they wait. It can also inject
+//! *faults*: early timers, lease loss, failed requests and cancellation.
 //!
 //! A model runs in an ordinary `cargo test`. See docs/tutorial/model-checking.md for a guide.
 //!
@@ -26,17 +26,31 @@
 //!
 //! # Requirements for your code
 //!
-//! - It must be deterministic, and must not use sockets, threads or the timers of an async runtime.
-//! - It must terminate. A loop that polls must wait with [`Node::sleep`].
-//! - It must not hold a mutex from `std` during a step, because all tasks share one system thread.
+//! - It can use `select!`, `join!`, `tokio::sync` and `tokio::time`. It cannot use sockets, files
+//!   through tokio, threads or `tokio::spawn`.
+//! - It must not block its thread, because all tasks share one. In particular, it must not hold a
+//!   mutex from `std` during an `.await` or an access to [`Shared`] data.
+//!
+//! # Loom's types
+//!
+//! If a task uses a type from [`sync`] or from loom itself, the tasks run as loom threads, and loom
+//! also explores the operations on those types. Loom requires deterministic code and at most three
+//! tasks. Beyond those limits, the search is sampled and does not preempt such operations.
 
+mod choice;
+mod clock;
+mod coroutines;
 mod execution;
+mod loom_threads;
+mod report;
 mod search;
+mod shared;
 mod trace;
+mod waits;
+mod watchdog;
 mod world;
 
-use core::fmt;
-use std::rc::Rc;
+use core::time::Duration;
 
 pub use loom::sync;
 use rm_core::resource::ResourceType;
@@ -45,33 +59,62 @@ use rm_rwlock::RwLockType;
 use rm_types::{ByteRangeType, PathType, SemaphoreType};
 
 pub use self::execution::{STEPS_MAX, TASKS_MAX};
+pub use self::report::{Coverage, Failure, Report};
 use self::search::Search;
-pub use self::world::{Node, Shared, World};
-
-/// The default number of preemptions per execution.
-const PREEMPTIONS: u8 = 2;
+pub use self::shared::Shared;
+pub use self::world::{Node, World};
 
 /// The configuration of a model. See the [module documentation](self) for an example.
 #[derive(Clone, Debug)]
 #[must_use = "a model does nothing until you call `check`"]
 pub struct Model {
     types: Trial,
-    preemptions: u8,
+    /// The bound that the caller set. Without one, samples have no bound.
+    preemptions: Option<u8>,
+    faults: u8,
+    fires_timers_early: bool,
     loses_leases: bool,
+    fails_requests: bool,
+    cancels_tasks: bool,
+    forbids_wait_cycles: bool,
+    time_limit: Option<Duration>,
+    strategy: ModelStrategy,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum ModelStrategy {
+    ExhaustOrSample,
+    Exhaust,
+    Replay(String),
 }
 
 impl Model {
     /// Creates a model whose nodes have read-write locks, semaphores, byte-range locks and path
-    /// locks.
+    /// locks. Its only fault is a timer that fires early.
     pub fn new() -> Self {
         Self {
             types: Trial::new(RwLockType::default())
                 .with_type(SemaphoreType::default())
                 .with_type(ByteRangeType::default())
                 .with_type(PathType),
-            preemptions: PREEMPTIONS,
+            preemptions: None,
+            faults: 1,
+            fires_timers_early: true,
             loses_leases: false,
+            fails_requests: false,
+            cancels_tasks: false,
+            forbids_wait_cycles: false,
+            time_limit: None,
+            strategy: ModelStrategy::ExhaustOrSample,
         }
+    }
+
+    /// Creates a model with [`lease_loss`](Self::lease_loss),
+    /// [`failed_requests`](Self::failed_requests), [`cancellation`](Self::cancellation) and
+    /// [`forbid_wait_cycles`](Self::forbid_wait_cycles).
+    pub fn strict() -> Self {
+        let faults = Self::new().lease_loss().failed_requests().cancellation();
+        faults.forbid_wait_cycles()
     }
 
     /// Registers another resource type on all nodes.
@@ -80,41 +123,108 @@ impl Model {
         self
     }
 
-    /// Also explores the executions in which one node's lease expires while the node holds a lock.
+    /// Adds a fault: a node's lease expires while the node holds a lock. This takes 15 s of
+    /// simulated time.
     pub const fn lease_loss(mut self) -> Self {
         self.loses_leases = true;
         self
     }
 
-    /// Sets how often an execution may switch away from a task that could continue. The default is
-    /// 2. A higher bound explores more orders and takes longer.
-    pub const fn preemptions(mut self, preemptions: u8) -> Self {
-        self.preemptions = preemptions;
+    /// Adds a fault: a request fails with `Unavailable`, or with `Timeout` if it has a timeout, even
+    /// though the lock is free.
+    pub const fn failed_requests(mut self) -> Self {
+        self.fails_requests = true;
         self
     }
 
-    /// Explores the scenario. `scenario` is called for each execution, and creates the nodes, the
-    /// shared data and the tasks.
+    /// Adds a fault: a task's future is dropped at an `.await`, as when an HTTP client disconnects.
+    ///
+    /// This applies to the tasks that the scenario adds with [`Node::spawn`]. Background tasks and
+    /// tasks that other tasks spawn are never canceled.
+    pub const fn cancellation(mut self) -> Self {
+        self.cancels_tasks = true;
+        self
+    }
+
+    /// Removes the default fault, in which running tasks are delayed until another task's timer
+    /// fires. Use this if your scenario orders its tasks by sleeping.
+    pub const fn without_early_timers(mut self) -> Self {
+        self.fires_timers_early = false;
+        self
+    }
+
+    /// Fails the model if a timeout ends a cycle of tasks that wait for each other's locks. Without
+    /// this option, the [`Report`] only mentions the cycle.
+    pub const fn forbid_wait_cycles(mut self) -> Self {
+        self.forbids_wait_cycles = true;
+        self
+    }
+
+    /// Sets the maximum number of faults in one execution. The default is 1.
+    pub const fn faults(mut self, faults: u8) -> Self {
+        self.faults = faults;
+        self
+    }
+
+    /// Sets how often an execution may switch away from a task that could continue. By default, an
+    /// exhaustive search has a bound of 2, and samples have none. A higher bound explores more
+    /// orders and takes longer.
+    pub const fn preemptions(mut self, preemptions: u8) -> Self {
+        self.preemptions = Some(preemptions);
+        self
+    }
+
+    /// Sets the duration of the search. The default is 8 s, or four minutes for an
+    /// [`exhaustive`](Self::exhaustive) search. An execution that has started always ends.
+    pub const fn time_limit(mut self, limit: Duration) -> Self {
+        self.time_limit = Some(limit);
+        self
+    }
+
+    /// Fails the model instead of sampling if the search cannot be exhaustive.
+    pub fn exhaustive(mut self) -> Self {
+        self.strategy = ModelStrategy::Exhaust;
+        self
+    }
+
+    /// Runs only the execution that a [`Failure`] names. The other options must be the same.
+    pub fn replay(mut self, schedule: &str) -> Self {
+        self.strategy = ModelStrategy::Replay(schedule.into());
+        self
+    }
+
+    /// Explores the scenario, and prints the [`Report`]. `scenario` is called for each execution,
+    /// and creates the nodes, the shared data and the tasks.
     ///
     /// # Panics
     ///
-    /// Panics with a trace in the cases in which [`try_check`](Self::try_check) fails.
+    /// Panics with a trace in the cases in which [`explore`](Self::explore) fails.
     #[track_caller]
     pub fn check(&self, scenario: impl Fn(&World) + 'static) {
-        match self.try_check(scenario) {
-            Ok(executions) => println!("the model passed in {executions} executions"),
-            Err(failure) => panic!("{failure}"),
+        if let Err(failure) = self.try_check(scenario) {
+            panic!("{failure}");
         }
     }
 
-    /// Explores the scenario, and returns the number of executions.
+    /// Like [`check`](Self::check), but returns the number of executions or the failure.
     ///
     /// # Errors
     ///
-    /// Fails if a task or a final check panics, if tasks wait forever, or if a task returns an
-    /// error in every execution. Also fails if the search is not complete after four minutes.
+    /// Fails in the cases in which [`explore`](Self::explore) fails.
     pub fn try_check(&self, scenario: impl Fn(&World) + 'static) -> Result<u64, Failure> {
-        Rc::new(Search::new(self.clone(), Box::new(scenario))).run()
+        let report = self.explore(scenario)?;
+        println!("{report}");
+        Ok(report.executions)
+    }
+
+    /// Explores the scenario, and returns what the search covered.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a task or a final check panics, if tasks wait or run forever, or if a task returns
+    /// an error in every execution.
+    pub fn explore(&self, scenario: impl Fn(&World) + 'static) -> Result<Report, Failure> {
+        Search::new(self.clone(), Box::new(scenario)).run()
     }
 }
 
@@ -123,27 +233,3 @@ impl Default for Model {
         Self::new()
     }
 }
-
-/// A failed model. `{}` and `{:?}` produce the same output, so a test can return this error.
-#[derive(Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Failure {
-    /// A description of the failure.
-    pub message: String,
-    /// The steps of the failing execution, one per line.
-    pub trace: String,
-}
-
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}\n{}", self.message, self.trace)
-    }
-}
-
-impl fmt::Debug for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
-}
-
-impl std::error::Error for Failure {}

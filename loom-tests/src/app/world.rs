@@ -1,10 +1,7 @@
-//! The API for writing a scenario: its nodes, tasks, shared data and final checks.
+//! The API for writing a scenario: its nodes, tasks and final checks.
 
-use core::cell::RefCell;
 use core::fmt::Debug;
-use core::future::poll_fn;
 use core::panic::Location;
-use core::task::Poll;
 use core::time::Duration;
 use std::error::Error;
 use std::rc::Rc;
@@ -15,7 +12,8 @@ use rm_rwlock::RwLock;
 use rm_rwlock::all::{LockAll, Named, lock_all};
 use rm_types::{ByteRange, Lock, PathLock, Semaphore};
 
-use super::execution::Execution;
+use super::Shared;
+use super::execution::{Execution, Lifetime, Pause};
 
 /// A handle for setting up one execution of a model.
 #[derive(Debug)]
@@ -29,23 +27,17 @@ impl World {
     /// Returns the client called `name`, and creates it if it is new. Each client has its own cache
     /// and its own lease.
     #[must_use]
+    #[track_caller]
     pub fn node(&self, name: &str) -> Node {
-        Node {
-            execution: Rc::clone(&self.0),
-            name: name.into(),
-            domain: self.0.node(name),
-        }
+        let (index, domain) = self.0.node(name);
+        Node { index, domain }
     }
 
     /// Creates data that all nodes can access, such as a row in a database. `name` identifies the
     /// data in traces.
     #[must_use]
     pub fn shared<T: Debug>(&self, name: &str, value: T) -> Shared<T> {
-        Shared {
-            execution: Rc::clone(&self.0),
-            name: name.into(),
-            value: Rc::new(RefCell::new(value)),
-        }
+        Shared::new(name, value)
     }
 
     /// Adds a check that runs after all tasks have ended. The check panics to report a failure.
@@ -57,8 +49,7 @@ impl World {
 /// A simulated client, which returns the same handles as a real client. Clones are cheap.
 #[derive(Clone, Debug)]
 pub struct Node {
-    execution: Rc<Execution>,
-    name: Rc<str>,
+    index: u8,
     domain: Domain,
 }
 
@@ -68,35 +59,49 @@ impl Node {
     /// A task may return an error, for example after a timeout. That fails the model only if it
     /// happens in every execution. Use `unwrap` for an error that must never occur.
     ///
+    /// A task can call this method too, in place of `tokio::spawn`.
+    ///
     /// # Panics
     ///
-    /// Panics if called from a task, or if the model already has [`TASKS_MAX`](super::TASKS_MAX)
-    /// tasks.
+    /// Panics if the model already has [`TASKS_MAX`](super::TASKS_MAX) tasks.
     #[track_caller]
     pub fn spawn(&self, task: impl AsyncFnOnce(Self) -> Result<(), Box<dyn Error>> + 'static) {
+        self.add_task(Lifetime::Foreground, task);
+    }
+
+    /// Like [`spawn`](Self::spawn), but the task need not end. After the other tasks have ended, the
+    /// task is dropped as soon as it waits.
+    #[track_caller]
+    pub fn spawn_background(
+        &self,
+        task: impl AsyncFnOnce(Self) -> Result<(), Box<dyn Error>> + 'static,
+    ) {
+        self.add_task(Lifetime::Background, task);
+    }
+
+    #[track_caller]
+    fn add_task(
+        &self,
+        lifetime: Lifetime,
+        task: impl AsyncFnOnce(Self) -> Result<(), Box<dyn Error>> + 'static,
+    ) {
         let node = self.clone();
-        self.execution
-            .add_task(&self.name, Box::pin(async move { task(node).await }));
+        execution().add_task(self.index, lifetime, Box::pin(async { task(node).await }));
     }
 
-    /// Waits for `duration` of simulated time. This method is cancel safe.
-    pub async fn sleep(&self, duration: Duration) {
-        self.execution.step();
-        self.execution
-            .record(format!("sleeps for {duration:?}"), None);
-        let end = self.execution.deployment.borrow().now().after(duration);
-        poll_fn(|cx| {
-            let mut deployment = self.execution.deployment.borrow_mut();
-            if deployment.now() >= end {
-                return Poll::Ready(());
-            }
-            deployment.wake_at(end, cx.waker().clone());
-            Poll::Pending
-        })
-        .await;
+    /// Like `tokio::time::sleep`, but the call appears in traces. This method is cancel safe.
+    #[track_caller]
+    pub fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + Send + use<> {
+        let site = Location::caller();
+        async move {
+            execution().step(Pause::Open);
+            execution().record("sleep", format!("sleeps for {duration:?}"), Some(site));
+            tokio::time::sleep(duration).await;
+        }
     }
 
-    /// Returns the node's domain, from which you can create a handle of any registered type.
+    /// Returns the node's domain, from which you can create a handle of any registered type. Code
+    /// that takes a `Domain` runs unchanged with `Client::domain` in production.
     #[must_use]
     pub const fn domain(&self) -> &Domain {
         &self.domain
@@ -142,66 +147,12 @@ impl Node {
     #[must_use]
     pub fn lock_transaction(&self) -> LockTransaction {
         // The order of creation decides which transaction is the victim of a deadlock.
-        self.execution.step();
+        execution().step(Pause::Exclusive);
         self.domain.transaction()
     }
 }
 
-/// Data that stands in for a store. Each access is one atomic step, which appears in traces. Clones
-/// refer to the same data.
-#[derive(Debug)]
-pub struct Shared<T> {
-    execution: Rc<Execution>,
-    name: Rc<str>,
-    value: Rc<RefCell<T>>,
-}
-
-impl<T: Debug> Shared<T> {
-    /// Returns a copy of the data.
-    #[must_use]
-    #[track_caller]
-    pub fn get(&self) -> T
-    where
-        T: Clone,
-    {
-        self.access("reads", |value| value.clone())
-    }
-
-    /// Replaces the data.
-    #[track_caller]
-    pub fn set(&self, new: T) {
-        self.access("writes", |value| *value = new);
-    }
-
-    /// Reads and changes the data in one step, like a conditional write to a database. `change`
-    /// must not take another step.
-    #[track_caller]
-    pub fn update<R>(&self, change: impl FnOnce(&mut T) -> R) -> R {
-        self.access("updates", change)
-    }
-
-    #[track_caller]
-    fn access<R>(&self, verb: &str, access: impl FnOnce(&mut T) -> R) -> R {
-        self.execution.step();
-        let mut value = self
-            .value
-            .try_borrow_mut()
-            .expect("the closure of `update` must not use a lock or shared data");
-        let result = access(&mut value);
-        self.execution.record(
-            format!("{verb} {} = {value:?}", self.name),
-            Some(Location::caller()),
-        );
-        result
-    }
-}
-
-impl<T> Clone for Shared<T> {
-    fn clone(&self) -> Self {
-        Self {
-            execution: Rc::clone(&self.execution),
-            name: Rc::clone(&self.name),
-            value: Rc::clone(&self.value),
-        }
-    }
+#[track_caller]
+fn execution() -> Rc<Execution> {
+    Execution::current().expect("a node can be used only while its model runs")
 }

@@ -5,10 +5,11 @@
 
 use core::fmt;
 use core::panic::Location;
+use core::task::{Context, Poll};
 use std::rc::Rc;
 
 use crate::id::ResourceKey;
-use crate::runtime::Domain;
+use crate::runtime::{AcquireError, Domain, WaitMode};
 
 /// A receiver of lock operations. Its methods are called while no internal mutex is held.
 pub trait Monitor {
@@ -18,6 +19,25 @@ pub trait Monitor {
 
     /// Announces an operation. The monitor may run other tasks before it returns.
     fn before(&self, lock: &ResourceKey, operation: Operation<'_>);
+
+    /// Announces a request that is being awaited, and decides whether it is submitted. After
+    /// `Pending`, the request is announced again at its next poll.
+    fn poll_request(
+        &self,
+        cx: &Context<'_>,
+        lock: &ResourceKey,
+        operation: Operation<'_>,
+        wait_mode: WaitMode,
+    ) -> Poll<Result<(), AcquireError>> {
+        let _ = (cx, wait_mode);
+        self.before(lock, operation);
+        Poll::Ready(Ok(()))
+    }
+
+    /// Records the end of a request. The monitor may run other tasks before it returns.
+    fn on_request_end(&self, lock: &ResourceKey, end: RequestEnd<'_>) {
+        let _ = (lock, end);
+    }
 
     /// Records the outcome of the latest operation on `lock`.
     fn after(&self, lock: &ResourceKey, outcome: fmt::Arguments<'_>);
@@ -43,6 +63,17 @@ pub enum Operation<'a> {
     WriteValue,
     /// A release of a guard.
     Release,
+}
+
+/// The way in which a request ended.
+#[derive(Clone, Copy, Debug)]
+pub enum RequestEnd<'a> {
+    /// The request was granted with this fencing token.
+    Granted(u64),
+    /// The request failed.
+    Failed(&'a AcquireError),
+    /// The request was dropped before it returned an outcome.
+    Dropped,
 }
 
 #[cfg(feature = "testing")]
@@ -88,5 +119,13 @@ pub(crate) fn before(lock: &ResourceKey, operation: Operation<'_>) {
 pub(crate) fn after(lock: &ResourceKey, outcome: fmt::Arguments<'_>) {
     if let Some(monitor) = current() {
         monitor.after(lock, outcome);
+    }
+}
+
+/// Reports the end of a request. See [`Monitor::on_request_end`].
+#[inline(always)]
+pub(crate) fn on_request_end(lock: &ResourceKey, end: RequestEnd<'_>) {
+    if let Some(monitor) = current() {
+        monitor.on_request_end(lock, end);
     }
 }

@@ -32,7 +32,8 @@ pub mod failover;
 pub mod faulty;
 pub mod history;
 pub mod laws;
-mod quiet;
+#[doc(hidden)]
+pub mod quiet;
 pub mod random;
 pub(crate) mod render;
 pub mod script;

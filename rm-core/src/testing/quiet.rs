@@ -3,28 +3,37 @@
 //! A search triggers the same panic many times while it looks for the smallest counterexample. With
 //! backtraces enabled, those panics would print hundreds of lines before the relevant output.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::panic::{set_hook, take_hook};
 use std::sync::Once;
 
 thread_local! {
     static IS_QUIET: Cell<bool> = const { Cell::new(false) };
+    static PANIC_SITE: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
 /// Runs `act` with panic output suppressed on this thread. `act` is responsible for catching the
 /// panics.
-pub(super) fn quietly<R>(act: impl FnOnce() -> R) -> R {
+pub fn quietly<R>(act: impl FnOnce() -> R) -> R {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
         let former = take_hook();
         set_hook(Box::new(move |info| {
             if !IS_QUIET.get() {
                 former(info);
+            } else if let Some(site) = info.location() {
+                PANIC_SITE.set(Some(format!("{}:{}", site.file(), site.line())));
             }
         }));
     });
     let _loud = RestoreOutput(IS_QUIET.replace(true));
     act()
+}
+
+/// Returns the file and line of the last panic that was suppressed on this thread.
+#[must_use]
+pub fn take_panic_site() -> Option<String> {
+    PANIC_SITE.take()
 }
 
 /// A guard that restores panic output, even if `act` unwinds.

@@ -417,6 +417,13 @@ impl Domain {
         *self.context().stamps.lock()
     }
 
+    /// Returns the time on the host's clock, to which deadlines refer.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn now(&self) -> Time {
+        self.context().host.now()
+    }
+
     /// Returns the next time at which [`on_deadline`](Self::on_deadline) has work to do.
     #[doc(hidden)]
     #[must_use]

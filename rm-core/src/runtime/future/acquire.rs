@@ -12,7 +12,7 @@ use super::held::Held;
 use super::request_span::RequestTelemetry;
 use crate::error::Denied;
 use crate::id::{Note, Token};
-use crate::monitor::{self, Operation};
+use crate::monitor::{self, Operation, RequestEnd};
 use crate::resource::ResourceType;
 use crate::runtime::context::transaction::LockTransaction;
 use crate::runtime::error::AcquireError;
@@ -197,7 +197,8 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
             return Poll::Ready(Err(AcquireError::Inherited));
         }
         if self.waiting.is_none() {
-            resource.announce(&self.ask.level, |mode| Operation::Acquire(mode));
+            let request = (&self.ask.level, self.ask.patience);
+            ready!(resource.poll_announce(cx, request, |mode| Operation::Acquire(mode)))?;
         }
         let decided = match &self.waiting {
             None if self.ask.is_plain() && !RequestTelemetry::may_be_traced() => {
@@ -311,7 +312,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
             Err(why) => {
                 let resource = self.resource.take().expect("a request completes only once");
                 let error = resource.explain(why, waited);
-                monitor::after(resource.key(), format_args!("{error}"));
+                monitor::on_request_end(resource.key(), RequestEnd::Failed(&error));
                 if let Some(watched) = watched {
                     watched.on_failed(&resource, waited, &error);
                 }
@@ -331,6 +332,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
                 return;
             }
             resource.abandon(waiting.token);
+            monitor::on_request_end(resource.key(), RequestEnd::Dropped);
             if let Some(watched) = waiting.watched {
                 let waited = resource.context().host.now().since(waiting.since);
                 watched.on_cancelled(resource, waited);

@@ -15,7 +15,7 @@ use core::fmt;
 use core::future::Future;
 use core::marker::PhantomData;
 use core::pin::Pin;
-use core::task::{Context, Poll};
+use core::task::{Context, Poll, ready};
 use core::time::Duration;
 
 use super::held::Held;
@@ -23,7 +23,7 @@ use super::request_span::RequestTelemetry;
 use crate::credit::Credit;
 use crate::error::LostReason;
 use crate::id::{Stamp, Token};
-use crate::monitor::{self, Operation};
+use crate::monitor::{self, Operation, RequestEnd};
 use crate::resource::ResourceType;
 use crate::runtime::context::transaction::LockTransaction;
 use crate::runtime::error::AcquireError;
@@ -368,6 +368,7 @@ where
             } else if let Some(fence) = held.resource.withdraw(*token, from) {
                 held.fence = fence;
             }
+            monitor::on_request_end(held.resource.key(), RequestEnd::Dropped);
             if let Some(watched) = self.watched.take() {
                 let now = held.resource.context().host.now();
                 watched.on_cancelled(&held.resource, now.since(*since));
@@ -415,8 +416,8 @@ where
             ConvertState::Done => panic!("a finished future is not polled again"),
             ConvertState::Inherited => return Poll::Ready(Err(AcquireError::Inherited)),
             ConvertState::New => {
-                held.resource
-                    .announce(&this.to, |mode| Operation::Convert(mode));
+                let (resource, request) = (&*held.resource, (&this.to, this.wait_mode));
+                ready!(resource.poll_announce(cx, request, |mode| Operation::Convert(mode)))?;
                 if let HoldKey::Slot(token) = held.claim
                     && let Some(fence) = held.resource.convert_immediately(token, &this.to)
                 {
@@ -459,7 +460,7 @@ where
             }
             Err(why) => {
                 let error = held.resource.explain(why, waited);
-                monitor::after(held.resource.key(), format_args!("{error}"));
+                monitor::on_request_end(held.resource.key(), RequestEnd::Failed(&error));
                 if let Some(watched) = watched {
                     watched.on_failed(&held.resource, waited, &error);
                 }

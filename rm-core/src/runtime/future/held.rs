@@ -3,13 +3,16 @@
 use core::fmt;
 use core::ops::Deref;
 use core::sync::atomic::{AtomicU32, Ordering};
+use core::task::{Context, Poll};
 use core::time::Duration;
 use std::sync::Arc;
 
 use crate::error::LostReason;
-use crate::monitor::{self, Operation};
+use crate::monitor::{self, Operation, RequestEnd};
 use crate::resource::{ResourceType, describe_mode};
+use crate::runtime::error::AcquireError;
 use crate::runtime::fast_path::{FastPath, Pass};
+use crate::runtime::request::ask::WaitMode;
 use crate::runtime::resource::{HoldKey, Resource, ResourceRef};
 use crate::value::{Value, WriteError};
 
@@ -104,7 +107,10 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
         path: Option<FastPath>,
         label: Option<&str>,
     ) -> Option<Self> {
-        resource.announce(ask, |mode| Operation::Acquire(mode));
+        if let Some(monitor) = monitor::current() {
+            let mode = describe_mode::<T>(ask, resource.capital());
+            monitor.before(resource.key(), Operation::Acquire(&mode));
+        }
         let (claim, fence) = resource.take(ask, path, label)?;
         resource.announce_grant(fence);
         Some(Self::new(resource, claim, fence))
@@ -301,17 +307,21 @@ impl<T: ResourceType, R: ResourceRef<T>> fmt::Debug for Held<T, R> {
 /// Reports to the model checker's [`monitor`], if there is one.
 impl<T: ResourceType> Resource<T> {
     #[inline(always)]
-    pub(super) fn announce(&self, ask: &T::Level, operation: fn(&str) -> Operation<'_>) {
-        if let Some(monitor) = monitor::current() {
-            monitor.before(
-                self.key(),
-                operation(&describe_mode::<T>(ask, self.capital())),
-            );
-        }
+    pub(super) fn poll_announce(
+        &self,
+        cx: &Context<'_>,
+        (ask, wait_mode): (&T::Level, WaitMode),
+        operation: fn(&str) -> Operation<'_>,
+    ) -> Poll<Result<(), AcquireError>> {
+        let Some(monitor) = monitor::current() else {
+            return Poll::Ready(Ok(()));
+        };
+        let mode = describe_mode::<T>(ask, self.capital());
+        monitor.poll_request(cx, self.key(), operation(&mode), wait_mode)
     }
 
     #[inline(always)]
     pub(super) fn announce_grant(&self, fence: u64) {
-        monitor::after(self.key(), format_args!("granted, token {fence}"));
+        monitor::on_request_end(self.key(), RequestEnd::Granted(fence));
     }
 }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 
 use smallvec::SmallVec;
 
-use super::{NoResource, RETURNED_VALUE_BYTES_MAX, RETURNED_VALUE_WEIGHT, SHARDS, Table};
+use super::{NoResource, RETURNED_VALUE_BYTES_MAX, RETURNED_VALUE_WEIGHT, Table};
 use crate::credit::{Credit as _, Opaque};
 use crate::error::PeerMisbehaved;
 use crate::id::{Order, PeerId, ResourceKey};
@@ -140,7 +140,7 @@ impl<T: ResourceType> AnyTable for Table<T> {
     }
 
     fn shards(&self) -> usize {
-        SHARDS
+        self.shards.len()
     }
 
     fn shut_down_gracefully(&self, shard: usize, order: Order, drain: &Arc<dyn Draining>) -> usize {

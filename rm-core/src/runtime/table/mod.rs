@@ -107,7 +107,9 @@ enum NoResource {
 
 impl<T: ResourceType> Table<T> {
     pub(super) fn new(resource_type: T, context: Arc<DomainContext>) -> Self {
-        let shards = (0..SHARDS).map(|_| CachePadded::new(Mutex::default()));
+        // An application model has one thread, and creates its tables again for each execution.
+        let count = crate::monitor::current().map_or(SHARDS, |_| 1);
+        let shards = (0..count).map(|_| CachePadded::new(Mutex::default()));
         Self {
             usual_capital: resource_type.capital(&any_resource()),
             resource_type,
@@ -417,12 +419,12 @@ impl<T: ResourceType> Table<T> {
     }
 
     pub(super) fn shard(&self, key: &ResourceKey) -> &Mutex<Shard<T>> {
-        &self.shards[shard_of(key)]
+        &self.shards[self.shard_of(key)]
     }
 
     /// Marks the shard of `key` as non-empty. The caller must hold the shard's lock.
     fn note_filled(&self, key: &ResourceKey) {
-        let bit = 1 << shard_of(key);
+        let bit = 1 << self.shard_of(key);
         // Both accesses are relaxed, because the shard's lock orders the changes to the shard's bit
         // in `filled`.
         if self.filled.load(Ordering::Relaxed) & bit == 0 {
@@ -502,10 +504,10 @@ impl<T: ResourceType> Table<T> {
             _ => false,
         }
     }
-}
 
-/// Returns the shard index for a name. It uses hash bits that are not used for placement within the
-/// shard.
-fn shard_of(key: &ResourceKey) -> usize {
-    ((key.hash() >> 32) % SHARDS as u64) as usize
+    /// Returns the shard index for a name. It uses hash bits that are not used for placement within
+    /// the shard. The number of shards is a power of two.
+    fn shard_of(&self, key: &ResourceKey) -> usize {
+        (key.hash() >> 32) as usize & (self.shards.len() - 1)
+    }
 }

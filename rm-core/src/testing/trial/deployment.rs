@@ -16,7 +16,9 @@ impl Deployment {
     /// Creates a server that has the resource types of `trial`.
     #[must_use]
     pub fn new(trial: &Trial) -> Self {
-        Self(World::new(&trial.types))
+        let mut world = World::new(&trial.types);
+        world.trace = None;
+        Self(world)
     }
 
     /// Returns the server's domain.
@@ -61,10 +63,21 @@ impl Deployment {
 
     /// Advances the clock to the next timer, if any, and fires it.
     pub fn fire_timer(&mut self) {
-        if let Some(time) = self.0.next_time() {
-            self.0.pass_until(time);
-            self.settle();
+        if let Some(time) = self.next_timer() {
+            self.pass_until(time);
         }
+    }
+
+    /// Returns the time of the next timer.
+    #[must_use]
+    pub fn next_timer(&self) -> Option<Time> {
+        self.0.next_time()
+    }
+
+    /// Advances the clock to `time`, and fires the timers that are then due.
+    pub fn pass_until(&mut self, time: Time) {
+        self.0.pass_until(time);
+        self.settle();
     }
 
     /// Disconnects a client until its lease has expired, and then reconnects it.

@@ -84,7 +84,7 @@ pub(super) fn once(
         Found {
             what,
             fault: world.describe(incident.map(|it| (it.fault, it.node, it.point))),
-            trace: shortened(&world.trace),
+            trace: shortened(world.trace.as_deref().unwrap_or_default()),
         }
     });
     // Drop the tasks and final checks to break reference cycles. Tasks refer to the `World`, and

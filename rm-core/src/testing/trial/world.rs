@@ -106,7 +106,8 @@ pub(super) struct World {
     timers: BTreeMap<(Time, u64), Waker>,
     timers_made: u64,
     pub(super) checks: Vec<Box<dyn FnOnce()>>,
-    pub(super) trace: String,
+    /// The description of the run, or `None` if the caller keeps its own.
+    pub(super) trace: Option<String>,
 }
 
 impl World {
@@ -125,7 +126,7 @@ impl World {
             timers: BTreeMap::new(),
             timers_made: 0,
             checks: Vec::new(),
-            trace: String::new(),
+            trace: Some(String::new()),
         }
     }
 
@@ -352,10 +353,12 @@ impl World {
             Some(node) => (self.nodes[node].name.as_str(), &self.nodes[node].domain),
             None => (SERVER, &self.server),
         };
-        let said = render::of_message(&item.message, &|_| "a request".into());
-        let line = format!("{name} receives the outcome of {}: {said}", item.key);
+        let line = self.trace.is_some().then(|| {
+            let said = render::of_message(&item.message, &|_| "a request".into());
+            format!("{name} receives the outcome of {}: {said}", item.key)
+        });
         let done = domain.deliver(from, item);
-        self.note(&line);
+        self.note(&line.unwrap_or_default());
         done.expect("nodes of the same version follow the protocol");
     }
 
@@ -402,9 +405,9 @@ impl World {
     }
 
     fn note(&mut self, line: &str) {
-        self.trace.push_str("  ");
-        self.trace.push_str(line);
-        self.trace.push('\n');
+        if let Some(trace) = &mut self.trace {
+            trace.extend(["  ", line, "\n"]);
+        }
     }
 }
 

@@ -1,15 +1,17 @@
 //! Tests of what `rm_loom::app` explores and how it reports mistakes in a model.
 
+use std::hash::{BuildHasher, RandomState};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use rm_loom::app::sync::atomic::{AtomicU32, Ordering};
-use rm_loom::app::{Model, World};
+use rm_loom::app::sync::{Arc, Mutex};
+use rm_loom::app::{Model, Report, TASKS_MAX, World};
 use rm_net::{Guarded, RwLock};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-fn assert_fails(expected: &str, scenario: fn(&World)) {
+pub(crate) fn assert_fails(expected: &str, scenario: fn(&World)) {
     let failure = Model::new().try_check(scenario).expect_err(expected);
     assert!(failure.message.contains(expected), "{failure}");
     assert!(failure.trace.lines().count() < 70, "{failure}");
@@ -120,8 +122,81 @@ fn blocking_call_is_reported() {
 }
 
 #[test]
-fn fourth_task_is_reported() {
-    assert_fails("at most 3 tasks", |world| {
-        (0..4).for_each(|_| world.node("web").spawn(async |_| Ok(())));
+fn task_limit_is_reported() {
+    assert_fails("at most 200 tasks", |world| {
+        (0..=TASKS_MAX).for_each(|_| world.node("web").spawn(async |_| Ok(())));
+    });
+}
+
+#[test]
+fn missing_release_ordering_is_found_by_loom() {
+    assert_fails("stale", |world| {
+        let cells = Rc::new([AtomicU32::new(0), AtomicU32::new(0)]);
+        let published = Rc::clone(&cells);
+        world.node("web").spawn(async move |_| {
+            published
+                .iter()
+                .for_each(|it| it.store(1, Ordering::Relaxed));
+            Ok(())
+        });
+        world.node("web").spawn(async move |_| {
+            let flag = cells[1].load(Ordering::Relaxed);
+            assert!(cells[0].load(Ordering::Relaxed) >= flag, "stale");
+            Ok(())
+        });
+    });
+}
+
+/// Counts under a write lock in a loom atomic, and returns the report.
+fn count_with_loom(tasks: u32, is_random: bool) -> Report {
+    let report = Model::new().time_limit(SECOND / 2).explore(move |world| {
+        let count = Arc::new(AtomicU32::new(0));
+        for count in vec![count.clone(); tasks as usize] {
+            world.node("web").spawn(async move |node| {
+                let _writer = node.rw_lock("x").write_owned().await?;
+                if is_random && RandomState::new().hash_one(0) % 2 == 0 {
+                    drop(node.rw_lock("y").read().await?);
+                }
+                count.store(count.load(Ordering::SeqCst) + 1, Ordering::SeqCst);
+                Ok(())
+            });
+        }
+        world.finally(move || assert_eq!(count.load(Ordering::SeqCst), tasks));
+    });
+    report.unwrap()
+}
+
+#[test]
+fn loom_types_in_eight_tasks_are_sampled() {
+    assert!(!count_with_loom(8, false).is_exhaustive());
+}
+
+#[test]
+fn loom_types_in_random_code_are_sampled() {
+    assert!(count_with_loom(2, true).to_string().contains("random"));
+}
+
+fn hold_loom_mutex_during_a_step(world: &World, tasks: usize) {
+    let (mutex, row) = (Arc::new(Mutex::new(())), world.shared("row", 0));
+    for (mutex, row) in vec![(mutex, row.clone()); tasks] {
+        world.node("web").spawn(async move |_| {
+            let _locked = mutex.lock();
+            row.set(row.get() + 1);
+            Ok(())
+        });
+    }
+    world.finally(move || assert_eq!(row.get(), tasks));
+}
+
+#[test]
+fn loom_mutex_protects_shared_data() {
+    let model = Model::new().exhaustive();
+    model.check(|world| hold_loom_mutex_during_a_step(world, 2));
+}
+
+#[test]
+fn contended_loom_mutex_in_four_tasks_names_its_replacement() {
+    assert_fails("use `tokio::sync`", |world| {
+        hold_loom_mutex_during_a_step(world, 4)
     });
 }

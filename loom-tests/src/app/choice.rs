@@ -1,0 +1,310 @@
+//! The choices within one execution.
+//!
+//! At each *point*, an execution either takes the default or *deviates* from it, by running another
+//! task or by injecting a fault. A [`Plan`] lists the deviations, so it identifies the execution.
+//! The exhaustive search extends plans by one deviation at a time. A sample draws its deviations at
+//! random, and records them as a plan that can be shortened and replayed.
+
+use core::fmt;
+use core::hash::{Hash, Hasher};
+use core::str::FromStr;
+use std::hash::DefaultHasher;
+
+use rm_core::testing::random::Random;
+
+/// A fault. Tasks and nodes are numbered in the order of their creation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Fault {
+    /// The running tasks are delayed until a blocked task's timer fires.
+    EarlyTimer,
+    /// This node's lease expires.
+    LeaseLoss(u8),
+    /// The current request fails with `Unavailable`.
+    Unavailable,
+    /// The current request fails with `Timeout`.
+    Timeout,
+    /// This task's future is dropped.
+    Cancel(u8),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Choice {
+    /// Runs this task after the previous one has blocked or ended.
+    Switch(u8),
+    /// Runs this task although the previous one could continue.
+    Preempt(u8),
+    Inject(Fault),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Deviation {
+    point: u32,
+    choice: Choice,
+}
+
+/// The deviations of one execution, in order.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Plan(pub(super) Vec<Deviation>);
+
+impl Plan {
+    pub(super) fn has_fault(&self) -> bool {
+        (self.0.iter()).any(|deviation| matches!(deviation.choice, Choice::Inject(_)))
+    }
+}
+
+/// A deviation that an execution could have made after its last one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Alternative {
+    pub(super) deviation: Deviation,
+    /// The fingerprint of the execution up to the deviation.
+    pub(super) fingerprint: u64,
+}
+
+/// The number of preemptions and faults that an execution may still make.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Budget {
+    pub(super) preemptions: u32,
+    pub(super) faults: u8,
+}
+
+/// Makes the choices of one execution, and records them.
+#[derive(Clone, Debug)]
+pub(super) struct Chooser {
+    source: ChoiceSource,
+    budget: Budget,
+    hasher: DefaultHasher,
+    /// The number of points so far.
+    pub(super) points: u32,
+    /// The deviations so far.
+    pub(super) made: Plan,
+    /// The fingerprint of the execution up to its last deviation.
+    pub(super) prefix: u64,
+    pub(super) alternatives: Vec<Alternative>,
+}
+
+#[derive(Clone, Debug)]
+enum ChoiceSource {
+    /// The remaining deviations of a plan, in reverse order.
+    Plan(Vec<Deviation>),
+    Sample(Sampler),
+}
+
+impl Chooser {
+    /// Creates a chooser that follows `plan`, and collects the alternatives after its end.
+    pub(super) fn follow(plan: &Plan, budget: Budget) -> Self {
+        let remaining = plan.0.iter().rev().copied().collect();
+        Self::new(ChoiceSource::Plan(remaining), budget)
+    }
+
+    /// Creates a random chooser for an execution of about `points` points.
+    pub(super) fn sample(mut random: Random, points: u32, budget: Budget) -> Self {
+        let points = u64::from(points.max(4));
+        let faults = 1 + random.below(u64::from(budget.faults) + 1);
+        let steps_per_demotion = match random.below(4) {
+            0 => 2,
+            1 => 8,
+            _ => (points / (2 * (1 + random.below(4)))).max(2),
+        };
+        let sampler = Sampler {
+            random,
+            priorities: Vec::new(),
+            steps_per_demotion,
+            points_per_fault: (points / (2 * faults)).max(2),
+        };
+        Self::new(ChoiceSource::Sample(sampler), budget)
+    }
+
+    fn new(source: ChoiceSource, budget: Budget) -> Self {
+        Self {
+            source,
+            budget,
+            hasher: DefaultHasher::new(),
+            points: 0,
+            made: Plan::default(),
+            prefix: 0,
+            alternatives: Vec::new(),
+        }
+    }
+
+    /// Adds an event to the fingerprint, which reveals hidden randomness when a plan is repeated.
+    pub(super) fn observe(&mut self, event: impl Hash) {
+        event.hash(&mut self.hasher);
+    }
+
+    pub(super) fn fingerprint(&self) -> u64 {
+        self.hasher.finish()
+    }
+
+    /// Returns the next task among `ready`, whose first element is the default. `switch` is the
+    /// kind of a deviation.
+    pub(super) fn schedule(&mut self, ready: &[u8], switch: fn(u8) -> Choice) -> u8 {
+        self.observe(ready);
+        let others = ready[1..].iter().map(|&task| switch(task));
+        let others: Vec<_> = others.filter(|&it| self.can_afford(it)).collect();
+        let random = match &mut self.source {
+            ChoiceSource::Sample(sampler) => Some(switch(sampler.highest_priority(ready))),
+            ChoiceSource::Plan(_) => None,
+        };
+        match self.choose(&others, random) {
+            Some(Choice::Switch(task) | Choice::Preempt(task)) => task,
+            Some(Choice::Inject(_)) | None => ready[0],
+        }
+    }
+
+    /// Returns the fault to inject at this point, if any.
+    pub(super) fn fault(&mut self, possible: impl FnOnce() -> Vec<Fault>) -> Option<Fault> {
+        let is_considered = self.budget.faults > 0
+            && match &mut self.source {
+                ChoiceSource::Plan(plan) => plan.last().is_none_or(|it| it.point <= self.points),
+                ChoiceSource::Sample(sampler) => sampler.random.one_in(sampler.points_per_fault),
+            };
+        let possible = is_considered.then(possible).unwrap_or_default();
+        let possible: Vec<_> = possible.into_iter().map(Choice::Inject).collect();
+        let random = match &mut self.source {
+            ChoiceSource::Sample(it) if !possible.is_empty() => Some(it.random.pick(&possible)),
+            ChoiceSource::Sample(_) | ChoiceSource::Plan(_) => None,
+        };
+        match self.choose(&possible, random) {
+            Some(Choice::Inject(fault)) => Some(fault),
+            Some(Choice::Switch(_) | Choice::Preempt(_)) | None => None,
+        }
+    }
+
+    /// Lets the other tasks of a sample run before `task`, whose time slice has ended.
+    pub(super) fn demote(&mut self, task: u8) {
+        if let ChoiceSource::Sample(sampler) = &mut self.source {
+            sampler.demote(task);
+        }
+    }
+
+    const fn can_afford(&self, choice: Choice) -> bool {
+        !matches!(choice, Choice::Preempt(_)) || self.budget.preemptions > 0
+    }
+
+    /// Passes one point. A planned deviation that is not among `options` is skipped.
+    fn choose(&mut self, options: &[Choice], random: Option<Choice>) -> Option<Choice> {
+        let point = self.points;
+        self.points += 1;
+        let wanted = match &mut self.source {
+            ChoiceSource::Sample(_) => random,
+            ChoiceSource::Plan(plan) if plan.is_empty() => {
+                let fingerprint = self.hasher.finish();
+                self.alternatives
+                    .extend(options.iter().map(|&choice| Alternative {
+                        deviation: Deviation { point, choice },
+                        fingerprint,
+                    }));
+                None
+            }
+            ChoiceSource::Plan(plan) => plan.pop_if(|it| it.point <= point).map(|it| it.choice),
+        };
+        let choice = wanted.filter(|choice| options.contains(choice))?;
+        match choice {
+            Choice::Switch(_) => {}
+            Choice::Preempt(_) => self.budget.preemptions -= 1,
+            Choice::Inject(_) => self.budget.faults -= 1,
+        }
+        self.prefix = self.fingerprint();
+        self.made.0.push(Deviation { point, choice });
+        Some(choice)
+    }
+}
+
+/// A random scheduler after Burckhardt et al., "A Randomized Scheduler with Probabilistic
+/// Guarantees of Finding Bugs". The task with the highest priority runs until it is demoted, so a
+/// task can stay paused during another task's whole operation.
+#[derive(Clone, Debug)]
+struct Sampler {
+    random: Random,
+    /// The tasks, from the highest priority to the lowest.
+    priorities: Vec<u8>,
+    steps_per_demotion: u64,
+    points_per_fault: u64,
+}
+
+impl Sampler {
+    fn highest_priority(&mut self, ready: &[u8]) -> u8 {
+        for task in ready {
+            if !self.priorities.contains(task) {
+                let rank = self.random.index(self.priorities.len() + 1);
+                self.priorities.insert(rank, *task);
+            }
+        }
+        if self.random.one_in(self.steps_per_demotion) {
+            self.demote(ready[0]);
+        }
+        let mut by_priority = self.priorities.iter().copied();
+        (by_priority.find(|task| ready.contains(task))).expect("each ready task has a priority")
+    }
+
+    fn demote(&mut self, task: u8) {
+        self.priorities.retain(|&other| other != task);
+        self.priorities.push(task);
+    }
+}
+
+impl Choice {
+    /// Returns the letter and the number that stand for this choice in the text of a plan.
+    const fn code(self) -> (char, u8) {
+        match self {
+            Self::Switch(task) => ('s', task),
+            Self::Preempt(task) => ('p', task),
+            Self::Inject(Fault::EarlyTimer) => ('e', 0),
+            Self::Inject(Fault::LeaseLoss(node)) => ('l', node),
+            Self::Inject(Fault::Unavailable) => ('u', 0),
+            Self::Inject(Fault::Timeout) => ('t', 0),
+            Self::Inject(Fault::Cancel(task)) => ('c', task),
+        }
+    }
+
+    fn from_code(letter: char, number: u8) -> Option<Self> {
+        let faults = [
+            Fault::EarlyTimer,
+            Fault::LeaseLoss(number),
+            Fault::Unavailable,
+            Fault::Timeout,
+            Fault::Cancel(number),
+        ];
+        let switches = [Self::Switch(number), Self::Preempt(number)];
+        let mut all = faults.map(Self::Inject).into_iter().chain(switches);
+        all.find(|choice| choice.code() == (letter, number))
+    }
+}
+
+/// Formats a plan as in `4p1-12l0`, or as `default` if it is empty.
+impl fmt::Display for Plan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let code = |Deviation { point, choice }: &Deviation| {
+            let (letter, number) = choice.code();
+            format!("{point}{letter}{number}")
+        };
+        match &self.0[..] {
+            [] => f.write_str("default"),
+            all => f.write_str(&all.iter().map(code).collect::<Vec<_>>().join("-")),
+        }
+    }
+}
+
+impl FromStr for Plan {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<Self, ()> {
+        let parse = |code: &str| {
+            let letter = code.chars().find(char::is_ascii_lowercase)?;
+            let (point, number) = code.split_once(letter)?;
+            Some(Deviation {
+                point: point.parse().ok()?,
+                choice: Choice::from_code(letter, number.parse().ok()?)?,
+            })
+        };
+        match text {
+            "default" => Ok(Self::default()),
+            _ => text
+                .split('-')
+                .map(parse)
+                .collect::<Option<_>>()
+                .map(Self)
+                .ok_or(()),
+        }
+    }
+}

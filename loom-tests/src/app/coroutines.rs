@@ -1,0 +1,250 @@
+//! The default scheduler, which runs each task on its own stack and lets the search order the steps.
+
+use core::cell::{Cell, RefCell};
+use std::rc::Rc;
+
+use generator::{Generator, Gn};
+
+use super::choice::{Choice, Chooser};
+use super::clock::Clock;
+use super::execution::{Execution, Pause, STACK_WORDS, Scheduler, Setup, Stop, TaskStatus};
+
+/// Number of consecutive steps after which a task lets the others run, without a preemption.
+const SLICE: usize = 256;
+
+/// The part of its slice that a task uses up by yielding.
+const YIELD_STEPS: usize = 16;
+
+/// Maximum number of spurious wakeups before time passes. See [`Driver::on_stall`].
+const SPURIOUS_WAKEUPS_MAX: usize = 8;
+
+type Coroutine = Generator<'static, (), ()>;
+
+/// The scheduler of one search. It keeps the stacks from one execution to the next.
+#[derive(Default)]
+pub(super) struct Coroutines {
+    running: Cell<Option<u8>>,
+    unused: RefCell<Vec<Coroutine>>,
+}
+
+impl Scheduler for Coroutines {
+    fn current(&self) -> Option<u8> {
+        self.running.get()
+    }
+
+    fn switch(&self, _: &Execution, _: u8) {
+        self.running.set(None);
+        #[expect(deprecated, reason = "the scoped API cannot yield from a nested call")]
+        generator::yield_with(());
+    }
+}
+
+impl Coroutines {
+    /// Runs one execution. The resumption with the number `unassisted` runs without a runtime, so
+    /// that a call of `tokio::spawn` panics with its location.
+    pub(super) fn execute(
+        self: &Rc<Self>,
+        setup: &Rc<Setup>,
+        chooser: Chooser,
+        unassisted: Option<usize>,
+    ) -> Rc<Execution> {
+        let scheduler: Rc<Self> = Rc::clone(self);
+        let execution = Execution::start(setup, &Rc::new(Clock::new()), scheduler, chooser);
+        let mut driver = Driver {
+            execution: &execution,
+            scheduler: self,
+            coroutines: Vec::new(),
+            queue: Vec::new(),
+            slice: None,
+            resumptions: 0,
+            unassisted,
+            spurious_wakeups: 0,
+        };
+        driver.run_code(|| execution.run_scenario());
+        driver.run_tasks();
+        if driver.drop_tasks() {
+            driver.run_code(|| execution.run_final_checks());
+            self.unused.borrow_mut().append(&mut driver.coroutines);
+        } else {
+            // Neither the suspended tasks nor the checks can drop their loom objects.
+            core::mem::forget((driver, Rc::clone(&execution)));
+        }
+        Execution::uninstall();
+        execution
+    }
+}
+
+/// The scheduling state of one execution.
+struct Driver<'a> {
+    execution: &'a Execution,
+    scheduler: &'a Coroutines,
+    coroutines: Vec<Coroutine>,
+    /// The tasks, starting with the one that ran least recently.
+    queue: Vec<u8>,
+    /// The task that ran last and can continue, and the steps that it has taken in a row.
+    slice: Option<(u8, usize)>,
+    resumptions: usize,
+    unassisted: Option<usize>,
+    spurious_wakeups: usize,
+}
+
+impl Driver<'_> {
+    fn run_tasks(&mut self) {
+        let execution = self.execution;
+        let mut background_steps = 0..SLICE;
+        while !execution.has_stopped() {
+            self.start_new_tasks();
+            execution.inject_faults();
+            if !execution.has_foreground_task() && background_steps.next().is_none() {
+                execution.stop(Stop::Finished);
+            }
+            if execution.has_stopped() {
+                return;
+            }
+            match self.choose_task() {
+                Some(task) => self.take_turn(task),
+                None => self.on_stall(),
+            }
+        }
+    }
+
+    fn start_new_tasks(&mut self) {
+        for task in self.coroutines.len()..self.execution.count(|_| true) {
+            let task = task as u8;
+            let run = move || Execution::current().expect("it is running").run_task(task);
+            let coroutine = match self.scheduler.unused.borrow_mut().pop() {
+                Some(mut coroutine) => {
+                    coroutine.init_code(run);
+                    coroutine
+                }
+                None => Gn::new_opt(STACK_WORDS, run),
+            };
+            self.coroutines.push(coroutine);
+            self.queue.push(task);
+        }
+    }
+
+    /// Returns the tasks that can run, starting with the one that ran least recently.
+    fn ready_tasks(&self) -> Vec<u8> {
+        let tasks = self.execution.tasks.borrow();
+        let is_node_open = |node| {
+            let mut same_node = tasks.iter().filter(|it| it.node == node);
+            same_node.all(|it| it.status != TaskStatus::Ready(Pause::Exclusive))
+        };
+        let can_run = |index: &u8| match tasks[usize::from(*index)].status {
+            TaskStatus::Ready(Pause::Exclusive) => true,
+            TaskStatus::Ready(Pause::Open) => is_node_open(tasks[usize::from(*index)].node),
+            TaskStatus::Blocked | TaskStatus::Done => false,
+        };
+        self.queue.iter().copied().filter(can_run).collect()
+    }
+
+    fn choose_task(&mut self) -> Option<u8> {
+        let (mut ready, mut chooser) = (self.ready_tasks(), self.execution.chooser.borrow_mut());
+        if ready.is_empty() {
+            return None;
+        }
+        let switch = match self.slice {
+            None => Choice::Switch,
+            Some((_, steps)) if steps < SLICE => {
+                // The task that ran last is the default.
+                ready.rotate_right(1);
+                Choice::Preempt
+            }
+            Some((task, _)) => {
+                chooser.demote(task);
+                self.slice = None;
+                Choice::Preempt
+            }
+        };
+        Some(chooser.schedule(&ready, switch))
+    }
+
+    fn take_turn(&mut self, task: u8) {
+        self.queue.retain(|&other| other != task);
+        self.queue.push(task);
+        self.resume(task);
+        let status = || self.execution.with_task(task, |it| it.status);
+        let steps = if status() == TaskStatus::Blocked {
+            YIELD_STEPS
+        } else {
+            1
+        };
+        self.execution.settle();
+        let earlier = match self.slice {
+            Some((last, steps)) if last == task => steps,
+            Some(_) | None => 0,
+        };
+        self.slice = matches!(status(), TaskStatus::Ready(_)).then_some((task, earlier + steps));
+        // New tasks go before the current one.
+        let known = self.queue.len();
+        self.start_new_tasks();
+        self.queue[known - 1..].rotate_left(1);
+    }
+
+    /// Within an async test, `yield_now` hands its waker to the test's runtime, which cannot run.
+    /// Only a spurious wakeup lets such a task continue.
+    fn on_stall(&mut self) {
+        if self.execution.clock.is_nested() && self.spurious_wakeups < SPURIOUS_WAKEUPS_MAX {
+            self.spurious_wakeups += 1;
+            self.execution.wake_spuriously();
+            for task in self.ready_tasks() {
+                self.take_turn(task);
+                if self
+                    .execution
+                    .with_task(task, |it| it.status != TaskStatus::Blocked)
+                {
+                    // The task has made progress, so the search chooses again.
+                    self.spurious_wakeups = 0;
+                    return;
+                }
+            }
+            self.slice = None;
+        } else {
+            self.spurious_wakeups = 0;
+            self.execution.on_stall();
+        }
+    }
+
+    fn resume(&mut self, task: u8) {
+        let mut coroutines = core::mem::take(&mut self.coroutines);
+        let (coroutine, running) = (&mut coroutines[usize::from(task)], &self.scheduler.running);
+        running.set(Some(task));
+        self.run_code(|| _ = coroutine.resume());
+        // Only loom suspends a coroutine without calling `switch`.
+        if running.take().is_some() && !coroutine.is_done() {
+            self.execution.stop(Stop::BlocksInLoom);
+        }
+        self.coroutines = coroutines;
+    }
+
+    fn run_code(&mut self, code: impl FnOnce()) {
+        self.resumptions += 1;
+        if self.unassisted == Some(self.resumptions) {
+            return code();
+        }
+        self.execution.clock.run(code);
+        if let Some(function) = self.execution.clock.escape() {
+            self.execution
+                .stop(Stop::Escaped(function, self.resumptions));
+        }
+    }
+
+    /// Ends the tasks of a stopped execution. Returns `false` if that is impossible.
+    fn drop_tasks(&mut self) -> bool {
+        if self.execution.outcome() == Stop::BlocksInLoom {
+            return false;
+        }
+        loop {
+            self.start_new_tasks();
+            self.execution.settle();
+            let Some(&task) = self.ready_tasks().first() else {
+                return true;
+            };
+            self.resume(task);
+            if !self.coroutines[usize::from(task)].is_done() {
+                return false;
+            }
+        }
+    }
+}
