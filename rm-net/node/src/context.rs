@@ -19,6 +19,7 @@ mod object_service;
 pub(crate) mod operator_state;
 pub(crate) mod peer_table;
 pub(crate) mod queries;
+pub(crate) mod runtime_clock;
 pub(crate) mod types;
 mod warnings;
 

@@ -10,8 +10,9 @@ use rm_core::runtime::{Domain, Role, Scope, ShutdownReport, Totals};
 use rm_core::wait_histogram::Waits;
 use tokio::sync::watch;
 
-use crate::context::domain::{DomainLimits, start};
+use crate::context::domain::{DomainLimits, start, start_with_host};
 use crate::context::locks::lock_constructors;
+use crate::context::runtime_clock::RuntimeClock;
 use crate::context::types::TypeList;
 use crate::context::{NodeContext, maintenance};
 #[cfg(feature = "etcd")]
@@ -119,6 +120,8 @@ impl Node {
     /// # Ok::<(), rm_rwlock::AcquireError>(())
     /// ```
     ///
+    /// If tokio's clock is paused (`start_paused`), the node's timeouts follow that clock.
+    ///
     /// If the background thread cannot be started and no tokio runtime is available, the error is
     /// logged and all requests fail with [`ShuttingDown`](rm_rwlock::AcquireError::ShuttingDown).
     #[must_use]
@@ -135,7 +138,15 @@ impl Node {
         };
         let mut settings = DomainLimits::default().settings(&context);
         settings.owner = settings.owner.with_try_limit(TRY_LIMIT);
-        let domain = start(&context, settings, role, types);
+        let domain = match RuntimeClock::for_node(&context, threads) {
+            Some(clock) => {
+                let domain = Domain::new(settings, role, Arc::<RuntimeClock>::clone(&clock));
+                let domain = start_with_host(&context, domain, types);
+                clock.start_timer();
+                domain
+            }
+            None => start(&context, settings, role, types),
+        };
         let maintained = Arc::clone(&context);
         maintenance::run(&context, move || {
             if let Some(domain) = maintained.domain().filter(Domain::needs_epoch) {

@@ -2,6 +2,7 @@
 
 mod direct_reads;
 mod fairness;
+mod paused_time;
 mod porting;
 mod threads;
 

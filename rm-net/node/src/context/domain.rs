@@ -51,7 +51,12 @@ pub(crate) fn start(
     types: &TypeList,
 ) -> Domain {
     let host: Arc<NodeContext> = Arc::clone(context);
-    let domain = types.equip(Domain::new(settings, role, host));
+    start_with_host(context, Domain::new(settings, role, host), types)
+}
+
+/// Like [`start`], for a domain whose host wraps `context`.
+pub(crate) fn start_with_host(context: &NodeContext, domain: Domain, types: &TypeList) -> Domain {
+    let domain = types.equip(domain);
     context.serve(&domain);
     domain
 }

@@ -9,7 +9,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rm_core::runtime::Host;
 use rm_core::time::Time;
 
 use crate::context::NodeContext;
@@ -73,24 +72,25 @@ impl Service {
     async fn run(self, pause_max: Duration, mut periodic_maintenance: impl FnMut() + Send) {
         let context = &self.0;
         let mut pause = SWEEP.min(pause_max);
-        let mut sweep_at = context.now().after(pause);
+        let mut next_sweep = None;
         loop {
             // Do not keep a strong reference to the domain while sleeping, so that the domain is
             // freed when its users drop it.
             let Some(domain) = context.domain() else {
                 return;
             };
-            let now = context.now();
+            let now = domain.now();
             domain.on_deadline(now);
-            if now >= sweep_at {
+            let sweep_at = next_sweep.get_or_insert(now.after(pause));
+            if now >= *sweep_at {
                 let is_busy = domain.sweep_once();
                 periodic_maintenance();
                 pause = if is_busy { SWEEP } else { 2 * pause }.min(pause_max);
-                sweep_at = now.after(pause);
+                *sweep_at = now.after(pause);
             }
             let deadline = domain.next_deadline().unwrap_or(Time::MAX);
+            let now = domain.now();
             drop(domain);
-            let now = context.now();
             let pause = sleep_for(deadline.since(now)).min(sweep_at.since(now));
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
