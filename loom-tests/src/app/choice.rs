@@ -33,6 +33,8 @@ pub(super) enum Choice {
     Switch(u8),
     /// Runs this task although the previous one could continue.
     Preempt(u8),
+    /// Lets a task's other messages overtake one of its messages. This counts as a preemption.
+    Delay,
     Inject(Fault),
 }
 
@@ -147,7 +149,7 @@ impl Chooser {
         };
         match self.choose(&others, random) {
             Some(Choice::Switch(task) | Choice::Preempt(task)) => task,
-            Some(Choice::Inject(_)) | None => ready[0],
+            Some(Choice::Delay | Choice::Inject(_)) | None => ready[0],
         }
     }
 
@@ -166,8 +168,18 @@ impl Chooser {
         };
         match self.choose(&possible, random) {
             Some(Choice::Inject(fault)) => Some(fault),
-            Some(Choice::Switch(_) | Choice::Preempt(_)) | None => None,
+            Some(Choice::Switch(_) | Choice::Preempt(_) | Choice::Delay) | None => None,
         }
+    }
+
+    /// Returns `true` if the current message is to be slow.
+    pub(super) fn delay(&mut self) -> bool {
+        let option = self.can_afford(Choice::Delay).then_some(Choice::Delay);
+        let random = match &mut self.source {
+            ChoiceSource::Sample(sampler) => option.filter(|_| sampler.random.one_in(4)),
+            ChoiceSource::Plan(_) => None,
+        };
+        self.choose(option.as_slice(), random).is_some()
     }
 
     /// Lets the other tasks of a sample run before `task`, whose time slice has ended.
@@ -178,7 +190,7 @@ impl Chooser {
     }
 
     const fn can_afford(&self, choice: Choice) -> bool {
-        !matches!(choice, Choice::Preempt(_)) || self.budget.preemptions > 0
+        !matches!(choice, Choice::Preempt(_) | Choice::Delay) || self.budget.preemptions > 0
     }
 
     /// Passes one point. A planned deviation that is not among `options` is skipped.
@@ -201,7 +213,7 @@ impl Chooser {
         let choice = wanted.filter(|choice| options.contains(choice))?;
         match choice {
             Choice::Switch(_) => {}
-            Choice::Preempt(_) => self.budget.preemptions -= 1,
+            Choice::Preempt(_) | Choice::Delay => self.budget.preemptions -= 1,
             Choice::Inject(_) => self.budget.faults -= 1,
         }
         self.prefix = self.fingerprint();
@@ -249,6 +261,7 @@ impl Choice {
         match self {
             Self::Switch(task) => ('s', task),
             Self::Preempt(task) => ('p', task),
+            Self::Delay => ('d', 0),
             Self::Inject(Fault::EarlyTimer) => ('e', 0),
             Self::Inject(Fault::LeaseLoss(node)) => ('l', node),
             Self::Inject(Fault::Unavailable) => ('u', 0),
@@ -265,7 +278,7 @@ impl Choice {
             Fault::Timeout,
             Fault::Cancel(number),
         ];
-        let switches = [Self::Switch(number), Self::Preempt(number)];
+        let switches = [Self::Switch(number), Self::Preempt(number), Self::Delay];
         let mut all = faults.map(Self::Inject).into_iter().chain(switches);
         all.find(|choice| choice.code() == (letter, number))
     }

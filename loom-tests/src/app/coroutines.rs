@@ -133,7 +133,7 @@ impl Driver<'_> {
         };
         let can_run = |index: &u8| match tasks[usize::from(*index)].status {
             TaskStatus::Ready(Pause::Exclusive) => true,
-            TaskStatus::Ready(Pause::Open) => is_node_open(tasks[usize::from(*index)].node),
+            TaskStatus::Ready(_) => is_node_open(tasks[usize::from(*index)].node),
             TaskStatus::Blocked | TaskStatus::Done => false,
         };
         self.queue.iter().copied().filter(can_run).collect()

@@ -10,7 +10,9 @@
 
 mod faults;
 mod operations;
+mod round_trip;
 
+use core::any::Any;
 use core::cell::{Cell, RefCell};
 use core::fmt;
 use core::hash::Hash;
@@ -31,6 +33,8 @@ use rm_core::testing::panic_text;
 use rm_core::testing::quiet::take_panic_site;
 use rm_core::testing::trial::Deployment;
 
+use self::round_trip::Traffic;
+pub(super) use self::round_trip::{Leg, Transit};
 use super::choice::Chooser;
 use super::clock::{Clock, WakeFlag};
 use super::trace::{CallSite, Site, StepTrace};
@@ -121,6 +125,7 @@ pub(super) struct ModelTask {
     cancellation: Cancellation,
     future: Option<TaskFuture>,
     wake_flag: Arc<WakeFlag>,
+    traffic: Traffic,
     /// The call site of the next operation on each lock. The key `None` applies to all locks.
     sites: BTreeMap<Option<ResourceKey>, CallSite>,
 }
@@ -152,6 +157,8 @@ pub(super) enum TaskStatus {
 pub(super) enum Pause {
     /// All tasks.
     Open,
+    /// All tasks. The paused task awaits a store, and a timer or another task may wake it.
+    Interruptible,
     /// Only the tasks of other nodes. Applications check and drop guards while they hold a mutex
     /// from `std`, and a task of the same node that locked that mutex would block all tasks.
     Exclusive,
@@ -242,6 +249,7 @@ impl Execution {
             cancellation,
             future: Some(future),
             wake_flag: self.clock.wake_flag(),
+            traffic: Traffic::default(),
             sites: BTreeMap::new(),
         });
     }
@@ -296,7 +304,12 @@ impl Execution {
                 Some(Poll::Pending) | None => break,
             }
         }
-        self.catch(&name, || drop(ManuallyDrop::into_inner(future)));
+        let drop_future = AssertUnwindSafe(|| drop(ManuallyDrop::into_inner(future)));
+        if let Err(panic) = catch_unwind(drop_future) {
+            // A background task is dropped after the other tasks have finished. `step` unwinds with `()`.
+            (self.stop.borrow_mut()).take_if(|it| it.0 == Stop::Finished && !panic.is::<()>());
+            self.on_panic(&name, &*panic);
+        }
         self.with_task(task, |it| it.status = TaskStatus::Done);
     }
 
@@ -315,7 +328,7 @@ impl Execution {
     }
 
     /// Suspends a pending task until it is woken.
-    fn wait(&self, task: u8, flag: &WakeFlag) {
+    fn wait(&self, task: u8, flag: &Arc<WakeFlag>) {
         let has_yielded = flag.is_set();
         self.deployment.borrow_mut().settle();
         if flag.is_set() && !has_yielded {
@@ -325,7 +338,9 @@ impl Execution {
         for lock in self.waits.borrow_mut().newly_awaited_by(task) {
             self.trace_task(|trace, name| trace.outcome(name, &lock, "waits"));
         }
-        self.suspend(task, TaskStatus::Blocked);
+        if !self.pause_in_transit(task, flag) {
+            self.suspend(task, TaskStatus::Blocked);
+        }
     }
 
     /// Lets other tasks run before the current task's next step.
@@ -366,12 +381,14 @@ impl Execution {
                 self.blocked(),
             );
             self.fail(format!(
-                "{name} is still running after {STEPS_MAX} steps{}{waits}; a loop that polls must \
-                 sleep, and a task that never ends needs `Node::spawn_background`",
+                "{name} is still running after {STEPS_MAX} steps{}{waits}; check what ends its loop, \
+                 or use `Node::spawn_background` if the task need not end",
                 if waits.is_empty() { "" } else { ", while " },
             ));
         }
-        self.with_task(task, |it| it.status = status);
+        self.with_task(task, |it| {
+            (it.status, it.traffic.is_rested) = (status, false)
+        });
         self.scheduler.switch(self, task);
         self.deployment.borrow().tick();
     }
@@ -450,11 +467,12 @@ impl Execution {
 
     /// Runs application code, and records its panic as the failure.
     fn catch<R>(&self, actor: &str, code: impl FnOnce() -> R) -> Option<R> {
-        let panic = match catch_unwind(AssertUnwindSafe(code)) {
-            Ok(output) => return Some(output),
-            Err(panic) => panic,
-        };
-        let text = panic_text(&*panic);
+        let outcome = catch_unwind(AssertUnwindSafe(code));
+        outcome.map_err(|panic| self.on_panic(actor, &*panic)).ok()
+    }
+
+    fn on_panic(&self, actor: &str, panic: &(dyn Any + Send)) {
+        let text = panic_text(panic);
         if let Some(stop) = super::loom_threads::stop_for_panic(text) {
             self.stop(stop);
         } else if !self.has_stopped() {
@@ -471,7 +489,6 @@ impl Execution {
                 format!("{actor} panicked: {text}")
             });
         }
-        None
     }
 
     fn fail(&self, message: String) {

@@ -231,8 +231,12 @@ impl Search {
                 "`{schedule}` is not a schedule; copy the argument of `replay` from a failure"
             )));
         };
-        self.rerun(&plan, self.preemptions())?;
+        let made = self.rerun(&plan, self.preemptions())?.plan;
         self.runner.forget_task_errors();
+        if made.0 != plan.0 && self.runner.engine != Engine::LoomThreads {
+            let reason = "one schedule was replayed, which no longer fits the code or the options";
+            return Ok(Coverage::Sampled { reason });
+        }
         Ok(Coverage::Sampled { reason })
     }
 

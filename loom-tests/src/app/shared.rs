@@ -6,7 +6,7 @@ use core::panic::Location;
 use core::task::Poll;
 use std::sync::{Arc, Mutex, TryLockError};
 
-use super::execution::{Execution, Pause};
+use super::execution::{Execution, Leg, Pause, Transit};
 use super::trace::CallSite;
 
 /// Maximum number of bytes of a value that a trace shows.
@@ -16,7 +16,7 @@ const SHOWN_MAX: usize = 200;
 /// refer to the same data.
 ///
 /// Use [`read_async`](Self::read_async) and [`update_async`](Self::update_async) where production
-/// code awaits the store, because a task can be canceled only at an `.await`.
+/// code awaits the store, because only an `.await` can be canceled or interrupted.
 ///
 /// # Examples
 ///
@@ -85,18 +85,18 @@ impl<T: Debug> Shared<T> {
         self.access("updates", Location::caller(), change)
     }
 
-    /// Like [`read`](Self::read), but the task can be canceled before and after the access.
+    /// Like [`read`](Self::read), but with an `.await` before and after the access.
     #[track_caller]
     pub fn read_async<R>(&self, read: impl FnOnce(&T) -> R) -> impl Future<Output = R> {
         let site = Location::caller();
-        round_trip(move || self.access("reads", site, |value| read(value)))
+        round_trip(move || self.apply("reads", site, |value| read(value)))
     }
 
-    /// Like [`update`](Self::update), but the task can be canceled before and after the access.
+    /// Like [`update`](Self::update), but with an `.await` before and after the access.
     #[track_caller]
     pub fn update_async<R>(&self, change: impl FnOnce(&mut T) -> R) -> impl Future<Output = R> {
         let site = Location::caller();
-        round_trip(move || self.access("updates", site, change))
+        round_trip(move || self.apply("updates", site, change))
     }
 
     fn access<R>(&self, verb: &str, site: CallSite, f: impl FnOnce(&mut T) -> R) -> R {
@@ -104,6 +104,14 @@ impl<T: Debug> Shared<T> {
         if let Some(execution) = &execution {
             execution.step(Pause::Open);
         }
+        let output = self.apply(verb, site, f);
+        if let Some(execution) = execution {
+            execution.step_within_node();
+        }
+        output
+    }
+
+    fn apply<R>(&self, verb: &str, site: CallSite, f: impl FnOnce(&mut T) -> R) -> R {
         let mut value = match self.0.value.try_lock() {
             Ok(value) => value,
             Err(TryLockError::Poisoned(error)) => error.into_inner(),
@@ -114,9 +122,8 @@ impl<T: Debug> Shared<T> {
         let output = f(&mut value);
         let action = format!("{verb} {} = {}", self.0.name, excerpt(&*value));
         drop(value);
-        if let Some(execution) = execution {
+        if let Some(execution) = Execution::current() {
             execution.record((verb, &self.0.name), action, Some(site));
-            execution.step_within_node();
         }
         output
     }
@@ -124,11 +131,19 @@ impl<T: Debug> Shared<T> {
 
 /// Runs `access` between the two awaits of a request to a real store.
 async fn round_trip<R>(access: impl FnOnce() -> R) -> R {
-    let await_point =
-        || poll_fn(|cx| Execution::current().map_or(Poll::Ready(()), |it| it.poll_await(cx)));
-    await_point().await;
+    let message = |leg| {
+        let mut transit = Transit::Unsent;
+        poll_fn(move |cx| {
+            Execution::current()
+                .map_or(Poll::Ready(()), |it| it.poll_message(cx, leg, &mut transit))
+        })
+    };
+    message(Leg::Request).await;
+    if let Some(execution) = Execution::current() {
+        execution.step_unless_rested();
+    }
     let output = access();
-    await_point().await;
+    message(Leg::Reply).await;
     output
 }
 

@@ -8,7 +8,7 @@ use core::time::Duration;
 use std::sync::Arc;
 use std::task::Wake as _;
 
-use super::{Cancellation, Execution, ModelTask, Stop, TaskStatus};
+use super::{Cancellation, Execution, ModelTask, Pause, Stop, TaskStatus};
 use crate::app::choice::Fault;
 use crate::app::trace::Site;
 
@@ -48,7 +48,7 @@ impl Execution {
     fn possible_faults(&self) -> Vec<Fault> {
         let (model, mut faults) = (&self.setup.model, Vec::new());
         let is_stalled = self.count(|it| matches!(it.status, TaskStatus::Ready(_))) == 0;
-        if model.fires_timers_early && !is_stalled && self.count(is_blocked) > 0 {
+        if model.fires_timers_early && !is_stalled && self.count(can_be_woken) > 0 {
             faults.push(Fault::EarlyTimer);
         }
         for (node, (_, domain)) in (0..).zip(self.nodes.borrow().iter()) {
@@ -139,7 +139,7 @@ impl Execution {
     fn advance_clock(&self, limit: Duration, timers_max: usize) -> bool {
         self.time_passed_at.set(self.steps.get());
         (self.waits.borrow_mut()).find_cycle(|task| self.with_task(task, |it| is_blocked(it)));
-        let (blocked, mut elapsed) = (self.count(is_blocked), Duration::ZERO);
+        let (blocked, mut elapsed) = (self.count(can_be_woken), Duration::ZERO);
         for timers in 0.. {
             let (now, next) = {
                 let deployment = self.deployment.borrow();
@@ -153,11 +153,11 @@ impl Execution {
             elapsed += passed;
             self.deployment.borrow_mut().pass_until(now.after(passed));
             self.settle();
-            if self.count(is_blocked) < blocked || elapsed >= limit {
+            if self.count(can_be_woken) < blocked || elapsed >= limit {
                 break;
             }
         }
-        let has_woken = self.count(is_blocked) < blocked;
+        let has_woken = self.count(can_be_woken) < blocked;
         if has_woken {
             let action = format!("{:.3} s pass", elapsed.as_secs_f64());
             self.trace
@@ -170,4 +170,9 @@ impl Execution {
 
 fn is_blocked(task: &ModelTask) -> bool {
     task.status == TaskStatus::Blocked
+}
+
+fn can_be_woken(task: &ModelTask) -> bool {
+    is_blocked(task)
+        || (task.status == TaskStatus::Ready(Pause::Interruptible) && !task.wake_flag.is_set())
 }

@@ -27,3 +27,9 @@ fn the_job_of_a_worker_that_dies_is_done_by_another() {
     let said = example_output("job_queue");
     assert!(said.contains("12 of 12 jobs are done"), "{said}");
 }
+
+#[test]
+fn bank_runs_against_a_real_server() {
+    let said = example_output("bank");
+    assert!(said.contains("ann has 76 and ben has 126"), "{said}");
+}

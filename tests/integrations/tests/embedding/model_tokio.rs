@@ -216,3 +216,22 @@ fn background_task_and_spawned_task_run() {
         world.finally(move || assert!(ticks.get() >= 2));
     });
 }
+
+#[test]
+fn panic_in_the_drop_of_a_background_task_is_reported() {
+    struct Bomb;
+
+    impl Drop for Bomb {
+        fn drop(&mut self) {
+            panic!("dropped");
+        }
+    }
+
+    assert_fails("dropped", |world| {
+        world.node("web").spawn_background(async |_| {
+            let _bomb = Bomb;
+            std::future::pending().await
+        });
+        world.node("web").spawn(async |_| Ok(()));
+    });
+}

@@ -11,7 +11,7 @@ use rm_net::{Guarded, RwLock};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-pub(crate) fn assert_fails(expected: &str, scenario: fn(&World)) {
+pub(crate) fn assert_fails(expected: &str, scenario: impl Fn(&World) + 'static) {
     let failure = Model::new().try_check(scenario).expect_err(expected);
     assert!(failure.message.contains(expected), "{failure}");
     assert!(failure.trace.lines().count() < 70, "{failure}");

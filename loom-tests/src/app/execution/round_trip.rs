@@ -1,0 +1,106 @@
+//! The two awaits of an asynchronous access to [`Shared`](crate::app::Shared) data.
+//!
+//! The request and the reply each leave the task's future pending. `select!` and `timeout` can
+//! therefore interrupt the access on either side, and `join!` can interleave several accesses.
+
+use core::task::{Context, Poll, ready};
+use std::sync::Arc;
+
+use super::{Execution, Pause, TaskStatus};
+use crate::app::clock::WakeFlag;
+
+/// Maximum number of polls for which a slow message waits for the other messages of its task.
+const DELAY_POLLS_MAX: usize = 16;
+
+/// The direction of a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::app) enum Leg {
+    Reply,
+    Request,
+}
+
+/// The progress of a message.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::app) enum Transit {
+    Unsent,
+    Sent,
+    /// The task's other messages overtake this one, for at most this many more polls.
+    Slow(usize),
+}
+
+/// The messages of one task.
+#[derive(Debug, Default)]
+pub(super) struct Traffic {
+    /// The direction of the messages that are pending in the current poll. A request prevails.
+    pending: Option<Leg>,
+    /// Number of messages that the current poll has sent.
+    sent: usize,
+    /// Number of messages that the previous poll sent.
+    arriving: usize,
+    /// Whether the task has taken no step since other tasks could last run.
+    pub(super) is_rested: bool,
+}
+
+impl Execution {
+    /// Polls a message between the current task and a store.
+    pub(in crate::app) fn poll_message(
+        &self,
+        cx: &Context<'_>,
+        leg: Leg,
+        transit: &mut Transit,
+    ) -> Poll<()> {
+        let Some(task) = self.current_task() else {
+            return Poll::Ready(());
+        };
+        let arriving = self.with_task(task, |it| it.traffic.arriving);
+        *transit = match *transit {
+            Transit::Unsent => {
+                ready!(self.poll_await(cx));
+                self.with_task(task, |it| it.traffic.sent += 1);
+                Transit::Sent
+            }
+            Transit::Sent if arriving > 1 && self.chooser.borrow_mut().delay() => {
+                Transit::Slow(DELAY_POLLS_MAX)
+            }
+            Transit::Slow(polls @ 1..) if arriving > 0 => Transit::Slow(polls - 1),
+            Transit::Sent | Transit::Slow(_) => return Poll::Ready(()),
+        };
+        self.with_task(task, |it| {
+            it.traffic.pending = it.traffic.pending.max(Some(leg));
+        });
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    }
+
+    /// Lets other tasks run before a request reaches the store, unless they just have.
+    pub(in crate::app) fn step_unless_rested(&self) {
+        let take = |task| self.with_task(task, |it| core::mem::take(&mut it.traffic.is_rested));
+        if !self.current_task().is_some_and(take) {
+            self.step(Pause::Open);
+        }
+    }
+
+    /// Pauses a pending task that has a message in transit. Returns `false` if it has none.
+    pub(super) fn pause_in_transit(&self, task: u8, flag: &Arc<WakeFlag>) -> bool {
+        let leg = self.with_task(task, |it| {
+            it.traffic.arriving = core::mem::take(&mut it.traffic.sent);
+            it.traffic.pending.take()
+        });
+        let Some(leg) = leg else {
+            return false;
+        };
+        // The task, `run_task` and its waker own three references. Another one is a waker that a
+        // timer or a channel has stored.
+        if Arc::strong_count(flag) > 3 {
+            flag.clear();
+            self.suspend(task, TaskStatus::Ready(Pause::Interruptible));
+        } else if leg == Leg::Request {
+            self.suspend(task, TaskStatus::Ready(Pause::Open));
+        } else {
+            self.step_within_node();
+            return true;
+        }
+        self.with_task(task, |it| it.traffic.is_rested = true);
+        true
+    }
+}

@@ -1,0 +1,13 @@
+//! Model checks of the bank example, with seeded bugs and correct variants.
+//!
+//! A correct variant is searched for only 300 ms, unless `RM_FULL_SEARCH` is set.
+
+#[path = "../../../examples/bank/ledger.rs"]
+mod ledger;
+#[path = "../../../examples/bank/service.rs"]
+mod service;
+
+mod bugs;
+mod harness;
+mod scenarios;
+mod variants;
