@@ -111,7 +111,7 @@ pub use rm_rwlock::all::{AllGuards, LockAllError, Named};
 pub use rm_rwlock::guarded::Guarded;
 pub use rm_rwlock::{
     LostReason, OwnedReadGuard, OwnedUpgradableGuard, OwnedWriteGuard, ReadGuard, RwLock,
-    UpgradableGuard, Value, WriteError, WriteGuard,
+    UpgradableGuard, Value, WriteError, WriteGuard, Writer,
 };
 pub use rm_types as types;
 pub use rm_types::{

@@ -50,7 +50,7 @@ pub struct Guard<M: Mode, R: ResourceRef<RwLockType>> {
     /// This guard's entry in the table that detects nested read locks. It is declared first, so
     /// that it is dropped before the lock is released.
     reader: Reader,
-    held: Held<RwLockType, R>,
+    pub(crate) held: Held<RwLockType, R>,
     mode: PhantomData<M>,
 }
 

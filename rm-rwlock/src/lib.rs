@@ -78,6 +78,7 @@ mod mode;
 mod nesting;
 mod request;
 mod upgrade;
+mod writer;
 
 pub use self::all::Named;
 pub use self::credit::{RwCredit, RwLockType};
@@ -92,6 +93,7 @@ pub use self::request::{
     UpgradableRequest, WriteRequest,
 };
 pub use self::upgrade::{Upgrade, UpgradeError, Upgrading};
+pub use self::writer::Writer;
 pub use rm_core::error::LostReason;
 #[doc(hidden)]
 pub use rm_core::runtime::Transaction;

@@ -169,6 +169,26 @@ impl<R: ResourceRef<RwLockType>> Upgrade<R> {
         Ok(self.await?)
     }
 
+    /// Withdraws the upgrade and returns the guard, whereas dropping the request releases the lock.
+    /// Returns `None` if the request has completed.
+    pub fn cancel(self) -> Option<Guard<Upgradable, R>> {
+        match self.state {
+            UpgradeState::Asked(convert) => Some(Guard::new(convert.into_held())),
+            UpgradeState::Done => None,
+            UpgradeState::New(guard, _) => Some(guard),
+        }
+    }
+
+    /// Returns the hold that is being upgraded, unless the request has completed.
+    #[doc(hidden)]
+    pub fn held(&self) -> Option<&Held<RwLockType, R>> {
+        match &self.state {
+            UpgradeState::Asked(convert) => convert.held(),
+            UpgradeState::Done => None,
+            UpgradeState::New(guard, _) => Some(&guard.held),
+        }
+    }
+
     /// Upgrades, blocking the current thread until the upgrade completes. See
     /// [`Request::blocking`](crate::Request::blocking).
     ///

@@ -350,6 +350,14 @@ impl PathGuard {
         self.guards.iter().find_map(OwnedLockGuard::why_lost)
     }
 
+    /// Returns the reason that an operator gave for revoking the path or one of its ancestors.
+    #[must_use]
+    pub fn release_reason(&self) -> Option<Arc<str>> {
+        self.guards()
+            .iter()
+            .find_map(OwnedLockGuard::release_reason)
+    }
+
     /// Returns how long the guard remains valid if no lease is renewed, or `None` if no lease
     /// limits it.
     #[must_use]

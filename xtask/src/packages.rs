@@ -9,6 +9,7 @@ use serde_json::Value;
 
 use crate::cargo::Cargo;
 use crate::report::Report;
+use crate::suite::PACKAGES;
 use crate::workspace::Workspace;
 
 /// One package.
@@ -70,6 +71,24 @@ pub(crate) fn check_python(workspace: &Workspace, report: &mut Report) -> Result
     let missing = "the Python package, as Python 3.11 or its venv module is missing";
     report.unchecked.push(missing.into());
     Ok(())
+}
+
+/// Runs `clients/check`. Without its toolchains, the check is skipped, except in CI.
+pub(crate) fn check_clients(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
+    let probes = [
+        ("go", "version"),
+        ("javac", "--version"),
+        ("node", "--version"),
+    ];
+    let is_installed = |(program, flag)| Cargo::installed(workspace, program, [flag]).succeeds();
+    if !probes.into_iter().all(is_installed) && env::var_os("CI").is_none() {
+        let missing = "the HTTP clients, as Go, a JDK or Node.js is missing";
+        report.unchecked.push(missing.into());
+        return Ok(());
+    }
+    // This builds the Rust participant, unless the step `tests` has.
+    Cargo::new(workspace, [&["test", "--no-run"], &PACKAGES[..]].concat()).run(report)?;
+    Cargo::script(workspace, "clients/check", [""; 0]).run(report)
 }
 
 impl Package {

@@ -138,6 +138,8 @@ pub(crate) enum Step {
     Packages,
     /// The Python package passes its lints and tests, and installs with pip; needs Python 3.11
     Python,
+    /// The Go, Java and Node clients work under faults; needs their toolchains and the step python
+    Clients,
     /// The exhaustive exploration of small clusters finds no violation
     Explore,
     /// Cluster, session and lease guarantees hold under simulated failures
@@ -245,6 +247,7 @@ impl Step {
             Self::Integrations => run_all(tests_of(workspace, &OTHERS), report),
             Self::Packages => packages::check(workspace, report),
             Self::Python => packages::check_python(workspace, report),
+            Self::Clients => packages::check_clients(workspace, report),
             Self::Explore => explore::run(workspace, &explore::Options::default(), report),
             Self::Simulations => explore::simulations(workspace).run_tests(report),
             Self::Loom => loom::run(workspace, &loom::Options::default(), report),

@@ -1,10 +1,12 @@
 //! The flags of `rmctl lock`.
 
 use std::ffi::OsString;
+use std::time::Duration;
 
 use clap::Args;
 use rm_file::LockKind;
 
+use super::parse::parse_duration;
 use super::{ModeArgs, OnLost};
 
 #[derive(Args, Debug)]
@@ -29,6 +31,10 @@ pub(crate) struct LockArgs {
     pub(crate) file: bool,
     #[command(flatten)]
     pub(crate) files: FileLockArgs,
+    /// Hold the locks for at least this long, even if the command ends earlier. With -n, this keeps
+    /// other hosts from repeating a short cron job. A crash ends the hold early
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, conflicts_with = "file")]
+    pub(crate) min_hold: Option<Duration>,
     /// What to do with the command when the lock is lost
     #[arg(long, value_enum, default_value_t = OnLost::Kill)]
     pub(crate) on_lost: OnLost,

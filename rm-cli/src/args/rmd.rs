@@ -132,6 +132,11 @@ pub(crate) struct Rmd {
     #[cfg(feature = "http")]
     #[arg(long, env = "RM_HTTP_MONITORING", value_name = "ADDR", value_parser = parse_whole_address)]
     pub(crate) http_monitoring: Option<String>,
+    /// With --agent, serve locks over HTTP at a loopback address or unix:PATH, for programs in any
+    /// language. For example, 127.0.0.1:7690
+    #[cfg(feature = "http")]
+    #[arg(long, env = "RM_LOCK_API", value_name = "ADDR", value_parser = parse_whole_address)]
+    pub(crate) lock_api: Option<String>,
     /// Log level (off, error, warn, info, debug or trace), or a filter such as info,rm_net=debug
     #[arg(long, env = "RUST_LOG", value_name = "FILTER", default_value = "info")]
     pub(crate) log: String,
@@ -179,7 +184,10 @@ impl Rmd {
 
     /// Returns `true` if the server listens on a Unix socket.
     pub(crate) fn listens_on_unix_socket(&self) -> bool {
-        self.listen.iter().any(|it| it.starts_with("unix:"))
+        let addresses = self.listen.iter();
+        #[cfg(feature = "http")]
+        let addresses = addresses.chain(&self.lock_api);
+        addresses.into_iter().any(|it| it.starts_with("unix:"))
     }
 
     /// Returns the address to advertise, if one is set and the server has peers.

@@ -83,6 +83,12 @@ pub(crate) enum ServeEvent {
         /// The HTTP address.
         address: String,
     },
+    /// The agent is serving locks over HTTP.
+    #[cfg(feature = "http")]
+    LockApi {
+        /// The HTTP address, or unix:PATH.
+        address: String,
+    },
     /// The server has shut down on request. This is the last event.
     Stopped {
         /// Whether all credit was returned.
@@ -136,6 +142,8 @@ impl ServeEvent {
             Self::Monitoring { address } => {
                 format!("/metrics, /healthz, /readyz and /routez at http://{address}")
             }
+            #[cfg(feature = "http")]
+            Self::LockApi { address } => format!("locks over HTTP at {address}"),
             Self::Stopped { clean: true, .. } => "stopped: all credit was returned".into(),
             Self::Stopped { loans, .. } => format!(
                 "stopped with outstanding loans: {loans}; their holders keep them if the next \

@@ -133,6 +133,8 @@ pub(crate) async fn run(
     if settings.args.agent {
         agent::make_dir(&settings.args.listen)?;
     }
+    #[cfg(feature = "http")]
+    let lock_api = http::locks::LockListener::bind(&settings.args).await?;
     if settings.args.busy_poll || settings.args.no_busy_poll {
         rm_node::set_busy_poll(!settings.args.no_busy_poll);
     }
@@ -148,6 +150,11 @@ pub(crate) async fn run(
     for event in page.iter().flat_map(http::HttpServer::events) {
         output.print(&event, || event.describe())?;
     }
+    #[cfg(feature = "http")]
+    let _socket_file = match lock_api {
+        Some(listener) => listener.serve(&node, output).await?,
+        None => None,
+    };
     notify::ready(&status);
     if let Some(every) = notify::watchdog_interval() {
         task::spawn(feed_watchdog(liveness::LivenessCheck::of(&node), every));

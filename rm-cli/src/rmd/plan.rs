@@ -344,7 +344,30 @@ fn check_http_addresses(settings: &DaemonSettings) -> Result<(), Failure> {
         }
         settings.locate(key, reject_address_conflicts(&args.listen, &all[..=index]))?;
     }
+    if let Some(address) = &args.lock_api {
+        let all = [&all[..], &[("lock-api", address)]].concat();
+        settings.locate("lock-api", check_lock_api(args, address))?;
+        settings.locate("lock-api", reject_address_conflicts(&args.listen, &all))?;
+    }
     Ok(())
+}
+
+#[cfg(feature = "http")]
+fn check_lock_api(args: &Rmd, address: &str) -> Result<(), Failure> {
+    if args.creditor.is_empty() {
+        let error = "only an agent can serve --lock-api, because a server's own locks end with it";
+        return Err(Failure::new(Exit::CONFIG, error).hint(
+            "start 'rmd --agent --creditor SERVER --lock-api ADDR' on the application's host",
+        ));
+    }
+    let is_local = match address.parse() {
+        Ok(Address::Tcp(_)) => is_here(address, "lock-api")?,
+        parsed => matches!(parsed, Ok(Address::Unix(_))),
+    };
+    let error = format_args!("cannot serve the lock API at {address}, because it has no TLS");
+    let failure =
+        Failure::new(Exit::CONFIG, error).hint("use 127.0.0.1:PORT, [::1]:PORT or unix:PATH");
+    is_local.then_some(()).ok_or(failure)
 }
 
 /// Rejects an HTTP address that other machines can reach, because HTTP is neither encrypted nor

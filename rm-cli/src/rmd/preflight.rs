@@ -30,6 +30,8 @@ pub(super) fn check(settings: &DaemonSettings, plan: &ServePlan) -> Result<Vec<S
         .map(|address| ("listen", address.clone()));
     #[cfg(feature = "http")]
     let addresses = addresses.chain(args.http_addresses().map(|(key, it)| (key, it.into())));
+    #[cfg(feature = "http")]
+    let addresses = addresses.chain(args.lock_api.clone().map(|it| ("lock-api", it)));
     #[cfg(target_os = "linux")]
     let addresses = addresses.chain(args.serving.dlm.then(|| {
         let path = args.serving.dlm_socket.display();

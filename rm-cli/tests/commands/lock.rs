@@ -377,3 +377,25 @@ fn six_mode_lock_is_independent_of_rw_lock_with_same_name() {
         Some(0)
     );
 }
+
+#[test]
+fn minimum_hold_outlasts_the_command_until_a_signal() {
+    let daemon = Daemon::start();
+    let mut job = daemon.hold(&["--min-hold", "1h", "cron"], "echo $$; exit 3");
+    let command = format!("/proc/{}", job.lines.next().unwrap());
+    while std::path::Path::new(&command).exists() {
+        std::thread::yield_now();
+    }
+    let rival = daemon.run(&["lock", "-w", "0.3", "cron", "--", "true"]);
+    assert_eq!(code(&rival), Some(1));
+    job.signal(Signal::TERM);
+    assert_eq!(job.end().code(), Some(3));
+}
+
+#[test]
+fn minimum_hold_ends_by_itself() {
+    let (daemon, started) = (Daemon::start(), Instant::now());
+    let output = daemon.run(&["lock", "--min-hold", "500ms", "cron", "--", "true"]);
+    assert_eq!(code(&output), Some(0));
+    assert!(started.elapsed() >= Duration::from_millis(500));
+}

@@ -6,6 +6,8 @@ mod environment;
 mod http;
 #[cfg(feature = "http")]
 mod http_metrics;
+#[cfg(feature = "http")]
+mod lock_api;
 mod lock_types;
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 mod memory;

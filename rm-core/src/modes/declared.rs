@@ -53,6 +53,12 @@ impl DeclaredType {
         Ok(Self(Box::leak(Box::new(Declaration { id, name, layout }))))
     }
 
+    /// Returns the name of the type.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        self.0.name
+    }
+
     /// Returns the ID of the type.
     #[must_use]
     pub const fn id(self) -> TypeId {

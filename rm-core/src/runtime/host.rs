@@ -1,16 +1,33 @@
 //! The interface between a domain and the node that hosts it.
 
+use core::pin::Pin;
 use core::task::{Context, Poll};
 use core::time::Duration;
 use std::sync::Arc;
 
+use super::error::AcquireError;
 use super::stats::observer::Observer;
 use crate::access::Allowance;
 use crate::deadlock::Probe;
 use crate::id::{Incarnation, PeerId, ResourceKey, TypeId};
+use crate::inspect::ResourceView;
 use crate::session::packet::Item;
 use crate::time::Time;
 use crate::timestamp::Clocks;
+
+/// The pending answer of a resource's root. `None` means that the resource has no holders.
+pub type Observation<'a> =
+    Pin<Box<dyn Future<Output = Result<Option<ResourceView>, AcquireError>> + Send + 'a>>;
+
+/// The time at which a resource is observed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ObserveAt {
+    /// Immediately.
+    Now,
+    /// At the host's next periodic poll.
+    NextPoll,
+}
 
 /// The services that a node provides to its domain, chiefly clocks and the send queues of its
 /// sessions.
@@ -126,6 +143,19 @@ pub trait Host: Send + Sync + 'static {
     /// may be lost. No lock is held during this call.
     fn look(&self, to: PeerId, probe: Probe) {
         let _ = (to, probe);
+    }
+
+    /// Asks a resource's root for its holders, without borrowing credit. Unlike other methods, the
+    /// future may call the domain.
+    fn observe<'a>(
+        &'a self,
+        type_id: TypeId,
+        key: &'a ResourceKey,
+        at: ObserveAt,
+    ) -> Observation<'a> {
+        let _ = (type_id, key, at);
+        let why = "only the locks of a client or node can be observed";
+        Box::pin(core::future::ready(Err(AcquireError::BadRequest { why })))
     }
 
     /// Returns the process incarnation of the debtor on a session, which identifies the sender of a

@@ -100,6 +100,8 @@ pub use self::future::held::Held;
 pub use self::future::queue_watch::QueueWatch;
 pub use self::future::wanted::{Leaving, Lost, Wanted};
 pub use self::host::Host;
+#[doc(hidden)]
+pub use self::host::{Observation, ObserveAt};
 pub use self::request::ask::{Ask, Options, WaitMode};
 pub use self::request::blocking::block_on;
 pub use self::request::hold_check::{Fenced, HoldQuery, HoldState};

@@ -123,6 +123,7 @@ mod effect;
 mod either;
 mod link;
 mod priority;
+mod proxy;
 mod registry;
 mod saved;
 mod shared_reader;
@@ -142,6 +143,7 @@ pub use effect::{
 pub use either::Session;
 pub use lease::{BadLease, ClockCheck, CreditorLease, DebtorLease, JumpWatch, LeaseTerms, Renewed};
 pub use link::{ACK_DELAY, ACK_EVERY};
+pub use proxy::ProxyLease;
 pub use registry::{Admission, CreditorSessions, check_stamp, check_version};
 pub use saved::{SavedSequences, SavedSession};
 pub use sequence::{CannotResume, Incoming, Outgoing, Window, WindowFull};

@@ -7,6 +7,7 @@ impl World {
         let Some(n) = self.sessions.checked_sub(1) else {
             return Ok(());
         };
+        self.check_caller()?;
         let at = self.now / MS;
         let is_valid = self.trusts();
         if is_valid && !self.is_idle() && self.taken_back.contains(&n) {

@@ -30,6 +30,7 @@
     reason = "a test reads its seed from the environment"
 )]
 
+mod caller;
 mod checks;
 mod faults;
 mod model;
@@ -51,6 +52,7 @@ use rm_core::session::{
 use rm_core::testing::random::Random;
 use rm_core::time::Time;
 
+use caller::{Caller, ProxyRules};
 use faults::Faults;
 use model::{Connection, MS, Process, SEEDS, seeds};
 use options::Options;
@@ -67,6 +69,8 @@ const EVENTS_MAX: u32 = 200_000;
 
 #[derive(Clone, Copy, Debug)]
 enum Event {
+    /// The caller's event with this index.
+    Caller(usize),
     ConnectDebtor,
     Fault,
     /// A packet or a disconnect reaches the debtor on the given connection.
@@ -81,6 +85,7 @@ struct World {
     rules: Rules,
     faults: Faults,
     options: Options,
+    caller: Option<Caller>,
     /// The number of renewals that resulted in an idle lease.
     idle_renewals: u32,
     random: Random,
@@ -128,6 +133,7 @@ impl World {
             rules,
             faults,
             options: Options::default(),
+            caller: None,
             idle_renewals: 0,
             now: 0,
             debtor_process: Process::new(&mut random),
@@ -190,10 +196,16 @@ impl World {
         if self.faults != Faults::None && self.fault_at < FAULTS_UNTIL {
             events.push((self.fault_at.max(self.now), Event::Fault));
         }
-        events.extend(
-            self.connect_at
-                .map(|at| (debtor_runs(at), Event::ConnectDebtor)),
-        );
+        let caller = self.caller.as_ref();
+        let of_caller = caller.and_then(|it| it.next_event(&self.debtor_process));
+        events.extend(of_caller.map(|(at, index)| (at.max(self.now), Event::Caller(index))));
+        let resumes = self.debtor.as_ref().is_some_and(DebtorSession::can_resume);
+        if resumes || !caller.is_some_and(Caller::delays_next_session) {
+            events.extend(
+                self.connect_at
+                    .map(|at| (debtor_runs(at), Event::ConnectDebtor)),
+            );
+        }
         if let Some(local) = self.debtor.as_ref().and_then(DebtorSession::next_tick) {
             let at = self.debtor_process.true_time(local) + self.debtor_process.lateness;
             events.push((debtor_runs(at), Event::TickDebtor));
@@ -212,6 +224,7 @@ impl World {
 
     fn handle(&mut self, event: Event) -> Verdict {
         match event {
+            Event::Caller(index) => self.handle_caller(index),
             Event::ConnectDebtor => self.connect()?,
             Event::Down(n) => self.arrive_down(n)?,
             Event::Fault if self.options.restarts && self.random.one_in(2) => self.restart(),
@@ -406,7 +419,7 @@ impl World {
                     }
                     // Simulate two kinds of debtor: one keeps its locks, and the other holds
                     // nothing and disconnects.
-                    if self.random.one_in(2) {
+                    if self.random.one_in(2) && !self.caller.as_ref().is_some_and(Caller::is_held) {
                         let local = self.debtor_local();
                         let debtor = self.debtor.as_mut().expect("the session just ended");
                         debtor.bye(local, "nothing held", &mut SessionEffects::new());

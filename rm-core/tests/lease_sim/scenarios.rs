@@ -121,3 +121,38 @@ fn each_broken_rule_is_caught() {
         println!("{rules:?}: seed {seed}: {what}");
     }
 }
+
+fn run_with_caller(seed: u64, rules: ProxyRules) -> Result<u32, String> {
+    let mut world = World::new(seed, Rules::AsTheyAre, Faults::All);
+    world.caller = Some(Caller::new(rules, &mut world.random));
+    world.run()?;
+    Ok(world.caller.map_or(0, |caller| caller.renewals))
+}
+
+#[test]
+fn caller_of_a_proxy_never_overlaps_with_a_rival() {
+    let run = |seed| {
+        let outcome = run_with_caller(seed, ProxyRules::AsTheyAre);
+        outcome.unwrap_or_else(|what| panic!("{what}; replay with RM_SEED={seed}"))
+    };
+    assert!(seeds().map(run).sum::<u32>() > 0);
+}
+
+#[test]
+fn each_broken_rule_of_a_proxy_causes_two_holders() {
+    for rules in [
+        ProxyRules::ValidityFromAnswer,
+        ProxyRules::OutlastsGuard,
+        ProxyRules::CloseReleases,
+        ProxyRules::RenewalAcquires,
+        ProxyRules::StopSendsBye,
+        ProxyRules::ProvesExit,
+        ProxyRules::RevocationReturns,
+        ProxyRules::NextSessionEarly,
+        ProxyRules::ProxyIsRoot,
+    ] {
+        let has_two =
+            |seed| run_with_caller(seed, rules).is_err_and(|it| it.contains("two holders"));
+        assert!((0..SEEDS).any(has_two), "{rules:?} passes {SEEDS} seeds");
+    }
+}

@@ -10,37 +10,30 @@ pub(crate) mod client_options;
 pub(crate) mod domain;
 pub(crate) mod first_loans;
 pub(crate) mod hold_checks;
+mod host;
 mod idle_credit;
 mod limit_warnings;
 pub(crate) mod locks;
 pub(crate) mod maintenance;
 #[cfg(feature = "objects")]
 mod object_service;
+pub(crate) mod observations;
 pub(crate) mod operator_state;
 pub(crate) mod peer_table;
+pub(crate) mod promises;
 pub(crate) mod queries;
 pub(crate) mod runtime_clock;
 pub(crate) mod types;
 mod warnings;
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
-use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use rm_core::access::Allowance;
-use rm_core::deadlock::Probe;
-use rm_core::id::{Incarnation, NodeId, PeerId, ResourceKey, TypeId};
-use rm_core::message::{Message, Refusal};
-use rm_core::resource::ResourceType as _;
-use rm_core::runtime::{Domain, Host, Quota};
+use rm_core::id::{Incarnation, NodeId, PeerId};
+use rm_core::runtime::{Domain, Quota};
 use rm_core::session::Ticket;
-use rm_core::session::packet::{Body, Item};
-use rm_core::time::Time;
-use rm_core::timestamp::Clocks;
-use rm_process::Unpoisoned as _;
-use rm_types::PathType;
 use smallvec::SmallVec;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
@@ -51,6 +44,7 @@ use crate::context::access_rules::AccessRules;
 use crate::context::client_options::ClientOptions;
 use crate::context::first_loans::FirstLoans;
 use crate::context::limit_warnings::LimitWarnings;
+use crate::context::observations::Observations;
 use crate::context::operator_state::OperatorState;
 use crate::context::peer_table::PeerTable;
 use crate::context::queries::PendingQueries;
@@ -58,20 +52,15 @@ use crate::context::warnings::Warnings;
 use crate::peer::DISCONNECT_MAX;
 use crate::peer::node_state::SharedNodeState;
 use crate::peer::self_connections::SelfConnections;
-use crate::sys::clock::{read_lease_clock, recent, stamp_now};
+use crate::sys::clock::read_lease_clock;
 use crate::sys::executor::Executor;
 use crate::sys::process_identity::fresh_ticket;
 use crate::sys::suspend::Suspendable;
 #[cfg(feature = "metrics")]
 use crate::telemetry::{NodePart, Telemetry};
 
-const LOG_TARGET: &str = "rm_net::context";
-
 /// Placeholder shown for a debtor whose name was lost when the server restarted.
 pub const BEFORE_RESTART: &str = "(before the restart)";
-
-/// An upper bound on the cooperative scheduling budget that a runtime gives a task per poll.
-const BUDGET_MAX: usize = 1_024;
 
 /// The peers to flush when this thread has finished processing a packet.
 struct DeferredFlushes {
@@ -130,6 +119,7 @@ pub(crate) struct NodeContext {
     pub(crate) warnings: Warnings,
     /// Pending queries to peers.
     pub(crate) queries: PendingQueries,
+    pub(crate) observations: Observations,
     /// Limits the total number of pending wants (requests for credit) from all debtors.
     pub(crate) wants: Mutex<Quota>,
     /// Counters for metrics.
@@ -207,6 +197,7 @@ impl NodeContext {
             limit_warnings: LimitWarnings::default(),
             warnings: Warnings::default(),
             queries: PendingQueries::default(),
+            observations: Observations::default(),
             wants: Mutex::default(),
             #[cfg(feature = "metrics")]
             telemetry: Arc::default(),
@@ -361,218 +352,6 @@ impl Drop for PacketBatch<'_> {
         peers
             .into_iter()
             .for_each(|peer| self.context.write_to(peer));
-    }
-}
-
-thread_local! {
-    /// Set when this thread's last `poll_proceed` call yielded. The next call then proceeds.
-    static YIELDED: Cell<bool> = const { Cell::new(false) };
-}
-
-/// Returns `true` if this thread is polling a task, as opposed to running code that may block. Only
-/// tasks have a cooperative scheduling budget. The check exhausts that budget, so the task yields
-/// soon afterwards.
-fn is_in_task() -> bool {
-    let mut cx = Context::from_waker(Waker::noop());
-    let mut step = || tokio::task::coop::poll_proceed(&mut cx).map(|step| step.made_progress());
-    (0..BUDGET_MAX).any(|_| step().is_pending())
-}
-
-impl Host for NodeContext {
-    fn now(&self) -> Time {
-        read_lease_clock()
-    }
-
-    /// Returns a cached time that is no older than the last check by the [suspend
-    /// detector](crate::sys::suspend).
-    fn recent(&self) -> Time {
-        recent()
-    }
-
-    fn stamp_now(&self) -> Time {
-        stamp_now()
-    }
-
-    fn clocks(&self) -> Clocks {
-        let (wall, monotonic) = (stamp_now(), read_lease_clock());
-        Clocks { wall, monotonic }
-    }
-
-    fn queue(&self, to: PeerId, item: Item) {
-        if let Some(peer) = self.peers.get(to) {
-            if matches!(item.message, Message::Grant(_) | Message::Deny { .. }) {
-                // A grant or denial completes one of the peer's requests, so stop counting that
-                // request against the quotas.
-                for wants in [&peer.wants, &self.wants] {
-                    let mut wants = wants.lock().unpoisoned();
-                    wants.give_back();
-                }
-            }
-            if let Message::Deny { why: Refusal::ShuttingDown, .. } = item.message
-                // Relaxed: if a client is denied just before the flag becomes visible, it retries.
-                && self.has_successor.load(Ordering::Relaxed)
-            {
-                return;
-            }
-            peer.queue(item);
-        }
-    }
-
-    fn flush(&self, to: PeerId) {
-        if !self.defer_flush(to) {
-            self.write_to(to);
-        }
-    }
-
-    fn flush_later(&self, to: PeerId) {
-        if let Some(peer) = self.peers.get(to) {
-            peer.flush_later();
-        }
-    }
-
-    fn look(&self, to: PeerId, probe: Probe) {
-        if let Some(peer) = self.peers.get(to) {
-            peer.say(Body::Look(Box::new(probe)));
-        }
-    }
-
-    fn on_claims_said(&self, creditor: PeerId, epoch: u32) {
-        if let Some(peer) = self.peers.get(creditor) {
-            peer.say_claims(epoch);
-        }
-    }
-
-    fn on_debtor_stranded(&self, debtor: PeerId) {
-        if let Some(peer) = self.peers.get(debtor) {
-            peer.dismiss();
-        }
-    }
-
-    fn record_name(&self, type_id: TypeId, key: &ResourceKey) -> bool {
-        (self.counters(type_id)).is_none_or(|list| list.record(self.now(), key))
-    }
-
-    fn forget_name(&self, type_id: TypeId, key: &ResourceKey) {
-        if let Some(list) = self.counters(type_id) {
-            list.forget(key);
-        }
-    }
-
-    fn is_new_name(&self, type_id: TypeId, key: &ResourceKey) -> bool {
-        self.counters(type_id).is_some_and(|list| list.is_new(key))
-    }
-
-    fn owns_epoch(&self) -> bool {
-        (self.first_loans.get()).is_none_or(|it| self.now() >= it.not_before)
-    }
-
-    fn silence_of(&self, creditor: PeerId) -> Duration {
-        let peer = self.peers.get(creditor);
-        peer.map_or(Duration::MAX, |peer| peer.overdue_silence(self.now()))
-    }
-
-    fn accepts_fragments(&self, creditor: PeerId) -> bool {
-        self.peers.get(creditor).is_none_or(|peer| {
-            let accepts = peer.as_debtor(|it| it.welcome().map(|it| it.accepts_fragments));
-            accepts.flatten().unwrap_or(true)
-        })
-    }
-
-    fn withdraw_exit_proofs(&self) -> bool {
-        let client = self.client.get();
-        client.is_some_and(|client| client.withdraw_exit_proofs(&self.peers))
-    }
-
-    fn has_room(&self, to: PeerId) -> bool {
-        self.peers.get(to).is_none_or(|peer| peer.has_room())
-    }
-
-    fn peer_name(&self, peer: PeerId) -> String {
-        match self.peers.get(peer) {
-            Some(peer) => peer.name.clone(),
-            None => BEFORE_RESTART.into(),
-        }
-    }
-
-    fn allowance(&self, debtor: PeerId, type_id: TypeId, key: &ResourceKey) -> Allowance {
-        if !self.rules.has_any() {
-            return Allowance::Everything;
-        }
-        // The peer is gone, so there is nothing left to restrict.
-        let Some(peer) = self.peers.get(debtor) else {
-            return Allowance::Everything;
-        };
-        if peer.identity.is_own_process() {
-            return Allowance::Everything;
-        }
-        match self.rules.present().allowance(&peer.identity, type_id, key) {
-            // Every path lock takes an intention lock on the root.
-            Allowance::Nothing(why)
-                if (type_id, key.as_bytes()) == (PathType::ID, PathType::ROOT) =>
-            {
-                Allowance::Shares(why)
-            }
-            allowance => allowance,
-        }
-    }
-
-    fn rules_generation(&self) -> u64 {
-        self.rules.generation()
-    }
-
-    fn party(&self, peer: PeerId) -> Option<Incarnation> {
-        self.peers.party(peer)
-    }
-
-    #[cfg(feature = "metrics")]
-    fn observer(&self) -> Option<Arc<dyn rm_core::runtime::Observer>> {
-        Some(self.telemetry.observer())
-    }
-
-    fn rearm(&self) {
-        self.timer.notify_one();
-    }
-
-    fn poll_proceed(&self, cx: &mut Context<'_>) -> Poll<()> {
-        let step = tokio::task::coop::poll_proceed(cx).map(|step| step.made_progress());
-        if step.is_pending() && !YIELDED.replace(true) {
-            // Wake the task directly. The runtime defers its own wakeup until the task yields its
-            // thread, which a blocking caller never does.
-            cx.waker().wake_by_ref();
-            self.read_soon();
-            return Poll::Pending;
-        }
-        YIELDED.set(false);
-        Poll::Ready(())
-    }
-
-    fn may_block(&self) -> bool {
-        // Use an atomic instead of a `Once`, which a forked child could inherit in the locked
-        // state.
-        static HAS_WARNED: AtomicBool = AtomicBool::new(false);
-        let present = tokio::runtime::Handle::try_current().ok();
-        let Some(present) = present.filter(|_| is_in_task()) else {
-            return true;
-        };
-        if self.executor.is_on(&present) {
-            // Blocking would wait for a response that this same runtime has to read.
-            return false;
-        }
-        // Relaxed: the flag guards no data.
-        if !HAS_WARNED.swap(true, Ordering::Relaxed) {
-            tracing::warn!(
-                target: LOG_TARGET,
-                "`blocking` was called in an async task and blocks every other task on its \
-                 thread: await the request, or call it in `spawn_blocking`"
-            );
-        }
-        true
-    }
-
-    fn on_domain_dropped(&self) {
-        self.leave();
-        self.timer.notify_one();
-        self.stopping.cancel();
     }
 }
 

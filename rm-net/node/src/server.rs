@@ -203,7 +203,7 @@ impl Server {
             }
         };
         let sessions = CreditorSessions::new(config.reg, 2 * SESSIONS_MAX);
-        Arc::new(Self {
+        let server = Arc::new(Self {
             context,
             config,
             started,
@@ -236,7 +236,9 @@ impl Server {
             semaphores: SemaphoreWatch::default(),
             long_queries: Semaphore::new(queries::LONG_QUERIES_MAX),
             rules_settle_at: Mutex::default(),
-        })
+        });
+        server.serve_observers();
+        server
     }
 
     fn notes(&self) -> MutexGuard<'_, LoanNotes> {

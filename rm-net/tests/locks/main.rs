@@ -11,6 +11,7 @@ mod signals;
 mod tables;
 mod type_mismatch;
 mod types;
+mod writers;
 
 #[path = "../../examples/journal/mod.rs"]
 mod journal;

@@ -14,6 +14,7 @@ use rm_core::message::BlockerKind;
 use rm_core::resource::ResourceType as _;
 use rm_core::runtime::{Domain, Holder};
 use rm_node::Client;
+use rm_node::internal::any_lock::AnyMode;
 use rm_node::internal::{BEFORE_RESTART, ClientExt as _};
 use rm_node::objects::operation::{Operation, OperationError};
 use rm_rwlock::all::{AllGuards, LOCKS_MAX, LockAllError, LostLock, Named};
@@ -21,7 +22,7 @@ use rm_rwlock::{AcquireError, LockMode, RwLockType};
 
 use super::causes::{self, Awaited, Cause, CauseFilter};
 use super::in_turn::GuardsInTurn;
-use super::selection::{OtherLock, Selection};
+use super::selection::Selection;
 use super::{environment, files};
 use crate::args::ModeArgs;
 use crate::io::exit::{Exit, Failure};
@@ -47,7 +48,7 @@ pub(crate) struct Taken {
 #[derive(Debug)]
 enum Guards {
     ReadWrite(AllGuards, LockMode),
-    InTurn(GuardsInTurn, OtherLock),
+    InTurn(GuardsInTurn, AnyMode),
     Files(files::FileGuards),
     Operation(Box<Working>),
 }
@@ -241,8 +242,8 @@ async fn ask(
 ) -> Result<Guards, LockAllError> {
     let label = wanted.1.label.as_deref();
     let mode = match wanted.0 {
-        Selection::ReadWrite(mode) => mode,
-        Selection::Other(lock) => {
+        Selection(AnyMode::ReadWrite(mode)) => mode,
+        Selection(lock) => {
             let guards = GuardsInTurn::take(client, names, lock, label, wait).await?;
             return Ok(Guards::InTurn(guards, lock));
         }
@@ -306,7 +307,7 @@ impl Taken {
     pub(crate) const fn type_id(&self) -> TypeId {
         match self.guards {
             Guards::ReadWrite(..) | Guards::Files(_) | Guards::Operation(_) => RwLockType::ID,
-            Guards::InTurn(_, lock) => Selection::Other(lock).type_id(),
+            Guards::InTurn(_, lock) => lock.type_id(),
         }
     }
 
@@ -331,7 +332,7 @@ impl Taken {
     pub(crate) fn mode(&self) -> &'static str {
         match &self.guards {
             Guards::ReadWrite(_, mode) => mode.name(),
-            Guards::InTurn(_, lock) => Selection::Other(*lock).mode_name(),
+            Guards::InTurn(_, lock) => lock.name(),
             Guards::Files(guards) => guards.mode(),
             Guards::Operation(_) => LockMode::Write.name(),
         }
@@ -339,7 +340,7 @@ impl Taken {
 
     /// Returns `true` if the mode conflicts with no mode, so that its tokens cannot protect a write.
     pub(crate) fn is_null(&self) -> bool {
-        matches!(self.guards, Guards::InTurn(_, lock) if Selection::Other(lock).is_null())
+        matches!(self.guards, Guards::InTurn(_, lock) if Selection(lock).is_null())
     }
 
     /// Returns each lock name with its fencing token. The token of a file lock is 0.

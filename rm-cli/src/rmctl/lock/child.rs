@@ -38,6 +38,8 @@ const DESCENDANTS_WAIT_MAX: Duration = Duration::from_secs(2);
 pub(crate) struct Supervision {
     pub(crate) signals: Signals,
     pub(crate) watchdog: Watchdog,
+    /// Whether a signal asked this process to end while the command ran.
+    pub(crate) was_told_to_end: bool,
     lineage: CommandLineage,
     /// The task that reaps orphans until the command starts, if this process is PID 1.
     early_reaper: Option<AbortHandle>,
@@ -53,6 +55,7 @@ impl Supervision {
         Ok(Self {
             signals,
             watchdog: Watchdog::default(),
+            was_told_to_end: false,
             lineage: CommandLineage::new(),
             early_reaper: early_reaper.map(|task| task.abort_handle()),
         })
@@ -143,9 +146,9 @@ pub(crate) async fn supervise(
     let fatal = status.as_ref().ok().and_then(ExitStatus::signal);
     let interruption = interruptions.iter().find(|it| Some(it.as_raw()) == fatal);
     // A command that traps the signal and then exits has not ended normally either.
-    guard
-        .stop_descendants(interruption.copied().or(request_to_end))
-        .await;
+    let ended_by = interruption.copied().or(request_to_end);
+    guard.supervision.was_told_to_end = ended_by.is_some();
+    guard.stop_descendants(ended_by).await;
     if guard.end() {
         return Ok(Exit::LOST);
     }

@@ -219,7 +219,8 @@ async fn run_over(
     // If the connection has just broken, the lease duration is unknown, so use the remaining lease
     // time instead.
     let lease = client.lease().or(taken.valid_for()).unwrap_or_default();
-    child::run(
+    let granted = Instant::now();
+    let exit = child::run(
         &taken,
         lease,
         &target.command,
@@ -227,7 +228,21 @@ async fn run_over(
         supervision,
         output,
     )
-    .await
+    .await?;
+    let left = args
+        .min_hold
+        .unwrap_or_default()
+        .saturating_sub(granted.elapsed());
+    if !left.is_zero() && exit != Exit::LOST && !supervision.was_told_to_end {
+        tokio::select! {
+            () = tokio::time::sleep(left) => {}
+            _ = wait_for_termination(&mut supervision.signals) => {}
+            reason = taken.lost() => {
+                output.notice("rmctl", &format!("the command has ended, but before --min-hold, {reason}"));
+            }
+        }
+    }
+    Ok(exit)
 }
 
 /// Waits for a signal that aborts the wait for the locks. Ignores `SIGCONT`.

@@ -5,6 +5,7 @@ use rm_core::id::{ResourceKey, TypeId};
 use rm_core::modes::{DeclaredType, ModeTable, TypeDescription};
 use rm_core::resource::{FIRST_CUSTOM_ID, ResourceType as _};
 use rm_dlm::{DlmType, Mode};
+use rm_node::internal::any_lock::{self, AnyMode};
 use rm_rwlock::{LockMode, RwLockType};
 use rm_types::PathType;
 
@@ -19,19 +20,7 @@ pub(crate) type Step = (ResourceKey, Vec<String>);
 
 /// A lock type with one of its modes.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Selection {
-    ReadWrite(LockMode),
-    Other(OtherLock),
-}
-
-/// A lock type other than the read-write lock, with one of its modes.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum OtherLock {
-    SixModes(Mode),
-    Path(LockMode),
-    /// A conflict table and the index of a mode.
-    Declared(DeclaredType, usize),
-}
+pub(crate) struct Selection(pub(crate) AnyMode);
 
 impl Selection {
     /// Resolves the flags of a command that takes locks.
@@ -60,65 +49,50 @@ impl Selection {
             let index = find_mode(kind, &["read", "write"], mode.or(Some("write")))?;
             Ok::<_, Failure>([LockMode::Read, LockMode::Write][index])
         };
-        Ok(Self::Other(match parse_type(kind) {
-            Ok(RwLockType::ID) => return Ok(Self::ReadWrite(read_or_write()?)),
-            Ok(PathType::ID) => OtherLock::Path(read_or_write()?),
+        Ok(Self(match parse_type(kind) {
+            Ok(RwLockType::ID) => AnyMode::ReadWrite(read_or_write()?),
+            Ok(PathType::ID) => AnyMode::Path(read_or_write()?),
             Ok(DlmType::ID) => {
                 let index = find_mode(kind, &Mode::ALL.map(Mode::name), mode)?;
-                OtherLock::SixModes(Mode::ALL[index])
+                AnyMode::SixModes(Mode::ALL[index])
             }
             _ => {
                 let found = limit.retry(|| types::find(endpoints, kind)).await?;
                 let declared = declare(&found)?;
                 let names: Vec<_> = found.table.names().collect();
-                OtherLock::Declared(declared, find_mode(kind, &names, mode)?)
+                AnyMode::Declared(declared, find_mode(kind, &names, mode)?)
             }
         }))
     }
 
     pub(crate) const fn type_id(self) -> TypeId {
-        match self {
-            Self::ReadWrite(_) => RwLockType::ID,
-            Self::Other(OtherLock::SixModes(_)) => DlmType::ID,
-            Self::Other(OtherLock::Path(_)) => PathType::ID,
-            Self::Other(OtherLock::Declared(declared, _)) => declared.id(),
-        }
+        self.0.type_id()
     }
 
     /// Returns the type that a client must register, if it is not built in.
     pub(crate) const fn declared(self) -> Option<DeclaredType> {
-        match self {
-            Self::Other(OtherLock::Declared(declared, _)) => Some(declared),
+        match self.0 {
+            AnyMode::Declared(declared, _) => Some(declared),
             _ => None,
-        }
-    }
-
-    pub(crate) fn mode_name(self) -> &'static str {
-        match self {
-            Self::ReadWrite(mode) | Self::Other(OtherLock::Path(mode)) => mode.name(),
-            Self::Other(OtherLock::SixModes(mode)) => mode.name(),
-            Self::Other(OtherLock::Declared(declared, mode)) => declared.layout().name(mode),
         }
     }
 
     /// Returns `true` if the mode conflicts with no mode, so that its token cannot protect a write.
     pub(crate) fn is_null(self) -> bool {
-        match self {
-            Self::Other(OtherLock::SixModes(mode)) => mode == Mode::Nl,
-            Self::Other(OtherLock::Declared(declared, mode)) => {
-                declared.layout().table().0[mode].conflicts == 0
-            }
-            Self::ReadWrite(_) | Self::Other(OtherLock::Path(_)) => false,
+        match self.0 {
+            AnyMode::SixModes(mode) => mode == Mode::Nl,
+            AnyMode::Declared(declared, mode) => declared.layout().table().0[mode].conflicts == 0,
+            AnyMode::ReadWrite(_) | AnyMode::Path(_) => false,
         }
     }
 
     /// Returns the names of the resources for the given lock names, which must be sorted.
     pub(crate) fn keys(self, names: Vec<ResourceKey>) -> Result<Vec<ResourceKey>, Failure> {
-        match (self, &names[..]) {
-            (Self::Other(OtherLock::Path(_)), [path]) => {
+        match (self.0, &names[..]) {
+            (AnyMode::Path(_), [path]) => {
                 Ok(self.steps(path)?.pop().map(|it| it.0).into_iter().collect())
             }
-            (Self::Other(OtherLock::Path(_)), _) => {
+            (AnyMode::Path(_), _) => {
                 let error = "only one path can be locked, because two path locks can deadlock";
                 Err(Failure::new(Exit::USAGE, error).hint("lock a common ancestor instead"))
             }
@@ -128,19 +102,17 @@ impl Selection {
 
     /// Returns each resource that a request for `name` takes, from the first to the last.
     pub(crate) fn steps(self, name: &ResourceKey) -> Result<Vec<Step>, Failure> {
-        let compatible = match self {
-            Self::ReadWrite(LockMode::Read) => [LockMode::Read, LockMode::Upgradable]
+        let compatible = match self.0 {
+            AnyMode::ReadWrite(LockMode::Read) => [LockMode::Read, LockMode::Upgradable]
                 .map(|it| it.name().into())
                 .into(),
-            Self::ReadWrite(_) => Vec::new(),
-            Self::Other(OtherLock::SixModes(mode)) => {
+            AnyMode::ReadWrite(_) => Vec::new(),
+            AnyMode::SixModes(mode) => {
                 let all = Mode::ALL.iter().filter(|it| it.is_compatible_with(mode));
                 all.map(|it| it.name().into()).collect()
             }
-            Self::Other(OtherLock::Declared(declared, mode)) => {
-                compatible(&declared.layout().table(), mode)
-            }
-            Self::Other(OtherLock::Path(mode)) => return path_steps(name, mode),
+            AnyMode::Declared(declared, mode) => compatible(&declared.layout().table(), mode),
+            AnyMode::Path(mode) => return path_steps(name, mode),
         };
         Ok(vec![(name.clone(), compatible)])
     }
@@ -186,12 +158,9 @@ fn declare(found: &TypeDescription) -> Result<DeclaredType, Failure> {
     })
 }
 
-/// Returns the index of the mode `wanted`. Case matters only if it distinguishes two modes.
+/// Returns the index of the mode `wanted`.
 fn find_mode(kind: &str, names: &[&str], wanted: Option<&str>) -> Result<usize, Failure> {
-    let exact = names.iter().position(|name| Some(*name) == wanted);
-    let is_alike = |&at: &usize| wanted.is_some_and(|it| it.eq_ignore_ascii_case(names[at]));
-    let alike: Vec<_> = (0..names.len()).filter(is_alike).collect();
-    if let (Some(index), _) | (None, &[index]) = (exact, &alike[..]) {
+    if let Some(index) = wanted.and_then(|wanted| any_lock::find_mode(names, wanted)) {
         return Ok(index);
     }
     let kind = escape_text(kind);

@@ -11,7 +11,7 @@ use rm_dlm::manager::{LeaveError, Manager};
 use rm_dlm::packet::{Answer, Code, List, Name};
 use rm_node::internal::task::TaskSet;
 use rm_process::Unpoisoned as _;
-use rustix::process::{Pid, Resource, getrlimit, setrlimit};
+use rustix::process::Pid;
 use tokio::sync::oneshot;
 use tokio::sync::watch::Sender;
 use tokio::task::AbortHandle;
@@ -55,9 +55,7 @@ impl DlmServer {
         output: Output,
     ) -> io::Result<Self> {
         // Each handle takes four descriptors, which soon exhausts the usual soft limit of 1,024.
-        let mut limit = getrlimit(Resource::Nofile);
-        limit.current = limit.maximum;
-        let _ = setrlimit(Resource::Nofile, limit);
+        crate::host::raise_file_limit();
         let listener = DlmListener::bind(&args.dlm_socket, args.dlm_socket_mode).await?;
         let files = Files::create(&args.dlm_socket, &args.dlm_cluster)?;
         abandon::on_panic(args.dlm_on_lost.clone(), output);

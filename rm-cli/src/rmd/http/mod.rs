@@ -14,9 +14,10 @@
 //! | `blockers` | Which entries block each waiting request |
 //! | `metrics` | Prometheus metrics |
 //! | `process`, `certificates` | Process statistics and certificate expiry times for the metrics |
+//! | `locks` | The lock API of an agent, which has its own listener and limits |
 //! | `page.*` | The self-contained status page |
 //!
-//! The interface is read-only except for the log filter, which only clients on this machine can
+//! Apart from the lock API, the interface is read-only except for the log filter, which only clients on this machine can
 //! change. It takes no part in lock decisions and uses nothing that the locks depend on. Under
 //! overload it refuses requests, and the server keeps granting locks.
 //!
@@ -58,6 +59,7 @@ mod callers;
 mod certificates;
 mod cluster;
 mod handlers;
+pub(crate) mod locks;
 pub(crate) mod metrics;
 mod process;
 mod query;

@@ -34,7 +34,7 @@ const ONCE: [&str; 8] = [
     "version",
 ];
 /// Settings whose values contain addresses, in which a password must be masked.
-const ADDRESSES: [&str; 7] = [
+const ADDRESSES: [&str; 8] = [
     "listen",
     "creditor",
     "coordinator",
@@ -42,6 +42,7 @@ const ADDRESSES: [&str; 7] = [
     "homes",
     "http",
     "http-monitoring",
+    "lock-api",
 ];
 /// Settings that take effect on reload, without a restart.
 const LIVE: [&str; 2] = ["log", "rules"];

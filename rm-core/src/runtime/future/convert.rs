@@ -350,6 +350,12 @@ where
         self.set_wait_mode(wait_mode)
     }
 
+    /// Returns the hold in its current state.
+    #[doc(hidden)]
+    pub fn held(&self) -> Option<&Held<T, R>> {
+        self.held.as_ref().map(H::borrow)
+    }
+
     /// Returns the hold in its current state, withdrawing the conversion if it is still waiting.
     pub fn into_held(mut self) -> H {
         self.withdraw();

@@ -12,6 +12,7 @@ use crate::message::{BlockerKind, Blockers};
 use crate::owner::{CreditorHealth, Owner};
 use crate::resource::ResourceType;
 use crate::runtime::error::{AcquireError, Holder};
+use crate::runtime::host::{Observation, ObserveAt};
 use crate::runtime::routing::mismatch;
 
 /// How long a creditor must leave a request unacknowledged before it counts as unavailable.
@@ -24,6 +25,15 @@ const STALLED: &str = "the server cannot grant locks now";
 const DELAYED: &str = "the server cannot grant this lock yet";
 
 impl<T: ResourceType> Resource<T> {
+    /// Asks the resource's root for its holders. See [`Host::observe`](crate::runtime::Host::observe).
+    #[doc(hidden)]
+    pub fn observe(&self, at: ObserveAt) -> Observation<'_> {
+        if self.is_inherited() {
+            return Box::pin(core::future::ready(Err(AcquireError::Inherited)));
+        }
+        self.context.host.observe(self.kind_id(), &self.key, at)
+    }
+
     /// Converts a denial into an `AcquireError` that lists the blockers.
     pub(in crate::runtime) fn explain(&self, why: Denied, waited: Duration) -> AcquireError {
         let named = |blockers: Blockers| blockers.into_iter().map(Holder::from).collect::<Vec<_>>();

@@ -1,47 +1,34 @@
 //! The builder that configures and connects a client.
 
+mod startup;
+
 use std::fmt;
 use std::os::fd::OwnedFd;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::pin::Pin;
-use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use rm_core::id::{BadName, ResourceKey};
+use rm_core::id::ResourceKey;
 use rm_core::resource::ResourceType;
-use rm_core::runtime::{Domain, Prefetch, Role};
-use rm_core::session::lease::{LEASE_MAX, LEASE_MIN};
-use rm_core::session::packet::{EARLY_ITEMS_MAX, HelloOptions, Predecessor};
+use rm_core::runtime::Prefetch;
+use rm_core::session::packet::EARLY_ITEMS_MAX;
 use rm_rwlock::{RwCredit, RwLockType};
 
-use super::{Client, DEFAULT_ENDPOINT};
+use super::Client;
 use crate::address::mask_password;
-use crate::context::client_options::ClientOptions;
-use crate::context::domain::{DomainLimits, start};
 use crate::context::types::TypeList;
-use crate::context::{NodeContext, maintenance};
-use crate::data_dir::state_file::ClientStateFile;
 use crate::error::ConnectError;
-#[cfg(feature = "txn")]
-use crate::objects::ObjectClient;
-#[cfg(feature = "txn")]
-use crate::objects::operation::PendingBegins;
-use crate::sys::executor::{Executor, Threads};
-use crate::sys::process_identity::host_name;
+use crate::sys::executor::Threads;
 #[cfg(feature = "tls")]
 use crate::transport::TlsConfig;
+use crate::transport::Transport;
 use crate::transport::agent::discover_endpoints;
 use crate::transport::exit_proof::ExitProof;
-use crate::transport::{Address, Transport};
-use crate::upstream::cluster_sessions::ClusterSessions;
-use crate::upstream::supervisor::ClientPhase;
 
 /// Default timeout for connecting.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often to try again to lock a state file that is in use.
-const STATE_FILE_RETRY: Duration = Duration::from_millis(20);
 
 /// A builder that configures and connects a [`Client`].
 ///
@@ -147,7 +134,8 @@ impl ClientBuilder {
     }
 
     /// Adds a server address, such as `127.0.0.1:7600` or `unix:/run/rm/agent.sock`. The client
-    /// tries its endpoints in turn. If none is added, it uses [`DEFAULT_ENDPOINT`]. See [`Address`]
+    /// tries its endpoints in turn. If none is added, it uses [`DEFAULT_ENDPOINT`](crate::DEFAULT_ENDPOINT).
+    /// See [`Address`](crate::Address)
     /// for the format.
     ///
     /// All endpoints must belong to the same server or to members of the same cluster. The client
@@ -369,146 +357,6 @@ impl ClientBuilder {
             has_thread: matches!(self.threads, Threads::Own),
             connecting: Box::pin(self.establish()),
         }
-    }
-
-    async fn establish(mut self) -> Result<Client, ConnectError> {
-        let default_name = || format!("{}/{}", host_name(), std::process::id());
-        let name = self.name.take().unwrap_or_else(default_name);
-        BadName::check(name.as_bytes())?;
-        if self.endpoints.is_empty() {
-            self.endpoints.push(DEFAULT_ENDPOINT.into());
-        }
-        for endpoint in &self.endpoints {
-            endpoint.parse::<Address>()?;
-        }
-        self.transport.fix_socket_paths(&self.endpoints);
-        let executor = Executor::for_client(self.threads).map_err(|error| {
-            let why = error.to_string();
-            ConnectError::NoThread { why }
-        })?;
-        let context = NodeContext::new(&name, executor);
-        let _ = context.client.set(self.options(&context).await?);
-        if self.reads_on_runtime && self.threads == Threads::Own {
-            let reads_directly = &context.node_state.reads_directly;
-            reads_directly.store(true, Ordering::Relaxed);
-        }
-        self.transport
-            .spawn_reloader(&context.executor, &context.ended);
-        let domain = self.start_domain(&context);
-        let endpoints = self.endpoints.join(",");
-        #[cfg(feature = "txn")]
-        let objects = ObjectClient::new(
-            self.transport.clone(),
-            self.endpoints.clone(),
-            context.executor.clone(),
-        );
-        let (cluster, mut phase) =
-            ClusterSessions::new(Arc::clone(&context), self.transport, self.endpoints, None);
-        context.executor.spawn(Arc::clone(&cluster).run());
-        let client = Client {
-            domain,
-            context,
-            cluster,
-            phase: phase.clone(),
-            #[cfg(feature = "txn")]
-            objects,
-            #[cfg(feature = "txn")]
-            pending_begins: PendingBegins::default(),
-        };
-        let executor = client.context.executor.clone();
-        let ready = phase.wait_for(ClientPhase::is_decided);
-        let outcome = match executor.within(self.connect_timeout, ready).await {
-            Some(Ok(phase)) => phase.clone(),
-            Some(Err(_)) => ClientPhase::Closed,
-            None if client.is_inherited() => ClientPhase::Closed,
-            None => client.phase.borrow().clone(),
-        };
-        match outcome {
-            ClientPhase::Connected { .. } => {
-                let cluster = Arc::clone(&client.cluster);
-                let looked = executor.run(cluster.check_services()).await;
-                looked.unwrap_or(Ok(())).map(|()| client)
-            }
-            ClientPhase::Connecting {
-                refused: Some(error),
-                ..
-            } => Err(error),
-            ClientPhase::Connecting { last, .. } => {
-                Err(ConnectError::Unreachable { endpoints, last })
-            }
-            ClientPhase::Closed => Err(ConnectError::Closed),
-        }
-    }
-
-    async fn options(&self, context: &NodeContext) -> Result<ClientOptions, ConnectError> {
-        let (least, most) = (LEASE_MIN, LEASE_MAX);
-        if let Some(given) = self.lease.filter(|lease| !(least..=most).contains(lease)) {
-            return Err(ConnectError::BadLease { given, least, most });
-        }
-        let state_file = match &self.state_file {
-            Some(path) => Some(self.take_state_file(path, context).await?),
-            None => None,
-        };
-        let predecessors = state_file.as_ref().map(|file| file.predecessors.clone());
-        Ok(ClientOptions {
-            hello: HelloOptions {
-                lease: self.lease,
-                predecessors: predecessors.unwrap_or_default(),
-                early: None,
-            },
-            prefetches: Mutex::new(self.prefetches.clone()),
-            caches: self.caches(),
-            exit_proof: Arc::new(Mutex::new(self.exit_proof.clone())),
-            state_file: Mutex::new(state_file),
-        })
-    }
-
-    async fn take_state_file(
-        &self,
-        path: &Path,
-        context: &NodeContext,
-    ) -> Result<ClientStateFile, ConnectError> {
-        // The file lock ends with this process, so it can replace only a proof of that exit.
-        let own = matches!(self.exit_proof, Some(ExitProof::OwnProcess)).then_some(Predecessor {
-            node: context.incarnation.node,
-            ticket: context.ticket,
-        });
-        let started = Instant::now();
-        let why = loop {
-            match ClientStateFile::try_take(path, own) {
-                Ok(Some(file)) => return Ok(file),
-                Ok(None) if started.elapsed() < self.connect_timeout => {
-                    context.executor.pause(STATE_FILE_RETRY).await;
-                }
-                Ok(None) => break "another client or its forked child has locked it; stop that process, or give \
-                           each client its own file".into(),
-                Err(error) => break format!("{error}; choose a new file in a writable directory"),
-            }
-        };
-        let path = path.into();
-        Err(ConnectError::StateFile { path, why })
-    }
-
-    fn caches(&self) -> bool {
-        self.cache_for != Some(Duration::ZERO)
-    }
-
-    /// Creates the client's domain and starts its timer task.
-    fn start_domain(&self, context: &Arc<NodeContext>) -> Domain {
-        let limits = DomainLimits {
-            value_bytes_max: self.value_bytes_max,
-            ..DomainLimits::default()
-        };
-        let mut settings = limits.settings(context);
-        settings.owner.caches = self.caches();
-        let idle_time = self.cache_for.filter(|_| self.caches());
-        settings.idle_time = idle_time.or(settings.idle_time);
-        let domain = start(context, settings, Role::Debtor, &self.types);
-        match idle_time {
-            Some(idle_time) => maintenance::run_for_cache(context, idle_time),
-            None => maintenance::run_for_client(context),
-        }
-        domain
     }
 }
 

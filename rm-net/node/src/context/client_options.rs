@@ -1,13 +1,15 @@
 //! The options of a client's sessions.
 
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 
 use rm_core::runtime::{Domain, Prefetch};
 use rm_core::session::DebtorSession;
 use rm_core::session::packet::HelloOptions;
 use rm_process::Unpoisoned as _;
 
+use super::NodeContext;
 use super::peer_table::PeerTable;
+use super::promises::Proxy;
 use crate::data_dir::state_file::ClientStateFile;
 use crate::transport::exit_proof::OfferedProof;
 
@@ -21,11 +23,22 @@ pub(crate) struct ClientOptions {
     pub(crate) state_file: Mutex<Option<ClientStateFile>>,
     /// The credit to request with the hello of the first session.
     pub(crate) prefetches: Mutex<Vec<Prefetch>>,
+    pub(crate) proxy: Option<Arc<Proxy>>,
+}
+
+impl NodeContext {
+    /// Returns the state of a client that holds locks for others.
+    pub(crate) fn proxy(&self) -> Option<&Arc<Proxy>> {
+        self.client.get()?.proxy.as_ref()
+    }
 }
 
 impl ClientOptions {
     /// Applies the options to a new session.
     pub(crate) fn prepare(&self, session: DebtorSession, domain: Option<Domain>) -> DebtorSession {
+        if self.proxy.is_some() {
+            return session.with_options(self.hello.clone()).for_relay();
+        }
         let prefetches = std::mem::take(&mut *self.prefetches.lock().unpoisoned());
         let messages = prefetches.into_iter().filter(|_| self.caches);
         let messages = messages.filter_map(|it| it.into_messages(domain.as_ref()?));

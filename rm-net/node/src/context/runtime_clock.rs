@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use rm_core::id::PeerId;
-use rm_core::runtime::Host;
+use rm_core::id::{PeerId, ResourceKey, TypeId};
+use rm_core::runtime::{Host, Observation, ObserveAt};
 use rm_core::session::packet::Item;
 use rm_core::time::Time;
 use rm_process::Unpoisoned as _;
@@ -124,6 +124,15 @@ impl Host for RuntimeClock {
     fn queue(&self, _: PeerId, _: Item) {}
 
     fn flush(&self, _: PeerId) {}
+
+    fn observe<'a>(
+        &'a self,
+        type_id: TypeId,
+        key: &'a ResourceKey,
+        at: ObserveAt,
+    ) -> Observation<'a> {
+        self.context.observe(type_id, key, at)
+    }
 
     fn observer(&self) -> Option<Arc<dyn rm_core::runtime::Observer>> {
         self.context.observer()

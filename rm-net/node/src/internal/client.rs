@@ -5,6 +5,7 @@ use std::sync::Arc;
 use rm_core::id::{ResourceKey, TypeId};
 
 use crate::Client;
+use crate::context::promises::Promise;
 
 /// Internal methods of [`Client`].
 pub trait ClientExt {
@@ -14,9 +15,17 @@ pub trait ClientExt {
 
     /// Explains that the root of a resource is unreachable, if other members are reachable.
     fn describe_unreachable_root(&self, type_id: TypeId, key: &ResourceKey) -> Option<String>;
+
+    /// Promises a resource to a caller. Panics unless the client is a node's proxy.
+    fn promise(&self, type_id: TypeId, key: ResourceKey) -> Promise;
 }
 
 impl ClientExt for Client {
+    fn promise(&self, type_id: TypeId, key: ResourceKey) -> Promise {
+        let proxy = self.context.proxy().expect("only a proxy makes promises");
+        proxy.promise(self.domain(), (type_id, key))
+    }
+
     fn on_warning(&self, listener: impl Fn(String) + Send + Sync + 'static) -> Vec<String> {
         self.context.warnings.listen(Arc::new(listener))
     }

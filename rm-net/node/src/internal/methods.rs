@@ -16,7 +16,8 @@ use rm_core::wait_histogram::Waits;
 
 use crate::context::types::TypeList;
 use crate::{
-    ClientBuilder, ConnectError, InspectError, Node, NodeBuilder, Operator, StartError, Transport,
+    Client, ClientBuilder, ConnectError, InspectError, Node, NodeBuilder, Operator, StartError,
+    Transport,
 };
 
 /// Internal methods of [`Node`].
@@ -41,6 +42,13 @@ pub trait NodeExt {
 
     /// Returns `true` if this node is a cluster member that grants at least part of its share.
     fn is_granting_member(&self) -> bool;
+
+    /// Returns a client that borrows from this relay, in order to hold locks for callers without a
+    /// session. The client connects in the background. Panics unless the node is a relay.
+    fn proxy(
+        &self,
+        builder: ClientBuilder,
+    ) -> impl Future<Output = Result<Client, ConnectError>> + Send;
 
     /// Returns `true` if access rules are configured.
     fn has_rules(&self) -> bool;
@@ -90,6 +98,13 @@ impl NodeExt for Node {
 
     fn is_granting_member(&self) -> bool {
         Self::is_granting_member(self)
+    }
+
+    fn proxy(
+        &self,
+        builder: ClientBuilder,
+    ) -> impl Future<Output = Result<Client, ConnectError>> + Send {
+        Self::proxy(self, builder)
     }
 
     fn has_rules(&self) -> bool {

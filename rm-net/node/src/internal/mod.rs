@@ -8,6 +8,8 @@ use rm_core::runtime::Totals;
 use crate::context::operator_state::OperatorState;
 use crate::server::totals_by_name;
 
+#[cfg(feature = "dlm")]
+pub mod any_lock;
 mod client;
 mod methods;
 
@@ -17,6 +19,7 @@ pub use self::methods::TlsConfigExt;
 pub use self::methods::{
     ClientBuilderExt, ConnectErrorExt, NodeBuilderExt, NodeExt, OperatorExt, TransportExt,
 };
+pub use crate::context::promises::Promise;
 
 // The way in which a blocked Python thread reads its own answer.
 pub use crate::peer::direct_reader::blocking::AnswerReader;

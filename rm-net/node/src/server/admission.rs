@@ -20,9 +20,10 @@ use super::Server;
 use super::accept::non_membership_reason;
 use crate::peer::Peer;
 use crate::peer::connection::{PendingConnection, send_and_close};
-use crate::peer::connection_limiter::ConnectionPermit;
+use crate::peer::connection_limiter::{ConnectionLimiter, ConnectionPermit};
 use crate::peer::role::is_operator;
 use crate::sys::clock::stamp_now;
+use crate::transport::CallerAddress;
 use crate::transport::{Caller, Stream, Unopened};
 
 const LOG_TARGET: &str = "rm_net::server::admission";
@@ -47,6 +48,37 @@ impl Server {
         let Some((stream, identity)) = self.handshake(caller, until).await else {
             return;
         };
+        self.serve_stream((stream, identity), from, until, permit)
+            .await;
+    }
+
+    /// Returns one end of a new connection from this process, and serves the other end.
+    pub(crate) fn connect_within_process(self: Arc<Self>) -> std::io::Result<Stream> {
+        let (near, far) = std::os::unix::net::UnixStream::pair()?;
+        let register = |end: std::os::unix::net::UnixStream| {
+            end.set_nonblocking(true)?;
+            Stream::unix(tokio::net::UnixStream::from_std(end)?)
+        };
+        let (executor, ended) = (self.context.executor.clone(), self.context.ended.clone());
+        executor.spawn(ended.run_until_cancelled_owned(async move {
+            let permit = ConnectionLimiter::new(1, 1).permit().await;
+            let until = Instant::now() + self.hello_timeout;
+            if let Ok(far) = register(far) {
+                let opened = (far, Identity::own_process());
+                self.serve_stream(opened, CallerAddress::Unix, until, permit)
+                    .await;
+            }
+        }));
+        register(near)
+    }
+
+    async fn serve_stream(
+        self: Arc<Self>,
+        (stream, identity): (Stream, Identity),
+        from: CallerAddress,
+        until: Instant,
+        permit: ConnectionPermit,
+    ) {
         let mut pending = PendingConnection {
             stream,
             identity,

@@ -7,12 +7,13 @@
 
 use std::sync::Arc;
 
-use rm_core::inspect::{Answer, NodeRole, NodeState};
-use rm_core::runtime::{HoldQuery, HoldState};
+use rm_core::inspect::{Answer, EntryKind, NodeRole, NodeState, Query};
+use rm_core::runtime::{AcquireError, HoldQuery, HoldState, ObserveAt};
 use rm_core::session::packet::Body;
 
 use super::Server;
 use crate::context::hold_checks::{self, DEBTOR_WAIT, RELAY_WAIT};
+use crate::context::observations::{ALL_HOLDS, Observed};
 use crate::peer::Peer;
 use crate::sys::task::TaskSet;
 
@@ -24,6 +25,15 @@ impl Server {
         };
         let (server, peer) = (Arc::clone(self), Arc::clone(peer));
         self.context.executor.spawn(async move {
+            if query.token == ALL_HOLDS && peer.is_creditor() {
+                let answer = server.show_all_holds(&peer, query).await;
+                drop(permit);
+                peer.say(answer.map_or_else(
+                    |query| hold_checks::reply(id, query, HoldState::Unknown),
+                    |answer| Body::Inspected { id, answer },
+                ));
+                return;
+            }
             let state = server.check_hold(&peer, query.clone()).await;
             drop(permit);
             peer.say(state.map_or_else(
@@ -35,6 +45,64 @@ impl Server {
                 |state| hold_checks::reply(id, query, state),
             ));
         });
+    }
+
+    /// Answers a debtor that observes a resource. Returns the query if the holds are unknown.
+    async fn show_all_holds(&self, asker: &Peer, query: HoldQuery) -> Result<Answer, HoldQuery> {
+        let (type_id, key) = (query.type_id, query.key.clone());
+        if let Err(why) = self.check_query(asker, &Query::Show { type_id, key }) {
+            let text = why.to_string();
+            return Ok(Answer::NotAllowed { text });
+        }
+        match self
+            .context
+            .observe_root(type_id, &query.key, ObserveAt::Now)
+            .await
+        {
+            Ok(view) => Ok(Answer::Show(view)),
+            Err(AcquireError::NotAllowed { why }) => Ok(Answer::NotAllowed { text: why }),
+            Err(AcquireError::BadRequest { .. }) => Ok(Answer::Unknown),
+            Err(_) => Err(query),
+        }
+    }
+
+    /// Makes a root answer the observers of its resources.
+    pub(super) fn serve_observers(self: &Arc<Self>) {
+        let server = Arc::downgrade(self);
+        let show = move |type_id, key| {
+            let (server, token) = (server.upgrade(), ALL_HOLDS);
+            Box::pin(async move {
+                let server = server.ok_or(AcquireError::ShuttingDown)?;
+                let executor = server.context.executor.clone();
+                let shown = executor.run(server.show_at_root(HoldQuery {
+                    type_id,
+                    key,
+                    token,
+                }));
+                shown.await.unwrap_or(Err(AcquireError::ShuttingDown))
+            }) as _
+        };
+        if self.role != NodeRole::Relay {
+            let _ = self.context.observations.at_root.set(Box::new(show));
+        }
+    }
+
+    async fn show_at_root(self: Arc<Self>, query: HoldQuery) -> Observed {
+        let (type_id, key) = (query.type_id, query.key.clone());
+        let is_complete = self.knows_all_loans(&query);
+        let Answer::Show(mut view) = self.answer(None, Query::Show { type_id, key }).await else {
+            return Err(AcquireError::Unavailable);
+        };
+        if !is_complete {
+            // The view can still name a holder that has claimed its loan.
+            let view = view.as_mut().ok_or(AcquireError::Unavailable)?;
+            view.omitted = view.omitted.max(1);
+        }
+        // Observers need only the holders.
+        if let Some(view) = &mut view {
+            view.entries.retain(|entry| entry.kind != EntryKind::Waits);
+        }
+        Ok(view)
     }
 
     async fn check_hold(&self, asker: &Peer, query: HoldQuery) -> Option<HoldState> {

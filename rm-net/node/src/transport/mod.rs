@@ -51,7 +51,7 @@ mod stream;
 mod tls;
 pub(crate) mod unix;
 
-pub(crate) use self::listener::{Caller, Listeners, Unopened};
+pub(crate) use self::listener::{Caller, CallerAddress, Listeners, Unopened};
 pub(crate) use self::stream::Stream;
 #[cfg(feature = "tls")]
 pub use self::tls::{CertificateRole, CertificateView, TlsConfig, TlsError, TlsFiles};

@@ -281,6 +281,10 @@ impl Supervisor {
             while self.context.now() < self.claims_valid_until {
                 tokio::time::sleep(self.claims_valid_until.since(self.context.now())).await;
             }
+            if let Some(proxy) = self.context.proxy() {
+                // The next session would free the credit of the proxy's callers.
+                proxy.all_ended().await;
+            }
             tokio::time::sleep(pause).await;
         };
         self.context.stopping.run_until_cancelled(paused).await;

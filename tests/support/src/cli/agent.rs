@@ -90,7 +90,8 @@ pub fn agent(runtime_dir: &TempDir) -> Command {
     wrapped_agent(&[], runtime_dir)
 }
 
-fn wrapped_agent(wrapper: &[&str], runtime_dir: &TempDir) -> Command {
+/// Like [`agent`], but through `wrapper`, a command that executes its arguments.
+pub fn wrapped_agent(wrapper: &[&str], runtime_dir: &TempDir) -> Command {
     let words = [wrapper, &[RMD.as_str()]].concat();
     let mut command = program(words[0]);
     command.args(&words[1..]);

@@ -25,6 +25,9 @@ impl ClusterSessions {
     /// Connects to `endpoint`. If its name does not work, connects to the last address that
     /// worked, provided that the same lock service answers there. Cancel safe.
     pub(crate) async fn dial(&self, endpoint: &str, purpose: Purpose) -> Result<Stream, DialError> {
+        if let Some(proxy) = self.context.proxy() {
+            return Ok((proxy.connect)()?);
+        }
         let by_name = self.transport.dial(endpoint);
         let by_address = |route| self.dial_last_address(route, endpoint, purpose);
         self.transport

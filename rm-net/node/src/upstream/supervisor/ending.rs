@@ -111,6 +111,9 @@ impl Supervisor {
     }
 
     fn end(&self, peer: &Peer, reason: &str) {
+        if let Some(proxy) = self.context.proxy() {
+            proxy.on_session_end();
+        }
         peer.bye(reason, |effect| {
             if let SessionEffect::Void(_) = effect
                 && let Some(domain) = self.context.domain()

@@ -138,6 +138,9 @@ impl ClientHandler {
         }
         match effect {
             SessionEffect::Deliver(item) => {
+                if let Some(proxy) = self.context.proxy() {
+                    return proxy.deliver(domain, self.peer.id, item);
+                }
                 return domain
                     .deliver(self.peer.id, item)
                     .map_err(|violation| violation.to_string());
@@ -198,6 +201,9 @@ impl ClientHandler {
             LostReason::SessionEnded
         };
         self.withhold_renewals();
+        if let Some(proxy) = self.context.proxy() {
+            proxy.on_session_end();
+        }
         domain.on_creditor_down(self.peer.id, lost);
         tracing::debug!(
             target: LOG_TARGET,

@@ -1,0 +1,3 @@
+module rmlock
+
+go 1.19

@@ -1,0 +1,322 @@
+//! The routes of the lock API, and their responses.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
+use hyper::body::Incoming;
+use hyper::header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
+use hyper::{Method, Request, Response, StatusCode};
+use rm_core::access::{Action, Target};
+use rm_core::id::ResourceKey;
+use rm_core::resource::ResourceType as _;
+use rm_core::runtime::AcquireError;
+use rm_node::internal::NodeExt as _;
+use rm_rwlock::RwLockType;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::holds::{HoldEnd, HoldStatus, Known, NotStarted, now};
+use super::request::HoldRequest;
+use super::{ApiCaller, LockApi};
+use crate::io::output::millis;
+use crate::rmd::http::query::QueryFields;
+use crate::rmd::http::routes::HttpReply;
+use crate::rmd::http::{BODY_BYTES_MAX, REQUEST_TIME, access};
+
+/// The lengths of a valid ID. The shortest one has room for 128 bits.
+const ID_LENGTHS: std::ops::RangeInclusive<usize> = 22..=64;
+/// How long a `PUT` waits for its grant, unless it is a try request.
+const FIRST_WAIT: Duration = Duration::from_millis(100);
+/// How long a request waits for a change of writer.
+const WATCH_TIME: Duration = Duration::from_secs(25);
+
+type Answered = Result<HttpReply, HttpReply>;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RenewBody {
+    known: Option<Known>,
+}
+
+#[derive(Serialize)]
+#[serde(tag = "state", rename_all = "lowercase")]
+enum StateBody<'a> {
+    Waiting,
+    Held { fence: String, valid_ms: u64 },
+    Lost { reason: &'a str },
+}
+
+/// A path, with the ID that it contains.
+#[derive(Clone, Copy)]
+enum LockRoute<'a> {
+    Hold(&'a str),
+    Renew(&'a str),
+    Writer,
+}
+
+impl<'a> LockRoute<'a> {
+    fn of(path: &'a str) -> Result<Self, HttpReply> {
+        let rest = path.strip_prefix("/v1/holds/");
+        let (id, route) = match rest.map(|rest| (rest, rest.split_once('/'))) {
+            Some((id, None)) => (id, Self::Hold(id)),
+            Some((_, Some((id, "renew")))) => (id, Self::Renew(id)),
+            None if path == "/v1/writer" => return Ok(Self::Writer),
+            _ => {
+                let hint = "the paths are /v1/holds/ID, /v1/holds/ID/renew and /v1/writer";
+                return Err(HttpReply::refuse(
+                    StatusCode::NOT_FOUND,
+                    "unknown path",
+                    hint,
+                ));
+            }
+        };
+        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
+        if ID_LENGTHS.contains(&id.len()) && id.bytes().all(is_plain) {
+            return Ok(route);
+        }
+        let error = "an ID must consist of 22 to 64 letters, digits, hyphens or underscores";
+        Err(invalid(error, "use a new random UUID for each hold"))
+    }
+
+    const fn methods(self) -> &'static str {
+        match self {
+            Self::Hold(_) => "PUT, DELETE",
+            Self::Renew(_) => "POST",
+            Self::Writer => "GET",
+        }
+    }
+}
+
+impl LockApi {
+    /// Handles a request. Cancel safe.
+    pub(super) async fn answer(
+        &'static self,
+        caller: &ApiCaller,
+        request: Request<Incoming>,
+    ) -> Response<Full<Bytes>> {
+        let uri = request.uri().clone();
+        let route = LockRoute::of(uri.path());
+        let methods = route.as_ref().map_or("", |route| route.methods());
+        let (Ok(reply) | Err(reply)) = self.route(caller, route, request).await;
+        let mut response = Response::new(Full::new(reply.body));
+        *response.status_mut() = reply.status;
+        let headers = response.headers_mut();
+        headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static(reply.content_type));
+        if reply.status == StatusCode::METHOD_NOT_ALLOWED {
+            headers.insert(ALLOW, HeaderValue::from_static(methods));
+        }
+        response
+    }
+
+    async fn route(
+        &'static self,
+        caller: &ApiCaller,
+        route: Result<LockRoute<'_>, HttpReply>,
+        request: Request<Incoming>,
+    ) -> Answered {
+        if let &ApiCaller::Tcp { local, peer } = caller {
+            let checked = access::check(request.method(), request.headers(), local, peer);
+            checked.map_err(|it| HttpReply::refuse(it.status, it.error, it.hint))?;
+        }
+        let (route, received) = (route?, now());
+        match (request.method().clone(), route) {
+            (Method::PUT, LockRoute::Hold(id)) => {
+                let request = HoldRequest::new(self, caller, read_json(request).await?)?;
+                let is_try = request.timeout == Some(Duration::ZERO);
+                let longest = if is_try { Duration::MAX } else { FIRST_WAIT };
+                let hold = self
+                    .start(id, request, received)
+                    .map_err(|why| self.not_started(why))?;
+                Ok(status(
+                    self.renew(&hold, received, Some(Known::Waiting), longest)
+                        .await,
+                ))
+            }
+            (Method::POST, LockRoute::Renew(id)) => {
+                let RenewBody { known } = read_json(request).await?;
+                let hold = self.holds.find(id).map_err(ended)?;
+                Ok(status(
+                    self.renew(&hold, received, known, Duration::MAX).await,
+                ))
+            }
+            (Method::DELETE, LockRoute::Hold(id)) => Ok(match self.holds.release(id) {
+                HoldEnd::Released | HoldEnd::Refused(_) => {
+                    HttpReply::text(StatusCode::NO_CONTENT, "")
+                }
+                lost @ HoldEnd::Lost(_) => ended(lost),
+            }),
+            (Method::GET, LockRoute::Writer) => self.writer(caller, request.uri().query()).await,
+            _ => Err(HttpReply::refuse(
+                StatusCode::METHOD_NOT_ALLOWED,
+                "this path does not accept that method",
+                &format!("use {}", route.methods()),
+            )),
+        }
+    }
+
+    fn not_started(&self, why: NotStarted) -> HttpReply {
+        match why {
+            NotStarted::Ended(end) => ended(end),
+            NotStarted::OtherBody => HttpReply::refuse(
+                StatusCode::CONFLICT,
+                "this ID belongs to a different request",
+                "use a new random ID for each hold",
+            ),
+            NotStarted::TooMany => HttpReply::refuse(
+                StatusCode::TOO_MANY_REQUESTS,
+                &format!(
+                    "the agent already has its maximum of {} holds",
+                    self.holds.most
+                ),
+                "release holds, or try again later",
+            ),
+            NotStarted::Unwatchable(error) => invalid(
+                &format!("cannot watch the caller's process: {error}"),
+                "omit `release_on_exit`, which needs Linux 5.3 or later",
+            ),
+        }
+    }
+
+    async fn writer(&self, caller: &ApiCaller, query: Option<&str>) -> Answered {
+        let hint = "use /v1/writer?name=NAME, and add &known=FENCE or &known=none to wait";
+        let bad = |error: &dyn ToString| invalid(&error.to_string(), hint);
+        let fields = QueryFields::parse(query, &["name", "known"]).map_err(|error| bad(&error))?;
+        let key = ResourceKey::new(fields.bytes("name")).map_err(|error| bad(&error))?;
+        let target = Target::Resource(RwLockType::ID, &key);
+        if let Err(why) = self
+            .node
+            .rules()
+            .check(&caller.identity(), Action::Inspect, target)
+        {
+            let why = why.to_string();
+            return Err(refused(&AcquireError::NotAllowed { why }));
+        }
+        let lock = self.proxy.rw_lock(key.as_bytes());
+        let known = match &*String::from_utf8_lossy(fields.bytes("known")) {
+            "" => None,
+            "none" => Some(None),
+            fence => Some(Some(
+                fence.parse().map_err(|_| bad(&"`known` is not a token"))?,
+            )),
+        };
+        let _permit = self.watchers.try_acquire().map_err(|_| {
+            let error = "too many requests wait for a writer";
+            HttpReply::refuse(StatusCode::TOO_MANY_REQUESTS, error, "try again later")
+        })?;
+        let changed = match known {
+            Some(known) => tokio::time::timeout(WATCH_TIME, lock.writer_after(known))
+                .await
+                .ok(),
+            None => None,
+        };
+        let writer = match changed {
+            Some(writer) => writer,
+            None => lock.writer().await,
+        };
+        let writer = writer.map_err(|error| refused(&error))?;
+        if writer
+            .as_ref()
+            .is_some_and(|writer| Some(writer.fence) < known.flatten())
+        {
+            return Err(refused(&AcquireError::Unavailable));
+        }
+        let writer = writer
+            .map(|it| json!({"label": it.label, "node": it.node, "fence": it.fence.to_string()}));
+        Ok(HttpReply::found(&json!({ "writer": writer })))
+    }
+}
+
+/// Reads a JSON object. An empty body stands for an empty object.
+async fn read_json<T: DeserializeOwned>(request: Request<Incoming>) -> Result<T, HttpReply> {
+    let (head, body) = request.into_parts();
+    let body = tokio::time::timeout(REQUEST_TIME, Limited::new(body, BODY_BYTES_MAX).collect());
+    let body = match body.await {
+        Ok(Ok(body)) => body.to_bytes(),
+        Ok(Err(error)) if error.is::<LengthLimitError>() => {
+            let error = format!("the body is longer than {BODY_BYTES_MAX} bytes");
+            return Err(HttpReply::refuse(
+                StatusCode::PAYLOAD_TOO_LARGE,
+                &error,
+                "shorten `label`",
+            ));
+        }
+        Ok(Err(_)) | Err(_) => return Err(invalid("the body is incomplete", "send it again")),
+    };
+    let content_type = head
+        .headers
+        .get(CONTENT_TYPE)
+        .and_then(|it| it.to_str().ok());
+    let media_type = content_type
+        .and_then(|it| it.split(';').next())
+        .unwrap_or_default();
+    if !body.is_empty() && !media_type.trim().eq_ignore_ascii_case("application/json") {
+        let (error, hint) = (
+            "the body must be JSON",
+            "set Content-Type: application/json",
+        );
+        return Err(HttpReply::refuse(
+            StatusCode::UNSUPPORTED_MEDIA_TYPE,
+            error,
+            hint,
+        ));
+    }
+    let text = if body.is_empty() { &b"{}"[..] } else { &body };
+    let hint = "see clients/openapi.json for the fields";
+    if !text.trim_ascii_start().starts_with(b"{") {
+        return Err(invalid("the body is not a JSON object", hint));
+    }
+    serde_json::from_slice(text).map_err(|error| invalid(&error.to_string(), hint))
+}
+
+fn invalid(error: &str, hint: &str) -> HttpReply {
+    HttpReply::refuse(StatusCode::BAD_REQUEST, error, hint)
+}
+
+fn status(status: HoldStatus) -> HttpReply {
+    match status {
+        HoldStatus::Waiting => HttpReply::found(&StateBody::Waiting),
+        HoldStatus::Held { fence, validity } => HttpReply::found(&StateBody::Held {
+            fence: fence.to_string(),
+            valid_ms: millis(validity),
+        }),
+        HoldStatus::Over(end) => ended(end),
+    }
+}
+
+fn ended(end: HoldEnd) -> HttpReply {
+    let reason = match &end {
+        HoldEnd::Released => "the hold was released",
+        HoldEnd::Lost(reason) => reason,
+        HoldEnd::Refused(error) => return refused(error),
+    };
+    HttpReply::json(StatusCode::GONE, &StateBody::Lost { reason })
+}
+
+fn refused(error: &AcquireError) -> HttpReply {
+    let again = "try again, with a new ID for a hold";
+    let (status, hint) = match error {
+        AcquireError::Busy { .. }
+        | AcquireError::Timeout { .. }
+        | AcquireError::WouldDeadlock { .. } => (StatusCode::CONFLICT, again),
+        AcquireError::NotAllowed { .. } => (StatusCode::FORBIDDEN, "change the access rules"),
+        AcquireError::Refused => (StatusCode::TOO_MANY_REQUESTS, again),
+        AcquireError::Unavailable | AcquireError::ShuttingDown => {
+            (StatusCode::SERVICE_UNAVAILABLE, again)
+        }
+        _ => (
+            StatusCode::BAD_REQUEST,
+            "correct the request or the server's settings",
+        ),
+    };
+    let holders = error.holders().iter();
+    let holders = holders.map(|it| json!({"node": it.node, "label": it.label, "mode": it.mode}));
+    let holders: Vec<_> = holders.collect();
+    let error = error.to_string();
+    HttpReply::json(
+        status,
+        &json!({"error": error, "hint": hint, "holders": holders}),
+    )
+}

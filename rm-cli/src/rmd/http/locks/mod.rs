@@ -1,0 +1,220 @@
+//! The lock API, through which programs in any language take locks at their host's agent.
+//! `clients/openapi.json` describes the routes.
+//!
+//! | Module | Contents |
+//! |---|---|
+//! | `api` | The routes and their responses |
+//! | `request` | The validation of a request for a lock |
+//! | `holds` | The table of holds, and the task that drives each one |
+//!
+//! The holds belong to a *proxy*: a client within the agent's process that borrows from the agent
+//! like any other. The agent's rules for its debtors therefore protect the callers when the agent
+//! stops, restarts or loses a server. [`ProxyLease`](rm_core::session::ProxyLease) has the rest of
+//! the safety argument.
+
+use std::convert::Infallible;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use rm_core::access::Identity;
+use rm_core::modes::DeclaredType;
+use rm_node::internal::any_lock::declare_tables;
+use rm_node::internal::{NodeExt as _, SocketFile, place, task};
+use rm_node::{Address, Client, ClientBuilder, Node};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, UnixListener, UnixSocket};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use self::holds::Holds;
+use super::{ACCEPT_RETRY_DELAY, HEAD_BYTES_MAX, HEADERS_MAX, LOG_TARGET};
+use crate::args::Rmd;
+use crate::io::exit::Failure;
+use crate::io::output::Output;
+use crate::rmd::event::ServeEvent;
+
+mod api;
+mod holds;
+mod request;
+
+/// Maximum number of holds, held or waiting. It is at most a quarter of the limit of open files.
+const HOLDS_MAX: u64 = 16_384;
+/// Maximum number of requests that wait for a change of writer, as a part of the number of holds.
+const HOLDS_PER_WATCHER: usize = 4;
+/// How long a connection may be idle.
+const IDLE_TIME: Duration = Duration::from_secs(60);
+/// Maximum number of connections that wait to be accepted.
+const BACKLOG: u32 = 4_096;
+
+/// A bound listener that does not serve requests yet.
+#[derive(Debug)]
+pub(crate) struct LockListener {
+    socket: LockSocket,
+    address: String,
+    file: Option<SocketFile>,
+}
+
+#[derive(Debug)]
+enum LockSocket {
+    Tcp(TcpListener),
+    Unix(UnixListener),
+}
+
+/// The other end of a connection.
+#[derive(Clone, Debug)]
+enum ApiCaller {
+    Tcp { local: SocketAddr, peer: SocketAddr },
+    Unix { uid: u32, pid: Option<i32> },
+}
+
+impl ApiCaller {
+    fn identity(&self) -> Identity {
+        match self {
+            Self::Tcp { .. } => Identity::anonymous(),
+            Self::Unix { uid, .. } => Identity::unix(*uid),
+        }
+    }
+}
+
+/// The state of the API. It is never dropped, because that would free locks that are in use.
+struct LockApi {
+    node: Node,
+    proxy: Client,
+    declared: Vec<DeclaredType>,
+    holds: Holds,
+    watchers: Semaphore,
+}
+
+impl LockListener {
+    /// Binds the configured address, if there is one.
+    pub(crate) async fn bind(args: &Rmd) -> Result<Option<Self>, Failure> {
+        let Some(address) = &args.lock_api else {
+            return Ok(None);
+        };
+        let bound = Self::bind_to(address, args.socket_mode).await;
+        bound.map(Some).map_err(|error| {
+            Failure::system(&format!("cannot serve the lock API at {address}"), &error).hint(
+                "choose another address with --lock-api, or stop the process that uses this one",
+            )
+        })
+    }
+
+    async fn bind_to(address: &str, mode: u32) -> io::Result<Self> {
+        if let Ok(Address::Unix(path)) = address.parse() {
+            let bind =
+                |path: &_| UnixSocket::new_stream().and_then(|it| it.bind(path).map(|()| it));
+            let (socket, file) = place(&path, mode, bind).await?;
+            return Ok(Self {
+                socket: LockSocket::Unix(socket.listen(BACKLOG)?),
+                address: address.into(),
+                file: Some(file),
+            });
+        }
+        let listener = TcpListener::bind(address).await?;
+        rustix::net::listen(&listener, BACKLOG.cast_signed())?;
+        Ok(Self {
+            address: listener.local_addr()?.to_string(),
+            socket: LockSocket::Tcp(listener),
+            file: None,
+        })
+    }
+
+    /// Serves requests until the process exits. Returns the socket's file, which is removed on drop.
+    pub(crate) async fn serve(
+        self,
+        node: &Node,
+        output: Output,
+    ) -> Result<Option<SocketFile>, Failure> {
+        let declared = declare_tables(&node.domain().describe_types());
+        let mut name = node.status().name;
+        name.truncate(
+            (0..=240)
+                .rfind(|&end| name.is_char_boundary(end))
+                .unwrap_or(0),
+        );
+        let builder = Client::builder().name(format!("{name}/http"));
+        let builder = declared
+            .iter()
+            .copied()
+            .fold(builder, ClientBuilder::register);
+        let holds_max = HOLDS_MAX.min(crate::host::raise_file_limit() / 4) as usize;
+        let api = Box::leak(Box::new(LockApi {
+            node: node.clone(),
+            proxy: node.proxy(builder).await?,
+            declared,
+            holds: Holds::new(holds_max),
+            watchers: Semaphore::new(holds_max / HOLDS_PER_WATCHER),
+        }));
+        task::spawn(accept(self.socket, api, holds_max));
+        let event = ServeEvent::LockApi {
+            address: self.address,
+        };
+        output.print(&event, || event.describe())?;
+        Ok(self.file)
+    }
+}
+
+/// Accepts connections. When few are left, a new connection serves only one request, so that idle
+/// connections cannot keep a renewal out.
+async fn accept(socket: LockSocket, api: &'static LockApi, holds_max: usize) {
+    let capacity = Arc::new(Semaphore::new(3 * holds_max));
+    while let Ok(permit) = Arc::clone(&capacity).acquire_owned().await {
+        let admitted = (permit, capacity.available_permits() > holds_max * 3 / 2);
+        let accepted = match &socket {
+            LockSocket::Tcp(listener) => listener.accept().await.and_then(|(stream, peer)| {
+                stream.set_nodelay(true)?;
+                let local = stream.local_addr()?;
+                Ok(task::spawn(converse(
+                    stream,
+                    ApiCaller::Tcp { local, peer },
+                    api,
+                    admitted,
+                )))
+            }),
+            LockSocket::Unix(listener) => listener.accept().await.and_then(|(stream, _)| {
+                let (uid, pid) = stream.peer_cred().map(|it| (it.uid(), it.pid()))?;
+                Ok(task::spawn(converse(
+                    stream,
+                    ApiCaller::Unix { uid, pid },
+                    api,
+                    admitted,
+                )))
+            }),
+        };
+        if let Err(error) = accepted {
+            tracing::debug!(target: LOG_TARGET, %error, "cannot accept an HTTP connection");
+            tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
+        }
+    }
+}
+
+/// Serves one connection. Its end has no effect on any hold.
+async fn converse(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    caller: ApiCaller,
+    api: &'static LockApi,
+    (_permit, keeps_alive): (OwnedSemaphorePermit, bool),
+) {
+    let caller = &caller;
+    let answer = |request| async move { Ok::<_, Infallible>(api.answer(caller, request).await) };
+    let mut http = http1::Builder::new();
+    http.timer(TokioTimer::new())
+        .keep_alive(keeps_alive)
+        .header_read_timeout(if keeps_alive {
+            IDLE_TIME
+        } else {
+            super::HEAD_TIME
+        })
+        .max_buf_size(HEAD_BYTES_MAX)
+        .max_headers(HEADERS_MAX);
+    if let Err(error) = http
+        .serve_connection(TokioIo::new(stream), service_fn(answer))
+        .await
+    {
+        tracing::debug!(target: LOG_TARGET, ?caller, %error, "HTTP");
+    }
+}

@@ -1,0 +1,119 @@
+//! The validation of a request for a lock.
+
+use std::time::Duration;
+
+use hyper::StatusCode;
+use rm_core::access::{Access, Allowance, Identity};
+use rm_core::id::ResourceKey;
+use rm_core::resource::ResourceType as _;
+use rm_core::session::LeaseTerms;
+use rm_node::Node;
+use rm_node::internal::NodeExt as _;
+use rm_node::internal::any_lock::AnyMode;
+use rm_rwlock::RwLockType;
+use rm_types::PathType;
+use serde::Deserialize;
+
+use super::{ApiCaller, LockApi};
+use crate::rmd::http::routes::HttpReply;
+
+/// The default lease, in milliseconds.
+const LEASE_MS: u64 = 10_000;
+
+/// The body of `PUT /v1/holds/ID`.
+#[derive(Debug, Deserialize, PartialEq, Eq)]
+#[serde(deny_unknown_fields)]
+pub(super) struct HoldBody {
+    name: String,
+    r#type: Option<String>,
+    mode: Option<String>,
+    pub(super) label: Option<String>,
+    lease_ms: Option<u64>,
+    timeout_ms: Option<u64>,
+    release_on_exit: Option<bool>,
+}
+
+/// A valid request.
+#[derive(Debug)]
+pub(super) struct HoldRequest {
+    pub(super) body: HoldBody,
+    pub(super) name: ResourceKey,
+    pub(super) mode: AnyMode,
+    pub(super) terms: LeaseTerms,
+    pub(super) timeout: Option<Duration>,
+    /// The resources that the lock consists of.
+    pub(super) resources: Vec<(ResourceKey, Access)>,
+    /// The process whose exit releases the lock.
+    pub(super) process: Option<i32>,
+    identity: Identity,
+}
+
+impl HoldRequest {
+    pub(super) fn new(
+        api: &LockApi,
+        caller: &ApiCaller,
+        body: HoldBody,
+    ) -> Result<Self, HttpReply> {
+        let invalid = |error: &dyn ToString, hint| {
+            HttpReply::refuse(StatusCode::BAD_REQUEST, &error.to_string(), hint)
+        };
+        let bad_name = |error: &dyn ToString| invalid(error, "correct `name`");
+        let name = ResourceKey::new(body.name.as_bytes()).map_err(|error| bad_name(&error))?;
+        let kind = body.r#type.as_deref().unwrap_or(RwLockType::NAME);
+        let mode = AnyMode::named(&api.declared, kind, body.mode.as_deref().unwrap_or("write"));
+        let mode = mode.map_err(|error| invalid(&error, "correct `type` or `mode`"))?;
+        let terms = LeaseTerms::new(Duration::from_millis(body.lease_ms.unwrap_or(LEASE_MS)));
+        let process = match (body.release_on_exit, caller) {
+            (None | Some(false), _) => None,
+            (
+                Some(true),
+                &ApiCaller::Unix {
+                    pid: Some(pid @ 1..),
+                    ..
+                },
+            ) => Some(pid),
+            (Some(true), _) => {
+                let hint =
+                    "omit `release_on_exit`, or use a Unix socket from the agent's PID namespace";
+                return Err(invalid(&"the agent cannot see the caller's process", hint));
+            }
+        };
+        let request = Self {
+            resources: mode.resources(&name).map_err(|error| bad_name(&error))?,
+            terms: terms.map_err(|error| invalid(&error, "correct `lease_ms`"))?,
+            timeout: body.timeout_ms.map(Duration::from_millis),
+            identity: caller.identity(),
+            body,
+            name,
+            mode,
+            process,
+        };
+        request.check_rules(&api.node).map_err(|error| {
+            let hint = "change the agent's access rules; a caller on TCP is `anonymous`";
+            HttpReply::refuse(StatusCode::FORBIDDEN, &error, hint)
+        })?;
+        Ok(request)
+    }
+
+    /// Checks that the current access rules allow the caller to hold the lock.
+    pub(super) fn check_rules(&self, node: &Node) -> Result<(), String> {
+        if !node.has_rules() {
+            return Ok(());
+        }
+        let (rules, type_id) = (node.rules(), self.mode.type_id());
+        self.resources.iter().try_for_each(|(key, access)| {
+            let allowance = match rules.allowance(&self.identity, type_id, key) {
+                // Every path lock takes an intention lock on the root.
+                Allowance::Nothing(why)
+                    if (type_id, key.as_bytes()) == (PathType::ID, PathType::ROOT) =>
+                {
+                    Allowance::Shares(why)
+                }
+                allowance => allowance,
+            };
+            allowance
+                .check(*access)
+                .map_err(|why| format!("not allowed: {why}"))
+        })
+    }
+}

@@ -1,0 +1,326 @@
+//! Locks over HTTP, at an agent.
+
+mod fixture;
+
+use std::time::{Duration, Instant};
+
+use rm_test_support::cli::{Daemon, rmd};
+use rm_test_support::process::{Running, code, finish, program, stderr};
+use rustix::process::Signal;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use self::fixture::{Api, JSON, OPENAPI, new_hold};
+
+fn start(flags: &[&str]) -> (Daemon, Api, TempDir) {
+    start_at(Daemon::start(), flags)
+}
+
+fn start_at(server: Daemon, flags: &[&str]) -> (Daemon, Api, TempDir) {
+    let dir = tempfile::tempdir().unwrap();
+    let api = Api::start(&server, &dir, flags);
+    (server, api, dir)
+}
+
+fn fence(answer: &Value) -> u64 {
+    answer["fence"].as_str().unwrap().parse().unwrap()
+}
+
+fn is_free(server: &Daemon) -> bool {
+    code(&server.run(&["lock", "-n", "a", "--", "true"])) == Some(0)
+}
+
+/// Acquires `a`, and returns the hold with the time until which its caller may rely on it.
+fn hold_with_deadline(api: &Api, lease_ms: u64) -> (String, Instant) {
+    let (hold, _) = api.hold(&json!({"name": "a", "lease_ms": lease_ms}));
+    let (sent, (_, answer)) = (Instant::now(), api.renew(&hold, "waiting"));
+    let validity = Duration::from_millis(answer["valid_ms"].as_u64().unwrap());
+    assert!(!validity.is_zero());
+    (hold, sent + validity)
+}
+
+fn assert_granted_only_after(server: &Daemon, deadline: Instant) {
+    let _rival = server.hold(&["a"], "true");
+    assert!(Instant::now() >= deadline, "two holders");
+}
+
+#[test]
+fn waiters_are_served_in_order_with_rising_tokens() {
+    let (_server, api, _dir) = start(&[]);
+    let (mut holder, mut answer) = api.hold(&json!({"name": "a", "mode": "read"}));
+    let waiters = ["write", "read", "write"].map(|mode| {
+        let hold = new_hold();
+        let (_, answer) = api.put(&hold, &json!({"name": "a", "mode": mode}));
+        assert_eq!(answer["state"], "waiting");
+        hold
+    });
+    for waiter in waiters {
+        assert_eq!(api.delete(&holder), 204);
+        let (_, next) = api.await_decision(&waiter, api.renew(&waiter, "waiting"));
+        assert!(fence(&next) > fence(&answer));
+        (holder, answer) = (waiter, next);
+    }
+}
+
+#[test]
+fn refusal_names_the_holder() {
+    let (server, api, _dir) = start(&[]);
+    let _holder = server.hold(&["--label", "resize", "a"], "cat");
+    let [tried, waited] = [0, 300].map(|timeout_ms| {
+        let (_, (status, answer)) = api.decide(&json!({"name": "a", "timeout_ms": timeout_ms}));
+        assert_eq!(status, 409);
+        answer["holders"][0].clone()
+    });
+    assert_eq!(
+        (&tried["label"], &tried["node"]),
+        (&json!("resize"), &waited["node"])
+    );
+}
+
+#[test]
+fn repeated_put_finds_the_same_hold_unless_its_body_differs() {
+    let (_server, api, _dir) = start(&[]);
+    let (hold, first) = api.hold(&json!({"name": "a"}));
+    assert_eq!(
+        fence(&api.put(&hold, &json!({"name": "a"})).1),
+        fence(&first)
+    );
+    assert_eq!(api.put(&hold, &json!({"name": "b"})).0, 409);
+}
+
+#[test]
+fn neither_a_late_put_nor_a_renewal_creates_a_hold() {
+    let (server, api, _dir) = start(&[]);
+    let hold = new_hold();
+    assert_eq!((api.renew(&hold, "held").0, api.delete(&hold)), (410, 410));
+    assert_eq!(api.put(&hold, &json!({"name": "a"})).0, 410);
+    assert!(is_free(&server));
+}
+
+#[test]
+fn hold_without_renewals_ends_after_its_deadline() {
+    let (server, api, _dir) = start(&[]);
+    let (hold, deadline) = hold_with_deadline(&api, 1_500);
+    assert_granted_only_after(&server, deadline);
+    assert_eq!(api.delete(&hold), 410);
+}
+
+#[test]
+fn revoked_lock_is_kept_until_its_caller_releases_it() {
+    let (server, api, _dir) = start(&[]);
+    let (hold, _) = api.hold(&json!({"name": "a", "mode": "read", "lease_ms": 60_000}));
+    let _release = Running::start(server.rmctl(&["release", "a", "--force", "--reason", "T-7"]));
+    let lost = std::iter::repeat_with(|| api.renew(&hold, "held")).find(|it| it.0 != 200);
+    assert!(lost.unwrap().1["reason"].as_str().unwrap().contains("T-7"));
+    assert!(!is_free(&server));
+    let reader = new_hold();
+    let waiting = api.put(&reader, &json!({"name": "a", "mode": "read"}));
+    assert_eq!(waiting.1["state"], "waiting");
+    assert_eq!(api.delete(&hold), 410);
+    assert_eq!(api.await_decision(&reader, waiting).1["state"], "held");
+}
+
+#[test]
+fn lock_outlasts_the_agent_until_its_deadline() {
+    for signal in [Signal::KILL, Signal::TERM, Signal::INT] {
+        let (server, mut api, dir) =
+            start_at(Daemon::start_with_lease("3s"), &["--drain-timeout", "0"]);
+        let (hold, deadline) = hold_with_deadline(&api, 60_000);
+        api.agent.child.signal(signal);
+        api.agent.child.wait().unwrap();
+        let successor = Api::start(&server, &dir, &[]);
+        assert_eq!(successor.renew(&hold, "held").0, 410);
+        assert_granted_only_after(&server, deadline);
+    }
+}
+
+#[test]
+fn agent_without_holds_frees_its_cached_locks_when_it_stops() {
+    let (server, mut api, _dir) = start(&[]);
+    assert_eq!(api.delete(&api.hold(&json!({"name": "a"})).0), 204);
+    api.agent.child.signal(Signal::TERM);
+    api.agent.child.wait().unwrap();
+    assert!(is_free(&server));
+}
+
+#[test]
+fn declared_types_and_paths_use_their_modes() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let table = "[[lock-type]]\nname = 'journal'\nid = 5001\nmodes = [\n\
+        { name = 'Read', access = 'read', conflicts = ['Append'] },\n\
+        { name = 'Append', access = 'write', conflicts = ['Read'] }]";
+    std::fs::write(&file, table).unwrap();
+    let flags = ["--lock-types", file.path().to_str().unwrap()];
+    let (_server, api, _dir) = start_at(Daemon::start_with(&flags), &flags);
+    api.hold(&json!({"name": "a", "type": "journal", "mode": "Append"}));
+    api.hold(&json!({"name": "a/b", "type": "path"}));
+    for (name, kind, mode, status) in [
+        ("a", "journal", "Append", 200),
+        ("a", "journal", "Read", 409),
+        ("a/c", "path", "write", 200),
+        ("a", "path", "read", 409),
+    ] {
+        let body = json!({"name": name, "type": kind, "mode": mode, "timeout_ms": 300});
+        assert_eq!(api.decide(&body).1.0, status, "{body}");
+    }
+}
+
+#[test]
+fn access_rules_apply_to_the_caller() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let rules = "[[allow]]\nwho = ['anonymous']\nwhat = ['read', 'inspect']\nnames = ['a']\n\
+        [[allow]]\nwho = ['anonymous']\nwhat = ['write', 'inspect']\nnames = ['b']";
+    std::fs::write(&file, rules).unwrap();
+    let (_server, api, _dir) = start(&["--rules", file.path().to_str().unwrap()]);
+    let status = |name, mode| api.decide(&json!({"name": name, "mode": mode})).1.0;
+    assert_eq!(
+        [
+            status("a", "read"),
+            status("a", "write"),
+            status("b", "write")
+        ],
+        [200, 403, 200]
+    );
+    assert!(api.send("GET", "/v1/writer?name=b", "", "").1["writer"].is_object());
+    assert_eq!(api.send("GET", "/v1/writer?name=c", "", "").0, 403);
+}
+
+#[test]
+fn follower_sees_each_writer_and_its_end() {
+    let (server, api, _dir) = start(&[]);
+    let watch = |known: &str| {
+        let (_, answer) = api.send("GET", &format!("/v1/writer?name=a&known={known}"), "", "");
+        answer["writer"].clone()
+    };
+    let mut leader = server.hold(&["--label", "10.0.0.7:80", "a"], "cat");
+    let writer = watch("none");
+    assert_eq!(writer["label"], "10.0.0.7:80");
+    leader.close_stdin();
+    assert_eq!(watch(writer["fence"].as_str().unwrap()), Value::Null);
+}
+
+#[test]
+fn bad_input_gets_a_reason() {
+    let (_server, api, _dir) = start(&[]);
+    let (hold, long) = (
+        new_hold(),
+        json!({"name": "a", "label": "x".repeat(5_000)}).to_string(),
+    );
+    for (status, method, path, headers, body) in [
+        (400, "PUT", &*hold, JSON, "{"),
+        (400, "PUT", &hold, JSON, r#"["a"]"#),
+        (400, "PUT", &hold, JSON, r#"{"name":""}"#),
+        (400, "PUT", &hold, JSON, r#"{"name":"a","mode":"both"}"#),
+        (400, "PUT", &hold, JSON, r#"{"name":"a","type":"journal"}"#),
+        (400, "PUT", &hold, JSON, r#"{"name":"a","lease_ms":999}"#),
+        (400, "PUT", &hold, JSON, r#"{"name":"a","timeout_ms":-1}"#),
+        (400, "PUT", &hold, JSON, r#"{"name":"a","timeout":1}"#),
+        (
+            400,
+            "PUT",
+            &hold,
+            JSON,
+            r#"{"name":"a","release_on_exit":true}"#,
+        ),
+        (400, "PUT", "/v1/holds/1", JSON, r#"{"name":"a"}"#),
+        (400, "GET", "/v1/writer?name=a&known=x", "", ""),
+        (403, "DELETE", &hold, "Origin: https://example.org\r\n", ""),
+        (404, "GET", "/status", "", ""),
+        (405, "GET", &hold, "", ""),
+        (413, "PUT", &hold, JSON, &long),
+        (415, "PUT", &hold, "", r#"{"name":"a"}"#),
+        (421, "GET", "/v1/writer?name=a", "Host: example.org\r\n", ""),
+    ] {
+        let (seen, answer) = api.send(method, path, headers, body);
+        assert_eq!(
+            (seen, answer["error"].is_string()),
+            (status, true),
+            "{body}: {answer}"
+        );
+    }
+    api.hold(&json!({"name": "a", "timeout_ms": u64::MAX}));
+}
+
+#[test]
+fn openapi_file_lists_the_fields_that_the_agent_accepts() {
+    let (_server, api, _dir) = start(&[]);
+    for (schema, method, suffix) in [("Request", "PUT", ""), ("Renewal", "POST", "/renew")] {
+        let (_, answer) = api.send(method, &(new_hold() + suffix), JSON, r#"{"other":1}"#);
+        let quoted = answer["error"].as_str().unwrap().split('`');
+        let mut accepted: Vec<_> = quoted.skip(3).step_by(2).collect();
+        let documented = OPENAPI["components"]["schemas"][schema]["properties"].as_object();
+        let mut documented: Vec<_> = documented.unwrap().keys().collect();
+        accepted.sort_unstable();
+        documented.sort_unstable();
+        assert_eq!(accepted, documented);
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn holds_are_limited_but_renewals_are_not() {
+    let (server, dir) = (Daemon::start(), tempfile::tempdir().unwrap());
+    let api = Api::wrapped(
+        &["sh", "-c", "ulimit -n 128 && exec \"$@\"", "sh"],
+        &server,
+        &dir,
+        &[],
+    );
+    let body = json!({"name": "a", "mode": "read", "lease_ms": 60_000});
+    let holds: Vec<_> = (0..32).map(|_| api.hold(&body).0).collect();
+    assert_eq!(api.decide(&body).1.0, 429);
+    assert_eq!(api.renew(&holds[0], "waiting").0, 200);
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn exit_of_the_caller_releases_the_lock_on_request() {
+    use std::io::{Read as _, Write as _};
+
+    const SOCKET: &str = "RM_TEST_LOCK_API";
+    if let Ok(path) = std::env::var(SOCKET) {
+        let body = r#"{"name":"a","lease_ms":600000,"timeout_ms":0,"release_on_exit":true}"#;
+        let mut stream = std::os::unix::net::UnixStream::connect(path).unwrap();
+        let head = format!(
+            "PUT {} HTTP/1.0\r\n{JSON}Content-Length: {}",
+            new_hold(),
+            body.len()
+        );
+        write!(stream, "{head}\r\n\r\n{body}").unwrap();
+        let mut answer = String::new();
+        stream.read_to_string(&mut answer).unwrap();
+        return assert!(answer.contains("fence"), "{answer}");
+    }
+    let socket_dir = tempfile::tempdir().unwrap();
+    let path = socket_dir.path().join("api");
+    let (server, api, _dir) = start(&["--lock-api", &format!("unix:{}", path.display())]);
+    server.run(&["--endpoints", &api.agent.address, "lock", "a", "--", "true"]);
+    let mut caller = program(std::env::current_exe().unwrap().to_str().unwrap());
+    caller.arg("exit_of_the_caller_releases").env(SOCKET, path);
+    assert_eq!(code(&finish(caller)), Some(0));
+    server.hold(&["a"], "true");
+}
+
+#[test]
+fn server_and_public_address_are_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    for (flags, hint) in [
+        (&["--lock-api", "127.0.0.1:0"][..], "--agent"),
+        (
+            &[
+                "--lock-api",
+                "0.0.0.0:0",
+                "--creditor",
+                "127.0.0.1:1",
+                "--check-config",
+            ],
+            "127.0.0.1:PORT",
+        ),
+    ] {
+        let mut command = rmd(dir.path());
+        command.args(flags);
+        let output = finish(command);
+        assert_eq!(code(&output), Some(78));
+        assert!(stderr(&output).contains(hint), "{output:?}");
+    }
+}

@@ -1,0 +1,190 @@
+//! Starts a client from its builder, and waits for its first session.
+
+use std::path::Path;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use rm_core::id::BadName;
+use rm_core::runtime::{Domain, Role};
+use rm_core::session::lease::{LEASE_MAX, LEASE_MIN};
+use rm_core::session::packet::{HelloOptions, Predecessor};
+
+use super::ClientBuilder;
+use crate::client::{Client, DEFAULT_ENDPOINT};
+use crate::context::client_options::ClientOptions;
+use crate::context::domain::{DomainLimits, start};
+use crate::context::promises::Proxy;
+use crate::context::{NodeContext, maintenance};
+use crate::data_dir::state_file::ClientStateFile;
+use crate::error::ConnectError;
+#[cfg(feature = "txn")]
+use crate::objects::ObjectClient;
+#[cfg(feature = "txn")]
+use crate::objects::operation::PendingBegins;
+use crate::sys::executor::{Executor, Threads};
+use crate::sys::process_identity::host_name;
+use crate::transport::Address;
+use crate::transport::exit_proof::ExitProof;
+use crate::upstream::cluster_sessions::ClusterSessions;
+use crate::upstream::supervisor::ClientPhase;
+
+/// How often to try again to lock a state file that is in use.
+const STATE_FILE_RETRY: Duration = Duration::from_millis(20);
+
+impl ClientBuilder {
+    /// Starts a client that holds locks for others, and that connects in the background.
+    pub(crate) async fn start_proxy(self, proxy: Proxy) -> Result<Client, ConnectError> {
+        self.reclaim_on_exit(false).start(Some(proxy)).await
+    }
+
+    async fn start(mut self, proxy: Option<Proxy>) -> Result<Client, ConnectError> {
+        let default_name = || format!("{}/{}", host_name(), std::process::id());
+        let name = self.name.take().unwrap_or_else(default_name);
+        BadName::check(name.as_bytes())?;
+        if self.endpoints.is_empty() {
+            self.endpoints.push(DEFAULT_ENDPOINT.into());
+        }
+        for endpoint in &self.endpoints {
+            endpoint.parse::<Address>()?;
+        }
+        self.transport.fix_socket_paths(&self.endpoints);
+        let executor = Executor::for_client(self.threads).map_err(|error| {
+            let why = error.to_string();
+            ConnectError::NoThread { why }
+        })?;
+        let context = NodeContext::new(&name, executor);
+        let _ = context.client.set(self.options(&context, proxy).await?);
+        if self.reads_on_runtime && self.threads == Threads::Own {
+            let reads_directly = &context.node_state.reads_directly;
+            reads_directly.store(true, Ordering::Relaxed);
+        }
+        self.transport
+            .spawn_reloader(&context.executor, &context.ended);
+        let domain = self.start_domain(&context);
+        #[cfg(feature = "txn")]
+        let objects = ObjectClient::new(
+            self.transport.clone(),
+            self.endpoints.clone(),
+            context.executor.clone(),
+        );
+        let (cluster, phase) =
+            ClusterSessions::new(Arc::clone(&context), self.transport, self.endpoints, None);
+        context.executor.spawn(Arc::clone(&cluster).run());
+        Ok(Client {
+            domain,
+            context,
+            cluster,
+            phase,
+            #[cfg(feature = "txn")]
+            objects,
+            #[cfg(feature = "txn")]
+            pending_begins: PendingBegins::default(),
+        })
+    }
+
+    pub(super) async fn establish(self) -> Result<Client, ConnectError> {
+        let timeout = self.connect_timeout;
+        let client = self.start(None).await?;
+        let (executor, mut phase) = (client.context.executor.clone(), client.phase.clone());
+        let ready = phase.wait_for(ClientPhase::is_decided);
+        let outcome = match executor.within(timeout, ready).await {
+            Some(Ok(phase)) => phase.clone(),
+            Some(Err(_)) => ClientPhase::Closed,
+            None if client.is_inherited() => ClientPhase::Closed,
+            None => client.phase.borrow().clone(),
+        };
+        match outcome {
+            ClientPhase::Connected { .. } => {
+                let cluster = Arc::clone(&client.cluster);
+                let looked = executor.run(cluster.check_services()).await;
+                looked.unwrap_or(Ok(())).map(|()| client)
+            }
+            ClientPhase::Connecting {
+                refused: Some(error),
+                ..
+            } => Err(error),
+            ClientPhase::Connecting { last, .. } => {
+                let endpoints = client.cluster.endpoints().join(",");
+                Err(ConnectError::Unreachable { endpoints, last })
+            }
+            ClientPhase::Closed => Err(ConnectError::Closed),
+        }
+    }
+
+    async fn options(
+        &self,
+        context: &NodeContext,
+        proxy: Option<Proxy>,
+    ) -> Result<ClientOptions, ConnectError> {
+        let (least, most) = (LEASE_MIN, LEASE_MAX);
+        if let Some(given) = self.lease.filter(|lease| !(least..=most).contains(lease)) {
+            return Err(ConnectError::BadLease { given, least, most });
+        }
+        let state_file = match &self.state_file {
+            Some(path) => Some(self.take_state_file(path, context).await?),
+            None => None,
+        };
+        let predecessors = state_file.as_ref().map(|file| file.predecessors.clone());
+        Ok(ClientOptions {
+            hello: HelloOptions {
+                lease: self.lease,
+                predecessors: predecessors.unwrap_or_default(),
+                early: None,
+            },
+            prefetches: Mutex::new(self.prefetches.clone()),
+            caches: self.caches(),
+            exit_proof: Arc::new(Mutex::new(self.exit_proof.clone())),
+            state_file: Mutex::new(state_file),
+            proxy: proxy.map(Arc::new),
+        })
+    }
+
+    async fn take_state_file(
+        &self,
+        path: &Path,
+        context: &NodeContext,
+    ) -> Result<ClientStateFile, ConnectError> {
+        // The file lock ends with this process, so it can replace only a proof of that exit.
+        let own = matches!(self.exit_proof, Some(ExitProof::OwnProcess)).then_some(Predecessor {
+            node: context.incarnation.node,
+            ticket: context.ticket,
+        });
+        let started = Instant::now();
+        let why = loop {
+            match ClientStateFile::try_take(path, own) {
+                Ok(Some(file)) => return Ok(file),
+                Ok(None) if started.elapsed() < self.connect_timeout => {
+                    context.executor.pause(STATE_FILE_RETRY).await;
+                }
+                Ok(None) => break "another client or its forked child has locked it; stop that process, or give \
+                           each client its own file".into(),
+                Err(error) => break format!("{error}; choose a new file in a writable directory"),
+            }
+        };
+        let path = path.into();
+        Err(ConnectError::StateFile { path, why })
+    }
+
+    fn caches(&self) -> bool {
+        self.cache_for != Some(Duration::ZERO)
+    }
+
+    /// Creates the client's domain and starts its timer task.
+    fn start_domain(&self, context: &Arc<NodeContext>) -> Domain {
+        let limits = DomainLimits {
+            value_bytes_max: self.value_bytes_max,
+            ..DomainLimits::default()
+        };
+        let mut settings = limits.settings(context);
+        settings.owner.caches = self.caches();
+        let idle_time = self.cache_for.filter(|_| self.caches());
+        settings.idle_time = idle_time.or(settings.idle_time);
+        let domain = start(context, settings, Role::Debtor, &self.types);
+        match idle_time {
+            Some(idle_time) => maintenance::run_for_cache(context, idle_time),
+            None => maintenance::run_for_client(context),
+        }
+        domain
+    }
+}

@@ -1,0 +1,147 @@
+//! Asks a resource's root for its holders, on behalf of local tasks or of a relay's debtors.
+//!
+//! A `Show` query stops at the first server, whereas a hold check travels up to the root. A hold
+//! check for [`ALL_HOLDS`] therefore stands for a `Show` at the root. An earlier release answers it
+//! as an ordinary hold check, without a type name.
+
+use std::collections::HashMap;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::time::Duration;
+
+use rm_core::id::{NodeId, ResourceKey, TypeId};
+use rm_core::inspect::{Answer, ResourceView};
+use rm_core::runtime::{AcquireError, Domain, HoldQuery, Host as _, ObserveAt};
+use rm_core::session::packet::Body;
+use rm_core::time::Time;
+use rm_process::Unpoisoned as _;
+use tokio::sync::Semaphore;
+
+use crate::context::NodeContext;
+use crate::error::InspectError;
+
+/// The token that asks for all holds. No hold has this token.
+pub(crate) const ALL_HOLDS: u64 = 0;
+
+/// Interval between the polls of a resource that is being watched.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How long to wait for the creditor's answer.
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(1_500);
+
+pub(crate) type Observed = Result<Option<ResourceView>, AcquireError>;
+
+/// The function with which a server answers for the resources that it is the root of.
+pub(crate) type ShowAtRoot = Box<
+    dyn Fn(TypeId, ResourceKey) -> Pin<Box<dyn Future<Output = Observed> + Send>> + Send + Sync,
+>;
+
+/// The queries about one resource, which run one at a time.
+struct LatestQuery {
+    turn: Semaphore,
+    /// The start and the answer of the last query.
+    answer: Mutex<Option<(Time, Observed)>>,
+}
+
+impl Default for LatestQuery {
+    fn default() -> Self {
+        let (turn, answer) = (Semaphore::new(1), Mutex::default());
+        Self { turn, answer }
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Observations {
+    pub(crate) at_root: OnceLock<ShowAtRoot>,
+    latest: Mutex<HashMap<(TypeId, ResourceKey), Weak<LatestQuery>>>,
+}
+
+impl Observations {
+    fn latest(&self, type_id: TypeId, key: &ResourceKey) -> Arc<LatestQuery> {
+        let mut all = self.latest.lock().unpoisoned();
+        if all.len() == all.capacity() {
+            all.retain(|_, latest| latest.strong_count() > 0);
+        }
+        let known = all.entry((type_id, key.clone())).or_default();
+        let latest = known.upgrade().unwrap_or_default();
+        *known = Arc::downgrade(&latest);
+        latest
+    }
+}
+
+impl NodeContext {
+    /// Returns the answer to a query that starts after this call. Concurrent callers share a query.
+    pub(crate) async fn observe_root(
+        &self,
+        type_id: TypeId,
+        key: &ResourceKey,
+        at: ObserveAt,
+    ) -> Observed {
+        let (called, latest) = (self.now(), self.observations.latest(type_id, key));
+        if at == ObserveAt::NextPoll {
+            // All callers wake at the same multiple of the interval.
+            let elapsed = called.as_nanos() % POLL_INTERVAL.as_nanos() as u64;
+            self.executor
+                .pause(POLL_INTERVAL - Duration::from_nanos(elapsed))
+                .await;
+        }
+        let _turn = latest.turn.acquire().await;
+        if let Some((started, answer)) = &*latest.answer.lock().unpoisoned()
+            && *started > called
+        {
+            return answer.clone();
+        }
+        let (started, answer) = (self.now(), self.ask_root(type_id, key).await);
+        *latest.answer.lock().unpoisoned() = Some((started, answer.clone()));
+        answer
+    }
+
+    async fn ask_root(&self, type_id: TypeId, key: &ResourceKey) -> Observed {
+        let domain = self.domain().filter(|_| !self.stopping.is_cancelled());
+        let domain = domain.ok_or(AcquireError::ShuttingDown)?;
+        if let Some(show) = self.observations.at_root.get() {
+            return show(type_id, key.clone()).await;
+        }
+        let creditor = domain.creditor_of(type_id, key);
+        let creditor = creditor.and_then(|id| self.peers.get(id));
+        let creditor = creditor.ok_or(AcquireError::Unavailable)?;
+        let query = HoldQuery {
+            type_id,
+            key: key.clone(),
+            token: ALL_HOLDS,
+        };
+        let question = |id| Body::CheckHold { id, query };
+        let asked = async {
+            let _turn = creditor.hold_checks.acquire().await;
+            (self
+                .queries
+                .send(&self.executor, &creditor, question, ANSWER_TIMEOUT))
+            .await
+        };
+        match self.executor.within(ANSWER_TIMEOUT, asked).await {
+            Some(Ok(Answer::Show(None))) => Ok(None),
+            Some(Ok(Answer::Show(Some(view)))) if !view.type_name.is_empty() => Ok(Some(view)),
+            Some(Ok(Answer::Show(Some(view)))) if view.omitted > 0 => {
+                Err(AcquireError::Unavailable)
+            }
+            Some(Ok(_)) => Err(AcquireError::BadRequest {
+                why: "the server or agent is too old to report a lock's writer; upgrade it",
+            }),
+            Some(Err(InspectError::NotAllowed { text })) => {
+                Err(AcquireError::NotAllowed { why: text })
+            }
+            Some(Err(_)) | None => Err(AcquireError::Unavailable),
+        }
+    }
+
+    /// Makes a node without a server answer from its own holds.
+    pub(crate) fn observe_locally(&self, domain: &Domain) {
+        let domain = domain.downgrade();
+        let _ = self.observations.at_root.set(Box::new(move |type_id, key| {
+            let no_names = |_| (String::new(), NodeId::default());
+            let shown = domain
+                .upgrade()
+                .and_then(|it| it.show(type_id, &key, &no_names));
+            Box::pin(std::future::ready(Ok(shown.map(|(view, _)| view))))
+        }));
+    }
+}

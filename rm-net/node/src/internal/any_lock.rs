@@ -1,0 +1,234 @@
+//! Locks whose type and mode are chosen by name at run time.
+
+use std::fmt::Debug;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rm_core::access::Access;
+use rm_core::error::LostReason;
+use rm_core::id::{ResourceKey, TypeId};
+use rm_core::modes::{DeclaredType, TypeDescription};
+use rm_core::resource::{FIRST_CUSTOM_ID, ResourceType as _};
+use rm_core::runtime::{AcquireError, Domain, Handle, Held, LossSignal};
+use rm_dlm::{DlmLock, DlmType};
+use rm_rwlock::{LockMode, OwnedReadGuard, OwnedWriteGuard, RwLock, RwLockType};
+use rm_types::path::PathMode;
+use rm_types::{Lock, OwnedLockGuard, PathGuard, PathLock, PathType};
+
+/// A lock type with one of its modes.
+#[derive(Clone, Copy, Debug)]
+#[expect(clippy::exhaustive_enums, reason = "only this project's crates use it")]
+pub enum AnyMode {
+    /// A mode of a read-write lock.
+    ReadWrite(LockMode),
+    /// A mode of a six-mode lock.
+    SixModes(rm_dlm::Mode),
+    /// `read` or `write` of a path.
+    Path(LockMode),
+    /// A conflict table and the index of a mode.
+    Declared(DeclaredType, usize),
+}
+
+/// The guard of a lock of any type. The methods are those of each guard.
+#[expect(missing_docs, reason = "the guards document them")]
+pub trait AnyGuard: Debug + Send + Sync {
+    fn fence(&self) -> u64;
+    fn valid_for(&self) -> Option<Duration>;
+    fn why_lost(&self) -> Option<LostReason>;
+    fn loss_signal(&self) -> LossSignal;
+    fn release_reason(&self) -> Option<Arc<str>>;
+}
+
+macro_rules! any_guard {
+    ($($guard:ty),+) => {$(
+        impl AnyGuard for $guard {
+            fn fence(&self) -> u64 {
+                Self::fence(self)
+            }
+
+            fn valid_for(&self) -> Option<Duration> {
+                Self::valid_for(self)
+            }
+
+            fn why_lost(&self) -> Option<LostReason> {
+                Self::why_lost(self)
+            }
+
+            fn loss_signal(&self) -> LossSignal {
+                Self::loss_signal(self)
+            }
+
+            fn release_reason(&self) -> Option<Arc<str>> {
+                Self::release_reason(self)
+            }
+        }
+    )+};
+}
+
+any_guard!(
+    OwnedReadGuard,
+    OwnedWriteGuard,
+    rm_rwlock::OwnedUpgradableGuard,
+    rm_dlm::OwnedGuard,
+    rm_types::semaphore::OwnedPermit,
+    PathGuard,
+    Held<RwLockType, Handle<RwLockType>>,
+    OwnedLockGuard<DeclaredType>
+);
+
+/// Declares those of a server's types that are custom conflict tables.
+#[must_use]
+pub fn declare_tables(types: &[TypeDescription]) -> Vec<DeclaredType> {
+    let tables = types
+        .iter()
+        .filter(|it| it.id >= FIRST_CUSTOM_ID && !it.table.0.is_empty());
+    let declared = tables.filter_map(|it| DeclaredType::new(it.id, &it.name, &it.table).ok());
+    declared.collect()
+}
+
+/// Returns the index of the mode `wanted`. Case matters only if it distinguishes two modes.
+#[must_use]
+pub fn find_mode(names: &[&str], wanted: &str) -> Option<usize> {
+    let mut alike = (0..names.len()).filter(|&at| names[at].eq_ignore_ascii_case(wanted));
+    let only = alike.next().filter(|_| alike.next().is_none());
+    names.iter().position(|name| *name == wanted).or(only)
+}
+
+impl AnyMode {
+    /// Finds a mode of a built-in or `declared` type.
+    ///
+    /// # Errors
+    ///
+    /// Returns a message that lists the valid names.
+    pub fn named(declared: &[DeclaredType], kind: &str, mode: &str) -> Result<Self, String> {
+        let read_write = [LockMode::Read, LockMode::Write];
+        let modes: Vec<_> = match (kind, declared.iter().find(|it| it.name() == kind)) {
+            (RwLockType::NAME, _) => read_write.map(Self::ReadWrite).into(),
+            (PathType::NAME, _) => read_write.map(Self::Path).into(),
+            (DlmType::NAME, _) => rm_dlm::Mode::ALL.map(Self::SixModes).into(),
+            (_, Some(&declared)) => {
+                let indices = 0..declared.layout().table().0.len();
+                indices.map(|mode| Self::Declared(declared, mode)).collect()
+            }
+            (_, None) => {
+                let built_in = [RwLockType::NAME, PathType::NAME, DlmType::NAME].into_iter();
+                let names: Vec<_> = built_in
+                    .chain(declared.iter().map(|it| it.name()))
+                    .collect();
+                return Err(format!(
+                    "there is no lock type {kind:?}; use one of {}, or declare it with `rmd \
+                     --lock-types` on every server and agent",
+                    names.join(", ")
+                ));
+            }
+        };
+        let names: Vec<_> = modes.iter().map(|it| it.name()).collect();
+        let index = find_mode(&names, mode).ok_or_else(|| {
+            format!(
+                "the type {kind:?} has no mode {mode:?}; use one of {}",
+                names.join(", ")
+            )
+        })?;
+        Ok(modes[index])
+    }
+
+    /// Returns the ID of the lock type.
+    #[must_use]
+    pub const fn type_id(self) -> TypeId {
+        match self {
+            Self::ReadWrite(_) => RwLockType::ID,
+            Self::SixModes(_) => DlmType::ID,
+            Self::Path(_) => PathType::ID,
+            Self::Declared(declared, _) => declared.id(),
+        }
+    }
+
+    /// Returns the name of the mode.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::ReadWrite(mode) | Self::Path(mode) => mode.name(),
+            Self::SixModes(mode) => mode.name(),
+            Self::Declared(declared, mode) => declared.layout().name(mode),
+        }
+    }
+
+    /// Returns the resources that a request for `name` takes, each with the access that it needs.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `name` is not a valid path.
+    pub fn resources(self, name: &ResourceKey) -> Result<Vec<(ResourceKey, Access)>, AcquireError> {
+        let access = match self {
+            Self::ReadWrite(LockMode::Read) => Access::Share,
+            Self::ReadWrite(_) => Access::Exclusive,
+            Self::SixModes(mode) => {
+                let capital = DlmType::default().capital(name);
+                DlmType::access(&mode.level(&capital), &capital)
+            }
+            Self::Declared(declared, mode) => {
+                DeclaredType::access(&declared.level(mode), &declared.capital(name))
+            }
+            Self::Path(mode) => {
+                let steps = PathType::steps(name.as_bytes(), mode != LockMode::Read)?;
+                let step = |(name, mode): (Vec<u8>, PathMode)| {
+                    let key = ResourceKey::new(&name)?;
+                    let access = PathType::access(&mode.into(), &PathType.capital(&key));
+                    Ok((key, access))
+                };
+                return steps.into_iter().map(step).collect();
+            }
+        };
+        Ok(vec![(name.clone(), access)])
+    }
+
+    /// Acquires the lock called `name`. A `timeout` of zero makes a try request. Cancel safe.
+    ///
+    /// # Errors
+    ///
+    /// Fails as the type's own request does.
+    pub async fn acquire(
+        self,
+        domain: &Domain,
+        name: &ResourceKey,
+        label: Option<&str>,
+        timeout: Option<Duration>,
+    ) -> Result<Box<dyn AnyGuard>, AcquireError> {
+        // The requests have the same options, but no common trait.
+        macro_rules! acquire {
+            ($waiting:expr, $trying:expr) => {{
+                let request = match timeout {
+                    Some(Duration::ZERO) => $trying,
+                    Some(timeout) => $waiting.timeout(timeout),
+                    None => $waiting,
+                };
+                Box::new(request.label(label.unwrap_or_default()).await?)
+            }};
+        }
+        Ok(match self {
+            Self::ReadWrite(mode) => {
+                let lock = RwLock::new(domain, name.as_bytes());
+                match mode {
+                    LockMode::Read => acquire!(lock.read_owned(), lock.try_read_owned()),
+                    _ => acquire!(lock.write_owned(), lock.try_write_owned()),
+                }
+            }
+            Self::SixModes(mode) => {
+                let lock = DlmLock::new(domain, name.as_bytes());
+                acquire!(lock.lock_owned(mode), lock.try_lock_owned(mode))
+            }
+            Self::Path(mode) => {
+                let lock = PathLock::new(domain, name.as_bytes());
+                match mode {
+                    LockMode::Read => acquire!(lock.read(), lock.try_read()),
+                    _ => acquire!(lock.write(), lock.try_write()),
+                }
+            }
+            Self::Declared(declared, mode) => {
+                let lock = Lock::<DeclaredType>::of_type(domain, declared.id(), name);
+                let level = declared.level(mode);
+                acquire!(lock.acquire_owned(level), lock.try_acquire_owned(level))
+            }
+        })
+    }
+}

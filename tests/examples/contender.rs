@@ -1,0 +1,48 @@
+//! The Rust participant of `clients/tests/test_clients.py`, which describes its output.
+
+use std::time::Duration;
+
+use rm_core::testing::random::Random;
+use rm_net::Client;
+use rm_rwlock::{Guard, Mode, RwLockType};
+use rustix::time::{ClockId, clock_gettime};
+
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+fn now() -> i64 {
+    let now = clock_gettime(ClockId::Monotonic);
+    now.tv_sec * 1_000_000_000 + now.tv_nsec
+}
+
+fn work<M: Mode>(guard: Guard<M, rm_rwlock::Handle<RwLockType>>, mode: &str, rounds: u32) {
+    for _ in 0..rounds {
+        let (now, valid_for) = (now(), guard.valid_for().unwrap_or_default());
+        println!(
+            "held {mode} {} {now} {}",
+            guard.fence(),
+            valid_for.as_nanos()
+        );
+        std::thread::sleep(Duration::from_millis(5));
+    }
+    println!("end {}", now());
+}
+
+fn main() -> Result<(), Box<dyn std::error::Error>> {
+    let arguments: Vec<_> = std::env::args().collect();
+    let builder = Client::builder().connect_timeout(Duration::from_secs(60));
+    let client = builder.endpoint(&arguments[2]).connect().blocking()?;
+    let (lock, mut random) = (client.rw_lock(&arguments[3]), Random::new(now() as u64));
+    loop {
+        let rounds = random.pick(&[1, 2, 3, 4, 5, 60]);
+        let outcome = if random.one_in(2) {
+            let guard = lock.read_owned().timeout(TIMEOUT).blocking();
+            guard.map(|guard| work(guard, "read", rounds))
+        } else {
+            let guard = lock.write_owned().timeout(TIMEOUT).blocking();
+            guard.map(|guard| work(guard, "write", rounds))
+        };
+        if outcome.is_err() {
+            std::thread::sleep(Duration::from_millis(20));
+        }
+    }
+}
