@@ -43,8 +43,26 @@ pub(crate) fn duration(parameter: &str, seconds: f64) -> PyResult<Duration> {
     )))
 }
 
+/// Extracts a duration as a number of seconds or as a `timedelta`.
+pub(crate) fn seconds(value: &Bound<'_, PyAny>) -> PyResult<f64> {
+    checked(value).or_else(|error| match value.getattr("total_seconds") {
+        Ok(total_seconds) => checked(&total_seconds.call0()?),
+        Err(_) => Err(error),
+    })
+}
+
+/// Extracts a duration that may be `None`.
+pub(crate) fn optional_seconds(value: &Bound<'_, PyAny>) -> PyResult<Option<f64>> {
+    (!value.is_none()).then(|| seconds(value)).transpose()
+}
+
 /// Converts a timeout, where `None` means no limit.
 pub(crate) fn timeout(seconds: Option<f64>) -> PyResult<Option<Duration>> {
+    if seconds == Some(-1.0) {
+        return Err(invalid(
+            "timeout must be zero or more seconds, not -1: pass None to wait indefinitely",
+        ));
+    }
     seconds.map(|it| duration("timeout", it)).transpose()
 }
 
@@ -58,7 +76,7 @@ pub(crate) fn name(name: &Bound<'_, PyAny>) -> PyResult<ResourceKey> {
         bytes.as_bytes()
     } else {
         let given = name.get_type().name()?;
-        let text = format!("name must be str or bytes, not {given}");
+        let text = format!("name must be str or bytes, not {given}: pass str(name)");
         return Err(PyTypeError::new_err(text));
     };
     ResourceKey::new(bytes).map_err(invalid)

@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use futures_util::future::{AbortHandle, BoxFuture, FutureExt as _, Shared, abortable};
 use pyo3::prelude::*;
-use rm_node::Client;
 use rm_process::{ProcessBound, Unpoisoned as _};
 
+use crate::backend::ConnectedClient;
 use crate::error::ConnectFailure;
-use crate::settings::{ConnectSettings, ConnectedClient};
+use crate::log::check_descriptors;
+use crate::settings::ConnectSettings;
 
 /// Minimum timeout of a repeated attempt, so that a tiny `connect_timeout` causes no busy loop.
 const RETRY_TIMEOUT_MIN: Duration = Duration::from_secs(1);
@@ -20,6 +21,8 @@ const RETRY_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// A client that connects when it is first needed, and again after a `fork`.
 pub(crate) struct LazyClient {
     pub(crate) settings: Arc<ConnectSettings>,
+    /// The object from which another process can create an equal client.
+    pub(crate) recipe: Py<PyAny>,
     state: Mutex<LazyClientState>,
 }
 
@@ -41,9 +44,13 @@ pub(crate) struct ProcessConnection {
 type SharedAttempt = Shared<BoxFuture<'static, Result<ConnectedClient, ConnectFailure>>>;
 
 impl LazyClient {
-    pub(crate) fn new(settings: ConnectSettings) -> Self {
+    pub(crate) fn new(settings: ConnectSettings, recipe: Py<PyAny>) -> Self {
         let (settings, state) = (Arc::new(settings), Mutex::default());
-        Self { settings, state }
+        Self {
+            settings,
+            recipe,
+            state,
+        }
     }
 
     /// Returns this process's connection. Starts a new attempt if there is none or it has failed.
@@ -57,6 +64,7 @@ impl LazyClient {
     }
 
     fn connection_within(&self, timeout: Duration) -> PyResult<Arc<ProcessConnection>> {
+        check_descriptors()?;
         let mut state = self.state.lock().unpoisoned();
         if state.is_closed {
             return Err(ConnectFailure::closed().into());
@@ -80,6 +88,14 @@ impl LazyClient {
         Ok(())
     }
 
+    /// Accepts requests again after `close`. Remaining guards keep the previous connection.
+    pub(crate) fn reopen(&self) {
+        let mut state = self.state.lock().unpoisoned();
+        if std::mem::take(&mut state.is_closed) {
+            state.connection = None;
+        }
+    }
+
     /// Returns this process's client if it has connected.
     pub(crate) fn connected(&self) -> Option<ConnectedClient> {
         let state = self.state.lock().unpoisoned();
@@ -92,13 +108,15 @@ impl LazyClient {
         if self.disconnect_if_idle().await {
             return true;
         }
-        if let Some(ConnectedClient { client, .. }) = self.connected() {
-            if !client.shut_down_gracefully(within).await.is_complete {
+        if let Some(ConnectedClient { backend, .. }) = self.connected() {
+            if !backend.shut_down_gracefully(within).await {
                 return false;
             }
-            client.close().await;
+            backend.close().await;
         }
-        if let Some(connection) = self.state.lock().unpoisoned().connection.take() {
+        let mut state = self.state.lock().unpoisoned();
+        let is_closed = state.is_closed;
+        if let Some(connection) = state.connection.take_if(|_| is_closed) {
             connection.abort.abort();
         }
         true
@@ -107,11 +125,14 @@ impl LazyClient {
     /// Disconnects, or returns the idle credit if the connection is in use. A later request, for
     /// example from another exit handler, connects again.
     pub(crate) async fn prepare_exit(&self, within: Duration) -> bool {
+        if self.settings.is_local() || check_descriptors().is_err() {
+            return true;
+        }
         self.state.lock().unpoisoned().is_exiting = true;
         if self.disconnect_if_idle().await {
             return true;
         }
-        if let Some(ConnectedClient { client, .. }) = self.connected() {
+        if let Some(client) = self.connected().and_then(|it| it.backend.remote().cloned()) {
             client.return_idle_credit(within).await;
         }
         false
@@ -132,7 +153,7 @@ impl LazyClient {
             }
         };
         if let Some(connected) = idle.connected() {
-            connected.client.close().await;
+            connected.backend.close().await;
         }
         true
     }
@@ -145,8 +166,8 @@ impl ProcessConnection {
     }
 
     /// Waits for the attempt to finish.
-    pub(crate) async fn wait(&self) -> Result<Client, ConnectFailure> {
-        Ok(Shared::clone(&self.attempt).await?.client)
+    pub(crate) async fn wait(&self) -> Result<ConnectedClient, ConnectFailure> {
+        Shared::clone(&self.attempt).await
     }
 
     /// Returns `true` if the attempt belongs to this process and has not failed.

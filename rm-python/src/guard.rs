@@ -1,40 +1,33 @@
 //! The `Guard` class. A guard belongs to a process, but not to a thread or a task.
 
-use std::ffi::CString;
+use std::future::poll_fn;
 use std::pin::pin;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll};
 use std::time::Instant;
 
 use futures_util::future::{Either, select};
-use pyo3::exceptions::PyResourceWarning;
 use pyo3::prelude::*;
 use rm_core::error::LostReason;
 use rm_process::{ProcessBound, Unpoisoned as _};
+use rm_rwlock::LockMode;
 use tokio::sync::watch;
 
-use crate::arguments::{self, checked};
+use crate::arguments::{self, optional_seconds};
+use crate::backend::Backend;
 use crate::connection::ProcessConnection;
-use crate::error::{Lost, UsageError, inherited, with_refusal};
-use crate::operation::PyOperation;
-use crate::resource::{GrantedAccess, NamedResource};
-
-/// Calls a method that all of the library's guards have.
-macro_rules! call {
-    ($granted:expr, $method:ident) => {
-        match &$granted {
-            GrantedAccess::Read(guard) => guard.$method(),
-            GrantedAccess::Write(guard) => guard.$method(),
-            GrantedAccess::Units(guard) => guard.$method(),
-        }
-    };
-}
+use crate::error::{UsageError, inherited, lost, not_acquired, report_misuse};
+use crate::granted::GrantedAccess;
+use crate::operation::{OperationOutput, PyOperation};
+use crate::resource::{NamedResource, RequestedAccess};
+use crate::self_waits::{Caller, Claim, Registration};
 
 /// A held lock or semaphore permit. Any thread or task can release it.
-#[pyclass(frozen, name = "Guard", module = "rmlock")]
+#[pyclass(frozen, weakref, name = "Guard", module = "rmlock")]
 pub(crate) struct PyGuard {
-    /// The fencing token, which is higher than that of every earlier conflicting holder.
-    #[pyo3(get)]
-    fence: u64,
+    /// The token stays readable in a forked child. Relaxed ordering suffices because it guards no data.
+    fence: AtomicU64,
     resource: Arc<NamedResource>,
     state: ProcessBound<Mutex<PyGuardState>>,
 }
@@ -49,21 +42,43 @@ struct PyGuardState {
 struct PyGuardHold {
     granted: GrantedAccess,
     connection: Arc<ProcessConnection>,
-    /// A channel whose closing ends `wait_lost`. The library's loss signal cannot report the
+    registration: Registration,
+    /// A channel whose closing ends `wait_lost` and `upgrade`. The library's loss signal cannot report the
     /// release, because other readers may share the hold.
     released: Option<watch::Sender<()>>,
 }
 
+impl PyGuardHold {
+    fn backend(&self) -> &Backend {
+        &self
+            .connection
+            .connected()
+            .expect("the hold was granted through this connection")
+            .backend
+    }
+}
+
+/// An upgrade that is withdrawn when it is dropped.
+struct PendingUpgrade(Py<PyGuard>);
+
+impl Drop for PendingUpgrade {
+    fn drop(&mut self) {
+        let _ = self.0.get().with_hold(|hold| hold.granted.cancel_upgrade());
+    }
+}
+
 impl PyGuard {
     pub(crate) fn new(
-        resource: Arc<NamedResource>,
+        caller: Caller,
+        claim: Claim,
         granted: GrantedAccess,
         connection: Arc<ProcessConnection>,
     ) -> Self {
-        let fence = call!(granted, fence);
+        let (fence, resource) = (granted.guard().fence().into(), Arc::clone(&claim.resource));
         let hold = Some(PyGuardHold {
             granted,
             connection,
+            registration: Registration::hold(caller, claim),
             released: None,
         });
         let state = ProcessBound::new(Mutex::new(PyGuardState { hold, lost: None }));
@@ -87,15 +102,43 @@ impl PyGuard {
     pub(crate) fn end(&self) -> Option<PyResult<()>> {
         let mut state = self.state().ok()?.lock().unpoisoned();
         let hold = state.hold.take()?;
-        state.lost = call!(hold.granted, why_lost);
-        let name = &self.resource.name;
-        Some(state.lost.map_or(Ok(()), |why| {
-            let text = format!("'{name}' was lost while it was held: {why}");
-            Err(Lost::new_err(match hold.connection.connected() {
-                Some(connected) => with_refusal(text, &connected.client),
-                None => text,
-            }))
-        }))
+        state.lost = hold.granted.guard().why_lost();
+        Some(state.lost.map_or(Ok(()), |why| Err(self.loss(&hold, why))))
+    }
+
+    fn loss(&self, hold: &PyGuardHold, why: LostReason) -> PyErr {
+        let note = hold.granted.guard().release_reason();
+        lost(
+            (&self.resource.name, self.fence()),
+            why,
+            note,
+            hold.backend(),
+        )
+    }
+
+    fn on_conversion(&self, hold: &PyGuardHold, mode: LockMode) {
+        self.fence
+            .store(hold.granted.guard().fence(), Ordering::Relaxed);
+        hold.registration.convert(mode);
+    }
+
+    fn poll_upgrade(&self, cx: &mut Context<'_>) -> Poll<PyResult<()>> {
+        self.with_hold(|hold| {
+            let outcome = std::task::ready!(hold.granted.poll_upgrade(cx));
+            Poll::Ready(match (outcome, hold.granted.guard().why_lost()) {
+                (Ok(()), _) => {
+                    self.on_conversion(hold, LockMode::Write);
+                    Ok(())
+                }
+                (Err(_), Some(why)) => Err(self.loss(hold, why)),
+                (Err(error), None) => Err(not_acquired(
+                    "upgrade",
+                    &self.resource.name,
+                    &error,
+                    hold.backend(),
+                )),
+            })
+        })?
     }
 
     fn state(&self) -> PyResult<&Mutex<PyGuardState>> {
@@ -105,9 +148,9 @@ impl PyGuard {
         Ok(&self.state)
     }
 
-    fn with_hold<R>(&self, read: impl FnOnce(&PyGuardHold) -> R) -> PyResult<R> {
-        let state = self.state()?.lock().unpoisoned();
-        state.hold.as_ref().map(read).ok_or_else(|| self.released())
+    fn with_hold<R>(&self, f: impl FnOnce(&mut PyGuardHold) -> R) -> PyResult<R> {
+        let mut state = self.state()?.lock().unpoisoned();
+        state.hold.as_mut().map(f).ok_or_else(|| self.released())
     }
 
     fn released(&self) -> PyErr {
@@ -118,6 +161,69 @@ impl PyGuard {
 
 #[pymethods]
 impl PyGuard {
+    /// The fencing token, which is higher than that of every earlier conflicting holder.
+    #[getter]
+    fn fence(&self) -> u64 {
+        self.fence.load(Ordering::Relaxed)
+    }
+
+    /// Raises `Lost` if the lock was lost, and keeps the guard.
+    fn check(&self) -> PyResult<()> {
+        self.with_hold(|hold| match hold.granted.guard().why_lost() {
+            Some(why) => Err(self.loss(hold, why)),
+            None => Ok(()),
+        })?
+    }
+
+    /// Turns a write or upgradable guard into a read guard. No writer can intervene.
+    fn downgrade(&self) -> PyResult<()> {
+        self.with_hold(|hold| {
+            if !hold.granted.downgrade() {
+                return Err(UsageError::new_err(
+                    "downgrade needs a write or upgradable guard of an RwLock",
+                ));
+            }
+            self.on_conversion(hold, LockMode::Read);
+            Ok(())
+        })?
+    }
+
+    fn _upgrade(
+        this: Py<Self>,
+        thread: u64,
+        task: u64,
+        #[pyo3(from_py_with = optional_seconds)] timeout: Option<f64>,
+    ) -> PyResult<PyOperation> {
+        let (timeout, guard) = (arguments::timeout(timeout)?, this.get());
+        let claim = Claim {
+            resource: Arc::clone(&guard.resource),
+            access: RequestedAccess::rw_lock(LockMode::Write),
+            label: None,
+        };
+        let started = guard.with_hold(|hold| {
+            hold.granted.start_upgrade(timeout).then(|| {
+                let wait =
+                    Registration::wait(Caller(thread, task), claim, Some(&hold.registration));
+                (wait, hold.released.get_or_insert_default().subscribe())
+            })
+        })?;
+        let text = "upgrade needs the guard of lock.upgradable_read(), because two upgrading readers would deadlock";
+        let (wait, mut released) = started.ok_or_else(|| UsageError::new_err(text))?;
+        let upgrade = PendingUpgrade(this);
+        Ok(PyOperation::new(None, async move {
+            let (_wait, guard) = (wait, upgrade.0.get());
+            match select(
+                poll_fn(|cx| guard.poll_upgrade(cx)),
+                pin!(released.changed()),
+            )
+            .await
+            {
+                Either::Left((outcome, _)) => outcome.map(|()| OperationOutput::Flag(true)),
+                Either::Right(_) => Err(guard.released()),
+            }
+        }))
+    }
+
     /// Releases the lock without waiting.
     ///
     /// Raises `Lost` if the lock was lost while it was held, and `UsageError` on a second call.
@@ -128,13 +234,13 @@ impl PyGuard {
 
     /// Returns `True` if the lock is still held. An invalid guard never becomes valid again.
     fn is_valid(&self) -> bool {
-        self.with_hold(|hold| call!(hold.granted, is_valid))
+        self.with_hold(|hold| hold.granted.guard().why_lost().is_none())
             .unwrap_or(false)
     }
 
     /// Returns the number of seconds for which the guard stays valid if the lease is not renewed.
     fn valid_for(&self) -> f64 {
-        let left = self.with_hold(|hold| call!(hold.granted, valid_for));
+        let left = self.with_hold(|hold| hold.granted.guard().valid_for());
         left.map_or(0.0, |left| {
             left.map_or(f64::INFINITY, |it| it.as_secs_f64())
         })
@@ -150,7 +256,17 @@ impl PyGuard {
             };
             let granted = GrantedAccess::Read(guard.read_recursive());
             let connection = Arc::clone(&hold.connection);
-            Ok(Self::new(Arc::clone(&self.resource), granted, connection))
+            let claim = Claim {
+                resource: Arc::clone(&self.resource),
+                access: RequestedAccess::rw_lock(LockMode::Read),
+                label: None,
+            };
+            Ok(Self::new(
+                hold.registration.caller(),
+                claim,
+                granted,
+                connection,
+            ))
         })?
     }
 
@@ -171,11 +287,14 @@ impl PyGuard {
 
     fn __repr__(&self) -> String {
         let state = if self.is_valid() { "held" } else { "not held" };
-        let (name, fence) = (&self.resource.name, self.fence);
+        let (name, fence) = (&self.resource.name, self.fence());
         format!("<rmlock.Guard for '{name}', {state}, fence={fence}>")
     }
 
-    fn _lost(&self, #[pyo3(from_py_with = checked)] timeout: Option<f64>) -> PyResult<PyOperation> {
+    fn _lost(
+        &self,
+        #[pyo3(from_py_with = optional_seconds)] timeout: Option<f64>,
+    ) -> PyResult<PyOperation> {
         let deadline = arguments::timeout(timeout)?.map(|timeout| Instant::now() + timeout);
         let mut state = self.state()?.lock().unpoisoned();
         let Some(hold) = &mut state.hold else {
@@ -184,7 +303,7 @@ impl PyGuard {
                 std::future::ready(state.lost.is_some()),
             ));
         };
-        let signal = call!(hold.granted, loss_signal);
+        let signal = hold.granted.guard().loss_signal();
         let mut released = hold.released.get_or_insert_default().subscribe();
         Ok(PyOperation::flag(deadline, async move {
             let released = pin!(released.changed());
@@ -194,23 +313,10 @@ impl PyGuard {
 }
 
 impl Drop for PyGuard {
-    /// Releases a guard that is collected while it holds the lock, and warns as a file object does.
+    /// Releases a guard that is collected while it holds the lock, and reports it.
     fn drop(&mut self) {
-        if self.state.get_mut().unpoisoned().hold.is_none() || self.end().is_none() {
-            return;
+        if self.state.get_mut().unpoisoned().hold.is_some() && self.end().is_some() {
+            report_misuse("dropped_guard", &self.resource.name);
         }
-        let name = &self.resource.name;
-        let text = format!("the guard for '{name}' was garbage collected, which released the lock");
-        let text = CString::new(text).unwrap_or_default();
-        Python::try_attach(|py| {
-            // A destructor has to preserve the exception that is propagating.
-            let propagating = PyErr::take(py);
-            if let Err(error) = PyErr::warn(py, &py.get_type::<PyResourceWarning>(), &text, 1) {
-                error.write_unraisable(py, None);
-            }
-            if let Some(error) = propagating {
-                error.restore(py);
-            }
-        });
     }
 }

@@ -11,26 +11,31 @@
 //!   unlocked during a `fork`. State that is shared with the client's thread is `ProcessBound`.
 
 mod arguments;
-mod client;
+mod backend;
 mod connection;
+mod connector;
 mod error;
+mod granted;
 mod guard;
 mod locks;
+mod log;
 mod notifier;
 mod operation;
 mod request;
 mod resource;
+mod self_waits;
 mod settings;
-mod warnings;
 
 #[pyo3::pymodule(gil_used = false)]
 mod _native {
     #[pymodule_export]
-    use crate::client::{PyClient, clients};
+    use crate::connector::{PyConnector, connectors};
     #[pymodule_export]
     use crate::guard::PyGuard;
     #[pymodule_export]
-    use crate::locks::{PyRwLock, PySemaphore};
+    use crate::locks::{PyHandle, PyPathLock, PyRwLock, PySemaphore, PyTypedLock};
+    #[pymodule_export]
+    use crate::log::{capture_events, take_events};
     #[pymodule_export]
     use crate::notifier::PyNotifier;
     #[pymodule_export]
@@ -38,9 +43,9 @@ mod _native {
     #[pymodule_export]
     use crate::request::PyRequest;
     #[pymodule_export]
-    use crate::settings::PyTls;
+    use crate::self_waits::take_self_waits;
     #[pymodule_export]
-    use crate::warnings::take_warnings;
+    use crate::settings::PyTls;
 
     #[pymodule_export]
     const VERSION: &str = env!("CARGO_PKG_VERSION");

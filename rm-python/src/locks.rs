@@ -1,23 +1,71 @@
-//! The `RwLock` and `Semaphore` classes, which create requests.
+//! The classes of lock handles, which create requests.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use pyo3::prelude::*;
 use rm_core::id::{BadName, ResourceKey};
+use rm_core::runtime::AcquireError;
+use rm_node::internal::any_lock::AnyMode;
+use rm_rwlock::{LockMode, RwLock};
+use rm_types::PathType;
 
-use crate::arguments::{self, checked};
+use crate::arguments::{self, checked, optional_seconds};
 use crate::connection::LazyClient;
-use crate::error::invalid;
-use crate::request::PyRequest;
+use crate::error::{invalid, not_acquired};
+use crate::operation::{OperationOutput, PyOperation, until};
+use crate::request::{PyRequest, Wanted};
 use crate::resource::{NamedResource, RequestedAccess};
 
+/// The base class of all locks.
+#[pyclass(frozen, subclass, weakref, name = "Handle", module = "rmlock._native")]
+pub(crate) struct PyHandle(Arc<NamedResource>);
+
+#[pymethods]
+impl PyHandle {
+    /// The name of the lock.
+    #[getter]
+    fn name(&self) -> &[u8] {
+        self.0.name.as_bytes()
+    }
+
+    #[getter]
+    fn _recipe(&self) -> &Py<PyAny> {
+        &self.0.client.recipe
+    }
+}
+
+/// Returns a handle whose subclass has the contents that `subclass` returns.
+fn handle<T: pyo3::PyClass<BaseType = PyHandle>>(
+    client: &Arc<LazyClient>,
+    name: ResourceKey,
+    subclass: impl FnOnce(Arc<NamedResource>) -> T,
+) -> PyClassInitializer<T> {
+    let resource = NamedResource::new(client, name);
+    PyClassInitializer::from(PyHandle(Arc::clone(&resource))).add_subclass(subclass(resource))
+}
+
 /// A named lock that admits many readers or one writer, in request order. It is not reentrant.
-#[pyclass(frozen, name = "RwLock", module = "rmlock")]
+#[pyclass(frozen, extends = PyHandle, name = "RwLock", module = "rmlock")]
 pub(crate) struct PyRwLock(Arc<NamedResource>);
 
 impl PyRwLock {
-    pub(crate) fn new(client: &Arc<LazyClient>, name: ResourceKey) -> Self {
-        Self(NamedResource::new(client, name))
+    pub(crate) fn new(client: &Arc<LazyClient>, name: ResourceKey) -> PyClassInitializer<Self> {
+        handle(client, name, Self)
+    }
+
+    fn request(
+        &self,
+        mode: LockMode,
+        timeout: Option<f64>,
+        label: Option<String>,
+    ) -> PyResult<PyRequest> {
+        PyRequest::new(
+            &self.0,
+            Wanted::Known(RequestedAccess::rw_lock(mode)),
+            timeout,
+            label,
+        )
     }
 }
 
@@ -27,26 +75,64 @@ impl PyRwLock {
     #[pyo3(signature = (*, timeout=None, label=None))]
     fn read(
         &self,
-        #[pyo3(from_py_with = checked)] timeout: Option<f64>,
+        #[pyo3(from_py_with = optional_seconds)] timeout: Option<f64>,
         #[pyo3(from_py_with = checked)] label: Option<String>,
     ) -> PyResult<PyRequest> {
-        PyRequest::new(&self.0, RequestedAccess::Read, timeout, label)
+        self.request(LockMode::Read, timeout, label)
+    }
+
+    /// Returns a request for shared access whose guard can be upgraded.
+    #[pyo3(signature = (*, timeout=None, label=None))]
+    fn upgradable_read(
+        &self,
+        #[pyo3(from_py_with = optional_seconds)] timeout: Option<f64>,
+        #[pyo3(from_py_with = checked)] label: Option<String>,
+    ) -> PyResult<PyRequest> {
+        self.request(LockMode::Upgradable, timeout, label)
     }
 
     /// Returns a request for exclusive access, for use in `with` or `async with`.
     #[pyo3(signature = (*, timeout=None, label=None))]
     fn write(
         &self,
-        #[pyo3(from_py_with = checked)] timeout: Option<f64>,
+        #[pyo3(from_py_with = optional_seconds)] timeout: Option<f64>,
         #[pyo3(from_py_with = checked)] label: Option<String>,
     ) -> PyResult<PyRequest> {
-        PyRequest::new(&self.0, RequestedAccess::Write, timeout, label)
+        self.request(LockMode::Write, timeout, label)
     }
 
-    /// The name of the lock.
-    #[getter]
-    fn name(&self) -> &[u8] {
-        self.0.name.as_bytes()
+    /// Finds the writer. If it `waits`, the result differs from the writer with the token `known`,
+    /// or is `False` after `timeout`.
+    fn _writer(
+        &self,
+        waits: bool,
+        known: Option<u64>,
+        #[pyo3(from_py_with = optional_seconds)] timeout: Option<f64>,
+    ) -> PyResult<PyOperation> {
+        let deadline = arguments::timeout(timeout)?.map(|timeout| Instant::now() + timeout);
+        let (resource, connection) = (Arc::clone(&self.0), self.0.client.connection()?);
+        let observe = async move {
+            let backend = connection.wait().await?.backend;
+            let lock = RwLock::new(backend.domain(), resource.name.as_bytes());
+            let writer = if waits {
+                lock.writer_after(known).await
+            } else {
+                lock.writer().await
+            };
+            if writer == Err(AcquireError::ShuttingDown) {
+                resource.client.check_open()?;
+            }
+            let writer = writer
+                .map_err(|error| not_acquired("observe", &resource.name, &error, &backend))?;
+            Ok(OperationOutput::Writer(
+                writer.map(|it| (it.label, it.node, it.fence)),
+            ))
+        };
+        Ok(PyOperation::new(deadline, async move {
+            until(deadline, observe)
+                .await
+                .unwrap_or(Ok(OperationOutput::Flag(false)))
+        }))
     }
 
     fn __repr__(&self) -> String {
@@ -55,7 +141,7 @@ impl PyRwLock {
 }
 
 /// A named counting semaphore that serves requests in order.
-#[pyclass(frozen, name = "Semaphore", module = "rmlock")]
+#[pyclass(frozen, extends = PyHandle, name = "Semaphore", module = "rmlock")]
 pub(crate) struct PySemaphore {
     resource: Arc<NamedResource>,
     /// The total number of units.
@@ -64,12 +150,15 @@ pub(crate) struct PySemaphore {
 }
 
 impl PySemaphore {
-    pub(crate) fn new(client: &Arc<LazyClient>, name: ResourceKey, units: u64) -> PyResult<Self> {
+    pub(crate) fn new(
+        client: &Arc<LazyClient>,
+        name: ResourceKey,
+        units: u64,
+    ) -> PyResult<PyClassInitializer<Self>> {
         let suffix = format!("#{units}");
         BadName::check(&[name.as_bytes(), suffix.as_bytes()].concat())
             .map_err(|why| invalid(format!("with its suffix '{suffix}', {why}")))?;
-        let resource = NamedResource::new(client, name);
-        Ok(Self { resource, units })
+        Ok(handle(client, name, |resource| Self { resource, units }))
     }
 }
 
@@ -80,21 +169,107 @@ impl PySemaphore {
     fn permit(
         &self,
         #[pyo3(from_py_with = checked)] units: i128,
-        #[pyo3(from_py_with = checked)] timeout: Option<f64>,
+        #[pyo3(from_py_with = optional_seconds)] timeout: Option<f64>,
         #[pyo3(from_py_with = checked)] label: Option<String>,
     ) -> PyResult<PyRequest> {
         let (units, total) = (arguments::units(units, self.units)?, self.units);
         let access = RequestedAccess::Units { units, total };
-        PyRequest::new(&self.resource, access, timeout, label)
-    }
-
-    /// The name of the semaphore.
-    #[getter]
-    fn name(&self) -> &[u8] {
-        self.resource.name.as_bytes()
+        PyRequest::new(&self.resource, Wanted::Known(access), timeout, label)
     }
 
     fn __repr__(&self) -> String {
         format!("<rmlock.Semaphore '{}#{}'>", self.resource.name, self.units)
+    }
+}
+
+/// A read-write lock on a path and on everything below it.
+#[pyclass(frozen, extends = PyHandle, name = "PathLock", module = "rmlock")]
+pub(crate) struct PyPathLock(Arc<NamedResource>);
+
+impl PyPathLock {
+    pub(crate) fn new(
+        client: &Arc<LazyClient>,
+        name: ResourceKey,
+    ) -> PyResult<PyClassInitializer<Self>> {
+        PathType::steps(name.as_bytes(), false).map_err(invalid)?;
+        Ok(handle(client, name, Self))
+    }
+
+    fn request(
+        &self,
+        mode: LockMode,
+        timeout: Option<f64>,
+        label: Option<String>,
+    ) -> PyResult<PyRequest> {
+        let access = RequestedAccess::Mode(AnyMode::Path(mode));
+        PyRequest::new(&self.0, Wanted::Known(access), timeout, label)
+    }
+}
+
+#[pymethods]
+impl PyPathLock {
+    /// Returns a request for shared access, for use in `with` or `async with`.
+    #[pyo3(signature = (*, timeout=None, label=None))]
+    fn read(
+        &self,
+        #[pyo3(from_py_with = optional_seconds)] timeout: Option<f64>,
+        #[pyo3(from_py_with = checked)] label: Option<String>,
+    ) -> PyResult<PyRequest> {
+        self.request(LockMode::Read, timeout, label)
+    }
+
+    /// Returns a request for exclusive access, for use in `with` or `async with`.
+    #[pyo3(signature = (*, timeout=None, label=None))]
+    fn write(
+        &self,
+        #[pyo3(from_py_with = optional_seconds)] timeout: Option<f64>,
+        #[pyo3(from_py_with = checked)] label: Option<String>,
+    ) -> PyResult<PyRequest> {
+        self.request(LockMode::Write, timeout, label)
+    }
+
+    fn __repr__(&self) -> String {
+        format!("<rmlock.PathLock '{}'>", self.0.name)
+    }
+}
+
+/// A lock of a type that the server declares.
+#[pyclass(frozen, extends = PyHandle, name = "TypedLock", module = "rmlock")]
+pub(crate) struct PyTypedLock {
+    resource: Arc<NamedResource>,
+    /// The name of the lock's type.
+    #[pyo3(get, name = "type")]
+    kind: String,
+}
+
+impl PyTypedLock {
+    pub(crate) fn new(
+        client: &Arc<LazyClient>,
+        name: ResourceKey,
+        kind: String,
+    ) -> PyClassInitializer<Self> {
+        handle(client, name, |resource| Self { resource, kind })
+    }
+}
+
+#[pymethods]
+impl PyTypedLock {
+    /// Returns a request for `mode`, for use in `with` or `async with`.
+    #[pyo3(signature = (mode, *, timeout=None, label=None))]
+    fn request(
+        &self,
+        #[pyo3(from_py_with = checked)] mode: String,
+        #[pyo3(from_py_with = optional_seconds)] timeout: Option<f64>,
+        #[pyo3(from_py_with = checked)] label: Option<String>,
+    ) -> PyResult<PyRequest> {
+        let wanted = Wanted::Named(Arc::new((self.kind.clone(), mode)));
+        PyRequest::new(&self.resource, wanted, timeout, label)
+    }
+
+    fn __repr__(&self) -> String {
+        format!(
+            "<rmlock.TypedLock '{}' of type {:?}>",
+            self.resource.name, self.kind
+        )
     }
 }

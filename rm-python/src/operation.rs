@@ -39,6 +39,8 @@ enum PyOperationState {
 pub(crate) enum OperationOutput {
     Guard(PyGuard),
     Flag(bool),
+    /// The label, the node and the token of a writer.
+    Writer(Option<(String, String, u64)>),
 }
 
 impl PyOperation {

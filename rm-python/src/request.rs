@@ -4,21 +4,24 @@
 //! block and the release.
 
 use std::mem;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use pyo3::prelude::*;
 use rm_core::error::LostReason;
 use rm_core::runtime::AcquireError;
-use rm_node::Client;
+use rm_node::internal::any_lock::AnyMode;
 use rm_process::Unpoisoned as _;
 
 use crate::arguments;
+use crate::backend::ConnectedClient;
 use crate::connection::ProcessConnection;
-use crate::error::{Unavailable, UsageError, not_acquired};
+use crate::error::{Unavailable, UsageError, invalid, not_acquired, report_misuse};
 use crate::guard::PyGuard;
 use crate::operation::{OperationOutput, PyOperation, until};
 use crate::resource::{NamedResource, RequestedAccess};
+use crate::self_waits::{Caller, Claim, Registration};
 
 /// How long a request with a zero timeout waits for a connection.
 const TRY_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -27,10 +30,31 @@ const TRY_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 #[pyclass(frozen, name = "Request", module = "rmlock")]
 pub(crate) struct PyRequest {
     resource: Arc<NamedResource>,
-    access: RequestedAccess,
+    wanted: Wanted,
     timeout: Option<Duration>,
-    label: Option<String>,
+    label: Option<Arc<str>>,
     block: Mutex<WithBlock>,
+    // Relaxed ordering suffices because the flag guards no data.
+    was_used: AtomicBool,
+}
+
+#[derive(Clone)]
+pub(crate) enum Wanted {
+    Known(RequestedAccess),
+    /// The names of a type and of a mode, which only a connected client can resolve.
+    Named(Arc<(String, String)>),
+}
+
+impl Wanted {
+    fn resolve(&self, client: &ConnectedClient) -> PyResult<RequestedAccess> {
+        match self {
+            Self::Known(access) => Ok(*access),
+            Self::Named(names) => {
+                let mode = AnyMode::named(&client.declared, &names.0, &names.1);
+                mode.map(RequestedAccess::Mode).map_err(invalid)
+            }
+        }
+    }
 }
 
 /// The state of the `with` statement that uses a request.
@@ -43,16 +67,17 @@ enum WithBlock {
 impl PyRequest {
     pub(crate) fn new(
         resource: &Arc<NamedResource>,
-        access: RequestedAccess,
+        wanted: Wanted,
         timeout: Option<f64>,
         label: Option<String>,
     ) -> PyResult<Self> {
         Ok(Self {
             resource: Arc::clone(resource),
-            access,
+            wanted,
             timeout: arguments::timeout(timeout)?,
-            label,
+            label: label.map(Arc::from),
             block: Mutex::new(WithBlock::Outside),
+            was_used: AtomicBool::new(false),
         })
     }
 
@@ -63,23 +88,49 @@ impl PyRequest {
 
 #[pymethods]
 impl PyRequest {
-    /// Returns a guard if the request can take the fast path.
-    fn _try_cached(&self) -> Option<PyGuard> {
-        if self.label.is_some() {
-            return None;
+    /// Returns an equal request, and counts as a use of this one.
+    fn _copy(&self) -> Self {
+        self.was_used.store(true, Ordering::Relaxed);
+        Self {
+            resource: Arc::clone(&self.resource),
+            wanted: self.wanted.clone(),
+            timeout: self.timeout,
+            label: self.label.clone(),
+            block: Mutex::new(WithBlock::Outside),
+            was_used: AtomicBool::new(true),
         }
-        let (granted, connection) = self.resource.try_cached(self.access)?;
+    }
+
+    #[getter]
+    fn _timeout(&self) -> Option<f64> {
+        self.timeout.map(|timeout| timeout.as_secs_f64())
+    }
+
+    /// Returns a guard if the request can take the fast path.
+    fn _try_cached(&self, thread: u64, task: u64) -> Option<PyGuard> {
+        self.was_used.store(true, Ordering::Relaxed);
+        let (&Wanted::Known(access), None) = (&self.wanted, &self.label) else {
+            return None;
+        };
+        let (granted, connection) = self.resource.try_cached(access)?;
+        let (resource, label) = (Arc::clone(&self.resource), None);
+        let claim = Claim {
+            resource,
+            access,
+            label,
+        };
         Some(PyGuard::new(
-            Arc::clone(&self.resource),
+            Caller(thread, task),
+            claim,
             granted,
             connection,
         ))
     }
 
     /// Starts the request. The time needed to connect counts toward the timeout.
-    fn _start(&self) -> PyResult<PyOperation> {
+    fn _start(&self, thread: u64, task: u64) -> PyResult<PyOperation> {
         let (resource, label) = (Arc::clone(&self.resource), self.label.clone());
-        let (access, timeout) = (self.access, self.timeout);
+        let (wanted, timeout, caller) = (self.wanted.clone(), self.timeout, Caller(thread, task));
         let mut connection = resource.client.connection()?;
         let started = Instant::now();
         let deadline = timeout.filter(|_| connection.connected().is_none());
@@ -92,14 +143,22 @@ impl PyRequest {
             let mut left = timeout;
             let new_client;
             let client = if let Some(connected) = connection.connected() {
-                &connected.client
+                connected
             } else {
                 new_client = connect(&resource, &mut connection, deadline).await?;
                 left = time_left();
                 &new_client
             };
+            let (access, domain) = (wanted.resolve(client)?, client.backend.domain());
+            let claim = Claim {
+                resource: Arc::clone(&resource),
+                access,
+                label,
+            };
+            let _wait = Registration::wait(caller, claim.clone(), None);
             let granted = loop {
-                let acquired = resource.acquire(&connection, client, access, left, label.clone());
+                let acquired =
+                    resource.acquire(&connection, domain, access, left, claim.label.as_deref());
                 let error = match acquired.await {
                     Ok(granted) => break granted,
                     Err(error) => error,
@@ -109,18 +168,26 @@ impl PyRequest {
                 }
                 left = time_left();
                 if left == Some(Duration::ZERO) || !can_request_again(&error) {
-                    return Err(not_acquired(&resource.name, &error, client));
+                    return Err(not_acquired(
+                        "acquire",
+                        &resource.name,
+                        &error,
+                        &client.backend,
+                    ));
                 }
             };
             Ok(OperationOutput::Guard(PyGuard::new(
-                resource, granted, connection,
+                caller, claim, granted, connection,
             )))
         }))
     }
 
     /// Starts a `with` statement. If this returns no guard, the caller passes one to `_entered`.
-    fn _enter(&self, py: Python<'_>) -> PyResult<Option<Py<PyGuard>>> {
-        let guard = self._try_cached().map(|it| Py::new(py, it)).transpose()?;
+    fn _enter(&self, py: Python<'_>, thread: u64, task: u64) -> PyResult<Option<Py<PyGuard>>> {
+        let guard = self
+            ._try_cached(thread, task)
+            .map(|it| Py::new(py, it))
+            .transpose()?;
         let mut block = self.block.lock().unpoisoned();
         if !matches!(*block, WithBlock::Outside) {
             if let Some(guard) = &guard {
@@ -161,12 +228,21 @@ impl PyRequest {
     }
 }
 
+impl Drop for PyRequest {
+    /// Reports a request that was never started, as Python reports a coroutine that was never awaited.
+    fn drop(&mut self) {
+        if !*self.was_used.get_mut() {
+            report_misuse("unused_request", &self.resource.name);
+        }
+    }
+}
+
 /// Waits for `connection`. With a `deadline`, replaces each attempt that times out before then.
 async fn connect(
     resource: &NamedResource,
     connection: &mut Arc<ProcessConnection>,
     deadline: Option<Instant>,
-) -> PyResult<Client> {
+) -> PyResult<ConnectedClient> {
     let mut last_failure = None;
     loop {
         let outcome = until(deadline, connection.wait()).await;

@@ -1,16 +1,18 @@
 //! Acquisition of a named lock or semaphore over the current process's connection.
 
+use std::fmt;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use rm_core::id::ResourceKey;
-use rm_core::runtime::AcquireError;
-use rm_node::Client;
+use rm_core::runtime::{AcquireError, Domain};
+use rm_node::internal::any_lock::AnyMode;
 use rm_process::Unpoisoned as _;
-use rm_rwlock::{OwnedReadGuard, OwnedWriteGuard, RwLock};
-use rm_types::semaphore::OwnedPermit;
+use rm_rwlock::{LockMode, RwLock};
+use rm_types::Semaphore;
 
 use crate::connection::{LazyClient, ProcessConnection};
+use crate::granted::GrantedAccess;
 
 /// A lock or semaphore. Unlike the library's handles, it stays usable after a `fork`.
 pub(crate) struct NamedResource {
@@ -21,18 +23,25 @@ pub(crate) struct NamedResource {
 }
 
 /// The mode or the amount of a request.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy)]
 pub(crate) enum RequestedAccess {
-    Read,
-    Write,
+    Mode(AnyMode),
     Units { units: u64, total: u64 },
 }
 
-/// The library's guard for a [`RequestedAccess`].
-pub(crate) enum GrantedAccess {
-    Read(OwnedReadGuard),
-    Write(OwnedWriteGuard),
-    Units(OwnedPermit),
+impl RequestedAccess {
+    pub(crate) const fn rw_lock(mode: LockMode) -> Self {
+        Self::Mode(AnyMode::ReadWrite(mode))
+    }
+}
+
+impl fmt::Display for RequestedAccess {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Mode(mode) => f.write_str(mode.name()),
+            Self::Units { units, total } => write!(f, "{units} of {total} units"),
+        }
+    }
 }
 
 impl NamedResource {
@@ -55,22 +64,26 @@ impl NamedResource {
         let connection = connection.upgrade()?;
         connection.connected().filter(|it| it.caches)?;
         let granted = match access {
-            RequestedAccess::Read => GrantedAccess::Read(lock.try_read_cached_owned()?),
-            RequestedAccess::Write => GrantedAccess::Write(lock.try_write_cached_owned()?),
-            RequestedAccess::Units { .. } => return None,
+            RequestedAccess::Mode(AnyMode::ReadWrite(LockMode::Read)) => {
+                GrantedAccess::Read(lock.try_read_cached_owned()?)
+            }
+            RequestedAccess::Mode(AnyMode::ReadWrite(LockMode::Write)) => {
+                GrantedAccess::Write(lock.try_write_cached_owned()?)
+            }
+            RequestedAccess::Mode(_) | RequestedAccess::Units { .. } => return None,
         };
         Some((granted, connection))
     }
 
-    /// Acquires the resource through `client`, which belongs to `connection`. With a zero timeout,
+    /// Acquires the resource through `domain`, which belongs to `connection`. With a zero timeout,
     /// the request asks the server but does not wait for holders.
     pub(crate) async fn acquire(
         &self,
         connection: &Arc<ProcessConnection>,
-        client: &Client,
+        domain: &Domain,
         access: RequestedAccess,
         timeout: Option<Duration>,
-        label: Option<String>,
+        label: Option<&str>,
     ) -> Result<GrantedAccess, AcquireError> {
         // The request types have the same methods, but no common trait.
         macro_rules! granted {
@@ -87,27 +100,35 @@ impl NamedResource {
             }};
         }
         Ok(match access {
-            RequestedAccess::Read => {
-                let lock = self.rw_lock(connection, client);
-                GrantedAccess::Read(granted!(lock.read_owned(), lock.try_read_owned()))
+            RequestedAccess::Mode(AnyMode::ReadWrite(mode)) => {
+                let lock = self.rw_lock(connection, domain);
+                match mode {
+                    LockMode::Read => {
+                        GrantedAccess::Read(granted!(lock.read_owned(), lock.try_read_owned()))
+                    }
+                    LockMode::Upgradable => GrantedAccess::Upgradable(granted!(
+                        lock.upgradable_read_owned(),
+                        lock.try_upgradable_read_owned()
+                    )),
+                    _ => GrantedAccess::Write(granted!(lock.write_owned(), lock.try_write_owned())),
+                }
             }
-            RequestedAccess::Write => {
-                let lock = self.rw_lock(connection, client);
-                GrantedAccess::Write(granted!(lock.write_owned(), lock.try_write_owned()))
+            RequestedAccess::Mode(mode) => {
+                GrantedAccess::Other(mode.acquire(domain, &self.name, label, timeout).await?)
             }
             RequestedAccess::Units { units, total } => {
-                let semaphore = client.semaphore(self.name.as_bytes(), total);
-                GrantedAccess::Units(granted!(
+                let semaphore = Semaphore::new(domain, self.name.as_bytes(), total);
+                GrantedAccess::Other(Box::new(granted!(
                     semaphore.acquire_owned(units),
                     semaphore.try_acquire_owned(units)
-                ))
+                )))
             }
         })
     }
 
     /// Looks up the lock's handle, and keeps it for [`try_cached`](Self::try_cached).
-    fn rw_lock(&self, connection: &Arc<ProcessConnection>, client: &Client) -> RwLock {
-        let lock = client.rw_lock(self.name.as_bytes());
+    fn rw_lock(&self, connection: &Arc<ProcessConnection>, domain: &Domain) -> RwLock {
+        let lock = RwLock::new(domain, self.name.as_bytes());
         *self.handle.lock().unpoisoned() = Some((lock.clone(), Arc::downgrade(connection)));
         lock
     }

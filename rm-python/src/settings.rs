@@ -6,39 +6,44 @@ use std::time::Duration;
 
 use pyo3::prelude::*;
 use rm_core::inspect::{Answer, NodeRole, Query};
-use rm_node::internal::{ClientExt as _, discover_endpoints};
-use rm_node::{Address, Client, ClientBuilder, TlsConfig, TlsFiles};
+use rm_core::modes::DeclaredType;
+use rm_node::internal::any_lock::declare_tables;
+use rm_node::internal::{ClientExt as _, OperatorExt as _, discover_endpoints};
+use rm_node::{
+    Address, Client, ClientBuilder, Node, NodeBuilder, Operator, TlsConfig, TlsFiles, Transport,
+};
+use rm_process::Process;
 
 use crate::arguments::checked;
+use crate::backend::{Backend, ConnectedClient};
 use crate::error::{ConnectFailure, invalid};
-use crate::warnings;
 
 /// The validated arguments of a client.
 pub(crate) struct ConnectSettings {
+    pub(crate) connect_timeout: Duration,
+    pub(crate) server: ServerSettings,
+}
+
+pub(crate) enum ServerSettings {
+    Remote(Box<RemoteSettings>),
+    /// A node within this process, with these lock types.
+    Local(Process, Arc<[DeclaredType]>),
+}
+
+pub(crate) struct RemoteSettings {
     /// The settings that are not listed below.
     pub(crate) builder: ClientBuilder,
-    pub(crate) connect_timeout: Duration,
+    /// The transport without TLS.
+    pub(crate) transport: Transport,
     /// The server addresses. If there are none, each connection attempt discovers them.
     pub(crate) endpoints: Vec<String>,
     /// Each process loads the files itself, because a loaded configuration contains mutexes.
     pub(crate) tls: Option<TlsFiles>,
     /// Whether to cache credit. `None` caches only if the server notices a crash immediately.
     pub(crate) cache: Option<bool>,
-}
-
-/// A client that has connected.
-#[derive(Clone)]
-pub(crate) struct ConnectedClient {
-    pub(crate) client: Client,
-    pub(crate) caches: bool,
-}
-
-impl ConnectedClient {
-    fn new(client: Client, caches: bool) -> Self {
-        let early = client.on_warning(warnings::push);
-        early.into_iter().for_each(warnings::push);
-        Self { client, caches }
-    }
+    pub(crate) lease: Option<Duration>,
+    /// Whether to ask for the server's lock types first. A connected client cannot register types.
+    pub(crate) learns_types: bool,
 }
 
 impl ConnectSettings {
@@ -48,34 +53,139 @@ impl ConnectSettings {
         timeout: Duration,
         is_exiting: bool,
     ) -> Result<ConnectedClient, ConnectFailure> {
-        let endpoints = self.endpoints();
-        if endpoints.is_empty() {
-            return Err(ConnectFailure::no_endpoint());
-        }
-        let builder = self.builder.clone().connect_timeout(timeout);
-        let mut builder = endpoints.iter().fold(builder, ClientBuilder::endpoint);
-        if let Some(files) = &self.tls {
-            builder = builder.tls(TlsConfig::load(files.clone())?);
-        }
-        if !is_exiting && self.cache.unwrap_or_else(|| can_prove_exit(&endpoints)) {
-            let client = builder.clone().connect().await?;
-            // In a cluster, only the member on the Unix socket would notice the exit.
-            if self.cache.is_some() || !is_cluster(&client).await {
-                return Ok(ConnectedClient::new(client, true));
+        match &self.server {
+            ServerSettings::Remote(remote) => {
+                remote.connect(self.endpoints(), timeout, is_exiting).await
             }
-            client.close().await;
+            ServerSettings::Local(process, _) if !process.is_current() => {
+                Err(ConnectFailure::local_in_child())
+            }
+            ServerSettings::Local(_, declared) => {
+                let builder = declared
+                    .iter()
+                    .copied()
+                    .fold(Node::builder(), NodeBuilder::register);
+                Ok(ConnectedClient {
+                    backend: Backend::Local(builder.standalone()),
+                    caches: true,
+                    declared: Arc::clone(declared),
+                })
+            }
         }
-        let builder = builder.cache_for(Duration::ZERO);
-        Ok(ConnectedClient::new(builder.connect().await?, false))
+    }
+
+    pub(crate) const fn is_local(&self) -> bool {
+        matches!(self.server, ServerSettings::Local(..))
     }
 
     /// Returns the configured addresses, or else the discovered ones.
     pub(crate) fn endpoints(&self) -> Vec<String> {
-        if self.endpoints.is_empty() {
-            return discover_endpoints();
+        match &self.server {
+            ServerSettings::Remote(remote) if remote.endpoints.is_empty() => discover_endpoints(),
+            ServerSettings::Remote(remote) => remote.endpoints.clone(),
+            ServerSettings::Local(..) => Vec::new(),
         }
-        self.endpoints.clone()
     }
+
+    /// Returns `true` if two clients are known to use the same locks.
+    pub(crate) fn has_same_server(&self, other: &Self) -> bool {
+        match (&self.server, &other.server) {
+            (ServerSettings::Remote(a), ServerSettings::Remote(b)) => a.endpoints == b.endpoints,
+            _ => std::ptr::eq(self, other),
+        }
+    }
+}
+
+impl RemoteSettings {
+    async fn connect(
+        &self,
+        endpoints: Vec<String>,
+        timeout: Duration,
+        is_exiting: bool,
+    ) -> Result<ConnectedClient, ConnectFailure> {
+        if endpoints.is_empty() {
+            return Err(ConnectFailure::no_endpoint());
+        }
+        let transport = match &self.tls {
+            Some(files) => self.transport.clone().tls(TlsConfig::load(files.clone())?),
+            None => self.transport.clone(),
+        };
+        let builder = self
+            .builder
+            .clone()
+            .connect_timeout(timeout)
+            .transport(transport.clone());
+        let builder = endpoints.iter().fold(builder, ClientBuilder::endpoint);
+        let declared = if self.learns_types {
+            // Only a client waits for a server that is starting, and tries several addresses.
+            let probe = builder.clone().connect().await?;
+            let listed = probe.run_in_background(list_types(transport, endpoints.clone(), timeout));
+            let listed = listed.await.map_err(ConnectFailure::unknown_types);
+            probe.close().await;
+            listed??
+        } else {
+            Arc::default()
+        };
+        let builder = declared
+            .iter()
+            .copied()
+            .fold(builder, ClientBuilder::register);
+        let connected = |client, caches| {
+            self.warn_of_idle_settings(&client, &endpoints);
+            let backend = Backend::Remote(client);
+            Ok(ConnectedClient {
+                backend,
+                caches,
+                declared,
+            })
+        };
+        if !is_exiting && self.cache.unwrap_or_else(|| can_prove_exit(&endpoints)) {
+            let client = builder.clone().connect().await?;
+            // In a cluster, only the member on the Unix socket would notice the exit.
+            if self.cache.is_some() || !is_cluster(&client).await {
+                return connected(client, true);
+            }
+            client.close().await;
+        }
+        connected(builder.cache_for(Duration::ZERO).connect().await?, false)
+    }
+
+    fn warn_of_idle_settings(&self, client: &Client, endpoints: &[String]) {
+        if let Some((wanted, granted)) = self.lease.zip(client.lease()).filter(|it| it.0 > it.1) {
+            tracing::warn!(
+                "the lease is {granted:?} instead of {wanted:?}, because a client cannot exceed the server's lease: raise `rmd --lease`"
+            );
+        }
+        if self.tls.is_some() && are_unix_sockets(endpoints) {
+            tracing::warn!(
+                "`tls` has no effect on a Unix socket, where the server identifies the client by its user ID"
+            );
+        }
+    }
+}
+
+/// Returns the declared lock types of the first server that answers.
+async fn list_types(
+    transport: Transport,
+    endpoints: Vec<String>,
+    timeout: Duration,
+) -> Result<Arc<[DeclaredType]>, ConnectFailure> {
+    let mut failure = ConnectFailure::no_endpoint();
+    for endpoint in &endpoints {
+        failure = match Operator::connect_over(&transport, endpoint, timeout).await {
+            Ok(mut operator) => match operator.types().await {
+                Ok(types) => return Ok(declare_tables(&types.unwrap_or_default()).into()),
+                Err(error) => ConnectFailure::unknown_types(error),
+            },
+            Err(error) => error.into(),
+        };
+    }
+    Err(failure)
+}
+
+fn are_unix_sockets(endpoints: &[String]) -> bool {
+    let is_local = |it: &String| matches!(it.parse(), Ok(Address::Unix(_) | Address::Abstract(_)));
+    endpoints.iter().all(is_local)
 }
 
 /// Returns `true` if this process can pass a pidfd to each of the endpoints.
@@ -87,8 +197,7 @@ fn can_prove_exit(endpoints: &[String]) -> bool {
     };
     #[cfg(not(target_os = "linux"))]
     let has_pidfd = false;
-    let is_local = |it: &String| matches!(it.parse(), Ok(Address::Unix(_) | Address::Abstract(_)));
-    has_pidfd && endpoints.iter().all(is_local)
+    has_pidfd && are_unix_sockets(endpoints)
 }
 
 /// Returns `true` if the client's server is a cluster member.
@@ -105,18 +214,28 @@ async fn is_cluster(client: &Client) -> bool {
 /// `ca` verifies the server. `cert` and `key` identify this client. `server_name` is the name to
 /// expect in the server's certificate, and defaults to the host in the server's address.
 #[pyclass(frozen, name = "Tls", module = "rmlock")]
-pub(crate) struct PyTls(pub(crate) TlsFiles);
+pub(crate) struct PyTls(pub(crate) TlsFiles, TlsArguments);
+
+/// The arguments of `Tls`, with absolute paths.
+type TlsArguments = (PathBuf, Option<PathBuf>, Option<PathBuf>, Option<String>);
 
 #[pymethods]
 impl PyTls {
     #[new]
-    #[pyo3(signature = (ca, *, cert=None, key=None, server_name=None))]
+    #[pyo3(signature = (ca, cert=None, key=None, server_name=None))]
     fn new(
         #[pyo3(from_py_with = checked)] ca: PathBuf,
         #[pyo3(from_py_with = checked)] cert: Option<PathBuf>,
         #[pyo3(from_py_with = checked)] key: Option<PathBuf>,
         #[pyo3(from_py_with = checked)] server_name: Option<String>,
     ) -> PyResult<Self> {
+        let absolute = |path: &PathBuf| std::path::absolute(path).unwrap_or_else(|_| path.clone());
+        let arguments = (
+            absolute(&ca),
+            cert.as_ref().map(absolute),
+            key.as_ref().map(absolute),
+            server_name.clone(),
+        );
         let mut files = TlsFiles::default().ca(ca);
         match (cert, key) {
             (Some(cert), Some(key)) => files = files.identity(cert, key),
@@ -127,6 +246,10 @@ impl PyTls {
             files = files.server_name(name);
         }
         TlsConfig::load(files.clone()).map_err(ConnectFailure::from)?;
-        Ok(Self(files))
+        Ok(Self(files, arguments))
+    }
+
+    fn __getnewargs__(&self) -> TlsArguments {
+        self.1.clone()
     }
 }

@@ -3,6 +3,7 @@
 import asyncio
 import math
 import os
+import pickle
 import shutil
 import signal
 import subprocess
@@ -115,11 +116,11 @@ def test_agent_is_found_and_enables_caching(monkeypatch, folder, address, name, 
 )
 def test_by_default_a_crash_blocks_no_released_lock(folder, is_unix, settings, caches):
     code = f"""
-        import os, sys, rmlock
+        import ctypes, sys, rmlock
         client = rmlock.Client(sys.argv[1], {settings})
         with client.rw_lock("a").write():
             print(client.is_caching())
-        os._exit(0)
+        ctypes.CDLL(None)._exit(0)
     """
     with rmd("--lease", "5m", listen=f"unix:{folder}/s" if is_unix else "127.0.0.1:0") as server:
         with python(code, server.address) as child:
@@ -188,6 +189,13 @@ def test_access_rules_apply_over_tls(tls_address):
         assert is_granted(client.rw_lock("open/a").write, DEADLINE)
         with pytest.raises(rmlock.NotAllowed):
             client.rw_lock("closed/a").write().acquire()
+
+
+def test_tls_takes_positional_arguments_and_can_be_pickled(tls_address, monkeypatch):
+    pickled = pickle.dumps(rmlock.Tls("ca", "cert", "key", "locks.test"))
+    monkeypatch.chdir("/")
+    with rmlock.Client(tls_address, tls=pickle.loads(pickled)) as client:
+        assert is_granted(client.rw_lock("open/a").write, DEADLINE)
 
 
 def test_certificate_for_another_name_is_rejected(tls_address):

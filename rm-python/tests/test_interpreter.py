@@ -93,7 +93,7 @@ def test_process_that_is_stopped_beyond_its_lease_loses_the_lock(script, other):
         with other.write(timeout=DEADLINE) as guard:
             assert guard.fence > token
         child.send_signal(signal.SIGCONT)
-        assert finish(child) == "lost"
+        assert "lost" in finish(child).splitlines()
 
 
 def test_exit_returns_the_cache_but_not_the_lock_of_a_daemon_thread(script, other, address, name):

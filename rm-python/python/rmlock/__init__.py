@@ -18,9 +18,12 @@ instance with its parent, which can then miss events and notice a grant up to 1 
 `Client.close` fails waiting and later requests. If it returns `False`, the guards stay valid.
 """
 
-from . import _exit, _methods, _native
+from . import _hints, _methods, _native, _process
+from ._client import Client
 from ._errors import (
+    Closed,
     Error,
+    Holder,
     Inherited,
     InvalidArgument,
     Lost,
@@ -30,26 +33,41 @@ from ._errors import (
     Unavailable,
     UsageError,
 )
-from ._native import Client, Guard, Request, RwLock, Semaphore, Tls
+from ._group import GroupRequest, Guards
+from ._methods import Writer
+from ._mutex import AsyncLock, AsyncRLock, Lock, RLock
+from ._native import Guard, PathLock, Request, RwLock, Semaphore, Tls, TypedLock
 
 __all__ = [
+    "AsyncLock",
+    "AsyncRLock",
     "Client",
+    "Closed",
     "Error",
+    "GroupRequest",
     "Guard",
+    "Guards",
+    "Holder",
     "Inherited",
     "InvalidArgument",
+    "Lock",
     "Lost",
     "NotAllowed",
+    "PathLock",
+    "RLock",
     "Refused",
     "Request",
     "RwLock",
     "Semaphore",
     "Timeout",
     "Tls",
+    "TypedLock",
     "Unavailable",
     "UsageError",
+    "Writer",
 ]
 __version__ = _native.VERSION
 
 _methods.install()
-_exit.install()
+_hints.install()
+_process.install()

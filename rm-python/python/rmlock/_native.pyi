@@ -1,23 +1,37 @@
+from collections.abc import Callable, Sequence
+from datetime import timedelta
 from types import GenericAlias
-from typing import Generic, TypeVar, final
+from typing import Any, Generic, TypeAlias, TypeVar, final
 
 from _typeshed import StrPath
+from typing_extensions import Self, disjoint_base
+
+from ._connections import Recipe
+from ._methods import Writer
 
 __all__ = [
     "VERSION",
-    "Client",
+    "Connector",
     "Guard",
+    "Handle",
     "Notifier",
     "Operation",
+    "PathLock",
     "Request",
     "RwLock",
     "Semaphore",
     "Tls",
-    "clients",
-    "take_warnings",
+    "TypedLock",
+    "capture_events",
+    "connectors",
+    "take_events",
+    "take_self_waits",
 ]
 
 _T = TypeVar("_T")
+_F = TypeVar("_F", bound=Callable[..., Any])
+
+Seconds: TypeAlias = float | timedelta
 
 VERSION: str
 
@@ -27,69 +41,101 @@ class Tls:
     def __new__(
         cls,
         ca: StrPath,
-        *,
         cert: StrPath | None = None,
         key: StrPath | None = None,
         server_name: str | None = None,
     ) -> Tls: ...
+    def __getnewargs__(self) -> tuple[Any, ...]: ...
 
 @final
-class Client:
-    """A client of a lock server, a cluster or the host's agent. It connects on first use."""
+class Connector:
     def __new__(
         cls,
-        *endpoints: str,
-        name: str | None = None,
-        tls: Tls | None = None,
-        insecure: bool = False,
-        cache: bool | None = None,
-        lease: float | None = None,
-        connect_timeout: float = 5.0,
-        reclaim_on_exit: bool = True,
-    ) -> Client: ...
-    def rw_lock(self, name: str | bytes) -> RwLock:
-        """Returns the read-write lock called `name`, which has 1 to 255 bytes."""
-    def semaphore(self, name: str | bytes, units: int) -> Semaphore:
-        """Returns the semaphore called `name` that has `units` units."""
-    def is_connected(self) -> bool:
-        """Returns `True` if this process currently has a session with a server."""
-    def is_caching(self) -> bool:
-        """Returns `True` if this process has connected and keeps released locks in its cache."""
-    def connect(self) -> None:
-        """Connects now instead of at the first request."""
-    async def connect_async(self) -> None: ...
-    def close(self, timeout: float = 1.0) -> bool:
-        """Waits for the holders and disconnects. Returns `False` if it could not finish in time."""
-    async def close_async(self, timeout: float = 1.0) -> bool: ...
-    def __enter__(self) -> Client: ...
-    def __exit__(self, *exception: object) -> None: ...
-    async def __aenter__(self) -> Client: ...
-    async def __aexit__(self, *exception: object) -> None: ...
-    def _connect(self) -> Operation[bool]: ...
-    def _close(self, timeout: float) -> Operation[bool]: ...
-    def _prepare_exit(self) -> Operation[bool]: ...
+        recipe: Recipe,
+        learns_types: bool,
+        endpoints: Sequence[str],
+        name: str | None,
+        tls: Tls | None,
+        insecure: bool,
+        cache: bool | None,
+        lease: Seconds | None,
+        connect_timeout: Seconds,
+        reclaim_on_exit: bool,
+    ) -> Connector: ...
+    @staticmethod
+    def local(recipe: Recipe, types: list[tuple[int, str, list[tuple[str, int]]]]) -> Connector: ...
+    def rw_lock(self, name: str | bytes) -> RwLock: ...
+    def path_lock(self, name: str | bytes) -> PathLock: ...
+    def typed_lock(self, name: str | bytes, kind: str) -> TypedLock: ...
+    def semaphore(self, name: str | bytes, units: int) -> Semaphore: ...
+    def is_connected(self) -> bool: ...
+    def is_caching(self) -> bool: ...
+    def endpoints(self) -> list[str]: ...
+    def reopen(self) -> None: ...
+    def connect(self) -> Operation[bool]: ...
+    def close(self, other: Connector, timeout: Seconds) -> Operation[bool]: ...
+    def prepare_exit(self) -> Operation[bool]: ...
+
+@disjoint_base
+class Handle:
+    """The base class of all locks. Handles can be compared, hashed and pickled."""
+    @property
+    def name(self) -> bytes: ...
+    @property
+    def _recipe(self) -> Recipe: ...
+    def __copy__(self) -> Self: ...
+    def __deepcopy__(self, memo: object) -> Self: ...
 
 @final
-class RwLock:
+class RwLock(Handle):
     """A named lock that admits many readers or one writer. It is not reentrant."""
-    @property
-    def name(self) -> bytes: ...
-    def read(self, *, timeout: float | None = None, label: str | None = None) -> Request:
+    def read(self, *, timeout: Seconds | None = None, label: str | None = None) -> Request:
         """Returns a request for shared access, for use in `with` or `async with`."""
-    def write(self, *, timeout: float | None = None, label: str | None = None) -> Request:
+    def write(self, *, timeout: Seconds | None = None, label: str | None = None) -> Request:
         """Returns a request for exclusive access, for use in `with` or `async with`."""
+    def upgradable_read(
+        self, *, timeout: Seconds | None = None, label: str | None = None
+    ) -> Request:
+        """Returns a request for shared access whose guard can be upgraded."""
+    def writer(self) -> Writer | None:
+        """Returns the current holder of the write lock. The answer may be out of date."""
+    async def writer_async(self) -> Writer | None: ...
+    def writer_changed(self, known: Writer | None, timeout: Seconds | None = None) -> Writer | None:
+        """Waits until the writer differs from `known`. Returns `known` after `timeout` seconds."""
+    async def writer_changed_async(
+        self, known: Writer | None, timeout: Seconds | None = None
+    ) -> Writer | None: ...
+    def _writer(
+        self, waits: bool, known: int | None, timeout: Seconds | None
+    ) -> Operation[tuple[str, str, int] | bool | None]: ...
 
 @final
-class Semaphore:
+class Semaphore(Handle):
     """A named counting semaphore."""
-    @property
-    def name(self) -> bytes: ...
     @property
     def units(self) -> int: ...
     def permit(
-        self, units: int = 1, *, timeout: float | None = None, label: str | None = None
+        self, units: int = 1, *, timeout: Seconds | None = None, label: str | None = None
     ) -> Request:
         """Returns a request for `units` units, for use in `with` or `async with`."""
+
+@final
+class PathLock(Handle):
+    """A read-write lock on a path and on everything below it."""
+    def read(self, *, timeout: Seconds | None = None, label: str | None = None) -> Request:
+        """Returns a request for shared access, for use in `with` or `async with`."""
+    def write(self, *, timeout: Seconds | None = None, label: str | None = None) -> Request:
+        """Returns a request for exclusive access, for use in `with` or `async with`."""
+
+@final
+class TypedLock(Handle):
+    """A lock of a type that the server declares."""
+    @property
+    def type(self) -> str: ...
+    def request(
+        self, mode: str, *, timeout: Seconds | None = None, label: str | None = None
+    ) -> Request:
+        """Returns a request for `mode`, for use in `with` or `async with`."""
 
 @final
 class Request:
@@ -101,9 +147,14 @@ class Request:
     def __exit__(self, kind: object, error: object, traceback: object, /) -> None: ...
     async def __aenter__(self) -> Guard: ...
     async def __aexit__(self, kind: object, error: object, traceback: object, /) -> None: ...
-    def _try_cached(self) -> Guard | None: ...
-    def _start(self) -> Operation[Guard]: ...
-    def _enter(self) -> Guard | None: ...
+    def __call__(self, function: _F, /) -> _F:
+        """Returns a function that holds the lock during each call of `function`."""
+    @property
+    def _timeout(self) -> float | None: ...
+    def _copy(self) -> Request: ...
+    def _try_cached(self, thread: int, task: int) -> Guard | None: ...
+    def _start(self, thread: int, task: int) -> Operation[Guard]: ...
+    def _enter(self, thread: int, task: int) -> Guard | None: ...
     def _entered(self, guard: Guard) -> Guard: ...
 
 @final
@@ -116,16 +167,26 @@ class Guard:
         """Releases the lock without waiting. Raises `Lost` if the lock was lost."""
     def is_valid(self) -> bool:
         """Returns `True` if the lock is still held."""
+    def check(self) -> None:
+        """Raises `Lost` if the lock was lost, and keeps the guard."""
+    def upgrade(self, timeout: Seconds | None = None) -> None:
+        """Waits for the other readers, and turns this upgradable guard into a write guard."""
+    async def upgrade_async(self, timeout: Seconds | None = None) -> None: ...
+    def downgrade(self) -> None:
+        """Turns a write or upgradable guard into a read guard. No writer can intervene."""
     def valid_for(self) -> float:
         """Returns the seconds for which the guard stays valid if the lease is not renewed."""
     def read_again(self) -> Guard:
         """Returns another guard for this read lock immediately, even if a writer is waiting."""
-    def wait_lost(self, timeout: float | None = None) -> bool:
+    def wait_lost(self, timeout: Seconds | None = None) -> bool:
         """Returns `True` when the lock is lost, or `False` after a release or `timeout` seconds."""
-    async def wait_lost_async(self, timeout: float | None = None) -> bool: ...
+    async def wait_lost_async(self, timeout: Seconds | None = None) -> bool: ...
     def __enter__(self) -> Guard: ...
     def __exit__(self, kind: object, error: object, traceback: object, /) -> None: ...
-    def _lost(self, timeout: float | None) -> Operation[bool]: ...
+    async def __aenter__(self) -> Guard: ...
+    async def __aexit__(self, kind: object, error: object, traceback: object, /) -> None: ...
+    def _upgrade(self, thread: int, task: int, timeout: Seconds | None) -> Operation[bool]: ...
+    def _lost(self, timeout: Seconds | None) -> Operation[bool]: ...
 
 @final
 class Notifier:
@@ -145,5 +206,7 @@ class Operation(Generic[_T]):
     def __exit__(self, *_exception: object) -> None: ...
     def __class_getitem__(cls, key: object) -> GenericAlias: ...
 
-def clients() -> list[Client]: ...
-def take_warnings() -> list[str]: ...
+def capture_events() -> None: ...
+def connectors() -> list[Connector]: ...
+def take_events() -> list[tuple[int, str]]: ...
+def take_self_waits() -> list[tuple[int, str]]: ...

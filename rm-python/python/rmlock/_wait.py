@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import select
+import sys
 import time
 from types import BuiltinFunctionType
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
-from ._native import Notifier, Operation, take_warnings
+from . import _log
+from ._errors import UsageError
+from ._native import Notifier, Operation
 
 if TYPE_CHECKING:
     import asyncio
@@ -30,17 +33,8 @@ def wait(operation: Operation[_T]) -> _T:
         while not operation.poll():
             if not _wait_notified(operation, socket):
                 time.sleep(_POLL_INTERVAL)
-        _log_warnings()
+        _log.flush()
         return operation.result()
-
-
-def _log_warnings() -> None:
-    """Logs the warnings of the clients' thread, which cannot call Python."""
-    for warning in take_warnings():
-        # Most programs should not pay for this import.
-        import logging
-
-        logging.getLogger("rmlock").warning("%s", warning)
 
 
 def _wait_notified(operation: Operation[_T], socket: int | None) -> bool:
@@ -77,9 +71,21 @@ def _wait_readable(descriptor: int, socket: int | None, seconds: float | None) -
         select.select([descriptor], [], [], seconds)
 
 
+def current_task() -> asyncio.Task[Any] | None:
+    """Returns the current task. Fails outside asyncio, even if the call would not have to wait."""
+    try:
+        task: asyncio.Task[Any] | None = sys.modules["asyncio"].current_task()
+    except (KeyError, RuntimeError):
+        raise UsageError(
+            "the async methods need asyncio: under trio, call acquire() in trio.to_thread.run_sync"
+        ) from None
+    return task
+
+
 async def wait_async(operation: Operation[_T]) -> _T:
     """Suspends the current asyncio task."""
     with operation:
+        current_task()
         while not operation.poll():
             # Synchronous programs should not pay for this import.
             import asyncio
@@ -91,7 +97,7 @@ async def wait_async(operation: Operation[_T]) -> _T:
                 await asyncio.sleep(_POLL_INTERVAL)
             else:
                 await waiters.wait(operation, asyncio.Event())
-        _log_warnings()
+        _log.flush()
         return operation.result()
 
 

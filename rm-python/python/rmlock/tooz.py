@@ -9,17 +9,17 @@ Names longer than 255 bytes are shortened with a hash.
 
 from __future__ import annotations
 
-import contextlib
 import hashlib
 import logging
 import threading
 from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn
-from urllib.parse import parse_qsl, unquote
 
 import tooz
 from tooz import coordination, locking
 
 import rmlock
+
+from . import _url
 
 if TYPE_CHECKING:
     from oslo_utils.netutils import SplitResult
@@ -28,14 +28,6 @@ __all__ = ["Driver", "Lock"]
 
 _LOG = logging.getLogger(__name__)
 _NAME_BYTES_MAX = 255
-_TLS_OPTIONS = ("tls_ca", "tls_cert", "tls_key", "tls_server_name")
-_FLAG_OPTIONS = ("cache", "insecure", "reclaim_on_exit")
-_DURATION_OPTIONS = ("connect_timeout", "lease")
-_OPTIONS = ("endpoint", "name", *_FLAG_OPTIONS, *_DURATION_OPTIONS, *_TLS_OPTIONS)
-# The URL options of other drivers, and their equivalents. This driver has no groups or leaders.
-_ALIASES = {"timeout": "connect_timeout", "lock_timeout": "lease"}
-_IGNORED_OPTIONS = ("membership_timeout", "leader_timeout")
-_URL_OPTIONS = (*_OPTIONS, *_ALIASES, *_IGNORED_OPTIONS)
 
 
 class _Hold(NamedTuple):
@@ -141,7 +133,8 @@ class Driver(coordination.CoordinationDriver):
 
     def _start(self) -> None:
         try:
-            client = _create_client(self._url, self._options)
+            endpoints, settings = _url.arguments(self._url, self._options)
+            client = rmlock.Client(*endpoints, **settings)
             client.connect()
         except (rmlock.Error, ValueError, OverflowError) as error:
             raise _translate(error) from error
@@ -185,60 +178,6 @@ def _key(name: str | bytes) -> bytes:
         return key
     digest = hashlib.sha256(key).hexdigest().encode()
     return key[: _NAME_BYTES_MAX - len(digest)] + digest
-
-
-def _has_credentials(url: SplitResult) -> bool:
-    """Also detects a password that contains `/`, `?` or `#`, which end the host part of a URL."""
-    if "@" in url.netloc + url.fragment or (url.netloc and "@" in url.path):
-        return True
-    if "@" not in url.query:
-        return False
-    has_port = not url.netloc or url.netloc.rpartition(":")[2].isdigit()
-    names = (name for name, _ in parse_qsl(url.query, keep_blank_values=True))
-    return not has_port or any(name not in _URL_OPTIONS for name in names)
-
-
-def _create_client(url: SplitResult, options: dict[str, Any]) -> rmlock.Client:
-    if _has_credentials(url):
-        raise ValueError(
-            "the URL seems to contain a user name or password, which rm does not use: write "
-            f"rm://HOST:PORT, with only the options {', '.join(_OPTIONS)}"
-        )
-    given = {option: values[-1] for option, values in options.items()}
-    # Services pass keyword arguments that are meant for other drivers, so check only the URL.
-    for option, value in parse_qsl(url.query, keep_blank_values=True):
-        if option not in _URL_OPTIONS:
-            raise ValueError(f"unknown option '{option}': use {', '.join(_OPTIONS)}")
-        if not value:
-            raise ValueError(f"the option '{option}' needs a value")
-        if option in _ALIASES and _ALIASES[option] not in options:
-            given[_ALIASES[option]] = _seconds(option, value)
-    endpoints = [url.netloc] if url.netloc else []
-    if url.path.strip("/"):
-        if endpoints:
-            raise ValueError("the URL has a host and a path: use rm://HOST:PORT or rm:///SOCKET")
-        endpoints.append(f"unix:{unquote(url.path)}")
-
-    settings: dict[str, Any] = {"name": given.get("name")}
-    for names, parse in ((_FLAG_OPTIONS, _flag), (_DURATION_OPTIONS, _seconds)):
-        settings |= {name: parse(name, str(given[name])) for name in names if name in given}
-    if tls := {name.removeprefix("tls_"): given[name] for name in _TLS_OPTIONS if name in given}:
-        if "ca" not in tls:
-            raise ValueError("TLS needs the option 'tls_ca'")
-        settings["tls"] = rmlock.Tls(**tls)
-    return rmlock.Client(*endpoints, *options.get("endpoint", ()), **settings)
-
-
-def _flag(option: str, value: str) -> bool:
-    if value.lower() not in ("true", "false"):
-        raise ValueError(f"the option '{option}' must be true or false, not '{value}'")
-    return value.lower() == "true"
-
-
-def _seconds(option: str, value: str) -> float:
-    with contextlib.suppress(ValueError):
-        return float(value)
-    raise ValueError(f"the option '{option}' must be a number of seconds, not '{value}'")
 
 
 def _translate(error: Exception) -> tooz.ToozError:

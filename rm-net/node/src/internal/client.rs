@@ -1,5 +1,6 @@
 //! Methods of a client that only the project's own crates use.
 
+use std::io;
 use std::sync::Arc;
 
 use rm_core::id::{ResourceKey, TypeId};
@@ -16,11 +17,23 @@ pub trait ClientExt {
     /// Explains that the root of a resource is unreachable, if other members are reachable.
     fn describe_unreachable_root(&self, type_id: TypeId, key: &ResourceKey) -> Option<String>;
 
+    /// Runs a future that needs a tokio runtime on the client's thread. Cancel safe.
+    fn run_in_background<F>(&self, future: F) -> impl Future<Output = io::Result<F::Output>> + Send
+    where
+        F: Future<Output: Send + 'static> + Send + 'static;
+
     /// Promises a resource to a caller. Panics unless the client is a node's proxy.
     fn promise(&self, type_id: TypeId, key: ResourceKey) -> Promise;
 }
 
 impl ClientExt for Client {
+    fn run_in_background<F>(&self, future: F) -> impl Future<Output = io::Result<F::Output>> + Send
+    where
+        F: Future<Output: Send + 'static> + Send + 'static,
+    {
+        self.context.executor.run(future)
+    }
+
     fn promise(&self, type_id: TypeId, key: ResourceKey) -> Promise {
         let proxy = self.context.proxy().expect("only a proxy makes promises");
         proxy.promise(self.domain(), (type_id, key))

@@ -1,0 +1,139 @@
+"""Several read-write locks in one request."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Iterable, Iterator, Mapping
+from typing import TYPE_CHECKING
+
+from ._decorate import F, decorate
+from ._errors import InvalidArgument, UsageError
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
+
+    from ._native import Connector, Guard, Request, RwLock, Seconds
+
+_LOCKS_MAX = 1024
+
+
+class Guards(Mapping[str | bytes, "Guard"]):
+    """The guards of several locks, by name."""
+
+    def __init__(self) -> None:
+        self._guards: dict[bytes, Guard] = {}
+
+    def __getitem__(self, name: str | bytes) -> Guard:
+        return self._guards[name.encode() if isinstance(name, str) else name]
+
+    def __iter__(self) -> Iterator[bytes]:
+        return iter(self._guards)
+
+    def __len__(self) -> int:
+        return len(self._guards)
+
+    def is_valid(self) -> bool:
+        """Returns `True` if all locks are still held."""
+        return all(guard.is_valid() for guard in self._guards.values())
+
+    def release(self) -> None:
+        """Releases all locks that are still held. Raises `Lost` if one of them was lost."""
+        self.__exit__(None, None, None)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, kind: object, error: object, traceback: object, /) -> None:
+        with contextlib.ExitStack() as stack:
+            for guard in self._guards.values():
+                stack.callback(guard.__exit__, kind, error, traceback)
+
+
+class GroupRequest:
+    """A request for all of several locks. Use it in `with` or `async with`, or call `acquire`.
+
+    The locks are acquired in name order, as in Rust and `rmctl`, so such requests cannot deadlock.
+    """
+
+    def __init__(
+        self,
+        connector: Connector,
+        modes: tuple[Iterable[str | bytes], Iterable[str | bytes]],
+        timeout: Seconds | None,
+        label: str | None,
+    ) -> None:
+        wanted: dict[bytes, tuple[RwLock, bool]] = {}
+        for names, writes in zip(modes, (False, True), strict=True):
+            if isinstance(names, str | bytes):
+                raise TypeError(f"lock_all takes lists of names: pass [{names!r}]")
+            wanted |= {it.name: (it, writes) for it in map(connector.rw_lock, names)}
+        if not 1 <= len(wanted) <= _LOCKS_MAX:
+            raise InvalidArgument(f"lock_all needs 1 to {_LOCKS_MAX} names, not {len(wanted)}")
+        self._wanted = [wanted[name] for name in sorted(wanted)]
+        # The native request validates the options.
+        self._timeout = self._wanted[0][0].read(timeout=timeout, label=label)._copy()._timeout
+        self._label = label
+        self._blocks: list[Guards] = []
+
+    def acquire(self) -> Guards:
+        """Waits for all locks. After an exception, none of them is held."""
+        with self._acquiring() as (guards, requests):
+            for name, request in requests:
+                guards._guards[name] = request.acquire()
+        return guards
+
+    async def acquire_async(self) -> Guards:
+        """Like `acquire`, for asyncio."""
+        with self._acquiring() as (guards, requests):
+            for name, request in requests:
+                guards._guards[name] = await request.acquire_async()
+        return guards
+
+    @contextlib.contextmanager
+    def _acquiring(self) -> Iterator[tuple[Guards, Iterator[tuple[bytes, Request]]]]:
+        guards, started = Guards(), time.monotonic()
+
+        def request(lock: RwLock, writes: bool) -> tuple[bytes, Request]:
+            left = self._timeout and max(0.0, self._timeout - (time.monotonic() - started))
+            return lock.name, (lock.write if writes else lock.read)(timeout=left, label=self._label)
+
+        try:
+            yield guards, (request(*it) for it in self._wanted)
+            for guard in guards.values():
+                guard.check()
+        except BaseException:
+            guards.__exit__(BaseException, None, None)
+            raise
+
+    def _entered(self, guards: Guards) -> Guards:
+        self._blocks.append(guards)
+        if self._blocks[0] is not guards:
+            self._blocks[:] = [it for it in self._blocks if it is not guards]
+            guards.__exit__(UsageError, None, None)
+            raise UsageError("another `with` statement is using this request: create one for each")
+        return guards
+
+    def __enter__(self) -> Guards:
+        return self._entered(self.acquire())
+
+    async def __aenter__(self) -> Guards:
+        return self._entered(await self.acquire_async())
+
+    def __exit__(self, kind: object, error: object, traceback: object, /) -> None:
+        self._blocks.pop(0).__exit__(kind, error, traceback)
+
+    async def __aexit__(self, kind: object, error: object, traceback: object, /) -> None:
+        self.__exit__(kind, error, traceback)
+
+    def __call__(self, function: F, /) -> F:
+        """Returns a function that holds the locks during each call of `function`."""
+        return decorate(function, self._copy)
+
+    def _copy(self) -> GroupRequest:
+        copy = object.__new__(GroupRequest)
+        vars(copy).update(vars(self), _blocks=[])
+        return copy
+
+    def __bool__(self) -> bool:
+        raise TypeError("a request locks nothing by itself: use it in `with`, or call acquire()")

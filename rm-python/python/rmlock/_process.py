@@ -1,0 +1,85 @@
+"""The duties of a process that uses locks: logging in the background, and disconnecting at exit.
+
+If a process ends without disconnecting, a restarted server has to wait for its lease.
+"""
+
+import atexit
+import contextlib
+import functools
+import os
+import time
+
+# Both functions are either native or green, depending on whether they were patched before.
+from _thread import start_new_thread
+from collections.abc import Callable
+from time import sleep
+from typing import NoReturn
+
+from . import _log
+from ._native import capture_events, connectors
+from ._wait import wait
+
+# How long an exiting process waits for daemon threads to release their locks, in seconds.
+_HOLDER_TIMEOUT = 0.25
+_RETRY_INTERVAL = 0.01
+# Maximum delay of a log message, in seconds.
+_LOG_INTERVAL = 0.5
+
+# The processes that have started to log, and those that have stopped. A child inherits both.
+_started: dict[int, object] = {}
+_exiting: set[int] = set()
+
+
+def install() -> None:
+    """Registers the exit handler for this process and its forked children."""
+    capture_events()
+    atexit.register(_disconnect)
+    os.register_at_fork(after_in_child=_started.clear)
+
+
+def start() -> None:
+    """Prepares this process before it connects."""
+    process = os.getpid()
+    if process not in _started and _started.setdefault(process, mine := object()) is mine:
+        _wrap_exit()
+        # Without a thread, events are logged after each wait.
+        with contextlib.suppress(RuntimeError):
+            start_new_thread(_log_events, (process,))
+
+
+def _log_events(process: int) -> None:
+    while True:
+        sleep(_LOG_INTERVAL)
+        # A green thread survives a fork.
+        if os.getpid() != process or process in _exiting:
+            return
+        # A failing handler of the application must not end this thread.
+        with contextlib.suppress(Exception):
+            _log.flush()
+            _log.report_self_waits()
+
+
+@functools.cache
+def _wrap_exit() -> None:
+    """Disconnects in `os._exit`, with which `multiprocessing`, Celery and RQ end their workers."""
+    exit_now: Callable[[int], NoReturn] = os._exit
+
+    @functools.wraps(exit_now)
+    def disconnect_and_exit(status: int) -> NoReturn:
+        try:
+            if os.getpid() in _started:
+                _disconnect()
+        finally:
+            exit_now(status)
+
+    os._exit = disconnect_and_exit
+
+
+def _disconnect() -> None:
+    _exiting.add(os.getpid())
+    deadline = time.monotonic() + _HOLDER_TIMEOUT
+    busy = connectors()
+    while busy := [it for it in busy if not wait(it.prepare_exit())]:
+        if time.monotonic() >= deadline:
+            return
+        time.sleep(_RETRY_INTERVAL)

@@ -1,0 +1,173 @@
+"""Several locks at once, conversions, paths, declared types, writers and the local client."""
+
+import asyncio
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from pathlib import PurePosixPath
+
+import pytest
+
+import rmlock
+from processes import DEADLINE, finish, is_granted, python, rmctl, rmd, until
+
+TYPES = """
+[[lock-type]]
+name = "journal"
+id = 5000
+modes = [
+    { name = "Append", access = "write", conflicts = ["Compact"] },
+    { name = "Compact", access = "write", conflicts = ["Append", "Compact"] },
+]
+"""
+
+
+def test_opposite_orders_do_not_deadlock(client, name):
+    def transfer(names):
+        with client.lock_all(write=names, timeout=DEADLINE) as guards:
+            return guards[name].fence
+
+    names = [name, f"{name}/b"]
+    with ThreadPoolExecutor(4) as pool:
+        assert len(set(pool.map(transfer, [names, names[::-1]] * 25))) == 50
+
+
+def test_failed_group_holds_nothing(client, name, other):
+    first = client.rw_lock(name[:-1])
+    with other.read(), pytest.raises(rmlock.Timeout) as raised:
+        client.lock_all(write=[name, first.name], timeout=0.2).acquire()
+    assert raised.value.name == other.name
+    assert is_granted(first.write)
+
+
+def test_name_in_both_lists_is_locked_for_writing(client, name, other):
+    async def main():
+        async with client.lock_all(read=[name], write=[name]) as guards:
+            return len(guards), is_granted(other.read)
+
+    assert asyncio.run(main()) == (1, False)
+
+
+def test_upgrade_waits_for_readers_and_raises_the_token(lock, other):
+    with ThreadPoolExecutor() as pool, lock.upgradable_read() as guard:
+        before = guard.fence
+        with other.read():
+            upgrade = pool.submit(guard.upgrade)
+            until(lambda: not is_granted(other.read))
+            assert guard.is_valid()
+            assert not upgrade.done()
+        upgrade.result()
+        assert guard.fence > before
+        assert not is_granted(other.read)
+
+
+@pytest.mark.parametrize("timeout", [0, 0.05])
+def test_failed_upgrade_keeps_the_lock(lock, other, timeout):
+    with lock.upgradable_read() as guard:
+        with other.read(), pytest.raises(rmlock.Timeout):
+            guard.upgrade(timeout)
+        assert not is_granted(other.write)
+        guard.upgrade(DEADLINE)
+
+
+def test_canceled_upgrade_keeps_the_lock(lock, other):
+    async def main():
+        async with await lock.upgradable_read().acquire_async() as guard:
+            with other.read(), pytest.raises(asyncio.TimeoutError):
+                await asyncio.wait_for(guard.upgrade_async(), 0.05)
+            assert is_granted(other.read, DEADLINE)
+            assert not is_granted(other.write)
+
+    asyncio.run(main())
+
+
+def test_release_ends_a_waiting_upgrade(lock, other):
+    guard = lock.upgradable_read().acquire()
+    with ThreadPoolExecutor() as pool, other.read():
+        upgrade = pool.submit(guard.upgrade)
+        until(lambda: not is_granted(other.read))
+        guard.release()
+        assert isinstance(upgrade.exception(DEADLINE), rmlock.UsageError)
+
+
+def test_wait_lost_outlasts_conversions(lock, address, name):
+    async def main():
+        guard = await lock.upgradable_read().acquire_async()
+        lost = asyncio.create_task(guard.wait_lost_async(DEADLINE))
+        await asyncio.sleep(0)
+        await guard.upgrade_async()
+        guard.downgrade()
+        rmctl(address, "release", "--force", "--now", "--reason", "test", name)
+        assert await lost
+        guard.release()
+
+    with pytest.raises(rmlock.Lost):
+        asyncio.run(main())
+
+
+def test_downgrade_admits_only_readers(lock, other):
+    with lock.write() as guard:
+        guard.downgrade()
+        assert (is_granted(other.read, DEADLINE), is_granted(other.write)) == (True, False)
+
+
+def test_plain_reader_cannot_upgrade(lock):
+    with lock.read() as guard, pytest.raises(rmlock.UsageError, match="upgradable_read"):
+        guard.upgrade()
+
+
+def test_path_lock_covers_the_paths_below_it(client, name):
+    with client.path_lock(PurePosixPath(name, "a")).write():
+        paths = [name, f"{name}/a/b", f"{name}/c"]
+        assert [is_granted(client.path_lock(it).read) for it in paths] == [False, False, True]
+
+
+@pytest.fixture(params=["server", "local"])
+def typed_client(request, tmp_path):
+    (file := tmp_path / "types.toml").write_text(TYPES)
+    if request.param == "local":
+        yield rmlock.Client.local(lock_types=file)
+        return
+    with rmd("--lock-types", file) as server, rmlock.Client(server.address) as client:
+        yield client
+
+
+def test_declared_type_follows_its_table(typed_client):
+    journal = typed_client.typed_lock("a", "journal")
+    with journal.request("Append"):
+        requests = [partial(journal.request, mode) for mode in ("Append", "Compact")]
+        assert [is_granted(request) for request in requests] == [True, False]
+
+
+@pytest.mark.parametrize(("kind", "listed"), [("journal", "Compact"), ("diary", "journal")])
+def test_unknown_type_or_mode_lists_the_choices(typed_client, kind, listed):
+    with pytest.raises(rmlock.InvalidArgument, match=listed):
+        typed_client.typed_lock("a", kind).request("Erase").acquire()
+
+
+def test_follower_sees_the_leader_and_its_end(lock, other):
+    assert other.writer() is None
+    with lock.write(label="10.0.0.7:80") as guard:
+        leader = other.writer_changed(None)
+        assert leader == ("10.0.0.7:80", "first", guard.fence)
+        assert other.writer_changed(leader, timeout=0.05) == leader
+    assert asyncio.run(other.writer_changed_async(leader)) is None
+
+
+def test_local_clients_have_separate_locks():
+    first, second = rmlock.Client.local(), rmlock.Client.local()
+    with first, first.rw_lock("a").write():
+        assert [is_granted(it.rw_lock("a").write) for it in (first, second)] == [False, True]
+
+
+def test_local_client_refuses_a_forked_child():
+    code = """
+        import os, warnings, rmlock
+        warnings.simplefilter("ignore", DeprecationWarning)
+        lock = rmlock.Client.local().rw_lock("a")
+        lock.write().acquire().release()
+        if os.fork() == 0:
+            lock.write().acquire()
+        os.wait()
+    """
+    with python(code) as parent:
+        assert "UsageError: a local client" in finish(parent)
