@@ -95,6 +95,9 @@ pub(crate) enum RmctlCommand {
     /// Run a command while holding locks
     Lock(LockArgs),
     /// Hold locks until standard input is closed or a signal arrives
+    ///
+    /// A paused hold cannot tell its caller of a loss, so programs should use `rmctl lock` or the
+    /// HTTP API instead.
     Hold(HoldArgs),
     /// List the locks and other resources that are held, cached or requested
     Ls(LsArgs),

@@ -30,6 +30,11 @@ struct RustService;
 #[doc = include_str!("../../../docs/guides/using-locks.md")]
 struct UsingLocks;
 
+/// The recipes.
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/guides/recipes.md")]
+struct Recipes;
+
 /// The guide to deadlocks.
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/guides/deadlocks.md")]
