@@ -21,7 +21,7 @@ pub(super) const GROUPS: [(&str, &[&str]); 6] = [
     ),
     (
         "Operate servers",
-        &["status", "members", "doctor", "release", "drain"],
+        &["status", "members", "doctor", "release", "drain", "setup"],
     ),
     (
         "Work with objects",
@@ -89,6 +89,9 @@ mod tests {
         }
         if !cfg!(feature = "objects") {
             visible.push("restore");
+        }
+        if !cfg!(feature = "tls") {
+            visible.push("setup");
         }
         let mut grouped: Vec<&str> = Vec::new();
         for (_, names) in GROUPS {

@@ -31,6 +31,8 @@ pub(crate) use self::parse::{
 use self::parse::{parse_address, parse_duration, parse_reason};
 pub(crate) use self::rmd::{LogFormat, Rmd};
 pub(crate) use self::session::SessionArgs;
+#[cfg(feature = "tls")]
+pub(crate) use self::setup::{SetupArgs, SetupCommand, SetupHost};
 pub(crate) use self::tls::TlsArgs;
 pub(crate) use self::txn::{
     GetArgs, MarkArgs, MarkCommand, PutArgs, SettleArgs, TxnArgs, TxnCommand,
@@ -50,6 +52,8 @@ mod parse;
 pub(crate) mod reference;
 mod rmd;
 mod session;
+#[cfg(feature = "tls")]
+mod setup;
 mod tls;
 mod txn;
 
@@ -123,6 +127,9 @@ pub(crate) enum RmctlCommand {
     Release(ReleaseArgs),
     /// Make a server hand over its locks and shut down
     Drain(DrainArgs),
+    /// Create the certificates and settings of a secure cluster
+    #[cfg(feature = "tls")]
+    Setup(SetupArgs),
     /// Manage lockspaces and run programs written for libdlm, such as lvmlockd
     #[cfg(target_os = "linux")]
     Dlm(DlmArgs),

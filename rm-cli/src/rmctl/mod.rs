@@ -27,6 +27,8 @@ mod op;
 mod poller;
 mod release;
 mod schema;
+#[cfg(feature = "tls")]
+mod setup;
 mod show;
 mod status;
 mod top;
@@ -51,15 +53,24 @@ pub fn rmctl() -> ExitCode {
     output.finish("rmctl", run(args, output))
 }
 
-fn run(args: Rmctl, output: Output) -> Result<Exit, Failure> {
-    let endpoints = &args.endpoints;
-    // The demo runs its own local server without TLS, and file locks need no server.
-    if !matches!(
-        args.command,
+/// Returns `true` if the TLS flags apply to `command`. The demo runs its own local server without
+/// TLS, file locks need no server, and `setup` creates the files that the flags name.
+fn uses_transport(command: &RmctlCommand) -> bool {
+    #[cfg(feature = "tls")]
+    if matches!(command, RmctlCommand::Setup(_)) {
+        return false;
+    }
+    !matches!(
+        command,
         RmctlCommand::Demo(_)
             | RmctlCommand::DemoClient(_)
             | RmctlCommand::Lock(LockArgs { file: true, .. })
-    ) {
+    )
+}
+
+fn run(args: Rmctl, output: Output) -> Result<Exit, Failure> {
+    let endpoints = &args.endpoints;
+    if uses_transport(&args.command) {
         #[cfg(feature = "tls")]
         endpoints::set_transport(args.tls.transport(None)?);
         #[cfg(not(feature = "tls"))]
@@ -95,6 +106,8 @@ fn run(args: Rmctl, output: Output) -> Result<Exit, Failure> {
             one_thread()?.block_on(release::run(endpoints, &release, output))
         }
         RmctlCommand::Schema(schema) => schema::run(&schema),
+        #[cfg(feature = "tls")]
+        RmctlCommand::Setup(args) => setup::run(&args, output),
         RmctlCommand::Show(show) => one_thread()?.block_on(show::run(endpoints, &show, output)),
         RmctlCommand::Top(top) => one_thread()?.block_on(top::run(endpoints, top, output)),
         RmctlCommand::Tree(tree) => one_thread()?.block_on(tree::run(endpoints, tree, output)),

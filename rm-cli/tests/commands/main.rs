@@ -17,6 +17,8 @@ mod other_services;
 mod outages;
 mod release;
 mod scenarios;
+#[cfg(feature = "tls")]
+mod setup;
 #[cfg(target_os = "linux")]
 mod terminal;
 #[cfg(all(feature = "top", target_os = "linux"))]

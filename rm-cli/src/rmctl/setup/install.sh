@@ -1,0 +1,175 @@
+#!/bin/sh
+# Installs the files in this script's folder on a Debian machine, and starts its services. The
+# folder holds the files of one member and rules.toml, or those of one application host. It may
+# also hold the package as rmd.deb. `rmctl setup` rewrites this file.
+#
+# A service is restarted only if its settings or its key changed. Certificates need no restart.
+set -eu
+cd "$(dirname "$0")"
+umask 022
+# A file in this directory marks a service for a restart, so that a later run makes up for an
+# interrupted one.
+pending=/run/rm-setup
+
+fail() {
+    echo "install: $*" >&2
+    exit 1
+}
+
+# Refuses to take over a machine that was set up in another way.
+check_owner() {
+    if [ -e /etc/rm/setup-id ]; then
+        cmp -s setup-id /etc/rm/setup-id || fail "this machine is $(cat /etc/rm/setup-id), not" \
+            "$(cat setup-id); to reuse it, stop its services, and remove their data and /etc/rm/setup-id"
+        return
+    fi
+    for file in /etc/rm/rmd.toml /etc/default/rmd-agent $([ ! -f etcd.env ] || echo /etc/default/etcd); do
+        ! grep -qs '^ *[A-Za-z]' "$file" || fail "$file already has settings; move it away to replace them"
+    done
+}
+
+install_packages() {
+    set --
+    [ ! -f rmd.deb ] || set -- ./rmd.deb
+    if [ -f etcd.env ] && ! { [ -x /usr/bin/etcd ] && [ -x /usr/bin/etcdctl ]; }; then
+        set -- "$@" etcd-server etcd-client
+    fi
+    [ -f rmd.deb ] || [ -x /usr/bin/rmd ] || fail "rmd is not installed; run deploy with --package"
+    [ $# -gt 0 ] || return 0
+    apt-get -qq update
+    DEBIAN_FRONTEND=noninteractive apt-get -qq install -o Dpkg::Options::=--force-confold \
+        -o APT::Sandbox::User=root "$@" </dev/null
+}
+
+# Usage: put FILE TARGET MODE OWNER [SERVICE]. Replaces TARGET atomically. If it changes, marks
+# SERVICE for a restart.
+put() {
+    if [ $# -eq 5 ] && ! cmp -s "$1" "$2"; then
+        touch "$pending/$5"
+    fi
+    install -m "$3" -o "$4" "$1" "$2.new"
+    mv "$2.new" "$2"
+}
+
+prepare() {
+    mkdir -p /etc/rm "$pending"
+    [ -d /etc/credstore ] || mkdir -m 700 /etc/credstore
+    put setup-id /etc/rm/setup-id 644 root
+    put ca.pem /etc/rm/ca.pem 644 root
+}
+
+# Usage: start SERVICE [FLAG]. Enables and starts the service, or restarts it if it is marked.
+start() {
+    action=start
+    [ ! -e "$pending/$1" ] || action=restart
+    systemctl --quiet enable "$1"
+    systemctl "$action" "$@"
+    rm -f "$pending/$1"
+}
+
+# Succeeds if the member on this machine grants locks.
+is_active() {
+    address=$(sed -n 's/^advertise *= *"\(.*\)".*/\1/p' /etc/rm/rmd.toml 2>/dev/null) && [ -n "$address" ] &&
+        timeout 10 rmctl --json --endpoints "$address" --tls-ca ca.pem --tls-cert rmd.pem \
+            --tls-key rmd.key status 2>/dev/null | grep -q '"standing":"active"'
+}
+
+# Runs etcdctl against the cluster's etcd.
+etcd_control() {
+    etcdctl --endpoints "$(sed -n 's/^coordinator *= *"etcd=\(.*\)".*/\1/p' rmd.toml)" \
+        --cacert etcd-ca.pem --cert etcd.pem --key etcd.key "$@"
+}
+
+# Usage: retry SECONDS COMMAND... Runs the command until it succeeds or the time is up.
+retry() {
+    deadline=$(($(date +%s) + $1))
+    shift
+    until "$@"; do
+        [ "$(date +%s)" -lt $deadline ] || return 1
+        sleep 1
+    done
+}
+
+# Registers this machine with etcd again if it has lost its data. An etcd server must not return
+# empty under its old ID, because it has forgotten its votes.
+rejoin_etcd() {
+    [ ! -d "$(sed -n 's/^ETCD_DATA_DIR=//p' etcd.env)/member/wal" ] || return 0
+    # A new cluster does not respond yet.
+    etcd_control member list >members 2>/dev/null || return 0
+    peer=$(sed -n 's/^ETCD_INITIAL_ADVERTISE_PEER_URLS=//p' etcd.env)
+    name=$(sed -n 's/^ETCD_NAME=//p' etcd.env)
+    # The fields are the ID, the state, the name, the peer address and the client address.
+    entry=$(grep -F ", $peer, " members || true)
+    case $entry in
+        # One of the first servers that has never run.
+        *", $name, $peer, , "*) return 0 ;;
+        # An earlier run was interrupted after it added the server.
+        *", , $peer, "*) ;;
+        *)
+            echo "install: replacing the etcd server $name, which has lost its data"
+            [ -z "$entry" ] || retry 30 etcd_control member remove "${entry%%,*}" >report 2>&1 ||
+                fail "cannot remove the old etcd server: $(tail -n 1 report)"
+            retry 30 etcd_control member add "$name" --peer-urls "$peer" >report 2>&1 ||
+                fail "cannot add the etcd server: $(tail -n 1 report)"
+            ;;
+    esac
+    sed -i 's/^ETCD_INITIAL_CLUSTER_STATE=.*/ETCD_INITIAL_CLUSTER_STATE=existing/' etcd.env
+    no_block=''
+}
+
+install_member() {
+    # Wait for the services only in a running cluster. A new etcd cannot start before its peers.
+    no_block=--no-block
+    ! is_active || no_block=''
+    install_packages
+    rmd --config rmd.toml --check-config --rules rules.toml --data-dir "$PWD/data" \
+        --tls-ca ca.pem --tls-client-ca ca.pem --tls-cert rmd.pem --tls-key rmd.key \
+        --etcd-ca etcd-ca.pem --etcd-cert etcd.pem --etcd-key etcd.key >report 2>&1 ||
+        fail "the settings or the access rules are invalid: $(cat report)"
+    # A running member uses its addresses.
+    grep 'warning:' report | grep -v 'in use' >&2 || true
+
+    prepare
+    put rmd.key /etc/credstore/rmd.key 600 root rmd
+    put rmd.pem /etc/rm/rmd.pem 644 root
+    put etcd.key /etc/credstore/rmd-etcd.key 600 root rmd
+    put etcd.pem /etc/rm/etcd.pem 644 root
+    put etcd-ca.pem /etc/rm/etcd-ca.pem 644 root etcd
+    put rules.toml /etc/rm/rules.toml 644 root
+    put rmd.toml /etc/rm/rmd.toml 644 root rmd
+    if [ -f etcd.env ]; then
+        rejoin_etcd
+        put etcd.key /etc/rm/etcd.key 600 etcd etcd
+        put etcd.env /etc/default/etcd 644 root etcd
+        start etcd $no_block
+    fi
+    if [ ! -e "$pending/rmd" ] && systemctl --quiet is-active rmd; then
+        systemctl reload rmd
+    fi
+    start rmd $no_block
+
+    [ -n "$no_block" ] || retry 120 is_active || fail "the member does not grant locks; see 'journalctl -u rmd'"
+}
+
+install_agent() {
+    install_packages
+    getent group rm >/dev/null || groupadd --system rm
+    prepare
+    put client.key /etc/credstore/rmd.key 600 root rmd-agent
+    put client.pem /etc/rm/client.pem 644 root
+    put agent.env /etc/default/rmd-agent 644 root rmd-agent
+    if [ -e "$pending/rmd-agent" ] && [ -S /run/rm/dlm.sock ]; then
+        echo "install: restart rmd-agent when this host has no libdlm locks" >&2
+    else
+        start rmd-agent
+    fi
+}
+
+[ -f setup-id ] || fail "this folder holds no machine's files; run the script 'deploy' instead"
+[ "$(id -u)" -eq 0 ] || fail "run this script as root"
+check_owner
+if [ -f rmd.toml ]; then
+    install_member
+else
+    install_agent
+fi
