@@ -53,7 +53,7 @@ impl Backend {
     pub(crate) async fn close(&self) {
         match self {
             Self::Remote(client) => client.close().await,
-            Self::Local(node) => drop(node.stop().await),
+            Self::Local(node) => _ = node.stop().await,
         }
     }
 }

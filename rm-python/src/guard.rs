@@ -21,7 +21,7 @@ use crate::error::{UsageError, inherited, lost, not_acquired, report_misuse};
 use crate::granted::GrantedAccess;
 use crate::operation::{OperationOutput, PyOperation};
 use crate::resource::{NamedResource, RequestedAccess};
-use crate::self_waits::{Caller, Claim, Registration};
+use crate::self_waits::{ClaimRegistration, PyCaller, PyClaim};
 
 /// A held lock or semaphore permit. Any thread or task can release it.
 #[pyclass(frozen, weakref, name = "Guard", module = "rmlock")]
@@ -42,7 +42,7 @@ struct PyGuardState {
 struct PyGuardHold {
     granted: GrantedAccess,
     connection: Arc<ProcessConnection>,
-    registration: Registration,
+    registration: ClaimRegistration,
     /// A channel whose closing ends `wait_lost` and `upgrade`. The library's loss signal cannot report the
     /// release, because other readers may share the hold.
     released: Option<watch::Sender<()>>,
@@ -69,8 +69,8 @@ impl Drop for PendingUpgrade {
 
 impl PyGuard {
     pub(crate) fn new(
-        caller: Caller,
-        claim: Claim,
+        caller: PyCaller,
+        claim: PyClaim,
         granted: GrantedAccess,
         connection: Arc<ProcessConnection>,
     ) -> Self {
@@ -78,7 +78,7 @@ impl PyGuard {
         let hold = Some(PyGuardHold {
             granted,
             connection,
-            registration: Registration::hold(caller, claim),
+            registration: ClaimRegistration::hold(caller, claim),
             released: None,
         });
         let state = ProcessBound::new(Mutex::new(PyGuardState { hold, lost: None }));
@@ -195,15 +195,18 @@ impl PyGuard {
         #[pyo3(from_py_with = optional_seconds)] timeout: Option<f64>,
     ) -> PyResult<PyOperation> {
         let (timeout, guard) = (arguments::timeout(timeout)?, this.get());
-        let claim = Claim {
+        let claim = PyClaim {
             resource: Arc::clone(&guard.resource),
             access: RequestedAccess::rw_lock(LockMode::Write),
             label: None,
         };
         let started = guard.with_hold(|hold| {
             hold.granted.start_upgrade(timeout).then(|| {
-                let wait =
-                    Registration::wait(Caller(thread, task), claim, Some(&hold.registration));
+                let wait = ClaimRegistration::wait(
+                    PyCaller(thread, task),
+                    claim,
+                    Some(&hold.registration),
+                );
                 (wait, hold.released.get_or_insert_default().subscribe())
             })
         })?;
@@ -256,7 +259,7 @@ impl PyGuard {
             };
             let granted = GrantedAccess::Read(guard.read_recursive());
             let connection = Arc::clone(&hold.connection);
-            let claim = Claim {
+            let claim = PyClaim {
                 resource: Arc::clone(&self.resource),
                 access: RequestedAccess::rw_lock(LockMode::Read),
                 label: None,

@@ -14,7 +14,7 @@ use crate::arguments::{self, checked, optional_seconds};
 use crate::connection::LazyClient;
 use crate::error::{invalid, not_acquired};
 use crate::operation::{OperationOutput, PyOperation, until};
-use crate::request::{PyRequest, Wanted};
+use crate::request::{PyRequest, WantedAccess};
 use crate::resource::{NamedResource, RequestedAccess};
 
 /// The base class of all locks.
@@ -62,7 +62,7 @@ impl PyRwLock {
     ) -> PyResult<PyRequest> {
         PyRequest::new(
             &self.0,
-            Wanted::Known(RequestedAccess::rw_lock(mode)),
+            WantedAccess::Known(RequestedAccess::rw_lock(mode)),
             timeout,
             label,
         )
@@ -174,7 +174,7 @@ impl PySemaphore {
     ) -> PyResult<PyRequest> {
         let (units, total) = (arguments::units(units, self.units)?, self.units);
         let access = RequestedAccess::Units { units, total };
-        PyRequest::new(&self.resource, Wanted::Known(access), timeout, label)
+        PyRequest::new(&self.resource, WantedAccess::Known(access), timeout, label)
     }
 
     fn __repr__(&self) -> String {
@@ -202,7 +202,7 @@ impl PyPathLock {
         label: Option<String>,
     ) -> PyResult<PyRequest> {
         let access = RequestedAccess::Mode(AnyMode::Path(mode));
-        PyRequest::new(&self.0, Wanted::Known(access), timeout, label)
+        PyRequest::new(&self.0, WantedAccess::Known(access), timeout, label)
     }
 }
 
@@ -262,7 +262,7 @@ impl PyTypedLock {
         #[pyo3(from_py_with = optional_seconds)] timeout: Option<f64>,
         #[pyo3(from_py_with = checked)] label: Option<String>,
     ) -> PyResult<PyRequest> {
-        let wanted = Wanted::Named(Arc::new((self.kind.clone(), mode)));
+        let wanted = WantedAccess::Named(Arc::new((self.kind.clone(), mode)));
         PyRequest::new(&self.resource, wanted, timeout, label)
     }
 

@@ -21,7 +21,7 @@ use crate::error::{Unavailable, UsageError, invalid, not_acquired, report_misuse
 use crate::guard::PyGuard;
 use crate::operation::{OperationOutput, PyOperation, until};
 use crate::resource::{NamedResource, RequestedAccess};
-use crate::self_waits::{Caller, Claim, Registration};
+use crate::self_waits::{ClaimRegistration, PyCaller, PyClaim};
 
 /// How long a request with a zero timeout waits for a connection.
 const TRY_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -30,7 +30,7 @@ const TRY_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 #[pyclass(frozen, name = "Request", module = "rmlock")]
 pub(crate) struct PyRequest {
     resource: Arc<NamedResource>,
-    wanted: Wanted,
+    wanted: WantedAccess,
     timeout: Option<Duration>,
     label: Option<Arc<str>>,
     block: Mutex<WithBlock>,
@@ -39,13 +39,13 @@ pub(crate) struct PyRequest {
 }
 
 #[derive(Clone)]
-pub(crate) enum Wanted {
+pub(crate) enum WantedAccess {
     Known(RequestedAccess),
     /// The names of a type and of a mode, which only a connected client can resolve.
     Named(Arc<(String, String)>),
 }
 
-impl Wanted {
+impl WantedAccess {
     fn resolve(&self, client: &ConnectedClient) -> PyResult<RequestedAccess> {
         match self {
             Self::Known(access) => Ok(*access),
@@ -67,7 +67,7 @@ enum WithBlock {
 impl PyRequest {
     pub(crate) fn new(
         resource: &Arc<NamedResource>,
-        wanted: Wanted,
+        wanted: WantedAccess,
         timeout: Option<f64>,
         label: Option<String>,
     ) -> PyResult<Self> {
@@ -109,18 +109,18 @@ impl PyRequest {
     /// Returns a guard if the request can take the fast path.
     fn _try_cached(&self, thread: u64, task: u64) -> Option<PyGuard> {
         self.was_used.store(true, Ordering::Relaxed);
-        let (&Wanted::Known(access), None) = (&self.wanted, &self.label) else {
+        let (&WantedAccess::Known(access), None) = (&self.wanted, &self.label) else {
             return None;
         };
         let (granted, connection) = self.resource.try_cached(access)?;
         let (resource, label) = (Arc::clone(&self.resource), None);
-        let claim = Claim {
+        let claim = PyClaim {
             resource,
             access,
             label,
         };
         Some(PyGuard::new(
-            Caller(thread, task),
+            PyCaller(thread, task),
             claim,
             granted,
             connection,
@@ -130,7 +130,7 @@ impl PyRequest {
     /// Starts the request. The time needed to connect counts toward the timeout.
     fn _start(&self, thread: u64, task: u64) -> PyResult<PyOperation> {
         let (resource, label) = (Arc::clone(&self.resource), self.label.clone());
-        let (wanted, timeout, caller) = (self.wanted.clone(), self.timeout, Caller(thread, task));
+        let (wanted, timeout, caller) = (self.wanted.clone(), self.timeout, PyCaller(thread, task));
         let mut connection = resource.client.connection()?;
         let started = Instant::now();
         let deadline = timeout.filter(|_| connection.connected().is_none());
@@ -150,12 +150,12 @@ impl PyRequest {
                 &new_client
             };
             let (access, domain) = (wanted.resolve(client)?, client.backend.domain());
-            let claim = Claim {
+            let claim = PyClaim {
                 resource: Arc::clone(&resource),
                 access,
                 label,
             };
-            let _wait = Registration::wait(caller, claim.clone(), None);
+            let _wait = ClaimRegistration::wait(caller, claim.clone(), None);
             let granted = loop {
                 let acquired =
                     resource.acquire(&connection, domain, access, left, claim.label.as_deref());

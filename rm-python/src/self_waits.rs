@@ -16,44 +16,44 @@ use crate::resource::{NamedResource, RequestedAccess};
 
 const PATIENCE: Duration = Duration::from_secs(1);
 
-static CLAIMS: ProcessLocal<Mutex<Claims>> = ProcessLocal::new(Mutex::default);
+static CLAIMS: ProcessLocal<Mutex<PyClaimTable>> = ProcessLocal::new(Mutex::default);
 
 /// The identifiers of a thread and of an asyncio task. The task is 0 in synchronous code.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Caller(pub(crate) u64, pub(crate) u64);
+pub(crate) struct PyCaller(pub(crate) u64, pub(crate) u64);
 
 /// A lock that a caller holds or requests.
 #[derive(Clone)]
-pub(crate) struct Claim {
+pub(crate) struct PyClaim {
     pub(crate) resource: Arc<NamedResource>,
     pub(crate) access: RequestedAccess,
     pub(crate) label: Option<Arc<str>>,
 }
 
-type ClaimKey = (Caller, u64);
+type ClaimKey = (PyCaller, u64);
 
 #[derive(Default)]
-struct Claims {
+struct PyClaimTable {
     last_id: u64,
-    holds: BTreeMap<ClaimKey, Claim>,
+    holds: BTreeMap<ClaimKey, PyClaim>,
     /// Each wait has its start, and the hold that it upgrades.
-    waits: BTreeMap<ClaimKey, (Claim, Instant, Option<ClaimKey>)>,
+    waits: BTreeMap<ClaimKey, (PyClaim, Instant, Option<ClaimKey>)>,
 }
 
 /// The registration of a claim, which ends when it is dropped.
 ///
 /// The owner must also own the claim's resource, so that no Python object is dropped under the mutex.
-pub(crate) struct Registration(ClaimKey);
+pub(crate) struct ClaimRegistration(ClaimKey);
 
-impl Registration {
-    pub(crate) fn hold(caller: Caller, claim: Claim) -> Self {
+impl ClaimRegistration {
+    pub(crate) fn hold(caller: PyCaller, claim: PyClaim) -> Self {
         let mut claims = CLAIMS.lock().unpoisoned();
         let key = claims.next_key(caller);
         claims.holds.insert(key, claim);
         Self(key)
     }
 
-    pub(crate) fn wait(caller: Caller, claim: Claim, upgraded: Option<&Self>) -> Self {
+    pub(crate) fn wait(caller: PyCaller, claim: PyClaim, upgraded: Option<&Self>) -> Self {
         let mut claims = CLAIMS.lock().unpoisoned();
         let key = claims.next_key(caller);
         claims
@@ -62,7 +62,7 @@ impl Registration {
         Self(key)
     }
 
-    pub(crate) const fn caller(&self) -> Caller {
+    pub(crate) const fn caller(&self) -> PyCaller {
         self.0.0
     }
 
@@ -74,7 +74,7 @@ impl Registration {
     }
 }
 
-impl Drop for Registration {
+impl Drop for ClaimRegistration {
     fn drop(&mut self) {
         let mut claims = CLAIMS.lock().unpoisoned();
         if claims.holds.remove(&self.0).is_none() {
@@ -83,19 +83,19 @@ impl Drop for Registration {
     }
 }
 
-impl Claims {
-    const fn next_key(&mut self, caller: Caller) -> ClaimKey {
+impl PyClaimTable {
+    const fn next_key(&mut self, caller: PyCaller) -> ClaimKey {
         self.last_id += 1;
         (caller, self.last_id)
     }
 
     /// Returns the holds that `caller` cannot release while it waits. A blocked thread also blocks
     /// its tasks, and a task may run within a `with` block of its thread.
-    fn holds_of(&self, caller: Caller) -> impl Iterator<Item = (&ClaimKey, &Claim)> {
-        let Caller(thread, task) = caller;
+    fn holds_of(&self, caller: PyCaller) -> impl Iterator<Item = (&ClaimKey, &PyClaim)> {
+        let PyCaller(thread, task) = caller;
         let of_tasks = move |first, last| {
             self.holds
-                .range((Caller(thread, first), 0)..=(Caller(thread, last), u64::MAX))
+                .range((PyCaller(thread, first), 0)..=(PyCaller(thread, last), u64::MAX))
         };
         let (first, last) = if task == 0 {
             (1, u64::MAX)
@@ -105,7 +105,12 @@ impl Claims {
         of_tasks(0, 0).chain(of_tasks(first, last))
     }
 
-    fn blocker(&self, caller: Caller, wanted: &Claim, except: Option<ClaimKey>) -> Option<&Claim> {
+    fn blocker(
+        &self,
+        caller: PyCaller,
+        wanted: &PyClaim,
+        except: Option<ClaimKey>,
+    ) -> Option<&PyClaim> {
         let server = &wanted.resource.client.settings;
         let mut units_held = 0;
         let others = self
@@ -119,7 +124,7 @@ impl Claims {
     }
 }
 
-impl Claim {
+impl PyClaim {
     /// Returns `true` if this hold can keep `wanted` waiting. Adds its units to `units_held`.
     fn blocks(&self, wanted: &Self, units_held: &mut u64) -> bool {
         use {AnyMode as M, RequestedAccess as A};
@@ -181,7 +186,7 @@ pub(crate) fn take_self_waits() -> Vec<(u64, String)> {
         |(key, wait): (&ClaimKey, &(_, Instant, _))| (wait.1.elapsed() >= PATIENCE).then_some(*key);
     let due: Vec<_> = claims.waits.iter().filter_map(is_due).collect();
     let report = |key: ClaimKey| {
-        let (caller @ Caller(thread, task), _) = key;
+        let (caller @ PyCaller(thread, task), _) = key;
         let (wanted, _, upgraded) = claims.waits.remove(&key)?;
         let held = claims.blocker(caller, &wanted, upgraded)?;
         let text = format!(

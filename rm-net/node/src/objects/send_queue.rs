@@ -76,7 +76,7 @@ pub(crate) struct SendQueue {
 
 /// A guard that wakes the connection's task when the guard is dropped.
 #[derive(Debug)]
-struct WakeOnDrop(Arc<Writer>);
+struct WakeOnDrop(Arc<QueueWriter>);
 
 impl Drop for WakeOnDrop {
     fn drop(&mut self) {
@@ -88,11 +88,11 @@ impl Drop for WakeOnDrop {
 #[derive(Debug)]
 pub(crate) struct Inlet {
     queue: mpsc::UnboundedReceiver<SendItem>,
-    writer: Arc<Writer>,
+    writer: Arc<QueueWriter>,
 }
 
 #[derive(Debug, Default)]
-struct Writer {
+struct QueueWriter {
     /// The output buffer, which exists only while there is a connection.
     output: Mutex<Option<SendBuffer>>,
     work: Notify,
@@ -121,7 +121,7 @@ enum SendProgress {
 /// Creates a send queue in which items without a flow-control permit may occupy up to `max` bytes.
 pub(crate) fn send_queue(max: usize) -> (SendQueue, Inlet) {
     let (sender, queue) = mpsc::unbounded_channel();
-    let writer = Arc::<Writer>::default();
+    let writer = Arc::<QueueWriter>::default();
     let send_queue = SendQueue {
         queue: sender,
         capacity: Arc::new(Semaphore::new(max)),
@@ -183,7 +183,7 @@ impl SendQueue {
     }
 }
 
-impl Writer {
+impl QueueWriter {
     fn write(&self) -> io::Result<SendProgress> {
         let mut output = match self.output.try_lock() {
             Ok(output) => output,
@@ -273,7 +273,7 @@ fn blocked(error: io::Error) -> io::Result<SendProgress> {
 
 /// A guard that detaches the connection from the writer when the connection's task ends or is
 /// dropped.
-struct Connected<'a>(&'a Writer);
+struct Connected<'a>(&'a QueueWriter);
 
 impl Drop for Connected<'_> {
     fn drop(&mut self) {

@@ -154,7 +154,7 @@ fn count_with_loom(tasks: u32, is_random: bool) -> Report {
         for count in vec![count.clone(); tasks as usize] {
             world.node("web").spawn(async move |node| {
                 let _writer = node.rw_lock("x").write_owned().await?;
-                if is_random && RandomState::new().hash_one(0) % 2 == 0 {
+                if is_random && RandomState::new().hash_one(0).is_multiple_of(2) {
                     drop(node.rw_lock("y").read().await?);
                 }
                 count.store(count.load(Ordering::SeqCst) + 1, Ordering::SeqCst);

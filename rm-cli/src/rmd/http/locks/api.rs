@@ -17,7 +17,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::holds::{HoldEnd, HoldStatus, Known, NotStarted, now};
+use super::holds::{HoldEnd, HoldStatus, KnownState, NotStarted, now};
 use super::request::HoldRequest;
 use super::{ApiCaller, LockApi};
 use crate::io::output::millis;
@@ -37,7 +37,7 @@ type Answered = Result<HttpReply, HttpReply>;
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct RenewBody {
-    known: Option<Known>,
+    known: Option<KnownState>,
 }
 
 #[derive(Serialize)]
@@ -131,7 +131,7 @@ impl LockApi {
                     .start(id, request, received)
                     .map_err(|why| self.not_started(why))?;
                 Ok(status(
-                    self.renew(&hold, received, Some(Known::Waiting), longest)
+                    self.renew(&hold, received, Some(KnownState::Waiting), longest)
                         .await,
                 ))
             }

@@ -33,38 +33,38 @@ const NAP_MAX: Duration = Duration::from_secs(1);
 
 const UNKNOWN: &str = "the hold is unknown: it has expired, or it belongs to another agent";
 
-pub(super) struct Holds {
+pub(super) struct ApiHolds {
     pub(super) most: usize,
     table: Mutex<HoldTable>,
 }
 
 #[derive(Default)]
 struct HoldTable {
-    live: HashMap<Arc<str>, Arc<Hold>>,
+    live: HashMap<Arc<str>, Arc<ApiHold>>,
     ended: HashMap<Arc<str>, HoldEnd>,
     ended_order: VecDeque<(Time, Arc<str>)>,
 }
 
-pub(super) struct Hold {
+pub(super) struct ApiHold {
     id: Arc<str>,
     pub(super) request: HoldRequest,
-    state: Mutex<(HoldState, ProxyLease)>,
+    state: Mutex<(ApiHoldState, ProxyLease)>,
     changed: Notify,
 }
 
-enum HoldState {
+enum ApiHoldState {
     Waiting,
-    Held(HeldLock),
+    Held(ProxiedLock),
     /// The caller may not know of the loss yet, so the credit is kept.
     Lost(
         Arc<str>,
-        #[expect(dead_code, reason = "it is only kept")] HeldLock,
+        #[expect(dead_code, reason = "it is only kept")] ProxiedLock,
     ),
     Ended(HoldEnd),
 }
 
 /// The promises come first, so that a deferred revocation takes effect before the release.
-struct HeldLock {
+struct ProxiedLock {
     promises: Vec<Promise>,
     guard: Box<dyn AnyGuard>,
 }
@@ -86,7 +86,7 @@ pub(super) enum HoldStatus {
 /// The state that a caller knows, and that it need not be told immediately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Known {
+pub(super) enum KnownState {
     Waiting,
     Held,
 }
@@ -103,7 +103,7 @@ pub(super) fn now() -> Time {
     BootClock::new().now()
 }
 
-impl Holds {
+impl ApiHolds {
     pub(super) fn new(most: usize) -> Self {
         let table = Mutex::default();
         Self { most, table }
@@ -114,7 +114,7 @@ impl Holds {
     }
 
     /// Returns the hold with this ID, or how it has ended.
-    pub(super) fn find(&self, id: &str) -> Result<Arc<Hold>, HoldEnd> {
+    pub(super) fn find(&self, id: &str) -> Result<Arc<ApiHold>, HoldEnd> {
         let table = self.table();
         let ended = || {
             table
@@ -137,15 +137,15 @@ impl Holds {
     }
 
     /// Ends a hold, and returns the first cause. That is a loss if the lock had been lost.
-    fn end(&self, hold: &Hold, cause: HoldEnd) -> HoldEnd {
+    fn end(&self, hold: &ApiHold, cause: HoldEnd) -> HoldEnd {
         let mut state = hold.state();
         let end = match &state.0 {
-            HoldState::Ended(earlier) => return earlier.clone(),
-            HoldState::Lost(reason, _) => HoldEnd::Lost(Arc::clone(reason)),
-            HoldState::Held(lock) => lock.loss().map_or(cause, HoldEnd::Lost),
-            HoldState::Waiting => cause,
+            ApiHoldState::Ended(earlier) => return earlier.clone(),
+            ApiHoldState::Lost(reason, _) => HoldEnd::Lost(Arc::clone(reason)),
+            ApiHoldState::Held(lock) => lock.loss().map_or(cause, HoldEnd::Lost),
+            ApiHoldState::Waiting => cause,
         };
-        let released = std::mem::replace(&mut state.0, HoldState::Ended(end.clone()));
+        let released = std::mem::replace(&mut state.0, ApiHoldState::Ended(end.clone()));
         drop(state);
         drop(released);
         hold.changed.notify_waiters();
@@ -178,7 +178,7 @@ impl LockApi {
         id: &str,
         request: HoldRequest,
         received: Time,
-    ) -> Result<Arc<Hold>, NotStarted> {
+    ) -> Result<Arc<ApiHold>, NotStarted> {
         let mut table = self.holds.table();
         match (table.live.get(id), table.ended.get(id)) {
             (Some(hold), _) if hold.request.body == request.body => return Ok(Arc::clone(hold)),
@@ -188,9 +188,12 @@ impl LockApi {
             (None, None) => {}
         }
         let exit = watch_exit(request.process).map_err(NotStarted::Unwatchable)?;
-        let hold = Arc::new(Hold {
+        let hold = Arc::new(ApiHold {
             id: id.into(),
-            state: Mutex::new((HoldState::Waiting, ProxyLease::new(request.terms, received))),
+            state: Mutex::new((
+                ApiHoldState::Waiting,
+                ProxyLease::new(request.terms, received),
+            )),
             request,
             changed: Notify::new(),
         });
@@ -199,7 +202,7 @@ impl LockApi {
         task::spawn(async move {
             let cause = tokio::select! {
                 biased;
-                () = driven.wait_for(|state| matches!(state, HoldState::Ended(_))) => return,
+                () = driven.wait_for(|state| matches!(state, ApiHoldState::Ended(_))) => return,
                 error = self.acquire_and_watch(&driven) => HoldEnd::Refused(error.into()),
                 () = exit => HoldEnd::Lost("the caller's process has exited".into()),
                 () = driven.expired() => HoldEnd::Lost("the hold was not renewed in time".into()),
@@ -210,7 +213,7 @@ impl LockApi {
     }
 
     /// Acquires the lock and records its loss. Returns only if the request fails.
-    async fn acquire_and_watch(&self, hold: &Hold) -> AcquireError {
+    async fn acquire_and_watch(&self, hold: &ApiHold) -> AcquireError {
         let lock = match self.acquire(&hold.request).await {
             Ok(lock) => lock,
             Err(error) => return error,
@@ -219,7 +222,7 @@ impl LockApi {
         let revoked = lock.promises.iter().map(|it| Box::pin(it.revoked()));
         let mut revoked: Vec<_> = revoked.collect();
         hold.change(|state| match state {
-            HoldState::Waiting => HoldState::Held(lock),
+            ApiHoldState::Waiting => ApiHoldState::Held(lock),
             ended => ended,
         });
         let revoked = poll_fn(|cx| {
@@ -236,11 +239,11 @@ impl LockApi {
             _ = lost => {}
             () = revoked => {}
         }
-        hold.lose_if(HeldLock::loss);
+        hold.lose_if(ProxiedLock::loss);
         pending().await
     }
 
-    async fn acquire(&self, request: &HoldRequest) -> Result<HeldLock, AcquireError> {
+    async fn acquire(&self, request: &HoldRequest) -> Result<ProxiedLock, AcquireError> {
         let (started, label) = (now(), request.body.label.as_deref());
         let mut timeout = request.timeout;
         loop {
@@ -254,7 +257,7 @@ impl LockApi {
                             .promise(request.mode.type_id(), Clone::clone(key))
                     };
                     let promises = request.resources.iter().map(promise).collect();
-                    let lock = HeldLock { promises, guard };
+                    let lock = ProxiedLock { promises, guard };
                     if lock.loss().is_none() {
                         return Ok(lock);
                     }
@@ -285,66 +288,66 @@ impl LockApi {
     /// waits for a change, for at most `longest`. Cancel safe.
     pub(super) async fn renew(
         &self,
-        hold: &Hold,
+        hold: &ApiHold,
         received: Time,
-        known: Option<Known>,
+        known: Option<KnownState>,
         longest: Duration,
     ) -> HoldStatus {
         let answer_at = {
             let (state, lease) = &mut *hold.state();
-            if matches!(state, HoldState::Waiting) {
+            if matches!(state, ApiHoldState::Waiting) {
                 lease.keep_waiting(received);
             }
             lease.answer_at(received)
         };
         let has_changed = hold.wait_for(|state| match state {
-            HoldState::Waiting => known != Some(Known::Waiting),
-            HoldState::Held(_) => known != Some(Known::Held),
-            HoldState::Lost(..) | HoldState::Ended(_) => true,
+            ApiHoldState::Waiting => known != Some(KnownState::Waiting),
+            ApiHoldState::Held(_) => known != Some(KnownState::Held),
+            ApiHoldState::Lost(..) | ApiHoldState::Ended(_) => true,
         });
         let _ = tokio::time::timeout(answer_at.since(received).min(longest), has_changed).await;
         let forbidden = hold.request.check_rules(&self.node).err().map(Arc::from);
         hold.lose_if(|lock| lock.loss().or(forbidden));
         let (state, lease) = &mut *hold.state();
         match state {
-            HoldState::Waiting => HoldStatus::Waiting,
-            HoldState::Held(HeldLock { guard, .. }) => HoldStatus::Held {
+            ApiHoldState::Waiting => HoldStatus::Waiting,
+            ApiHoldState::Held(ProxiedLock { guard, .. }) => HoldStatus::Held {
                 fence: guard.fence(),
                 // The clock is read first, so that a pause here cannot extend the validity.
                 validity: lease.grant(received, now(), guard.valid_for().unwrap_or_default()),
             },
-            HoldState::Lost(reason, _) => HoldStatus::Over(HoldEnd::Lost(Arc::clone(reason))),
-            HoldState::Ended(end) => HoldStatus::Over(end.clone()),
+            ApiHoldState::Lost(reason, _) => HoldStatus::Over(HoldEnd::Lost(Arc::clone(reason))),
+            ApiHoldState::Ended(end) => HoldStatus::Over(end.clone()),
         }
     }
 }
 
-impl Hold {
-    fn state(&self) -> MutexGuard<'_, (HoldState, ProxyLease)> {
+impl ApiHold {
+    fn state(&self) -> MutexGuard<'_, (ApiHoldState, ProxyLease)> {
         self.state.lock().unpoisoned()
     }
 
-    fn change(&self, change: impl FnOnce(HoldState) -> HoldState) {
+    fn change(&self, change: impl FnOnce(ApiHoldState) -> ApiHoldState) {
         let state = &mut self.state().0;
-        *state = change(std::mem::replace(state, HoldState::Waiting));
+        *state = change(std::mem::replace(state, ApiHoldState::Waiting));
         self.changed.notify_waiters();
     }
 
     /// Marks a held lock as lost if `reason` returns one.
-    fn lose_if(&self, reason: impl FnOnce(&HeldLock) -> Option<Arc<str>>) {
+    fn lose_if(&self, reason: impl FnOnce(&ProxiedLock) -> Option<Arc<str>>) {
         let reason = match &self.state().0 {
-            HoldState::Held(lock) => reason(lock),
+            ApiHoldState::Held(lock) => reason(lock),
             _ => None,
         };
         if let Some(reason) = reason {
             self.change(|state| match state {
-                HoldState::Held(lock) => HoldState::Lost(reason, lock),
+                ApiHoldState::Held(lock) => ApiHoldState::Lost(reason, lock),
                 other => other,
             });
         }
     }
 
-    async fn wait_for(&self, is_reached: impl Fn(&HoldState) -> bool) {
+    async fn wait_for(&self, is_reached: impl Fn(&ApiHoldState) -> bool) {
         loop {
             let changed = self.changed.notified();
             if is_reached(&self.state().0) {
@@ -367,7 +370,7 @@ impl Hold {
     }
 }
 
-impl HeldLock {
+impl ProxiedLock {
     fn loss(&self) -> Option<Arc<str>> {
         let revocation = self.promises.iter().find_map(Promise::revocation);
         let revoked = revocation.map(|reason| format!("it was released by force: {reason}"));

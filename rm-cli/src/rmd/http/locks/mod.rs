@@ -30,7 +30,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, UnixListener, UnixSocket};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use self::holds::Holds;
+use self::holds::ApiHolds;
 use super::{ACCEPT_RETRY_DELAY, HEAD_BYTES_MAX, HEADERS_MAX, LOG_TARGET};
 use crate::args::Rmd;
 use crate::io::exit::Failure;
@@ -85,7 +85,7 @@ struct LockApi {
     node: Node,
     proxy: Client,
     declared: Vec<DeclaredType>,
-    holds: Holds,
+    holds: ApiHolds,
     watchers: Semaphore,
 }
 
@@ -146,7 +146,7 @@ impl LockListener {
             node: node.clone(),
             proxy: node.proxy(builder).await?,
             declared,
-            holds: Holds::new(holds_max),
+            holds: ApiHolds::new(holds_max),
             watchers: Semaphore::new(holds_max / HOLDS_PER_WATCHER),
         }));
         task::spawn(accept(self.socket, api, holds_max));
