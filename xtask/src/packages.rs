@@ -91,6 +91,33 @@ pub(crate) fn check_clients(workspace: &Workspace, report: &mut Report) -> Resul
     Cargo::script(workspace, "clients/check", [""; 0]).run(report)
 }
 
+/// Runs `packaging/helm/check`. Without its programs, the check is skipped, except in CI. It is
+/// always skipped on a machine that does not allow the namespaces of a container.
+pub(crate) fn check_chart(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
+    let programs = [
+        "helm",
+        "kubectl",
+        "kube-apiserver",
+        "kube-controller-manager",
+        "bwrap",
+    ];
+    let is_installed = |program| Cargo::installed(workspace, program, ["--help"]).succeeds();
+    if !programs.into_iter().all(is_installed) && env::var_os("CI").is_none() {
+        let missing = format!("the Helm chart, as it needs {}", programs.join(", "));
+        report.unchecked.push(missing);
+        return Ok(());
+    }
+    let isolated = "--map-root-user --net --pid --fork --mount-proc true".split(' ');
+    if !Cargo::installed(workspace, "unshare", isolated).succeeds() {
+        let missing = "the Helm chart, as this machine does not allow user namespaces";
+        report.unchecked.push(missing.into());
+        return Ok(());
+    }
+    // This builds rmd and rmctl, unless the step `tests` has.
+    Cargo::new(workspace, [&["test", "--no-run"], &PACKAGES[..]].concat()).run(report)?;
+    Cargo::script(workspace, "packaging/helm/check", [""; 0]).run(report)
+}
+
 impl Package {
     fn parse(package: &Value) -> Option<Self> {
         let manifest = PathBuf::from(package["manifest_path"].as_str()?);

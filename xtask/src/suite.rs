@@ -140,6 +140,8 @@ pub(crate) enum Step {
     Python,
     /// The Go, Java and Node clients work under faults; needs their toolchains and the step python
     Clients,
+    /// The Helm chart installs, and its pods keep locks under faults; needs Helm and Kubernetes
+    Chart,
     /// The exhaustive exploration of small clusters finds no violation
     Explore,
     /// Cluster, session and lease guarantees hold under simulated failures
@@ -248,6 +250,7 @@ impl Step {
             Self::Packages => packages::check(workspace, report),
             Self::Python => packages::check_python(workspace, report),
             Self::Clients => packages::check_clients(workspace, report),
+            Self::Chart => packages::check_chart(workspace, report),
             Self::Explore => explore::run(workspace, &explore::Options::default(), report),
             Self::Simulations => explore::simulations(workspace).run_tests(report),
             Self::Loom => loom::run(workspace, &loom::Options::default(), report),
