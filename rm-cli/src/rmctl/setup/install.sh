@@ -119,8 +119,8 @@ rejoin_etcd() {
 
 install_member() {
     # Wait for the services only in a running cluster. A new etcd cannot start before its peers.
-    no_block=--no-block
-    ! is_active || no_block=''
+    no_block=--no-block was_active=''
+    ! is_active || no_block='' was_active=yes
     install_packages
     rmd --config rmd.toml --check-config --rules rules.toml --data-dir "$PWD/data" \
         --tls-ca ca.pem --tls-client-ca ca.pem --tls-cert rmd.pem --tls-key rmd.key \
@@ -141,6 +141,11 @@ install_member() {
         rejoin_etcd
         put etcd.key /etc/rm/etcd.key 600 etcd etcd
         put etcd.env /etc/default/etcd 644 root etcd
+        # A restart while another etcd server is down would suspend all members.
+        if [ -e "$pending/etcd" ] && [ -n "$was_active" ]; then
+            retry 10 etcd_control endpoint health >report 2>&1 || fail "cannot restart etcd while" \
+                "another etcd server is down; deploy to that machine first: $(grep 'is unhealthy' report | sort -u)"
+        fi
         start etcd $no_block
     fi
     if [ ! -e "$pending/rmd" ] && systemctl --quiet is-active rmd; then

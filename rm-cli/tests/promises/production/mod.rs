@@ -177,7 +177,7 @@ impl SimulatedSite {
     /// Returns the process IDs of the services on the first member and an application host.
     fn processes(&self) -> String {
         self.run(
-            "for h in n1.example.org web1.example.org; do ssh root@$h 'grep . /run/units/*'; done",
+            "for h in n1.example.org web2.example.org; do ssh root@$h 'grep . /run/units/*'; done",
         )
     }
 }
@@ -267,6 +267,11 @@ fn a_cluster_of_addresses_replaces_a_lost_machine_and_grows() {
     let mut power_on = site.simulator("power-on");
     power_on.args([&lost, &lost]);
     assert_eq!(code(&finish(power_on)), Some(0));
+    site.run("echo '# Changed.' >>~/locks/members/n2.example.org/etcd.env");
+    site.fail(
+        "~/locks/deploy n2.example.org",
+        "another etcd server is down",
+    );
     let printed = site.run(&format!("{DEPLOY_PACKAGE} n1.example.org"));
     assert!(printed.contains("replacing the etcd server"), "{printed}");
     site.wait_for_members(3);
@@ -314,7 +319,12 @@ fn invalid_rules_are_not_installed(site: &SimulatedSite) {
 
 fn changed_settings_restart_the_services(site: &SimulatedSite) {
     let before = site.processes();
-    site.run("sed -i '1a # Changed.' ~/locks/members/*/rmd.toml ~/locks/*/*/*.env; ~/locks/deploy");
+    // The holder's agent keeps running, because its restart has a deadline that a busy machine can
+    // miss.
+    let files = "members/*/rmd.toml members/*/etcd.env clients/web2.*/agent.env";
+    site.run(&format!(
+        "cd ~/locks; sed -i '1a # Changed.' {files}; ./deploy"
+    ));
     let after = site.processes();
     let is_new = |line| !before.lines().any(|old| old == line);
     assert!(after.lines().all(is_new), "{before}{after}");
