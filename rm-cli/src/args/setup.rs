@@ -48,7 +48,12 @@ pub(crate) enum SetupCommand {
         #[arg(long, default_value = "default", value_name = "NAME", value_parser = parse_label)]
         namespace: String,
         /// DNS domain of the Kubernetes cluster
-        #[arg(long, default_value = "cluster.local", value_name = "DOMAIN", value_parser = parse_domain)]
+        #[arg(
+            long,
+            default_value = "cluster.local",
+            value_name = "DOMAIN",
+            value_parser = parse_domain
+        )]
         cluster_domain: String,
     },
     /// Issue client certificates, with the settings of an agent or a Kubernetes Secret

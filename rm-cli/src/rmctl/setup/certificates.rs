@@ -172,8 +172,8 @@ impl<'a> CertificateIssuer<'a> {
     }
 }
 
-/// Loads a CA's key, and writes the CA's certificate if it is missing. The CA's name depends only on
-/// its key, so a new certificate for the CA also verifies all earlier certificates.
+/// Loads a CA's key, and writes the CA's certificate if it is missing. The CA's name depends only
+/// on its key, so a new certificate for the CA also verifies all earlier certificates.
 fn load_authority(
     directory: &SetupDirectory,
     kind: AuthorityKind,

@@ -139,7 +139,7 @@ def enter(pid):
     return ["nsenter", f"--target={pid}", "--mount", "--net", "--uts"]
 
 
-def ssh(destination, *words):
+def ssh(destination, *arguments):
     pid = (WORLD / f"{destination.partition('@')[2]}.pid").read_text()
     environment = {
         "PATH": f"{WORLD}/bin:/usr/sbin:/usr/bin:/sbin:/bin",
@@ -147,12 +147,12 @@ def ssh(destination, *words):
         "TMPDIR": f"{WORLD}/disk{pid}",
         "DPKG_DEB_COMPRESSOR_TYPE": "none",
     }
-    os.execvpe("nsenter", [*enter(pid), "bash", "-c", "cd; " + " ".join(words)], environment)
+    os.execvpe("nsenter", [*enter(pid), "bash", "-c", "cd; " + " ".join(arguments)], environment)
 
 
-def sudo(*words):
-    words = words[1:] if words[0] == "-n" else words
-    os.execvp(words[0], words)
+def sudo(*arguments):
+    arguments = arguments[1:] if arguments[0] == "-n" else arguments
+    os.execvp(arguments[0], arguments)
 
 
 def cargo(command, *_):
@@ -160,8 +160,8 @@ def cargo(command, *_):
         print("rm-cli#1.0.0")
 
 
-def apt_get(*words):
-    packages = [word for word in words if not word.startswith("-") and "::" not in word]
+def apt_get(*arguments):
+    packages = [word for word in arguments if not word.startswith("-") and "::" not in word]
     for package in packages[1:]:
         if package.endswith(".deb"):
             flags = "--no-triggers --force-unsafe-io --force-confold --skip-same-version"
@@ -269,9 +269,9 @@ class Service:
                 pass
 
 
-def systemctl(*words):
-    action, *names = [word for word in words if not word.startswith("--")]
-    block = "--no-block" not in words
+def systemctl(*arguments):
+    action, *names = [word for word in arguments if not word.startswith("--")]
+    block = "--no-block" not in arguments
     for service in map(Service, names):
         if action == "is-active":
             sys.exit(0 if service.is_active() else 3)

@@ -206,7 +206,8 @@ fn can_simulate(world: &Path, addressing: Addressing) -> bool {
     let address = addressing.address(0);
     let namespaces = format!(
         "[ $(id -u) = 0 ] && unshare --net --pid --mount-proc --fork sh -ec '
-         ip link add switch type bridge; ip link add port type veth; ip address add {address} dev port
+         ip link add switch type bridge; ip link add port type veth
+         ip address add {address} dev port
          mount -t tmpfs test $PWD; cd $PWD; mkdir upper work
          mount -t overlay -o lowerdir=/etc,upperdir=$PWD/upper,workdir=$PWD/work test /etc'"
     );
