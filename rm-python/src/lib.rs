@@ -19,6 +19,7 @@ mod granted;
 mod guard;
 mod locks;
 mod log;
+mod mutex;
 mod notifier;
 mod operation;
 mod request;
@@ -36,6 +37,8 @@ mod _native {
     use crate::locks::{PyHandle, PyPathLock, PyRwLock, PySemaphore, PyTypedLock};
     #[pymodule_export]
     use crate::log::{capture_events, take_events};
+    #[pymodule_export]
+    use crate::mutex::PyMutex;
     #[pymodule_export]
     use crate::notifier::PyNotifier;
     #[pymodule_export]

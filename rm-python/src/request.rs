@@ -231,7 +231,7 @@ impl PyRequest {
 impl Drop for PyRequest {
     /// Reports a request that was never started, as Python reports a coroutine that was never awaited.
     fn drop(&mut self) {
-        if !*self.was_used.get_mut() {
+        if !*self.was_used.get_mut() && Python::try_attach(PyErr::occurred) == Some(false) {
             report_misuse("unused_request", &self.resource.name);
         }
     }

@@ -190,8 +190,8 @@ pub(crate) fn take_self_waits() -> Vec<(u64, String)> {
         let (wanted, _, upgraded) = claims.waits.remove(&key)?;
         let held = claims.blocker(caller, &wanted, upgraded)?;
         let text = format!(
-            "possible deadlock: a {} waits for {} while it holds {}. For nested locking, use \
-             client.rlock(name) or guard.read_again()",
+            "possible deadlock: a {} waits for {} while it holds {}. Acquire it only once, or nest \
+             exclusive locks with client.rlock(name) and read locks with guard.read_again()",
             if task == 0 { "thread" } else { "task" },
             wanted.describe(),
             held.describe(),

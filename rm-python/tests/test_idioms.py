@@ -1,6 +1,7 @@
 """Idioms from other libraries either work, or fail with what to write instead."""
 
 import asyncio
+import contextlib
 import copy
 import multiprocessing
 import pickle
@@ -47,6 +48,15 @@ def test_decorator_holds_the_lock_during_each_call(decorators, other):
 
     assert [function(), function(), *generator(), *asyncio.run(main())] == [False] * 5
     assert is_granted(other.write, DEADLINE)
+
+
+def test_decorator_refuses_a_wrapped_generator(lock):
+    @contextlib.contextmanager
+    def manager():
+        yield
+
+    with pytest.raises(TypeError, match="directly above"):
+        lock.write()(manager)
 
 
 def test_timedelta_is_a_duration(lock, other):

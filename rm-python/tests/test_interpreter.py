@@ -146,3 +146,38 @@ def test_exit_releases_a_global_guard(script, other):
     with script("guard = lock.write().acquire()") as child:
         finish(child)
     assert is_granted(other.write, DEADLINE)
+
+
+@pytest.mark.parametrize(
+    "kind", ["lock(lock.name)", "rlock(lock.name)", "lock_all(write=[lock.name])"]
+)
+def test_exception_from_a_signal_never_leaves_a_mutex_held(script, kind):
+    code = f"""
+        import logging
+        logging.disable()
+        signal.signal(signal.SIGALRM, signal.default_int_handler)
+        client.connect()
+        mutex = client.{kind}
+        for microseconds in range(1, 500):
+            try:
+                signal.setitimer(signal.ITIMER_REAL, microseconds / 1e6, 1)
+                while True:
+                    with mutex:
+                        pass
+            except KeyboardInterrupt:
+                signal.setitimer(signal.ITIMER_REAL, 0)
+            lock.write(timeout=20).acquire().release()
+    """
+    with script(code) as child:
+        finish(child)
+
+
+def test_no_thread_receives_a_signal_that_the_application_blocks(script):
+    code = """
+        client.connect()
+        signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+        os.kill(os.getpid(), signal.SIGTERM)
+        signal.sigwait([signal.SIGTERM])
+    """
+    with script(code) as child:
+        finish(child)

@@ -86,7 +86,7 @@ def test_forked_child_does_not_own_the_rlock_of_its_parent(script):
         with client.rlock(lock.name):
             if os.fork() == 0:
                 print(client.rlock(lock.name).acquire(blocking=False))
-                os._exit(0)
+                sys.exit()
             os.wait()
     """
     with script(code) as parent:

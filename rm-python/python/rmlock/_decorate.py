@@ -16,10 +16,13 @@ def decorate(function: F, context: Callable[[], Any]) -> F:
 
     if not callable(function) or isinstance(function, type | classmethod | staticmethod):
         raise TypeError("a lock can decorate only a function: put it directly above `def`")
+    kinds = (inspect.iscoroutinefunction, inspect.isgeneratorfunction, inspect.isasyncgenfunction)
+    if any(is_kind(inspect.unwrap(function)) and not is_kind(function) for is_kind in kinds):
+        raise TypeError("the body would run unlocked: put the lock directly above `def`")
     is_async = inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function)
     if not hasattr(context(), "__aenter__" if is_async else "__enter__"):
-        kinds = "async_lock or async_rlock" if is_async else "lock or rlock"
-        raise TypeError(f"decorate this function with the client's {kinds}")
+        names = "async_lock or async_rlock" if is_async else "lock or rlock"
+        raise TypeError(f"decorate this function with the client's {names}")
 
     def call(*args: Any, **kwargs: Any) -> Any:
         with context():

@@ -9,6 +9,8 @@ from typing import TYPE_CHECKING
 
 from ._decorate import F, decorate
 from ._errors import InvalidArgument, UsageError
+from ._mutex import unique_key
+from ._native import Mutex
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -50,11 +52,14 @@ class Guards(Mapping[str | bytes, "Guard"]):
                 stack.callback(guard.__exit__, kind, error, traceback)
 
 
-class GroupRequest:
+class GroupRequest(Mutex):
     """A request for all of several locks. Use it in `with` or `async with`, or call `acquire`.
 
     The locks are acquired in name order, as in Rust and `rmctl`, so such requests cannot deadlock.
     """
+
+    def __new__(cls, *arguments: object) -> Self:
+        return super().__new__(cls, unique_key(), False, None)
 
     def __init__(
         self,
@@ -74,7 +79,6 @@ class GroupRequest:
         # The native request validates the options.
         self._timeout = self._wanted[0][0].read(timeout=timeout, label=label)._copy()._timeout
         self._label = label
-        self._blocks: list[Guards] = []
 
     def acquire(self) -> Guards:
         """Waits for all locks. After an exception, none of them is held."""
@@ -107,21 +111,24 @@ class GroupRequest:
             raise
 
     def _entered(self, guards: Guards) -> Guards:
-        self._blocks.append(guards)
-        if self._blocks[0] is not guards:
-            self._blocks[:] = [it for it in self._blocks if it is not guards]
+        if self._guard():
             guards.__exit__(UsageError, None, None)
             raise UsageError("another `with` statement is using this request: create one for each")
+        self._add(list(guards.values()))
         return guards
 
     def __enter__(self) -> Guards:
-        return self._entered(self.acquire())
+        count = self._recursion_count()
+        try:
+            return self._entered(self.acquire())
+        except BaseException:
+            # A signal handler can raise an exception after the grant.
+            if self._recursion_count() > count:
+                self.__exit__(BaseException, None, None)
+            raise
 
     async def __aenter__(self) -> Guards:
         return self._entered(await self.acquire_async())
-
-    def __exit__(self, kind: object, error: object, traceback: object, /) -> None:
-        self._blocks.pop(0).__exit__(kind, error, traceback)
 
     async def __aexit__(self, kind: object, error: object, traceback: object, /) -> None:
         self.__exit__(kind, error, traceback)
@@ -131,8 +138,8 @@ class GroupRequest:
         return decorate(function, self._copy)
 
     def _copy(self) -> GroupRequest:
-        copy = object.__new__(GroupRequest)
-        vars(copy).update(vars(self), _blocks=[])
+        copy = GroupRequest.__new__(GroupRequest)
+        vars(copy).update(vars(self))
         return copy
 
     def __bool__(self) -> bool:

@@ -34,7 +34,9 @@ def dropped_guard(name: str) -> None:
 
 
 def unused_request(name: str) -> None:
-    _report(f"a request for '{name}' was never used, so it locked nothing: put it in `with`")
+    # An exception from a signal handler can come before the `with` statement starts.
+    if sys.exc_info()[0] is None:
+        _report(f"a request for '{name}' was never used, so it locked nothing: put it in `with`")
 
 
 def _report(text: str) -> None:

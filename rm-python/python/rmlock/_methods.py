@@ -136,7 +136,7 @@ def writer_changed(
 ) -> Writer | None:
     """Waits until the writer differs from `known`. Returns `known` after `timeout` seconds."""
     _process.start()
-    return _found(wait(self._writer(True, known.fence if known else None, timeout)), known)
+    return _found(wait(self._writer(True, _token(known), timeout)), known)
 
 
 async def writer_changed_async(
@@ -144,8 +144,14 @@ async def writer_changed_async(
 ) -> Writer | None:
     """Like `writer_changed`, for asyncio."""
     _process.start()
-    operation = self._writer(True, known.fence if known else None, timeout)
+    operation = self._writer(True, _token(known), timeout)
     return _found(await wait_async(operation), known)
+
+
+def _token(known: object) -> int | None:
+    if known is None or isinstance(known, Writer):
+        return None if known is None else known.fence
+    raise TypeError("known must be None, or a result of writer() or writer_changed()")
 
 
 def _found(result: tuple[str, str, int] | bool | None, known: Writer | None) -> Writer | None:

@@ -14,6 +14,7 @@ __all__ = [
     "Connector",
     "Guard",
     "Handle",
+    "Mutex",
     "Notifier",
     "Operation",
     "PathLock",
@@ -187,6 +188,18 @@ class Guard:
     async def __aexit__(self, kind: object, error: object, traceback: object, /) -> None: ...
     def _upgrade(self, thread: int, task: int, timeout: Seconds | None) -> Operation[bool]: ...
     def _lost(self, timeout: Seconds | None) -> Operation[bool]: ...
+
+@disjoint_base
+class Mutex:
+    def __new__(
+        cls, key: bytes, is_reentrant: bool, current_task: Callable[[], object] | None
+    ) -> Self: ...
+    def release(self) -> None:
+        """Releases the lock. Raises `Lost` if the lock was lost while it was held."""
+    def __exit__(self, kind: object, error: object, traceback: object, /) -> None: ...
+    def _add(self, guards: Sequence[Guard]) -> None: ...
+    def _guard(self) -> Guard | None: ...
+    def _recursion_count(self) -> int: ...
 
 @final
 class Notifier:

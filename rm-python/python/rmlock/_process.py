@@ -7,6 +7,7 @@ import atexit
 import contextlib
 import functools
 import os
+import signal
 import time
 
 # Both functions are either native or green, depending on whether they were patched before.
@@ -42,9 +43,15 @@ def start() -> None:
     process = os.getpid()
     if process not in _started and _started.setdefault(process, mine := object()) is mine:
         _wrap_exit()
-        # Without a thread, events are logged after each wait.
-        with contextlib.suppress(RuntimeError):
+        # The thread inherits this mask. Otherwise it would receive the signals that others block.
+        mask = signal.pthread_sigmask(signal.SIG_BLOCK, ())
+        try:
+            signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
             start_new_thread(_log_events, (process,))
+        except RuntimeError:
+            pass  # Events are still logged after each wait.
+        finally:
+            signal.pthread_sigmask(signal.SIG_SETMASK, mask)
 
 
 def _log_events(process: int) -> None:
