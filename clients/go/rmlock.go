@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"strings"
 	"sync"
 	"time"
 )
@@ -28,6 +29,9 @@ var (
 
 // The delay before a retry, and before the first renewal. A brief hold needs no renewal.
 const pause = 50 * time.Millisecond
+
+// The time beyond its timeout in which a working agent decides a request.
+const answerTime = 3 * time.Second
 
 // Options describes a request. The zero value waits for a write lock without a limit.
 type Options struct {
@@ -60,6 +64,24 @@ type answer struct {
 // Acquire waits for the lock at agent, such as "http://127.0.0.1:7690". Canceling ctx withdraws the
 // request or cancels the hold's context, but only Release releases a held lock.
 func Acquire(ctx context.Context, agent, name string, options Options) (*Hold, error) {
+	if !strings.HasPrefix(agent, "http://") {
+		return nil, fmt.Errorf("the agent %q is not an http:// URL", agent)
+	}
+	for started, timeout := time.Now(), options.Timeout; ; time.Sleep(pause) {
+		// A restarted agent has forgotten the request, so make a new one.
+		hold, err := request(ctx, strings.TrimRight(agent, "/"), name, options)
+		if !errors.Is(err, ErrLost) {
+			return hold, err
+		}
+		options.Timeout = timeout - time.Since(started)
+		if timeout == 0 {
+			options.Timeout = 0
+		}
+		options.Try = options.Try || options.Timeout < 0
+	}
+}
+
+func request(ctx context.Context, agent, name string, options Options) (*Hold, error) {
 	var id [16]byte
 	if _, err := rand.Read(id[:]); err != nil {
 		return nil, err
@@ -74,14 +96,17 @@ func Acquire(ctx context.Context, agent, name string, options Options) (*Hold, e
 		}
 	}
 	if options.Try {
-		body["timeout_ms"] = 0
-	} else if options.Timeout != 0 {
+		options.Timeout = 0
+	}
+	patience := options.Lease // How long the agent may be silent.
+	if options.Try || options.Timeout != 0 {
 		body["timeout_ms"] = options.Timeout.Milliseconds()
+		patience = shorter(patience, options.Timeout+answerTime)
 	}
 	hold := &Hold{url: fmt.Sprintf("%s/v1/holds/%x", agent, id)}
 	method, url, heard := "PUT", hold.url, time.Now()
 	for {
-		got, err := call(ctx, method, url, body, options.Lease/2)
+		got, err := call(ctx, method, url, body, shorter(options.Lease/2, patience))
 		switch {
 		case err == nil && time.Now().Before(got.deadline):
 			hold.fence, hold.deadline = got.Fence, got.deadline
@@ -94,7 +119,7 @@ func Acquire(ctx context.Context, agent, name string, options Options) (*Hold, e
 			body = map[string]any{"known": "waiting"}
 		case !errors.Is(err, errNetwork):
 			return nil, err
-		case ctx.Err() == nil && time.Since(heard) < options.Lease:
+		case ctx.Err() == nil && time.Since(heard) < patience:
 			time.Sleep(pause)
 		default:
 			_, _ = call(context.Background(), "DELETE", hold.url, nil, time.Second)
@@ -220,4 +245,11 @@ func call(ctx context.Context, method, url string, body map[string]any, timeout 
 		return got, fmt.Errorf("%s: %s", response.Status, bytes.TrimSpace(text))
 	}
 	return got, nil
+}
+
+func shorter(a, b time.Duration) time.Duration {
+	if a < b {
+		return a
+	}
+	return b
 }

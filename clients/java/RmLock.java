@@ -20,6 +20,8 @@ import java.util.regex.Pattern;
 public final class RmLock implements AutoCloseable {
   /** The delay before a retry, and before the first renewal. A brief hold needs no renewal. */
   private static final long PAUSE_MS = 50;
+  /** The time beyond its timeout in which a working agent decides a request. */
+  private static final long ANSWER_MS = 3000;
 
   private static final HttpClient CLIENT =
       HttpClient.newBuilder()
@@ -49,6 +51,7 @@ public final class RmLock implements AutoCloseable {
   public static final class Request {
     private String fields;
     private Duration lease = Duration.ofSeconds(10);
+    private Duration timeout;
 
     public Request(String name) {
       fields = "\"name\":" + quote(name);
@@ -71,7 +74,8 @@ public final class RmLock implements AutoCloseable {
 
     /** Limits the wait. With zero, the request waits for no holder. */
     public Request timeout(Duration timeout) {
-      return add("timeout_ms", timeout.toMillis());
+      this.timeout = timeout;
+      return this;
     }
 
     /** Sets how long a crash of this process blocks the lock. */
@@ -87,25 +91,47 @@ public final class RmLock implements AutoCloseable {
 
     /** Waits for the lock at an agent such as "http://127.0.0.1:7690". An interrupt withdraws it. */
     public RmLock acquire(String agent) throws IOException, InterruptedException {
-      String url = agent + "/v1/holds/" + UUID.randomUUID();
-      String put = "{" + fields + ",\"lease_ms\":" + lease.toMillis() + "}";
-      Duration timeout = lease.dividedBy(2);
+      if (!agent.startsWith("http://")) {
+        throw new IllegalArgumentException("the agent " + agent + " is not an http:// URL");
+      }
+      for (long started = System.nanoTime(); ; Thread.sleep(PAUSE_MS)) {
+        long elapsedMs = (System.nanoTime() - started) / 1_000_000;
+        Long leftMs = timeout == null ? null : Math.max(0, timeout.toMillis() - elapsedMs);
+        try {
+          return request(agent.replaceAll("/+$", "") + "/v1/holds/" + UUID.randomUUID(), leftMs);
+        } catch (LockException error) {
+          // A restarted agent has forgotten the request, so make a new one.
+          if (error.status != 410) {
+            throw error;
+          }
+        }
+      }
+    }
+
+    private RmLock request(String url, Long timeoutMs) throws IOException, InterruptedException {
+      long leaseMs = lease.toMillis();
+      String put = "{" + fields + ",\"lease_ms\":" + leaseMs + ",\"timeout_ms\":" + timeoutMs + "}";
+      long patienceMs = timeoutMs == null ? leaseMs : Math.min(leaseMs, timeoutMs + ANSWER_MS);
+      Duration limit = Duration.ofMillis(Math.min(leaseMs / 2, patienceMs));
       try {
         boolean isQueued = false;
         for (long heard = System.nanoTime(); ; ) {
           try {
             Answer answer =
                 isQueued
-                    ? call("POST", url + "/renew", "{\"known\":\"waiting\"}", timeout)
-                    : call("PUT", url, put, timeout);
+                    ? call("POST", url + "/renew", "{\"known\":\"waiting\"}", limit)
+                    : call("PUT", url, put, limit);
             heard = System.nanoTime();
             if (answer.deadline - heard > 0) {
               return new RmLock(url, answer);
             }
             isQueued = true;
+          } catch (LockException error) {
+            throw error;
           } catch (IOException error) {
-            if (error instanceof LockException || System.nanoTime() - heard > lease.toNanos()) {
-              throw error;
+            if (System.nanoTime() - heard > patienceMs * 1_000_000) {
+              delete(url);
+              throw new IOException("no answer from the agent at " + url, error);
             }
             Thread.sleep(PAUSE_MS);
           }

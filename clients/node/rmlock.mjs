@@ -7,6 +7,8 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 // The delay before a retry, and before the first renewal. A brief hold needs no renewal.
 const PAUSE_MS = 50;
+// The time beyond its timeout in which a working agent decides a request.
+const ANSWER_MS = 3000;
 const connections = new http.Agent({ keepAlive: true });
 
 /** An error whose `code` is "busy", "lost", "network" or "refused". */
@@ -25,18 +27,32 @@ export class LockError extends Error {
  * `timeoutMs` of 0, the request waits for no holder. `signal` withdraws a waiting request.
  */
 export async function acquire(agent, name, options = {}) {
+  if (!agent.startsWith("http://")) throw new TypeError(`the agent ${agent} is not an http:// URL`);
+  for (let { timeoutMs } = options, end = performance.now() + timeoutMs; ; await sleep(PAUSE_MS)) {
+    try {
+      return await request(agent, name, { ...options, timeoutMs });
+    } catch (error) {
+      // A restarted agent has forgotten the request, so make a new one.
+      if (error.code !== "lost") throw error;
+      timeoutMs &&= Math.max(0, Math.ceil(end - performance.now()));
+    }
+  }
+}
+
+async function request(agent, name, options) {
   const { type, mode, label, leaseMs = 10_000, timeoutMs, signal } = options;
   const url = new URL(`/v1/holds/${randomUUID()}`, agent).href;
-  let request = ["PUT", url, { name, type, mode, label, lease_ms: leaseMs, timeout_ms: timeoutMs }];
+  const patience = Math.min(leaseMs, (timeoutMs ?? Infinity) + ANSWER_MS);
+  let next = ["PUT", url, { name, type, mode, label, lease_ms: leaseMs, timeout_ms: timeoutMs }];
   for (let heard = performance.now(); ; ) {
     try {
-      const answer = await call(...request, leaseMs / 2, signal);
+      const answer = await call(...next, Math.min(leaseMs / 2, patience), signal);
       if (performance.now() < answer.deadline) return new Hold(url, answer);
-      request = ["POST", `${url}/renew`, { known: "waiting" }];
+      next = ["POST", `${url}/renew`, { known: "waiting" }];
       heard = performance.now();
     } catch (error) {
       if (error.code !== "network") throw error;
-      if (signal?.aborted || !(performance.now() - heard < leaseMs)) {
+      if (signal?.aborted || !(performance.now() - heard < patience)) {
         await call("DELETE", url, undefined, 1000).catch(() => {});
         throw signal?.aborted ? signal.reason : error;
       }

@@ -11,8 +11,10 @@ Times are nanoseconds of CLOCK_MONOTONIC. Go, Java and Node use the HTTP API.
 
 import collections
 import contextlib
+import json
 import os
 import random
+import select
 import signal
 import subprocess
 import sys
@@ -20,11 +22,12 @@ import tempfile
 import time
 import uuid
 from pathlib import Path
+from typing import NamedTuple
 
 import pytest
 
 import rmlock
-from processes import finish, free_port, running, until
+from processes import DEADLINE, finish, free_port, rmctl, running, until
 
 HERE = Path(__file__).parent
 BUILD = Path(os.environ["CLIENTS_BUILD"])
@@ -36,7 +39,14 @@ COMMANDS = {
     "rust": [BUILD.parent / "debug/examples/contender"],
 }
 OVER_HTTP = ["go", "java", "node"]
-Interval = collections.namedtuple("Interval", "start end mode fence language")
+
+
+class Interval(NamedTuple):
+    start: int
+    end: int
+    mode: str
+    fence: int
+    language: str
 
 
 class Deployment:
@@ -113,6 +123,23 @@ def test_hold_outlasts_its_lease_until_the_agent_stops_answering(deployment, loc
     assert holder.poll() is None
     deployment.processes["agent-0"].send_signal(signal.SIGSTOP)
     assert finish(holder) == "lost"
+
+
+def test_waiting_request_survives_a_restart_of_the_agent(deployment, lock):
+    name, label = lock.name.decode(), json.dumps(lock.name.decode())
+    with lock.write():
+        waiters = [deployment.participant(it, "hold", name) for it in OVER_HTTP]
+        # The name is also each waiter's label.
+        until(lambda: rmctl(deployment.sockets[0], "show", name).count(f'"label":{label}') >= 3)
+        deployment.processes["agent-0"].kill()
+        deployment.processes["agent-0"].wait()
+        deployment.start("agent-0")
+    for _ in OVER_HTTP:
+        [first, *_], _, _ = select.select([it.stdout for it in waiters], [], [], DEADLINE)
+        assert first.readline().startswith("held")
+        [holder] = [it for it in waiters if it.stdout is first]
+        holder.kill()
+        waiters.remove(holder)
 
 
 def read_intervals(language, lines, died_at):

@@ -386,6 +386,8 @@ fn minimum_hold_outlasts_the_command_until_a_signal() {
     while std::path::Path::new(&command).exists() {
         std::thread::yield_now();
     }
+    job.signal(Signal::HUP);
+    job.signal(Signal::USR1);
     let rival = daemon.run(&["lock", "-w", "0.3", "cron", "--", "true"]);
     assert_eq!(code(&rival), Some(1));
     job.signal(Signal::TERM);

@@ -19,6 +19,8 @@ use crate::time::Time;
 pub struct ProxyLease {
     terms: LeaseTerms,
     kept_until: Time,
+    /// The time until which the caller may rely on its grants.
+    promised_until: Time,
     /// The arrival of the request that was last granted a lease, and that lease's duration.
     granted: Option<(Time, Duration)>,
 }
@@ -30,6 +32,7 @@ impl ProxyLease {
         Self {
             terms,
             kept_until: received.after(LeaseTerms::wait(terms.length())),
+            promised_until: received,
             granted: None,
         }
     }
@@ -52,8 +55,16 @@ impl ProxyLease {
             .terms
             .within(now.since(received).saturating_add(valid_for));
         self.keep_for(received, length);
+        self.promised_until = self
+            .promised_until
+            .max(received.after(LeaseTerms::wait(length)));
         self.granted = Some((received, length));
         LeaseTerms::local_validity(length)
+    }
+
+    /// Shortens the lease of a lost lock to the time for which the caller may rely on it.
+    pub const fn on_loss(&mut self) {
+        self.kept_until = self.promised_until;
     }
 
     /// Returns the time at which to answer a request although nothing has changed. The caller then

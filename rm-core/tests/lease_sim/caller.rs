@@ -304,7 +304,14 @@ impl World {
             (0 | 1, _) => (caller.process).pause(self.now, self.random.below(2 * L), InPause::Runs),
             (2, Some(_)) if rules == ProxyRules::CloseReleases => caller.release(),
             (3, Some(_)) if rules == ProxyRules::RevocationReturns => caller.release(),
-            (3, Some(hold)) => hold.is_revoked = true,
+            (3, Some(hold)) => {
+                hold.is_revoked = true;
+                hold.lease.on_loss();
+                let expiry = self.debtor_process.true_time(hold.lease.kept_until());
+                caller
+                    .events
+                    .push((expiry.max(self.now), CallerEvent::Expire));
+            }
             // The session fails, as after a gap in its sequence. A new one would end it.
             (4, Some(_)) => self.abandon_session(self.now),
             // The process ends. Its successor is another incarnation, which frees nothing.

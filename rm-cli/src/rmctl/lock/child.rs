@@ -45,6 +45,11 @@ pub(crate) struct Supervision {
     early_reaper: Option<AbortHandle>,
 }
 
+/// Returns `true` for the signals with which a user or a supervisor stops this process.
+pub(super) fn ends_minimum_hold(signal: Signal) -> bool {
+    [Signal::INT, Signal::TERM, Signal::QUIT].contains(&signal)
+}
+
 impl Supervision {
     /// Starts listening for the signals that are forwarded to the command.
     pub(crate) fn new() -> Result<Self, Failure> {
@@ -147,7 +152,7 @@ pub(crate) async fn supervise(
     let interruption = interruptions.iter().find(|it| Some(it.as_raw()) == fatal);
     // A command that traps the signal and then exits has not ended normally either.
     let ended_by = interruption.copied().or(request_to_end);
-    guard.supervision.was_told_to_end = ended_by.is_some();
+    guard.supervision.was_told_to_end = ended_by.is_some_and(ends_minimum_hold);
     guard.stop_descendants(ended_by).await;
     if guard.end() {
         return Ok(Exit::LOST);

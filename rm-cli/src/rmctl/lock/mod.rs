@@ -236,7 +236,9 @@ async fn run_over(
     if !left.is_zero() && exit != Exit::LOST && !supervision.was_told_to_end {
         tokio::select! {
             () = tokio::time::sleep(left) => {}
-            _ = wait_for_termination(&mut supervision.signals) => {}
+            () = async { while !child::ends_minimum_hold(supervision.signals.next().await) {} } => {
+                output.notice("rmctl", "a signal has ended --min-hold");
+            }
             reason = taken.lost() => {
                 output.notice("rmctl", &format!("the command has ended, but before --min-hold, {reason}"));
             }

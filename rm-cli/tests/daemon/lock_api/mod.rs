@@ -121,6 +121,14 @@ fn revoked_lock_is_kept_until_its_caller_releases_it() {
 }
 
 #[test]
+fn revoked_lock_is_freed_at_its_deadline_despite_a_long_lease() {
+    let (server, api, _dir) = start_at(Daemon::start_with_lease("3s"), &[]);
+    let (_, deadline) = hold_with_deadline(&api, 3_600_000);
+    let _release = Running::start(server.rmctl(&["release", "a", "--force", "--reason", "T-7"]));
+    assert_granted_only_after(&server, deadline);
+}
+
+#[test]
 fn lock_outlasts_the_agent_until_its_deadline() {
     for signal in [Signal::KILL, Signal::TERM, Signal::INT] {
         let (server, mut api, dir) =

@@ -25,6 +25,9 @@ pub(crate) const ALL_HOLDS: u64 = 0;
 
 /// Interval between the polls of a resource that is being watched.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Maximum number of concurrent polls. If many resources are watched, their polls become less
+/// frequent, instead of filling the queue of a session's other queries.
+const POLLS_MAX: usize = 6;
 /// How long to wait for the creditor's answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(1_500);
 
@@ -49,10 +52,20 @@ impl Default for LatestQuery {
     }
 }
 
-#[derive(Default)]
 pub(crate) struct Observations {
     pub(crate) at_root: OnceLock<ShowAtRoot>,
     latest: Mutex<HashMap<(TypeId, ResourceKey), Weak<LatestQuery>>>,
+    polls: Semaphore,
+}
+
+impl Default for Observations {
+    fn default() -> Self {
+        Self {
+            at_root: OnceLock::new(),
+            latest: Mutex::default(),
+            polls: Semaphore::new(POLLS_MAX),
+        }
+    }
 }
 
 impl Observations {
@@ -84,6 +97,11 @@ impl NodeContext {
                 .pause(POLL_INTERVAL - Duration::from_nanos(elapsed))
                 .await;
         }
+        // A poll must not have the resource's turn while it waits, or it would delay other callers.
+        let _poll = match at {
+            ObserveAt::NextPoll => self.observations.polls.acquire().await.ok(),
+            _ => None,
+        };
         let _turn = latest.turn.acquire().await;
         if let Some((started, answer)) = &*latest.answer.lock().unpoisoned()
             && *started > called

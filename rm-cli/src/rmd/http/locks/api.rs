@@ -216,12 +216,15 @@ impl LockApi {
             Some(writer) => writer,
             None => lock.writer().await,
         };
-        let writer = writer.map_err(|error| refused(&error))?;
+        let writer = writer.map_err(|error| match error {
+            AcquireError::Unavailable => unknown_writer(),
+            error => refused(&error),
+        })?;
         if writer
             .as_ref()
             .is_some_and(|writer| Some(writer.fence) < known.flatten())
         {
-            return Err(refused(&AcquireError::Unavailable));
+            return Err(unknown_writer());
         }
         let writer = writer
             .map(|it| json!({"label": it.label, "node": it.node, "fence": it.fence.to_string()}));
@@ -269,6 +272,11 @@ async fn read_json<T: DeserializeOwned>(request: Request<Incoming>) -> Result<T,
         return Err(invalid("the body is not a JSON object", hint));
     }
     serde_json::from_slice(text).map_err(|error| invalid(&error.to_string(), hint))
+}
+
+fn unknown_writer() -> HttpReply {
+    let error = "the writer is unknown, because the server or a possible holder does not answer";
+    HttpReply::refuse(StatusCode::SERVICE_UNAVAILABLE, error, "try again")
 }
 
 fn invalid(error: &str, hint: &str) -> HttpReply {

@@ -344,6 +344,7 @@ impl ApiHold {
                 ApiHoldState::Held(lock) => ApiHoldState::Lost(reason, lock),
                 other => other,
             });
+            self.state().1.on_loss();
         }
     }
 
