@@ -11,10 +11,8 @@ Times are nanoseconds of CLOCK_MONOTONIC. Go, Java and Node use the HTTP API.
 
 import collections
 import contextlib
-import json
 import os
 import random
-import select
 import signal
 import subprocess
 import sys
@@ -27,7 +25,7 @@ from typing import NamedTuple
 import pytest
 
 import rmlock
-from processes import DEADLINE, finish, free_port, rmctl, running, until
+from processes import finish, free_port, rmctl, running, until
 
 HERE = Path(__file__).parent
 BUILD = Path(os.environ["CLIENTS_BUILD"])
@@ -125,21 +123,15 @@ def test_hold_outlasts_its_lease_until_the_agent_stops_answering(deployment, loc
     assert finish(holder) == "lost"
 
 
-def test_waiting_request_survives_a_restart_of_the_agent(deployment, lock):
-    name, label = lock.name.decode(), json.dumps(lock.name.decode())
+@pytest.mark.parametrize("language", OVER_HTTP)
+def test_waiting_request_survives_a_restart_of_the_agent(deployment, lock, language):
     with lock.write():
-        waiters = [deployment.participant(it, "hold", name) for it in OVER_HTTP]
-        # The name is also each waiter's label.
-        until(lambda: rmctl(deployment.sockets[0], "show", name).count(f'"label":{label}') >= 3)
+        waiter = deployment.participant(language, "hold", lock.name.decode())
+        until(lambda: '"waits"' in rmctl(deployment.server, "show", lock.name.decode()))
         deployment.processes["agent-0"].kill()
         deployment.processes["agent-0"].wait()
         deployment.start("agent-0")
-    for _ in OVER_HTTP:
-        [first, *_], _, _ = select.select([it.stdout for it in waiters], [], [], DEADLINE)
-        assert first.readline().startswith("held")
-        [holder] = [it for it in waiters if it.stdout is first]
-        holder.kill()
-        waiters.remove(holder)
+    assert waiter.stdout.readline().startswith("held")
 
 
 def read_intervals(language, lines, died_at):

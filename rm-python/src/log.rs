@@ -49,7 +49,10 @@ impl Subscriber for QueueSubscriber {
         } else {
             Level::WARN
         };
-        metadata.is_event() && *metadata.level() <= least
+        // `self_waits` reports nested reads in Python's terms.
+        metadata.is_event()
+            && metadata.target() != "rm_rwlock::nesting"
+            && *metadata.level() <= least
     }
 
     fn max_level_hint(&self) -> Option<LevelFilter> {
