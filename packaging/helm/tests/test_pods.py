@@ -26,9 +26,8 @@ class Clients(NamedTuple):
 
 
 def endpoints(release, namespace):
-    return re.search(r"RM_ENDPOINTS=(\S+)", run("helm", "get", "notes", release, "-n", namespace))[
-        1
-    ]
+    notes = run("helm", "get", "notes", release, "-n", namespace)
+    return re.search(r"RM_ENDPOINTS=(\S+)", notes)[1]
 
 
 @pytest.fixture(scope="module")
@@ -182,7 +181,7 @@ def test_killed_pod_keeps_locks(kubelet, shell, clients):
 def test_new_address_keeps_locks_although_dns_is_stale_for_a_lease(kubelet, clients, monkeypatch):
     old = wait_for_members(kubelet)[1]
     with guarded(clients):
-        monkeypatch.setattr(kubelet.dns, "cache_seconds", LEASE + 2)
+        monkeypatch.setattr(kubelet.dns, "cache_seconds", LEASE + 6)
         run("kubectl", "delete", "pod", old.name)
         new = kubelet.ready_pod(old.name, replacing=old)
         wait_for_members(kubelet)
