@@ -10,8 +10,9 @@ use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, SanType, date_time_ymd,
 };
+use schemars::JsonSchema;
+use serde::Serialize;
 
-use super::IssuedLine;
 use super::directory::{PRIVATE, PUBLIC, SetupDirectory, unusable};
 use crate::args::SetupHost;
 use crate::io::exit::{Exit, Failure};
@@ -104,6 +105,17 @@ impl CertificateSubject {
     }
 }
 
+/// A certificate that was issued or renewed.
+#[derive(Debug, JsonSchema, Serialize)]
+pub(crate) struct IssuedLine {
+    /// The path of the certificate.
+    pub(super) file: String,
+    /// The identity that access rules refer to.
+    pub(super) identity: String,
+    /// The day on which the certificate expires, as YYYY-MM-DD in UTC.
+    pub(super) expires: String,
+}
+
 /// A certificate, its key and the certificate of its CA, in PEM format.
 pub(super) struct IssuedFiles {
     pub(super) ca: String,
@@ -116,17 +128,23 @@ pub(super) struct CertificateIssuer<'a> {
     pub(super) directory: &'a SetupDirectory,
     rm: Issuer<'static, KeyPair>,
     etcd: Issuer<'static, KeyPair>,
+    fingerprints: &'a [String; 2],
     days: u32,
     issued: Vec<IssuedLine>,
 }
 
 impl<'a> CertificateIssuer<'a> {
-    /// Loads both CAs, to issue certificates that are valid for `days`.
-    pub(super) fn load(directory: &'a SetupDirectory, days: u32) -> Result<Self, Failure> {
+    /// Loads both CAs, to issue certificates that are valid for `days`. The keys must have the given fingerprints.
+    pub(super) fn load(
+        directory: &'a SetupDirectory,
+        fingerprints @ [rm, etcd]: &'a [String; 2],
+        days: u32,
+    ) -> Result<Self, Failure> {
         Ok(Self {
             directory,
-            rm: load_authority(directory, AuthorityKind::Rm)?,
-            etcd: load_authority(directory, AuthorityKind::Etcd)?,
+            rm: load_authority(directory, AuthorityKind::Rm, rm)?,
+            etcd: load_authority(directory, AuthorityKind::Etcd, etcd)?,
+            fingerprints,
             days,
             issued: Vec::new(),
         })
@@ -166,6 +184,15 @@ impl<'a> CertificateIssuer<'a> {
         })
     }
 
+    /// Returns the fingerprint of a CA's key.
+    pub(super) fn fingerprint(&self, kind: AuthorityKind) -> &'a str {
+        let [rm, etcd] = self.fingerprints;
+        match kind {
+            AuthorityKind::Rm => rm,
+            AuthorityKind::Etcd => etcd,
+        }
+    }
+
     /// Returns the certificates that have been issued.
     pub(super) fn issued(&self) -> &[IssuedLine] {
         &self.issued
@@ -177,11 +204,12 @@ impl<'a> CertificateIssuer<'a> {
 fn load_authority(
     directory: &SetupDirectory,
     kind: AuthorityKind,
+    expected: &str,
 ) -> Result<Issuer<'static, KeyPair>, Failure> {
     let hint = "restore the file from a backup, because the cluster trusts no other CA";
     let key = load_key(directory, kind.key_file()).map_err(|failure| failure.hint(hint))?;
     let fingerprint = fingerprint(&key);
-    if fingerprint != directory.fingerprint(kind)? {
+    if fingerprint != expected {
         let path = directory.path(kind.key_file());
         return Err(unusable("use", &path, &"it is the key of another CA").hint(hint));
     }

@@ -1,8 +1,7 @@
 //! The directory that `rmctl setup` writes.
 //!
 //! Each file is written under a temporary name, synced and renamed, so an interrupted run leaves no
-//! partial file. A lock on the directory serializes concurrent runs. The record of the deployment
-//! is written after the CA keys, so a CA key that is missing from then on was lost.
+//! partial file. A lock on the directory serializes concurrent runs.
 
 use std::fmt;
 use std::fs::{self, DirBuilder, File, Permissions};
@@ -11,11 +10,7 @@ use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{FlockOperation, flock};
-use serde::{Deserialize, Serialize};
 
-use super::certificates::{self, AuthorityKind};
-use super::kubernetes::HelmRelease;
-use super::machines::Machines;
 use crate::args::SetupHost;
 use crate::io::exit::{Exit, Failure};
 
@@ -26,24 +21,7 @@ pub(super) const PUBLIC: u32 = 0o644;
 /// The mode of scripts.
 pub(super) const EXECUTABLE: u32 = 0o755;
 
-const RECORD: &str = "setup.json";
-const TEMPORARY_PREFIX: &str = ".rmctl-setup-";
-
-/// The place where the cluster runs.
-#[derive(Clone, Debug, Deserialize, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub(super) enum Deployment {
-    Machines(Machines),
-    Kubernetes(HelmRelease),
-}
-
-/// The contents of [`RECORD`].
-#[derive(Debug, Deserialize, Serialize)]
-struct SetupRecord {
-    deployment: Deployment,
-    /// The fingerprints of the CA keys, in the order of [`AuthorityKind::ALL`].
-    authorities: [String; 2],
-}
+pub(super) const TEMPORARY_PREFIX: &str = ".rmctl-setup-";
 
 /// An open directory, which is locked until it is dropped.
 #[derive(Debug)]
@@ -53,89 +31,12 @@ pub(super) struct SetupDirectory {
 }
 
 impl SetupDirectory {
-    /// Opens the directory of `deployment`, and initializes it if it is missing or empty.
-    pub(super) fn create(root: &Path, deployment: &Deployment) -> Result<Self, Failure> {
-        create_folder(root).map_err(|error| unusable("create", root, &error))?;
-        let this = Self::lock(root).map_err(|error| unusable("open", root, &error))?;
-        if !this.has(RECORD) {
-            this.initialize(deployment)?;
-        }
-        let recorded = this.deployment()?;
-        if recorded == *deployment {
-            return Ok(this);
-        }
-        let (root, others) = (root.display(), "for another cluster, use another directory");
-        Err(match recorded {
-            Deployment::Machines(machines) => {
-                let hosts: Vec<_> = machines.etcd.iter().map(SetupHost::to_string).collect();
-                let error = format!("{root} belongs to the cluster on {}", hosts.join(", "));
-                Failure::new(Exit::DATA_DIR, error)
-                    .hint(format!("add a machine with 'rmctl setup member'; {others}"))
-            }
-            Deployment::Kubernetes(release) => {
-                let error = format!("{root} belongs to {release}");
-                Failure::new(Exit::DATA_DIR, error).hint(format!(
-                    "renew its certificates with 'rmctl setup renew'; {others}"
-                ))
-            }
-        })
-    }
-
-    /// Opens a directory that has been initialized.
-    pub(super) fn open(root: &Path) -> Result<Self, Failure> {
-        let hint =
-            "specify a directory that 'rmctl setup cluster' or 'rmctl setup kubernetes' wrote";
-        let this = Self::lock(root).map_err(|error| unusable("open", root, &error).hint(hint))?;
-        if this.has(RECORD) {
-            return Ok(this);
-        }
-        let error = format_args!("{} has no {RECORD}", root.display());
-        Err(Failure::new(Exit::DATA_DIR, error).hint(hint))
-    }
-
-    fn lock(root: &Path) -> io::Result<Self> {
+    pub(super) fn lock(root: &Path) -> io::Result<Self> {
         let lock = File::open(root)?;
         flock(&lock, FlockOperation::LockExclusive)?;
         Ok(Self {
             root: root.into(),
             _lock: lock,
-        })
-    }
-
-    fn initialize(&self, deployment: &Deployment) -> Result<(), Failure> {
-        let keys = AuthorityKind::ALL.map(AuthorityKind::key_file);
-        let is_ours = |name: &str| keys.contains(&name) || name.starts_with(TEMPORARY_PREFIX);
-        if let Some(other) = self.list("")?.iter().find(|name| !is_ours(name)) {
-            let error = format_args!("{} already contains {other}", self.root.display());
-            return Err(
-                Failure::new(Exit::DATA_DIR, error).hint("specify a new or empty directory")
-            );
-        }
-        let [rm, etcd] = keys.map(|file| certificates::load_or_create_key(self, file));
-        let record = SetupRecord {
-            deployment: deployment.clone(),
-            authorities: [rm?, etcd?].map(|key| certificates::fingerprint(&key)),
-        };
-        self.write_once(RECORD, &(crate::io::output::json(&record) + "\n"), PUBLIC)
-    }
-
-    /// Returns the deployment that the directory belongs to.
-    pub(super) fn deployment(&self) -> Result<Deployment, Failure> {
-        Ok(self.record()?.deployment)
-    }
-
-    /// Returns the fingerprint of the key with which a CA was created.
-    pub(super) fn fingerprint(&self, kind: AuthorityKind) -> Result<String, Failure> {
-        let [rm, etcd] = self.record()?.authorities;
-        Ok(match kind {
-            AuthorityKind::Rm => rm,
-            AuthorityKind::Etcd => etcd,
-        })
-    }
-
-    fn record(&self) -> Result<SetupRecord, Failure> {
-        serde_json::from_str(&self.read(RECORD)?).map_err(|error| {
-            unusable("read", &self.path(RECORD), &error).hint("restore the file from a backup")
         })
     }
 
@@ -167,7 +68,7 @@ impl SetupDirectory {
         Ok(names.iter().filter_map(|name| name.parse().ok()).collect())
     }
 
-    fn list(&self, folder: &str) -> Result<Vec<String>, Failure> {
+    pub(super) fn list(&self, folder: &str) -> Result<Vec<String>, Failure> {
         let path = self.path(folder);
         let name =
             |entry: io::Result<fs::DirEntry>| Ok(entry?.file_name().to_string_lossy().into());
@@ -228,7 +129,7 @@ impl SetupDirectory {
     }
 }
 
-fn create_folder(path: &Path) -> io::Result<()> {
+pub(super) fn create_folder(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
 

@@ -93,10 +93,10 @@ impl Machines {
         issuer.issue(&folder, "rmd", subject(AuthorityKind::Rm, true))?;
         issuer.issue(&folder, "etcd", subject(AuthorityKind::Etcd, runs_etcd))?;
         if runs_etcd {
-            let settings = self.etcd_settings(host, &directory.fingerprint(AuthorityKind::Etcd)?);
+            let settings = self.etcd_settings(host, issuer.fingerprint(AuthorityKind::Etcd));
             directory.write_once(&format!("{folder}/etcd.env"), &settings, PUBLIC)?;
         }
-        write_owner(directory, &folder)?;
+        write_owner(issuer, &folder)?;
         let settings = self.member_settings(host);
         directory.write_once(&format!("{folder}/rmd.toml"), &settings, PUBLIC)
     }
@@ -121,7 +121,7 @@ impl Machines {
             issuer.issue(&folder, "client", CertificateSubject::client(name))?;
             self.write_variables(directory, &folder, "client")?;
             if kind == ClientKind::Agent {
-                write_owner(directory, &folder)?;
+                write_owner(issuer, &folder)?;
                 let settings = self.agent_settings(name);
                 directory.write_once(&format!("{folder}/agent.env"), &settings, PUBLIC)?;
             }
@@ -295,8 +295,8 @@ fn has_agent(directory: &SetupDirectory, host: &SetupHost) -> bool {
 }
 
 /// Writes the line by which `install.sh` recognizes a machine of another cluster or role.
-fn write_owner(directory: &SetupDirectory, folder: &str) -> Result<(), Failure> {
-    let cluster = directory.fingerprint(AuthorityKind::Rm)?;
+fn write_owner(issuer: &CertificateIssuer<'_>, folder: &str) -> Result<(), Failure> {
+    let (directory, cluster) = (issuer.directory, issuer.fingerprint(AuthorityKind::Rm));
     let text = format!("{folder} of the cluster {cluster}\n");
     directory.replace(&format!("{folder}/setup-id"), &text, PUBLIC)
 }

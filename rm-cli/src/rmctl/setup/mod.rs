@@ -1,7 +1,8 @@
 //! `rmctl setup`: writes the certificates and settings of a cluster to a directory.
 //!
 //! ```text
-//! directory     the files, and the record of the deployment that they belong to
+//! directory     the files
+//! record        the deployment that they belong to
 //! certificates  keys, the two CAs and the certificates that they issue
 //! machines      the files for plain machines
 //! kubernetes    the Secrets for the Helm chart
@@ -17,9 +18,6 @@
 use std::net::IpAddr;
 use std::path::Path;
 
-use schemars::JsonSchema;
-use serde::Serialize;
-
 use crate::args::{SetupArgs, SetupCommand, SetupHost};
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::Output;
@@ -28,22 +26,14 @@ mod certificates;
 mod directory;
 mod kubernetes;
 mod machines;
+mod record;
 
 use self::certificates::CertificateIssuer;
-use self::directory::{Deployment, SetupDirectory};
+pub(crate) use self::certificates::IssuedLine;
+use self::directory::SetupDirectory;
 use self::kubernetes::HelmRelease;
 use self::machines::{ClientKind, Machines};
-
-/// A certificate that was issued or renewed.
-#[derive(Debug, JsonSchema, Serialize)]
-pub(crate) struct IssuedLine {
-    /// The path of the certificate.
-    file: String,
-    /// The identity that access rules refer to.
-    identity: String,
-    /// The day on which the certificate expires, as YYYY-MM-DD in UTC.
-    expires: String,
-}
+use self::record::{Deployment, SetupRecord};
 
 pub(crate) fn run(args: &SetupArgs, output: Output) -> Result<Exit, Failure> {
     let directory = match &args.command {
@@ -67,8 +57,11 @@ pub(crate) fn run(args: &SetupArgs, output: Output) -> Result<Exit, Failure> {
         | SetupCommand::Member { dir, .. }
         | SetupCommand::Renew { dir } => SetupDirectory::open(dir)?,
     };
-    let deployment = directory.deployment()?;
-    let mut issuer = CertificateIssuer::load(&directory, args.days)?;
+    let SetupRecord {
+        deployment,
+        authorities,
+    } = directory.record()?;
+    let mut issuer = CertificateIssuer::load(&directory, &authorities, args.days)?;
     match &deployment {
         Deployment::Machines(machines) => write_machines(machines, &args.command, &mut issuer)?,
         Deployment::Kubernetes(release) => write_secrets(release, &args.command, &mut issuer)?,
