@@ -46,6 +46,8 @@ def test_templates_generate_no_keys(values):
         ("lease=3601s", "at most 3600s"),
         ("insecure=true,certManager=true", "set only one"),
         ("rules.allow[0].who={a},rules.allow[0].what={delete}", "what"),
+        ("rules.deny[0].who={a*b},rules.deny[0].what={write}", "who"),
+        ("log=bogus=", "log"),
     ],
 )
 def test_invalid_values_are_rejected(values, message):

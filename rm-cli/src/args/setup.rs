@@ -62,7 +62,7 @@ pub(crate) enum SetupCommand {
         dir: PathBuf,
         /// Host names or IP addresses of application hosts, or names of services. Access rules
         /// refer to a client as `rm://client/NAME`
-        #[arg(required = true, value_name = "NAME")]
+        #[arg(required = true, value_name = "NAME", value_parser = parse_client)]
         names: Vec<SetupHost>,
         /// Write no agent settings, for a service that connects to the members directly
         #[arg(long)]
@@ -175,8 +175,15 @@ impl fmt::Display for SetupHost {
 
 /// Maximum length of a DNS name, which leaves space for the prefix of an identity.
 const DOMAIN_BYTES_MAX: usize = 200;
-/// Helm's limit for the name of a release.
-const RELEASE_BYTES_MAX: usize = 53;
+/// The limit of Kubernetes for the name of a `StatefulSet`.
+const RELEASE_BYTES_MAX: usize = 52;
+
+fn parse_client(text: &str) -> Result<SetupHost, &'static str> {
+    if text.bytes().any(|byte| byte.is_ascii_uppercase()) {
+        return Err("use lowercase letters, because access rules compare identities exactly");
+    }
+    text.parse()
+}
 
 fn parse_domain(text: &str) -> Result<String, &'static str> {
     let name = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
@@ -204,6 +211,6 @@ fn parse_release(text: &str) -> Result<String, &'static str> {
     let starts_with_letter = text.starts_with(|first: char| first.is_ascii_lowercase());
     match parse_label(text) {
         Ok(name) if starts_with_letter && name.len() <= RELEASE_BYTES_MAX => Ok(name),
-        _ => Err("expected a lowercase letter, then up to 52 letters, digits and inner hyphens"),
+        _ => Err("expected a lowercase letter, then up to 51 letters, digits and inner hyphens"),
     }
 }

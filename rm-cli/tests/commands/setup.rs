@@ -288,6 +288,13 @@ fn a_lost_damaged_or_exchanged_ca_key_is_not_replaced() {
 }
 
 #[test]
+fn lost_access_rules_are_not_replaced_by_the_defaults() {
+    let files = SetupFiles::new();
+    fs::remove_file(files.path("rules.toml")).expect("removed");
+    files.refuse("renew", &[], 73, "rules.toml");
+}
+
+#[test]
 fn a_directory_with_other_contents_is_refused() {
     let files = SetupFiles::new();
     files.refuse("cluster", &["n2"], 73, "rmctl setup member");
@@ -321,6 +328,7 @@ fn invalid_names_are_refused() {
     files.refuse("cluster", &["n1", "n2", "N1"], 64, "twice");
     files.refuse("cluster", &["10.0.0.1", "fd00::2"], 64, "IPv6");
     files.refuse("kubernetes", &["--release", "Locks"], 64, "lowercase");
+    files.refuse("client", &["Billing"], 64, "lowercase");
 }
 
 #[test]

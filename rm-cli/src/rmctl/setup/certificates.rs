@@ -214,6 +214,11 @@ fn load_authority(
         return Err(unusable("use", &path, &"it is the key of another CA").hint(hint));
     }
     let mut params = parameters(&format!("{} CA {fingerprint}", kind.name()), AUTHORITY_DAYS);
+    // A renewal keeps this certificate, so a wrong clock must not make it invalid.
+    params.not_before = date_time_ymd(2020, 1, 1);
+    params.not_after = params
+        .not_after
+        .max(params.not_before + DAY * AUTHORITY_DAYS);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     let file = kind.certificate_file();
@@ -266,6 +271,6 @@ fn load_key(directory: &SetupDirectory, file: &str) -> Result<KeyPair, Failure> 
         let error = "it is not an unencrypted PKCS #8 key in PEM format";
         unusable("use", &directory.path(file), &error)
     })?;
-    directory.make_private(file)?;
+    directory.restrict(file, PRIVATE)?;
     Ok(key)
 }

@@ -26,8 +26,10 @@ folder_of() {
         echo "$dir/members/$1"
     elif [ -f "$dir/clients/$1/agent.env" ]; then
         echo "$dir/clients/$1"
+    elif [ "${1#-}" != "$1" ]; then
+        fail "put $1 before the host names"
     else
-        fail "$1 is neither a member nor an application host; add it with 'rmctl setup'"
+        fail "$1 is neither a member nor an application host; write it in lowercase, or add it with 'rmctl setup'"
     fi
 }
 
@@ -61,7 +63,9 @@ trap 'exit 1' HUP INT TERM
 for host; do
     echo "deploy: $host"
     mkdir -m 700 "$staged/$host"
-    cp -p "$(folder_of "$host")"/* "$dir/install" "$staged/$host"
+    for file in "$(folder_of "$host")"/* "$dir/install"; do
+        [ ! -f "$file" ] || cp -p "$file" "$staged/$host"
+    done
     [ ! -f "$staged/$host/rmd.toml" ] || cp "$dir/rules.toml" "$staged/$host"
     [ -z "$package" ] || cp "$package" "$staged/$host/rmd.deb"
     # shellcheck disable=SC2029

@@ -115,15 +115,15 @@ impl SetupDirectory {
         written.map_err(|error| unusable("write", &path, &error))
     }
 
-    /// Removes the permissions of the group and of other users, which a copy may have added.
-    pub(super) fn make_private(&self, file: &str) -> Result<(), Failure> {
+    /// Removes all permissions that are not in `allowed`. A copy may have added some.
+    pub(super) fn restrict(&self, file: &str, allowed: u32) -> Result<(), Failure> {
         let path = self.path(file);
         let changed = fs::metadata(&path).and_then(|metadata| {
             let mode = metadata.permissions().mode();
-            if mode & PRIVATE == mode & 0o777 {
+            if mode & allowed == mode & 0o777 {
                 return Ok(());
             }
-            fs::set_permissions(&path, Permissions::from_mode(mode & PRIVATE))
+            fs::set_permissions(&path, Permissions::from_mode(mode & allowed))
         });
         changed.map_err(|error| unusable("restrict access to", &path, &error))
     }

@@ -67,17 +67,24 @@ start() {
     rm -f "$pending/$1"
 }
 
-# Succeeds if the member on this machine grants locks.
+# Succeeds if a member at the given address grants locks.
 is_active() {
-    address=$(sed -n 's/^advertise *= *"\(.*\)".*/\1/p' /etc/rm/rmd.toml 2>/dev/null) && [ -n "$address" ] &&
-        timeout 10 rmctl --json --endpoints "$address" --tls-ca ca.pem --tls-cert rmd.pem \
-            --tls-key rmd.key status 2>/dev/null | grep -q '"standing":"active"'
+    timeout 10 rmctl --json --endpoints "$1" --tls-ca ca.pem --tls-cert rmd.pem --tls-key rmd.key \
+        status 2>/dev/null | grep -q '"standing":"active"'
+}
+
+# Runs `rmd --check-config` with the given flags, and fails unless peers would accept the process.
+check_config() {
+    if ! rmd --check-config "$@" >/dev/null 2>report || grep -q 'peers reject this process' report; then
+        fail "the settings, access rules or certificates are invalid: $(cat report)"
+    fi
+    # A running process uses its addresses.
+    grep 'warning:' report | grep -v 'in use' >&2 || true
 }
 
 # Runs etcdctl against the cluster's etcd.
 etcd_control() {
-    etcdctl --endpoints "$(sed -n 's/^coordinator *= *"etcd=\(.*\)".*/\1/p' rmd.toml)" \
-        --cacert etcd-ca.pem --cert etcd.pem --key etcd.key "$@"
+    etcdctl --endpoints "$etcd_addresses" --cacert etcd-ca.pem --cert etcd.pem --key etcd.key "$@"
 }
 
 # Usage: retry SECONDS COMMAND... Runs the command until it succeeds or the time is up.
@@ -93,7 +100,6 @@ retry() {
 # Registers this machine with etcd again if it has lost its data. An etcd server must not return
 # empty under its old ID, because it has forgotten its votes.
 rejoin_etcd() {
-    [ ! -d "$(sed -n 's/^ETCD_DATA_DIR=//p' etcd.env)/member/wal" ] || return 0
     # A new cluster does not respond yet.
     etcd_control member list >members 2>/dev/null || return 0
     peer=$(sed -n 's/^ETCD_INITIAL_ADVERTISE_PEER_URLS=//p' etcd.env)
@@ -113,21 +119,47 @@ rejoin_etcd() {
                 fail "cannot add the etcd server: $(tail -n 1 report)"
             ;;
     esac
-    sed -i 's/^ETCD_INITIAL_CLUSTER_STATE=.*/ETCD_INITIAL_CLUSTER_STATE=existing/' etcd.env
+    join_existing_etcd
     no_block=''
 }
 
+join_existing_etcd() {
+    sed -i 's/^ETCD_INITIAL_CLUSTER_STATE=.*/ETCD_INITIAL_CLUSTER_STATE=existing/' etcd.env
+}
+
+install_etcd() {
+    ! grep -qs '^ETCD_INITIAL_CLUSTER_STATE=existing' /etc/default/etcd || join_existing_etcd
+    is_voting=''
+    if [ ! -d "$(sed -n 's/^ETCD_DATA_DIR=//p' etcd.env)/member/wal" ]; then
+        rejoin_etcd
+    elif [ -z "$no_block" ] && systemctl --quiet is-active etcd; then
+        is_voting=yes
+    fi
+    put etcd.key /etc/rm/etcd.key 600 etcd etcd
+    put etcd.env /etc/default/etcd 644 root etcd
+    # A restart while another etcd server is down would suspend all members.
+    if [ -e "$pending/etcd" ] && [ -n "$is_voting" ]; then
+        retry 10 etcd_control endpoint health >report 2>&1 || fail "cannot restart etcd while" \
+            "another etcd server is down; deploy to that machine first: $(grep 'is unhealthy' report | sort -u)"
+    fi
+    start etcd $no_block
+}
+
 install_member() {
-    # Wait for the services only in a running cluster. A new etcd cannot start before its peers.
-    no_block=--no-block was_active=''
-    ! is_active || no_block='' was_active=yes
+    address=$(sed -n 's/^advertise *= *"\(.*\)".*/\1/p' rmd.toml)
+    etcd_addresses=$(sed -n 's/^coordinator *= *"etcd=\(.*\)".*/\1/p' rmd.toml)
     install_packages
-    rmd --config rmd.toml --check-config --rules rules.toml --data-dir "$PWD/data" \
+    check_config --config rmd.toml --rules rules.toml --data-dir "$PWD/data" \
         --tls-ca ca.pem --tls-client-ca ca.pem --tls-cert rmd.pem --tls-key rmd.key \
-        --etcd-ca etcd-ca.pem --etcd-cert etcd.pem --etcd-key etcd.key >report 2>&1 ||
-        fail "the settings or the access rules are invalid: $(cat report)"
-    # A running member uses its addresses.
-    grep 'warning:' report | grep -v 'in use' >&2 || true
+        --etcd-ca etcd-ca.pem --etcd-cert etcd.pem --etcd-key etcd.key
+    # Wait for the services if any member runs. A new etcd cannot start before its peers.
+    no_block=--no-block
+    for member in "$address" $(echo "$etcd_addresses" | sed 's/:2379/:7600/g; s/,/ /g'); do
+        if is_active "$member"; then
+            no_block=''
+            break
+        fi
+    done
 
     prepare
     put rmd.key /etc/credstore/rmd.key 600 root rmd
@@ -137,27 +169,22 @@ install_member() {
     put etcd-ca.pem /etc/rm/etcd-ca.pem 644 root etcd
     put rules.toml /etc/rm/rules.toml 644 root
     put rmd.toml /etc/rm/rmd.toml 644 root rmd
-    if [ -f etcd.env ]; then
-        rejoin_etcd
-        put etcd.key /etc/rm/etcd.key 600 etcd etcd
-        put etcd.env /etc/default/etcd 644 root etcd
-        # A restart while another etcd server is down would suspend all members.
-        if [ -e "$pending/etcd" ] && [ -n "$was_active" ]; then
-            retry 10 etcd_control endpoint health >report 2>&1 || fail "cannot restart etcd while" \
-                "another etcd server is down; deploy to that machine first: $(grep 'is unhealthy' report | sort -u)"
-        fi
-        start etcd $no_block
-    fi
+    [ ! -f etcd.env ] || install_etcd
     if [ ! -e "$pending/rmd" ] && systemctl --quiet is-active rmd; then
         systemctl reload rmd
     fi
     start rmd $no_block
 
-    [ -n "$no_block" ] || retry 120 is_active || fail "the member does not grant locks; see 'journalctl -u rmd'"
+    [ -n "$no_block" ] || retry 120 is_active "$address" || fail "the member does not grant locks; see 'journalctl -u rmd'"
 }
 
 install_agent() {
     install_packages
+    sed -n 's/="\(.*\)"$/=\1/; /^[A-Za-z0-9_]*=/p' agent.env | {
+        # shellcheck disable=SC2163
+        while IFS= read -r setting; do export "$setting"; done
+        check_config --agent --listen "unix:$PWD/check.sock" --tls-ca ca.pem --tls-cert client.pem --tls-key client.key
+    }
     getent group rm >/dev/null || groupadd --system rm
     prepare
     put client.key /etc/credstore/rmd.key 600 root rmd-agent

@@ -256,6 +256,22 @@ RM_TLS_KEY=/run/credentials/rmd-agent.service/rmd.key
 const HEADER: &str =
     "# Edit this file in the directory of `rmctl setup`, and then run the script `deploy` there.";
 
+/// Fails if the access rules were lost. The default rules would undo all revocations.
+pub(super) fn check_rules(directory: &SetupDirectory) -> Result<(), Failure> {
+    // The script is written after the rules.
+    if directory.has("deploy") && !directory.has("rules.toml") {
+        let failure = unusable(
+            "read",
+            &directory.path("rules.toml"),
+            &"the file is missing",
+        );
+        return Err(
+            failure.hint("restore it from a backup, or from /etc/rm/rules.toml on a member")
+        );
+    }
+    Ok(())
+}
+
 /// Writes the files that belong to no single machine.
 pub(super) fn write_shared_files(directory: &SetupDirectory) -> Result<(), Failure> {
     directory.write_once("rules.toml", RULES, PUBLIC)?;

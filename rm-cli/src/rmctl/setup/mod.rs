@@ -105,6 +105,7 @@ fn write_machines(
     command: &SetupCommand,
     issuer: &mut CertificateIssuer<'_>,
 ) -> Result<(), Failure> {
+    machines::check_rules(issuer.directory)?;
     match command {
         SetupCommand::Client {
             names, no_agent, ..

@@ -81,6 +81,7 @@ impl SetupDirectory {
                 Failure::new(Exit::DATA_DIR, error).hint("specify a new or empty directory")
             );
         }
+        self.restrict("", 0o700)?;
         let [rm, etcd] = keys.map(|file| certificates::load_or_create_key(self, file));
         let record = SetupRecord {
             deployment: deployment.clone(),

@@ -248,6 +248,7 @@ fn the_page_yields_a_monitored_cluster_whose_holders_survive_maintenance() {
     assert!(holder.lines.find("held").is_some());
     renewal_restarts_nothing(&site);
     invalid_rules_are_not_installed(&site);
+    invalid_agent_settings_are_not_installed(&site);
     changed_settings_restart_the_services(&site);
     site.fail("ssh root@web2.example.org rmctl lock -n a -- true", "'a'");
     holder.close_stdin();
@@ -283,6 +284,10 @@ fn a_cluster_of_addresses_replaces_a_lost_machine_and_grows() {
     site.fail(&deploy, "already has settings");
     site.run("ssh root@n4.example.org rm /etc/rm/rmd.toml");
     site.run(&deploy);
+    // The script has waited for the new member.
+    let status =
+        site.run(". ~/locks/admin/env; rmctl --json --endpoints '[n4.example.org]:7600' status");
+    assert!(status.contains("\"active\""), "{status}");
     site.wait_for_members(4);
 
     site.run("rmctl setup cluster ~/other n2.example.org");
@@ -316,6 +321,13 @@ fn invalid_rules_are_not_installed(site: &SimulatedSite) {
     site.fail("~/locks/deploy", "stopped at n1.example.org");
     site.run("sed -i /nonsense/d ~/locks/rules.toml");
     site.run("ssh root@n1.example.org cat /etc/rm/rules.toml | cmp - ~/locks/rules.toml");
+}
+
+fn invalid_agent_settings_are_not_installed(site: &SimulatedSite) {
+    let file = "~/locks/clients/web1.example.org/agent.env";
+    site.run(&format!("echo RM_LEASE=x >>{file}"));
+    site.fail("~/locks/deploy web1.example.org", "are invalid");
+    site.run(&format!("sed -i /RM_LEASE/d {file}"));
 }
 
 fn changed_settings_restart_the_services(site: &SimulatedSite) {
