@@ -221,7 +221,7 @@ fn a_repeated_command_keeps_keys_and_edited_settings() {
     let kept = || [".key", "ca.pem", ".toml", ".env"].map(|suffix| files.files(suffix));
     let before = kept();
     files.run("cluster", &["127.0.0.1"]);
-    files.run("client", &["WEB."]);
+    files.run("client", &["web."]);
     files.run("renew", &[]);
     assert_eq!(kept(), before);
 }
