@@ -22,33 +22,25 @@ pub(crate) const REPEAT: &str = "repeat";
 const SHORT: u64 = 1_000;
 const LONG: u64 = 11_000;
 
-const WORKLOADS: [Workload; 4] = [
+const WORKLOADS: [Workload; 5] = [
     Workload::Read,
     Workload::Write,
     Workload::ReadByMutex,
+    Workload::Labeled,
     Workload::Upgrade,
 ];
 
 /// Maximum cost of our operations. Each limit is 4% above the count with rustc 1.95 on x86-64,
 /// tight enough to detect one extra copy of a request. Another compiler may need different limits.
-const CEILINGS: [(Workload, Cost); 2] = [
-    (
-        Workload::Read,
-        Cost {
-            instructions: 155.0,
-            exchanges: 2.0,
-        },
-    ),
-    (
-        Workload::Write,
-        Cost {
-            instructions: 157.0,
-            exchanges: 2.0,
-        },
-    ),
+const CEILINGS: [(Workload, Cost); 5] = [
+    (Workload::Read, Cost::new(152.0, 2.0)),
+    (Workload::Write, Cost::new(155.0, 2.0)),
+    (Workload::ReadByMutex, Cost::new(915.0, 4.0)),
+    (Workload::Labeled, Cost::new(1_440.0, 6.0)),
+    (Workload::Upgrade, Cost::new(1_620.0, 6.0)),
 ];
 
-/// Maximum instruction count of a lock from a conflict table, relative to the read-write lock.
+/// Maximum instruction count of a conflict table's fast path, relative to the read-write lock's.
 const TABLE_RATIO_MAX: f64 = 1.5;
 
 /// The cost of one operation, on average.
@@ -57,6 +49,15 @@ struct Cost {
     instructions: f64,
     /// Number of instructions that are atomic exchanges.
     exchanges: f64,
+}
+
+impl Cost {
+    const fn new(instructions: f64, exchanges: f64) -> Self {
+        Self {
+            instructions,
+            exchanges,
+        }
+    }
 }
 
 /// Prints the table.
@@ -105,6 +106,9 @@ pub(crate) fn check() -> Result<(), String> {
                 "a cached {what} exceeds its cost limit; optimize it, or raise the limit in \
                  bench/src/bin/rm-bench/instructions.rs and explain why"
             ));
+        }
+        if !matches!(workload, Workload::Read | Workload::Write) {
+            continue;
         }
         let table = scale.weigh(TABLE, workload)?.instructions;
         let ratio = table / cost.instructions;

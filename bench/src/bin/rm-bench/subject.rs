@@ -31,6 +31,11 @@ pub(crate) trait Subject: Sync {
         self.read().await;
     }
 
+    /// Acquires a read lock with a label, if the lock has labels.
+    async fn read_labeled(&self) {
+        self.read().await;
+    }
+
     /// Acquires an upgradable read lock and upgrades it without releasing it.
     async fn upgrade(&self) {
         unreachable!("this lock does not support upgrades");
@@ -128,6 +133,10 @@ impl Subject for Ours {
         drop(Acquire::new(&**resource, ask).await.expect("granted"));
     }
 
+    async fn read_labeled(&self) {
+        drop(self.0.read().label("report").await.expect("granted"));
+    }
+
     async fn upgrade(&self) {
         let reader = self.0.upgradable_read().await.expect("granted");
         drop(reader.upgrade().await.expect("no other holder exists"));
@@ -169,6 +178,16 @@ impl Subject for FromTable {
 
     async fn write(&self) {
         drop(self.0.acquire(Mode::X).await.expect("granted"));
+    }
+
+    async fn read_labeled(&self) {
+        drop(
+            self.0
+                .acquire(Mode::S)
+                .label("report")
+                .await
+                .expect("granted"),
+        );
     }
 
     async fn read_by_mutex(&self) {

@@ -44,10 +44,11 @@ impl Line {
     }
 }
 
-const LINES: [Line; 8] = [
+const LINES: [Line; 9] = [
     Line::new("read", Workload::Read, 1, 10_000),
     Line::new("write", Workload::Write, 1, 10_000),
     Line::new("read by the mutex", Workload::ReadByMutex, 1, 2_000),
+    Line::new("read with a label", Workload::Labeled, 1, 2_000),
     Line::new("upgradable read, upgrade", Workload::Upgrade, 1, 2_000),
     Line::new("read, 2 threads", Workload::Read, 2, 50_000),
     Line::new("read, 4 threads", Workload::Read, 4, 50_000),

@@ -19,6 +19,8 @@ pub(crate) enum Workload {
     Write,
     /// Reads that bypass the fast path.
     ReadByMutex,
+    /// Reads with a label.
+    Labeled,
     /// An upgradable read that is then upgraded to a write.
     Upgrade,
     /// A mix of 95% reads and 5% writes.
@@ -26,10 +28,11 @@ pub(crate) enum Workload {
 }
 
 impl Workload {
-    const ALL: [(Self, &str); 5] = [
+    const ALL: [(Self, &str); 6] = [
         (Self::Read, "read"),
         (Self::Write, "write"),
         (Self::ReadByMutex, "read-by-mutex"),
+        (Self::Labeled, "labeled-read"),
         (Self::Upgrade, "upgrade"),
         (Self::Mixed, "mixed"),
     ];
@@ -65,6 +68,8 @@ pub(crate) async fn repeat<S: Subject>(lock: &S, workload: Workload, count: u64)
                 lock.read_by_mutex().await;
             }
         }
+        // Boxing keeps this large future from affecting the code of the other loops.
+        Workload::Labeled => Box::pin(repeat_labeled(lock, count)).await,
         Workload::Upgrade => {
             for _ in 0..count {
                 lock.upgrade().await;
@@ -79,6 +84,12 @@ pub(crate) async fn repeat<S: Subject>(lock: &S, workload: Workload, count: u64)
                 }
             }
         }
+    }
+}
+
+async fn repeat_labeled<S: Subject>(lock: &S, count: u64) {
+    for _ in 0..count {
+        lock.read_labeled().await;
     }
 }
 

@@ -35,6 +35,7 @@ fn main() -> ExitCode {
         [] => run(),
         [server::ARGUMENT] => server::serve(),
         [profile::ARGUMENT] => profile::run(),
+        [profile::CLIENTS, work, operations] => profile::run_clients(work, operations),
         _ => Err("expected no argument or `profile`".into()),
     };
     match result {

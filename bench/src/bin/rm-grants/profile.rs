@@ -1,7 +1,7 @@
-//! Profiles the server's work per operation: instructions by component, allocations and system
-//! calls.
+//! Profiles the work per operation of the server and of the clients: instructions by component,
+//! allocations and system calls.
 //!
-//! The server runs a short and a long round under callgrind, and again under strace. Dividing the
+//! Each side runs a short and a long round under callgrind, and again under strace. Dividing the
 //! difference by the number of extra operations cancels out one-time costs. Kernel instructions are
 //! not counted; see the system call table instead.
 
@@ -13,11 +13,14 @@ use rm_bench::profile::{Counts, allocations, calls, functions};
 use rm_bench::table;
 use tempfile::TempDir;
 
-use crate::server::Server;
+use crate::server::{Server, Side, own_command};
 use crate::work::{Work, runtime};
 
 /// The argument that selects profiling.
 pub(crate) const ARGUMENT: &str = "profile";
+
+/// The argument that makes this program run the clients of one round.
+pub(crate) const CLIENTS: &str = "clients";
 
 /// Number of operations in the short and long rounds.
 const SHORT: u64 = 2_048;
@@ -64,6 +67,33 @@ const GROUPS: [(&str, &[&str]); 12] = [
 ///
 /// Fails if a tool is missing, or if a tool or the server fails.
 pub(crate) fn run() -> Result<(), String> {
+    profile(Side::Server, "the server")?;
+    profile(Side::Clients, "the clients")
+}
+
+/// Runs one round, and prints its number of operations. This is the entry point under a tool.
+///
+/// # Errors
+///
+/// Fails if an argument is invalid, or if the round fails.
+pub(crate) fn run_clients(work: &str, operations: &str) -> Result<(), String> {
+    let known = Work::ALL.into_iter().find(|it| format!("{it:?}") == work);
+    let work = known.ok_or(format!("unknown workload {work}"))?;
+    let operations = operations.parse();
+    let operations = operations.map_err(|error| format!("invalid count: {error}"))?;
+    println!("{}", play(&[], work, operations)?);
+    Ok(())
+}
+
+/// Runs one round against a server under `wrapper`. Returns the number of operations, including the
+/// warm-up, which the tools also count.
+fn play(wrapper: &[String], work: Work, operations: u64) -> Result<u64, String> {
+    let mut server = Server::start(wrapper)?;
+    let round = runtime().block_on(work.run(&mut server, operations))?;
+    Ok(round.warm_up + round.operations)
+}
+
+fn profile(side: Side, title: &str) -> Result<(), String> {
     let folder = tempfile::tempdir()
         .map_err(|error| format!("cannot create a temporary directory: {error}"))?;
     let mut instructions = BTreeMap::new();
@@ -71,7 +101,7 @@ pub(crate) fn run() -> Result<(), String> {
     let mut calls = BTreeMap::new();
     let mut functions = Vec::new();
     for (column, work) in Work::ALL.into_iter().enumerate() {
-        let mut counted = Tool::Callgrind.count(&folder, work)?;
+        let mut counted = Tool::Callgrind.count(&folder, side, work)?;
         allocations[column] = counted.remove(ALLOCATIONS).unwrap_or_default();
         for (name, count) in &counted {
             let group = GROUPS
@@ -83,30 +113,30 @@ pub(crate) fn run() -> Result<(), String> {
             row[column] += count;
         }
         functions.push((work, counted));
-        for (name, count) in Tool::Strace.count(&folder, work)? {
+        for (name, count) in Tool::Strace.count(&folder, side, work)? {
             let row: &mut Row = calls.entry(name).or_default();
             row[column] += count;
         }
     }
     print_table(
-        "instructions of the server, for each operation",
+        &format!("instructions of {title}, for each operation"),
         instructions
             .iter()
             .map(|(&group, row)| (GROUPS[group].0, row)),
         0,
     );
     print_table(
-        "allocations of the server, for each operation",
+        &format!("allocations of {title}, for each operation"),
         [("calls of the allocator", &allocations)].into_iter(),
         2,
     );
     print_table(
-        "system calls of the server, for each operation",
+        &format!("system calls of {title}, for each operation"),
         calls.iter().map(|(name, row)| (name.as_str(), row)),
         2,
     );
     for (work, counted) in functions {
-        print_functions(work, counted);
+        print_functions(title, work, counted);
     }
     Ok(())
 }
@@ -139,12 +169,12 @@ fn print_table<'a>(what: &str, rows: impl Iterator<Item = (&'a str, &'a Row)>, d
 }
 
 /// Prints the functions that execute the most instructions, excluding their callees.
-fn print_functions(work: Work, counted: BTreeMap<String, f64>) {
+fn print_functions(title: &str, work: Work, counted: BTreeMap<String, f64>) {
     const SHOWN: usize = 25;
     let mut counted: Vec<_> = counted.into_iter().collect();
     counted.sort_by(|a, b| b.1.total_cmp(&a.1));
     println!(
-        "{}: instructions of the server by function, for each operation",
+        "{}: instructions of {title} by function, for each operation",
         work.words()
     );
     for (name, count) in counted.into_iter().take(SHOWN) {
@@ -161,10 +191,15 @@ enum Tool {
 
 impl Tool {
     /// Returns the tool's counts per operation, keyed by function or system call.
-    fn count(self, folder: &TempDir, work: Work) -> Result<BTreeMap<String, f64>, String> {
+    fn count(
+        self,
+        folder: &TempDir,
+        side: Side,
+        work: Work,
+    ) -> Result<BTreeMap<String, f64>, String> {
         let file = folder.path().join("counts");
-        let (short, done_short) = self.run(&file, work, SHORT)?;
-        let (long, done_long) = self.run(&file, work, LONG)?;
+        let (short, done_short) = self.run(&file, side, work, SHORT)?;
+        let (long, done_long) = self.run(&file, side, work, LONG)?;
         let more = (done_long - done_short) as f64;
         let each = |(name, count): (String, u64)| {
             let count = count as f64 - short.get(&name).copied().unwrap_or(0) as f64;
@@ -173,12 +208,24 @@ impl Tool {
         Ok(long.into_iter().map(each).collect())
     }
 
-    fn run(self, file: &Path, work: Work, operations: u64) -> Result<(Counts, u64), String> {
-        let mut server = Server::start(&self.command(file))?;
-        let round = runtime().block_on(work.run(&mut server, operations))?;
-        // The tools also count the warm-up.
-        let done = round.warm_up + round.operations;
-        drop(server);
+    fn run(
+        self,
+        file: &Path,
+        side: Side,
+        work: Work,
+        operations: u64,
+    ) -> Result<(Counts, u64), String> {
+        let wrapper = self.command(file);
+        let done = match side {
+            Side::Server => play(&wrapper, work, operations)?,
+            Side::Clients => {
+                let arguments = [CLIENTS, &format!("{work:?}"), &operations.to_string()];
+                let output = own_command(&wrapper)?.args(arguments).output();
+                let output = output.map_err(|error| format!("cannot start {self:?}: {error}"))?;
+                let done = String::from_utf8_lossy(&output.stdout).trim().parse();
+                done.map_err(|_| String::from_utf8_lossy(&output.stderr))?
+            }
+        };
         let text = fs::read_to_string(file);
         let text = text.map_err(|error| format!("cannot read the output of {self:?}: {error}"))?;
         let counts = match self {
@@ -202,7 +249,13 @@ impl Tool {
                 "--compress-strings=no",
                 "--compress-pos=no",
             ],
-            Self::Strace => &["strace", "--follow-forks", "--summary-only", "--output"],
+            Self::Strace => &[
+                "strace",
+                "--follow-forks",
+                "--detach-on=execve",
+                "--summary-only",
+                "--output",
+            ],
         };
         let mut command: Vec<String> = words.iter().map(|&word| word.into()).collect();
         match self {

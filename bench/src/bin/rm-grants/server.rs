@@ -65,16 +65,7 @@ impl Server {
     ///
     /// Fails if the server does not start.
     pub(crate) fn start(wrapper: &[String]) -> Result<Self, String> {
-        let own = std::env::current_exe()
-            .map_err(|error| format!("cannot find the current executable: {error}"))?;
-        let mut command = match wrapper {
-            [] => Command::new(own),
-            [program, arguments @ ..] => {
-                let mut command = Command::new(program);
-                command.args(arguments).arg(own);
-                command
-            }
-        };
+        let mut command = own_command(wrapper)?;
         let command = command
             .arg(ARGUMENT)
             .stdin(Stdio::piped())
@@ -120,6 +111,24 @@ impl Drop for Server {
     fn drop(&mut self) {
         self.end();
     }
+}
+
+/// Returns a command that runs this program, under `wrapper` if that is not empty.
+///
+/// # Errors
+///
+/// Fails if the path of this program is unknown.
+pub(crate) fn own_command(wrapper: &[String]) -> Result<Command, String> {
+    let own = std::env::current_exe()
+        .map_err(|error| format!("cannot find the current executable: {error}"))?;
+    Ok(match wrapper {
+        [] => Command::new(own),
+        [program, arguments @ ..] => {
+            let mut command = Command::new(program);
+            command.args(arguments).arg(own);
+            command
+        }
+    })
 }
 
 /// Runs the server until end of input.
