@@ -77,7 +77,10 @@ pub struct Conflict {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Effects<T: ResourceType> {
     list: Vec<Effect<T>>,
-    /// Boxed because every resource has a list of effects and most inputs produce no statistics.
+    decided: [u32; Decision::ALL.len()],
+    /// The waiting time of the first debtor that was granted credit after a wait, in nanoseconds.
+    first_wait: u64,
+    /// The other statistics. Boxed because most inputs produce none.
     counts: Option<Box<Counts>>,
 }
 
@@ -146,6 +149,8 @@ impl<T: ResourceType> Effects<T> {
     pub const fn new() -> Self {
         Self {
             list: Vec::new(),
+            decided: [0; Decision::ALL.len()],
+            first_wait: 0,
             counts: None,
         }
     }
@@ -169,17 +174,47 @@ impl<T: ResourceType> Effects<T> {
 
     /// Takes the statistics collected since the last call.
     pub fn take_counts(&mut self) -> Option<Box<Counts>> {
+        for (decision, count) in self.take_decisions() {
+            self.counts.get_or_insert_default().decided[decision as usize] = count;
+        }
+        if let Some(wait) = self.take_first_wait() {
+            self.counts.get_or_insert_default().waits.add(wait);
+        }
         self.counts.take()
     }
 
     /// Takes only the counts of policy decisions from the statistics.
     pub fn take_decisions(&mut self) -> impl Iterator<Item = (Decision, u64)> + use<T> {
-        let decisions = self.counts.as_mut().map(|counts| {
-            let decisions = counts.decisions();
-            counts.decided.fill(0);
-            decisions
-        });
-        decisions.into_iter().flatten()
+        let decided = core::mem::take(&mut self.decided);
+        (Decision::ALL.into_iter())
+            .map(move |decision| (decision, u64::from(decided[decision as usize])))
+            .filter(|&(_, count)| count > 0)
+    }
+
+    /// Takes only the first waiting time from the statistics.
+    pub(crate) fn take_first_wait(&mut self) -> Option<Duration> {
+        Some(Duration::from_nanos(core::mem::take(&mut self.first_wait))).filter(|it| !it.is_zero())
+    }
+
+    /// Takes the statistics that remain after the decisions and the first waiting time.
+    pub(crate) const fn take_other_counts(&mut self) -> Option<Box<Counts>> {
+        self.counts.take()
+    }
+
+    /// Returns `true` if there are neither effects nor statistics.
+    #[inline]
+    pub(crate) fn is_blank(&self) -> bool {
+        self.list.is_empty()
+            && self.counts.is_none()
+            && self.decided == [0; Decision::ALL.len()]
+            && self.first_wait == 0
+    }
+
+    /// Frees the memory of an empty list, except for room for one effect.
+    pub(crate) fn trim(&mut self) {
+        if self.list.is_empty() && self.list.capacity() > 1 {
+            self.list = Vec::new();
+        }
     }
 
     /// Records that debtor `peer` blocks a request. The denial of that request must be the next
@@ -238,16 +273,20 @@ impl<T: ResourceType> Effects<T> {
 
     /// Counts a policy decision.
     pub(crate) fn decided(&mut self, decision: Decision) {
-        self.counts.get_or_insert_default().decided[decision as usize] += 1;
+        let count = &mut self.decided[decision as usize];
+        *count = count.saturating_add(1);
     }
 
     /// Records that a debtor's request was granted after waiting for `duration`.
     pub(crate) fn waited(&mut self, duration: Duration) {
-        if !duration.is_zero() {
+        if self.first_wait == 0 {
+            self.first_wait = duration.as_nanos() as u64;
+        } else if !duration.is_zero() {
             self.counts.get_or_insert_default().waits.add(duration);
         }
     }
 
+    #[inline]
     pub(crate) fn push(&mut self, effect: Effect<T>) {
         if self.list.capacity() == 0 {
             // Effects are large and most inputs produce only one, so avoid the default capacity of
@@ -257,6 +296,7 @@ impl<T: ResourceType> Effects<T> {
         self.list.push(effect);
     }
 
+    #[inline]
     pub(crate) fn send(&mut self, to: PeerId, message: Message<T::Credit, T::Level>) {
         self.push(Effect::Send { to, message });
     }

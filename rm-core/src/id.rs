@@ -3,10 +3,12 @@
 //! The caller supplies all IDs. Because the core generates none itself, it replays
 //! deterministically and has fewer distinct states to explore. Reusable IDs carry a generation.
 
+use core::cmp::Ordering;
 use core::fmt;
+use core::hash::{Hash, Hasher};
+use core::num::NonZeroU8;
 use std::sync::Arc;
 
-use smallvec::SmallVec;
 use thiserror::Error;
 
 use crate::trace::TraceContext;
@@ -161,14 +163,32 @@ pub struct GroupId(pub u64);
 pub struct TypeId(pub u32);
 
 /// The name of a resource within its type, which consists of 1 to 255 arbitrary bytes.
-#[derive(PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct ResourceKey(SmallVec<[u8; 23]>);
+#[derive(Clone, PartialEq, Eq)]
+pub struct ResourceKey(KeyBytes);
 
-// Implemented manually, because a derived `Clone` would copy the key byte by byte.
-impl Clone for ResourceKey {
-    #[inline]
-    fn clone(&self) -> Self {
-        Self(SmallVec::from_slice(&self.0))
+/// The bytes of a name, in three words. Each name has only one representation.
+#[derive(Clone, PartialEq, Eq)]
+enum KeyBytes {
+    /// The length, and the bytes padded with zeros.
+    Short(NonZeroU8, [u8; 23]),
+    Long(Box<[u8]>),
+}
+
+impl Ord for ResourceKey {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.as_bytes().cmp(other.as_bytes())
+    }
+}
+
+impl PartialOrd for ResourceKey {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Hash for ResourceKey {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.as_bytes().hash(state);
     }
 }
 
@@ -178,9 +198,22 @@ impl ResourceKey {
     /// # Errors
     ///
     /// Returns [`BadName`] if `bytes` is empty or longer than [`NAME_BYTES_MAX`].
+    #[inline]
     pub fn new(bytes: &[u8]) -> Result<Self, BadName> {
         BadName::check(bytes)?;
-        Ok(Self(SmallVec::from_slice(bytes)))
+        let mut short = [0; 23];
+        Ok(Self(
+            match (
+                NonZeroU8::new(bytes.len() as u8),
+                short.get_mut(..bytes.len()),
+            ) {
+                (Some(length), Some(start)) => {
+                    start.copy_from_slice(bytes);
+                    KeyBytes::Short(length, short)
+                }
+                _ => KeyBytes::Long(bytes.into()),
+            },
+        ))
     }
 
     /// Returns the hash of the name. The high half selects the shard, and the low half identifies
@@ -191,15 +224,19 @@ impl ResourceKey {
 
     /// Returns the name as bytes.
     #[must_use]
+    #[inline]
     pub fn as_bytes(&self) -> &[u8] {
-        &self.0
+        match &self.0 {
+            KeyBytes::Short(length, bytes) => &bytes[..length.get().into()],
+            KeyBytes::Long(bytes) => bytes,
+        }
     }
 }
 
 impl fmt::Display for ResourceKey {
     /// Writes printable ASCII as is and escapes other bytes, for example as `\xNN`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.0.escape_ascii())
+        write!(f, "{}", self.as_bytes().escape_ascii())
     }
 }
 
@@ -356,6 +393,22 @@ mod tests {
             ResourceKey::new(&[b'x'; 256]),
             Err(BadName::TooLong { bytes: 256 })
         );
+    }
+
+    #[test]
+    fn short_and_long_names_compare_like_their_bytes() {
+        let names = [
+            &[0][..],
+            &[0, 0],
+            &[0; 23],
+            &[0; 24],
+            &[1],
+            &[1; 24],
+            &[2; 23],
+        ];
+        let keys = names.map(|name| ResourceKey::new(name).expect("a name"));
+        assert_eq!(keys.each_ref().map(ResourceKey::as_bytes), names);
+        assert!(keys.is_sorted_by(|a, b| a < b && a != b));
     }
 
     #[test]

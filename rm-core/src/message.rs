@@ -406,6 +406,7 @@ impl<C, L> Message<C, L> {
     /// # Errors
     ///
     /// Returns the first error from `f` or `level`.
+    #[inline]
     pub fn try_map<D, M, E>(
         self,
         mut f: impl FnMut(C) -> Result<D, E>,
@@ -479,20 +480,20 @@ impl<C, L> Message<C, L> {
     }
 }
 
+#[inline]
 fn map_steps<C, D, E>(
     steps: Steps<C>,
     f: &mut impl FnMut(C) -> Result<D, E>,
 ) -> Result<Steps<D>, E> {
-    steps
-        .into_iter()
-        .map(|step| {
-            Ok(Step {
-                order: step.order,
-                keep: f(step.keep)?,
-                try_only: step.try_only,
-                whole: step.whole,
-                note: step.note,
-            })
-        })
-        .collect()
+    let mut mapped = Steps::new();
+    for step in steps {
+        mapped.push(Step {
+            order: step.order,
+            keep: f(step.keep)?,
+            try_only: step.try_only,
+            whole: step.whole,
+            note: step.note,
+        });
+    }
+    Ok(mapped)
 }

@@ -31,10 +31,17 @@ impl Waits {
         Self { counts, sum }
     }
 
+    /// Returns the index of the bucket that counts a wait.
+    pub(crate) fn bucket_of(waited: Duration) -> usize {
+        Self::BOUNDS
+            .iter()
+            .take_while(|bound| **bound < waited)
+            .count()
+    }
+
     /// Records one wait.
     pub(crate) fn add(&mut self, waited: Duration) {
-        let bucket = Self::BOUNDS.partition_point(|bound| *bound < waited);
-        self.counts[bucket] += 1;
+        self.counts[Self::bucket_of(waited)] += 1;
         self.sum = self.sum.saturating_add(waited);
     }
 

@@ -150,16 +150,18 @@ impl<T: ResourceType> Owner<T> {
         self.learned.strategy = CachingStrategy::FirstUse;
     }
 
-    /// Stops that tracking. Returns `true` if the credit is idle and was used only once.
+    /// Stops that tracking. Returns `true` if it was active.
+    #[inline]
     pub(crate) fn end_first_use(&mut self) -> bool {
-        if self.learned.strategy != CachingStrategy::FirstUse {
-            return false;
+        let is_active = self.learned.strategy == CachingStrategy::FirstUse;
+        if is_active {
+            self.learned.strategy = CachingStrategy::Cache { score: SCORE_START };
         }
-        self.learned.strategy = CachingStrategy::Cache { score: SCORE_START };
-        !self.learned.was_used && self.is_unused()
+        is_active
     }
 
     /// Records a cache hit if idle cached credit can satisfy a new request.
+    #[inline]
     pub(super) fn note_use(&mut self, ask: &T::Level) {
         // The root has no creditor to recall its credit, so it does not track cache hits.
         let is_found = !self.is_root()
@@ -272,7 +274,7 @@ impl<T: ResourceType> Owner<T> {
     }
 
     /// Returns `true` if all credit here is idle: there are no holds, loans or waiting requests.
-    pub(super) fn is_unused(&self) -> bool {
+    pub(crate) fn is_unused(&self) -> bool {
         self.holds.is_empty() && self.waiting.is_empty() && self.lent.is_empty()
     }
 }

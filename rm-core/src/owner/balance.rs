@@ -65,18 +65,16 @@ impl<T: ResourceType> Owner<T> {
             // The queue must be scanned again only after a conversion is granted or a request group
             // obtains its first hold. Each happens at most once per request, which bounds the loop.
             for _ in 0..=2 * self.waiting.len() {
-                let mut walk = self.walk(now, fx);
-                let missed = core::mem::take(&mut walk.missed);
-                let (gave_back, is_cut) = (walk.gave_back, walk.is_cut);
-                let groups = core::mem::take(&mut walk.groups);
-                self.note_walk(&walk);
+                let walk = &mut Walk::new(self);
+                self.walk(walk, now, fx);
+                self.note_walk(walk);
                 self.settle(now, walk, spare, fx);
-                let has_promoted = self.promote_groups(&groups, fx);
-                if is_cut && !has_promoted {
+                let has_promoted = self.promote_groups(&walk.groups, fx);
+                if walk.is_cut && !has_promoted {
                     break;
                 }
-                if !has_promoted && !gave_back {
-                    self.notify_holders(now, &missed, fx);
+                if !has_promoted && !walk.gave_back {
+                    self.notify_holders(now, &walk.missed, fx);
                     break;
                 }
             }
@@ -89,6 +87,7 @@ impl<T: ResourceType> Owner<T> {
     }
 
     /// Returns `true` if no decision about the cached credit is pending.
+    #[inline]
     pub(super) fn is_settled(&self) -> bool {
         self.waiting.is_empty()
             && self.recall.is_empty()
@@ -107,9 +106,8 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    fn walk(&mut self, now: Time, fx: &mut Effects<T>) -> Walk<T::Credit, T::Level> {
+    fn walk(&mut self, walk: &mut Walk<T::Credit, T::Level>, now: Time, fx: &mut Effects<T>) {
         self.holds.update_index();
-        let mut walk = Walk::new(self);
         let mut steps = core::mem::take(&mut self.recall);
         let mut unseen = self.waiting.start_walk();
         let mut tail = None;
@@ -117,10 +115,10 @@ impl<T: ResourceType> Owner<T> {
         let mut cursor = None;
         while let Some(item) = self.waiting.next_unparked(&mut unseen, &mut cursor) {
             while next_step < steps.len() && steps[next_step].step.order < item.order {
-                self.visit_step(&mut walk, &mut steps[next_step]);
+                self.visit_step(walk, &mut steps[next_step]);
                 next_step += 1;
             }
-            let Some(item) = self.visit(&mut walk, now, item, fx) else {
+            let Some(item) = self.visit(walk, now, item, fx) else {
                 walk.served += 1;
                 walk.is_cut = walk.served >= SERVED_MAX && self.waiting.is_long();
                 if walk.is_cut {
@@ -136,7 +134,7 @@ impl<T: ResourceType> Owner<T> {
             // this only after the whole recall from the creditor has been processed, because later
             // requests must ask again for the credit that the recall takes away.
             if next_step == steps.len() {
-                tail = self.tail_behind(&walk, last, unseen.front().map(|next| next.order));
+                tail = self.tail_behind(walk, last, unseen.front().map(|next| next.order));
             }
             if tail.is_some() {
                 break;
@@ -149,7 +147,7 @@ impl<T: ResourceType> Owner<T> {
             self.waiting.set_tail(None);
             self.recall = steps;
             walk.free = T::Credit::empty();
-            return walk;
+            return;
         }
         if self.waiting.tries() > walk.tries {
             self.deny_tries(&mut unseen, fx);
@@ -157,12 +155,11 @@ impl<T: ResourceType> Owner<T> {
         self.waiting.end_walk(unseen);
         self.waiting.set_tail(tail.filter(|_| !walk.gave_back));
         for step in &mut steps[next_step..] {
-            self.visit_step(&mut walk, step);
+            self.visit_step(walk, step);
         }
-        self.visit_shutdown(&mut walk, &steps);
-        self.recall_idle_loans(&mut walk, &steps);
+        self.visit_shutdown(walk, &steps);
+        self.recall_idle_loans(walk, &steps);
         self.recall = steps;
-        walk
     }
 
     /// Returns the amount that this owner must give back to reduce its loan to `keep`.

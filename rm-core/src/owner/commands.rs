@@ -25,6 +25,7 @@ impl<T: ResourceType> Owner<T> {
     /// request is waiting or a recall is pending.
     ///
     /// A successful call is equivalent to [`acquire`](Self::acquire), but needs no ordering key.
+    #[inline]
     pub fn take(
         &mut self,
         now: Time,
@@ -67,6 +68,7 @@ impl<T: ResourceType> Owner<T> {
     /// Returns `true` if a hold can end without running `balance`. This requires that no request,
     /// want or recall is pending, and that no message needs to be sent.
     #[must_use]
+    #[inline]
     pub fn is_quiet(&self) -> bool {
         self.is_settled()
             && !self.is_closing()
@@ -79,6 +81,7 @@ impl<T: ResourceType> Owner<T> {
     /// Returns `true` if the hold was ended.
     ///
     /// If it returns `true`, `put_back` is equivalent to [`release`](Self::release).
+    #[inline]
     pub fn put_back(&mut self, token: Token) -> bool {
         self.is_quiet() && self.end_hold(token)
     }

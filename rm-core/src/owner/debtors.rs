@@ -3,23 +3,24 @@
 //! Debtors with a loan are stored separately from those that are only waiting for credit, so that a
 //! search for credit to recall can skip the latter.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+
+use smallvec::SmallVec;
 
 use super::Debtor;
+use super::peer_map::PeerMap;
 use crate::credit::Credit;
 use crate::id::PeerId;
 
-/// A map of debtors. Entries are boxed because a B-tree node allocates space for eleven, and most
-/// resources have at most one debtor.
-type Map<C> = BTreeMap<PeerId, Box<Debtor<C>>>;
-
-/// The debtors of one owner.
+/// The debtors of one owner. The inline capacities suffice for a handover between two debtors.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Debtors<C> {
     /// Debtors that have a loan.
-    loan_holders: Map<C>,
+    loan_holders: PeerMap<Box<Debtor<C>>, 1>,
     /// Debtors without a loan. The next `balance` removes those that have no pending request.
-    requesters: Option<Box<Requesters<C>>>,
+    requesters: PeerMap<Box<Debtor<C>>, 2>,
+    /// The requesters whose loan has ended.
+    ended: SmallVec<[PeerId; 2]>,
     /// Debtors that have a loan and are still waiting for more fencing tokens.
     #[expect(
         clippy::box_collection,
@@ -28,28 +29,12 @@ pub(super) struct Debtors<C> {
     owed: Option<Box<BTreeSet<PeerId>>>,
 }
 
-/// Debtors without a loan.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Requesters<C> {
-    debtors: Map<C>,
-    /// Debtors whose loan has ended.
-    ended: Vec<PeerId>,
-}
-
-impl<C> Default for Requesters<C> {
-    fn default() -> Self {
-        Self {
-            debtors: Map::new(),
-            ended: Vec::new(),
-        }
-    }
-}
-
 impl<C: Credit> Debtors<C> {
-    pub(super) const fn new() -> Self {
+    pub(super) fn new() -> Self {
         Self {
-            loan_holders: Map::new(),
-            requesters: None,
+            loan_holders: PeerMap::new(),
+            requesters: PeerMap::new(),
+            ended: SmallVec::new(),
             owed: None,
         }
     }
@@ -91,26 +76,26 @@ impl<C: Credit> Debtors<C> {
     }
 
     pub(super) fn has_requesters(&self) -> bool {
-        self.requesters.is_some()
+        !self.requesters.is_empty()
     }
 
+    #[inline]
     pub(super) fn get(&self, peer: PeerId) -> Option<&Debtor<C>> {
-        let requester = || self.requesters.as_ref()?.debtors.get(&peer);
+        let requester = || self.requesters.get(peer);
         self.loan_holders
-            .get(&peer)
+            .get(peer)
             .or_else(requester)
             .map(|debtor| &**debtor)
     }
 
     /// Returns a mutable reference to a debtor. After opening or ending its loan, call
     /// [`place`](Self::place).
+    #[inline]
     pub(super) fn get_mut(&mut self, peer: PeerId) -> Option<&mut Debtor<C>> {
-        let requester = self
-            .requesters
-            .as_mut()
-            .and_then(|requesters| requesters.debtors.get_mut(&peer));
-        let debtor = self.loan_holders.get_mut(&peer).or(requester);
-        debtor.map(|debtor| &mut **debtor)
+        let debtor = self.loan_holders.get_mut(peer);
+        debtor
+            .or_else(|| self.requesters.get_mut(peer))
+            .map(|debtor| &mut **debtor)
     }
 
     pub(super) fn contains(&self, peer: PeerId) -> bool {
@@ -119,17 +104,16 @@ impl<C: Credit> Debtors<C> {
 
     /// Returns the entry for `peer`, inserting one without a loan if necessary.
     pub(super) fn get_or_insert(&mut self, peer: PeerId, room: u64) -> &mut Debtor<C> {
-        if !self.loan_holders.contains_key(&peer) {
-            let requesters = self.requesters.get_or_insert_default();
-            let new = || Box::new(Debtor::new(room));
-            return requesters.debtors.entry(peer).or_insert_with(new);
+        match self.loan_holders.get_mut(peer) {
+            Some(debtor) => debtor,
+            None => (self.requesters).get_or_insert_with(peer, || Box::new(Debtor::new(room))),
         }
-        self.get_mut(peer).expect("the debtor has a loan")
     }
 
     /// Inserts a debtor that has a loan. Returns `true` if `peer` was not already present.
     pub(super) fn insert(&mut self, peer: PeerId, debtor: Debtor<C>) -> bool {
         let is_new = !self.contains(peer);
+        self.loan_holders.remove(peer);
         self.loan_holders.insert(peer, Box::new(debtor));
         is_new
     }
@@ -137,41 +121,31 @@ impl<C: Credit> Debtors<C> {
     /// Moves a debtor between the maps of debtors with and without a loan, after its loan was
     /// opened or ended.
     pub(super) fn place(&mut self, peer: PeerId) {
-        if self
-            .loan_holders
-            .get(&peer)
-            .is_some_and(|debtor| debtor.id.is_none())
-        {
-            let debtor = self
-                .loan_holders
-                .remove(&peer)
-                .expect("its presence was checked above");
+        if self.get(peer).is_some_and(|debtor| debtor.id.is_some()) {
+            if let Some(debtor) = self.requesters.remove(peer) {
+                self.loan_holders.insert(peer, debtor);
+                if self.requesters.is_empty() {
+                    self.ended.clear();
+                }
+            }
+        } else {
+            self.end_loan(peer);
+        }
+    }
+
+    fn end_loan(&mut self, peer: PeerId) {
+        if let Some(debtor) = self.loan_holders.remove(peer) {
             self.pay_limit(peer);
-            let requesters = self.requesters.get_or_insert_default();
-            requesters.debtors.insert(peer, debtor);
-            requesters.ended.push(peer);
-        } else if let Some(requesters) = &mut self.requesters
-            && requesters
-                .debtors
-                .get(&peer)
-                .is_some_and(|debtor| debtor.id.is_some())
-        {
-            let debtor = requesters
-                .debtors
-                .remove(&peer)
-                .expect("its presence was checked above");
-            self.loan_holders.insert(peer, debtor);
-            self.drop_requesters();
+            self.requesters.insert(peer, debtor);
+            self.ended.push(peer);
         }
     }
 
     /// Marks every debtor as having no loan. Call this after all loans have ended.
     pub(super) fn place_all(&mut self) {
-        let requesters = self.requesters.get_or_insert_default();
-        requesters.ended.extend(self.loan_holders.keys());
-        requesters.debtors.append(&mut self.loan_holders);
+        let peers: Vec<_> = self.loan_holders().map(|(peer, _)| peer).collect();
+        peers.into_iter().for_each(|peer| self.end_loan(peer));
         self.owed = None;
-        self.drop_requesters();
     }
 
     /// Removes debtors that have neither a loan nor a pending request. `done` lists the debtors
@@ -182,28 +156,14 @@ impl<C: Credit> Debtors<C> {
         done: Option<Vec<PeerId>>,
         wants: impl Fn(PeerId) -> bool,
     ) {
-        let Some(requesters) = &mut self.requesters else {
-            return;
-        };
-        let ended = core::mem::take(&mut requesters.ended);
+        let ended = core::mem::take(&mut self.ended);
         match done {
             Some(done) => {
                 for peer in done.into_iter().chain(ended).filter(|&peer| !wants(peer)) {
-                    requesters.debtors.remove(&peer);
+                    self.requesters.remove(peer);
                 }
             }
-            None => requesters.debtors.retain(|&peer, _| wants(peer)),
-        }
-        self.drop_requesters();
-    }
-
-    fn drop_requesters(&mut self) {
-        if self
-            .requesters
-            .as_ref()
-            .is_some_and(|requesters| requesters.debtors.is_empty())
-        {
-            self.requesters = None;
+            None => self.requesters.retain(wants),
         }
     }
 
@@ -211,27 +171,22 @@ impl<C: Credit> Debtors<C> {
     pub(super) fn loan_holders(&self) -> impl ExactSizeIterator<Item = (PeerId, &Debtor<C>)> {
         self.loan_holders
             .iter()
-            .map(|(&peer, debtor)| (peer, &**debtor))
+            .map(|(peer, debtor)| (peer, &**debtor))
     }
 
     /// Returns all debtors.
     pub(super) fn iter(&self) -> impl Iterator<Item = (PeerId, &Debtor<C>)> {
-        let requesters = self
-            .requesters
-            .iter()
-            .flat_map(|requesters| &requesters.debtors);
-        self.loan_holders()
-            .chain(requesters.map(|(&peer, debtor)| (peer, &**debtor)))
+        let all = self.loan_holders.iter().chain(self.requesters.iter());
+        all.map(|(peer, debtor)| (peer, &**debtor))
     }
 
     /// Returns mutable references to all debtors. The caller must not open or end a loan.
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (PeerId, &mut Debtor<C>)> {
-        let requesters = self
-            .requesters
+        let all = self
+            .loan_holders
             .iter_mut()
-            .flat_map(|requesters| &mut requesters.debtors);
-        let all = self.loan_holders.iter_mut().chain(requesters);
-        all.map(|(&peer, debtor)| (peer, &mut **debtor))
+            .chain(self.requesters.iter_mut());
+        all.map(|(peer, debtor)| (peer, &mut **debtor))
     }
 }
 
@@ -246,17 +201,16 @@ impl<C: Credit> core::ops::Index<PeerId> for Debtors<C> {
 impl<C: Credit> Debtors<C> {
     /// Asserts that each debtor is stored according to whether it has a loan.
     pub(super) fn check(&self) {
-        let has_loan = |debtor: &Debtor<C>| debtor.id.is_some();
         assert!(
-            self.loan_holders.values().all(|debtor| has_loan(debtor)),
+            self.loan_holders
+                .iter()
+                .all(|(_, debtor)| debtor.id.is_some()),
             "every loan holder must have a loan"
         );
-        let Some(requesters) = &self.requesters else {
-            return;
-        };
         assert!(
-            !requesters.debtors.is_empty()
-                && !requesters.debtors.values().any(|debtor| has_loan(debtor)),
+            self.requesters
+                .iter()
+                .all(|(_, debtor)| debtor.id.is_none()),
             "a debtor with a loan is in the wrong map"
         );
     }

@@ -48,6 +48,7 @@ impl<T: ResourceType> Owner<T> {
     /// fencing token.
     ///
     /// A successful call is equivalent to [`convert`](Self::convert).
+    #[inline]
     pub fn convert_immediately(&mut self, token: Token, to: &T::Level) -> Option<u64> {
         if !self.is_quiet() || self.widened(to).is_some() {
             return None;

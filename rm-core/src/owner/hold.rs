@@ -277,6 +277,7 @@ impl<C: Credit> Holds<C> {
         self.slots.len() + self.others.as_ref().map_or(0, |others| others.holds.len())
     }
 
+    #[inline]
     pub(super) fn get(&self, token: Token) -> Option<&Hold<C>> {
         let hold = match self.slots.get(token.index as usize) {
             Some(slot) => slot.as_ref(),
@@ -285,6 +286,7 @@ impl<C: Credit> Holds<C> {
         hold.filter(|hold| hold.generation == token.generation)
     }
 
+    #[inline]
     pub(super) fn get_mut(&mut self, token: Token) -> Option<&mut Hold<C>> {
         let hold = match self.slots.get_mut(token.index as usize) {
             Some(slot) => slot.as_mut(),
@@ -297,6 +299,7 @@ impl<C: Credit> Holds<C> {
         hold.filter(|hold| hold.generation == token.generation)
     }
 
+    #[inline]
     pub(super) fn insert(
         &mut self,
         token: Token,
@@ -317,13 +320,19 @@ impl<C: Credit> Holds<C> {
     }
 
     /// Stores `hold` under `token`.
+    #[inline]
     pub(super) fn put(&mut self, token: Token, hold: Hold<C>) {
-        let index = token.index as usize;
         // In the common case, the index is the next slot.
-        if self.slots.len() == index && index < SLOTS {
+        if self.slots.len() == token.index as usize && self.slots.len() < SLOTS {
             self.slots.push(Some(hold));
-            return;
+        } else {
+            self.put_elsewhere(token, hold);
         }
+    }
+
+    #[inline(never)]
+    fn put_elsewhere(&mut self, token: Token, hold: Hold<C>) {
+        let index = token.index as usize;
         if index >= SLOTS {
             let others = self.others.get_or_insert_default();
             let former = others.change(Some(token.index)).insert(token.index, hold);
@@ -340,7 +349,19 @@ impl<C: Credit> Holds<C> {
         self.slots[index] = Some(hold);
     }
 
+    #[inline]
     pub(super) fn remove(&mut self, token: Token) -> Option<Hold<C>> {
+        // In the common case, there is only one hold.
+        if let [Some(hold)] = &self.slots[..]
+            && hold.token(0) == token
+        {
+            return self.slots.pop()?;
+        }
+        self.remove_one_of_many(token)
+    }
+
+    #[inline(never)]
+    fn remove_one_of_many(&mut self, token: Token) -> Option<Hold<C>> {
         self.get(token)?;
         let index = token.index as usize;
         if index >= SLOTS {
@@ -354,7 +375,6 @@ impl<C: Credit> Holds<C> {
         if index + 1 < self.slots.len() {
             return self.slots[index].take();
         }
-        // In the common case, the hold is in the last slot.
         let hold = self.slots.pop()?;
         while let Some(None) = self.slots.last() {
             self.slots.pop();

@@ -55,6 +55,7 @@ mod notice;
 mod obtainable;
 mod outage;
 mod parking;
+mod peer_map;
 mod queue;
 mod recall;
 mod relay;

@@ -22,6 +22,9 @@ use crate::time::Time;
 /// models also exercise the index.
 const INDEXED_FROM: usize = if cfg!(feature = "testing") { 2 } else { 8 };
 
+/// The capacity that a queue keeps when it is empty, which is that of its first allocation.
+const KEPT_CAPACITY: usize = 4;
+
 /// The waiting requests of one owner.
 #[derive(Clone, Debug)]
 pub(super) struct WaitQueue<L> {
@@ -296,6 +299,7 @@ impl<L: Clone + Eq + Hash> WaitQueue<L> {
     }
 
     /// Returns the earliest deadline of any waiting request.
+    #[inline]
     pub(super) fn next_due(&self) -> Option<Time> {
         match &self.index {
             // The last pass over the queue stopped early, so the next one is due immediately.
@@ -481,7 +485,8 @@ impl<L: Clone + Eq + Hash> WaitQueue<L> {
 
     /// Ends a pass over the queue and reinserts the requests that the pass did not reach.
     pub(super) fn end_walk(&mut self, mut unseen: VecDeque<Box<Waiting<L>>>) {
-        if !unseen.is_empty() {
+        // Reuse the memory of a short queue. A long one frees its memory when it has been served.
+        if !unseen.is_empty() || (self.items.is_empty() && unseen.capacity() <= KEPT_CAPACITY) {
             // Push the processed requests onto the unprocessed ones, not the reverse, because there
             // are few processed requests and may be many unprocessed ones.
             for item in self.items.drain(..).rev() {

@@ -43,25 +43,26 @@ pub(super) type PlannedSteps<C> = SmallVec<[PlannedStep<C>; 1]>;
 
 /// Returns the recall for a debtor. `loan` must include the grants of the current pass.
 pub(super) fn recall_steps<C: Credit>(
-    mut planned: PlannedSteps<C>,
+    planned: &mut PlannedSteps<C>,
     loan: &C,
     capital: &C,
 ) -> Steps<C> {
     if C::INTERVALS.is_some() && planned.len() > STEPS_MAX {
-        shorten(&mut planned);
+        shorten(planned);
     }
     let mut keep = loan.clone();
-    let step = |planned: PlannedStep<C>| {
+    let mut steps = Steps::new();
+    for planned in planned {
         keep = keep.less(&planned.recalled);
-        Step {
+        steps.push(Step {
             order: planned.order,
             keep: simplified(&keep, &planned.recalled, capital),
             try_only: planned.try_only,
             whole: planned.whole,
-            note: planned.note,
-        }
-    };
-    planned.into_iter().map(step).collect()
+            note: planned.note.take(),
+        });
+    }
+    steps
 }
 
 /// Reduces a long list to at most [`STEPS_MAX`] steps.

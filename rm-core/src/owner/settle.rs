@@ -7,8 +7,6 @@
 
 use core::time::Duration;
 
-use smallvec::SmallVec;
-
 use super::check::WALKED_MAX;
 use super::intervals::is_fragmented;
 use super::recall::recall_steps;
@@ -30,14 +28,14 @@ impl<T: ResourceType> Owner<T> {
     pub(super) fn settle(
         &mut self,
         now: Time,
-        mut walk: Walk<T::Credit, T::Level>,
+        walk: &mut Walk<T::Credit, T::Level>,
         spare: Spare,
         fx: &mut Effects<T>,
     ) {
-        self.add_extra(&mut walk, fx);
-        self.give_back(&mut walk, spare, fx);
-        self.settle_wants(now, &walk, fx);
-        self.report_busy(&mut walk, fx);
+        self.add_extra(walk, fx);
+        self.give_back(walk, spare, fx);
+        self.settle_wants(now, walk, fx);
+        self.report_busy(walk, fx);
         self.send_to_debtors(walk, fx);
     }
 
@@ -291,16 +289,15 @@ impl<T: ResourceType> Owner<T> {
 
     /// Sends the grants, each with the current recall for its debtor. Sends a separate recall to
     /// every other debtor whose recall has changed.
-    fn send_to_debtors(&mut self, mut walk: Walk<T::Credit, T::Level>, fx: &mut Effects<T>) {
-        self.plan_recalled(&mut walk);
+    fn send_to_debtors(&mut self, walk: &mut Walk<T::Credit, T::Level>, fx: &mut Effects<T>) {
+        self.plan_recalled(walk);
         // Sort by peer, the same order as `walk.plans`. The stable sort preserves the order of each
         // peer's grants.
-        let mut grants = core::mem::take(&mut walk.grants);
-        grants.sort_by_key(|grant| grant.peer);
-        let mut grants = grants.into_iter().peekable();
-        for (peer, plan) in walk.plans {
-            let to_peer = || grants.next_if(|grant| grant.peer <= peer);
-            let mine: SmallVec<[_; 1]> = core::iter::from_fn(to_peer).collect();
+        walk.grants.sort_by_key(|grant| grant.peer);
+        let mut grants = &walk.grants[..];
+        for (peer, plan) in walk.plans.iter_mut() {
+            let mine;
+            (mine, grants) = grants.split_at(grants.partition_point(|grant| grant.peer <= peer));
             let Some(debtor) = self.debtors.get_mut(peer) else {
                 continue;
             };
@@ -314,7 +311,7 @@ impl<T: ResourceType> Owner<T> {
             if debtor.absent.is_some() {
                 continue;
             }
-            let steps = recall_steps(plan.steps, &debtor.loan, &self.capital);
+            let steps = recall_steps(&mut plan.steps, &debtor.loan, &self.capital);
             // `sent` contains only the unsatisfied entries of the last recall, so an empty list is
             // sent only to withdraw a recall that is still in effect.
             if mine.is_empty() && (walk.is_cut || steps == debtor.sent) {
@@ -331,10 +328,10 @@ impl<T: ResourceType> Owner<T> {
             let fence = self.fence.now();
             let room = fence.saturating_add(2 * debtor.room);
             debtor.limit = debtor.limit.max(room.min(self.fence.limit()));
-            for PendingGrant {
+            for &PendingGrant {
                 order,
                 version,
-                delta,
+                ref delta,
                 classes,
                 ..
             } in mine
@@ -348,7 +345,7 @@ impl<T: ResourceType> Owner<T> {
                         loan,
                         order,
                         version,
-                        delta,
+                        delta: delta.clone(),
                         steps: steps.clone(),
                         fence,
                         limit: debtor.limit,

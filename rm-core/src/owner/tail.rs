@@ -58,7 +58,7 @@ impl<T: ResourceType> Owner<T> {
         walk.waits >= STEPS_MAX
             && walk.waits.is_power_of_two()
             && self.debtors.loan_holders().all(|(peer, _)| {
-                let plan = walk.plans.get(&peer);
+                let plan = walk.plans.get(peer);
                 plan.is_some_and(|plan| {
                     plan.keep.is_empty() || plan.steps.len() >= announced_max::<T::Credit>()
                 })
@@ -90,7 +90,7 @@ impl<T: ResourceType> Owner<T> {
     /// Returns `true` if no debtor with reserved credit has another request later in the queue.
     fn reserves_for_no_later_want(&self, walk: &Walk<T::Credit, T::Level>) -> bool {
         walk.reserved_for.iter().all(|peer| {
-            let seen = walk.plans.get(peer).map_or(0, |plan| plan.wants);
+            let seen = walk.plans.get(*peer).map_or(0, |plan| plan.wants);
             self.waiting.wants_of(*peer) == seen
         })
     }

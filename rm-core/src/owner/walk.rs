@@ -8,6 +8,7 @@ use smallvec::SmallVec;
 
 use super::intervals::announced_max;
 use super::notice::Shortfall;
+use super::peer_map::PeerMap;
 use super::recall::{PlannedStep, PlannedSteps};
 use super::{Owner, sum};
 use crate::credit::{Classes, Credit, Level, interval_count};
@@ -29,7 +30,7 @@ pub(super) struct Walk<C, L> {
     /// The total credit that debtors keep after the recalls planned so far.
     pub(super) keep_total: C,
     /// The projected state of each debtor that this pass over the queue has affected.
-    pub(super) plans: BTreeMap<PeerId, DebtorPlan<C, L>>,
+    pub(super) plans: PeerMap<DebtorPlan<C, L>, 2>,
     /// For each request group, an amount that covers what the group's conversions processed so far
     /// still lack. The key `None` stands for conversions without a group.
     pub(super) convert_missed: BTreeMap<Option<GroupId>, L>,
@@ -45,7 +46,7 @@ pub(super) struct Walk<C, L> {
     pub(super) missed: Vec<Shortfall<L>>,
     /// The amounts that the queue entries processed so far could not get, each with the requesting
     /// debtor, if any.
-    unmet: Vec<(Option<PeerId>, L)>,
+    unmet: SmallVec<[(Option<PeerId>, L); 1]>,
     /// The smallest amount that covers what the waiting requests still lack. Conversions and group
     /// members are not included.
     missed_by_new: L,
@@ -141,14 +142,14 @@ impl<C: Credit, L: Level<C>> Walk<C, L> {
             owed: L::of(&C::empty()),
             give: C::empty(),
             keep_total: owner.lent.clone(),
-            plans: BTreeMap::new(),
+            plans: PeerMap::new(),
             convert_missed: BTreeMap::new(),
             wanted: SmallVec::new(),
             grants: SmallVec::new(),
             busy: Vec::new(),
             gave_back: false,
             missed: Vec::new(),
-            unmet: Vec::new(),
+            unmet: SmallVec::new(),
             missed_by_new: L::of(&C::empty()),
             served: 0,
             is_cut: false,
@@ -204,7 +205,7 @@ impl<C: Credit, L: Level<C>> Walk<C, L> {
         owner: &Owner<T>,
         peer: PeerId,
     ) -> &mut DebtorPlan<C, L> {
-        self.plans.entry(peer).or_insert_with(|| {
+        self.plans.get_or_insert_with(peer, || {
             let loan = owner
                 .debtors
                 .get(peer)

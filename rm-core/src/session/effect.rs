@@ -9,6 +9,7 @@ use thiserror::Error;
 
 use crate::time::Time;
 
+use super::buffers::{EFFECTS, ITEMS};
 use super::lease::BadLease;
 use super::packet::{Item, RefuseCode, WIRE_VERSION, Welcome};
 use super::sequence::{AckBeyondSent, CannotResume, Gap, WindowFull};
@@ -70,6 +71,13 @@ pub struct SessionEffects {
     list: Vec<SessionEffect>,
 }
 
+impl Drop for SessionEffects {
+    #[inline]
+    fn drop(&mut self) {
+        EFFECTS.recycle(core::mem::take(&mut self.list));
+    }
+}
+
 impl SessionEffects {
     /// Creates an empty list.
     #[must_use]
@@ -96,13 +104,20 @@ impl SessionEffects {
 
     /// Moves all effects of `later` to the end of this list.
     #[doc(hidden)]
+    #[inline]
     pub fn append(&mut self, later: &mut Self) {
-        self.list.append(&mut later.list);
+        if !later.is_empty() {
+            self.list.append(&mut later.list);
+        }
     }
 
-    pub(super) fn deliver(&mut self, items: Vec<Item>) {
+    pub(super) fn deliver(&mut self, mut items: Vec<Item>) {
+        if self.list.capacity() == 0 {
+            self.list = EFFECTS.take(items.len());
+        }
         self.list
-            .extend(items.into_iter().map(SessionEffect::Deliver));
+            .extend(items.drain(..).map(SessionEffect::Deliver));
+        ITEMS.recycle(items);
     }
 
     pub(super) fn push(&mut self, effect: SessionEffect) {

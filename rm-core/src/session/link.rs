@@ -197,7 +197,9 @@ impl SessionLink {
         let acked = self.outgoing.on_ack(ack)?;
         self.incoming = incoming;
         let before = self.unacknowledged;
-        items.drain(..known);
+        if known > 0 {
+            items.drain(..known);
+        }
         self.unacknowledged += items.len();
         self.unacknowledged_bytes += items.iter().map(Item::weight).sum::<usize>();
         fx.deliver(items);
@@ -313,8 +315,9 @@ impl SessionLink {
     }
 
     /// Returns the next `Data` packet, if there are items to send or an acknowledgment is due.
+    #[inline]
     pub(super) fn next_data(&mut self, batch: Window) -> Option<Body> {
-        if self.is_open() {
+        if self.is_open() && (self.ack_due || self.outgoing.has_unsent()) {
             self.data(batch)
         } else {
             None

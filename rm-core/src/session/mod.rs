@@ -113,6 +113,8 @@
 //! When a creditor dies, its debtors claim their loans from the next root. See
 //! [`cluster`](crate::cluster).
 
+#[doc(hidden)]
+pub mod buffers;
 pub mod lease;
 pub mod packet;
 pub mod sequence;

@@ -32,6 +32,7 @@ use crate::id::{Note, Order, ResourceKey, TypeId};
 use crate::message::{Blocker, Message, Step};
 use crate::value::Value;
 
+use super::buffers::ITEMS;
 use super::packet::Item;
 
 /// Maximum amount of unacknowledged data in flight. The peer processes an item in a few
@@ -261,7 +262,7 @@ impl Outgoing {
     pub fn next_batch(&mut self, limit: Window) -> Option<(u64, Vec<Item>)> {
         let mut bytes = 0_usize;
         let mut count = 0;
-        for item in self.kept.iter().skip(self.sent).take(limit.items.max(1)) {
+        for item in self.kept.range(self.sent..).take(limit.items.max(1)) {
             let in_flight = Window {
                 items: self.sent + count,
                 bytes: self.sent_bytes + bytes,
@@ -278,7 +279,8 @@ impl Outgoing {
         }
         let first = self.last_sent() + 1;
         let end = self.sent + count;
-        let items = self.kept.range(self.sent..end).cloned().collect();
+        let mut items = ITEMS.take(count);
+        items.extend(self.kept.range(self.sent..end).cloned());
         self.sent = end;
         self.sent_bytes += bytes;
         self.numbered = self.numbered.max(end);

@@ -346,12 +346,14 @@ impl<'a> PacketBatch<'a> {
 impl Drop for PacketBatch<'_> {
     fn drop(&mut self) {
         let gathered = DEFERRED_FLUSHES.replace(self.former.take());
-        let mut peers = gathered.map(|gathered| gathered.peers).unwrap_or_default();
-        peers.sort_unstable();
-        peers.dedup();
-        peers
-            .into_iter()
-            .for_each(|peer| self.context.write_to(peer));
+        let Some(DeferredFlushes { mut peers, .. }) = gathered else {
+            return;
+        };
+        if peers.len() > 1 {
+            peers.sort_unstable();
+            peers.dedup();
+        }
+        peers.iter().for_each(|&peer| self.context.write_to(peer));
     }
 }
 

@@ -25,6 +25,7 @@
 //! - The outcome of an object transaction is `committed`, `changed`, `fenced`, `busy`, `timeout`,
 //!   `too_many`, `rejected`, `forgotten` (too old to be remembered) or `read` (it changed nothing).
 
+mod keys;
 pub mod names;
 #[cfg(feature = "opentelemetry")]
 mod opentelemetry;
@@ -34,13 +35,15 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use metrics::{
-    Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram,
+    Level, Metadata, Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge,
+    with_recorder,
 };
 use rm_core::error::LostReason;
 use rm_core::runtime::{Domain, Observer, Outcome, Subject, Totals};
 use rm_process::Unpoisoned as _;
 
-use self::names::{Kind, MODE, OUTCOME, REASON, TYPE};
+use self::keys::key;
+use self::names::{Kind, REASON, TYPE};
 #[cfg(feature = "opentelemetry")]
 pub use self::opentelemetry::{OpenTelemetry, trace_context};
 
@@ -80,20 +83,25 @@ impl Observer for Telemetry {
         let Subject {
             type_name, mode, ..
         } = subject;
-        let name = names::REQUESTS_TOTAL.name;
-        counter!(name, TYPE => type_name, MODE => mode, OUTCOME => outcome.name()).increment(1);
+        let key = key(&names::REQUESTS_TOTAL, [type_name, mode, outcome.name()]);
+        with_recorder(|recorder| recorder.register_counter(&key, &METADATA)).increment(1);
         if outcome == Outcome::Granted {
-            let name = names::WAIT_SECONDS.name;
-            histogram!(name, TYPE => type_name, MODE => mode).record(waited);
+            record(&names::WAIT_SECONDS, subject, waited);
         }
     }
 
     fn on_release(&self, subject: Subject<'_>, held: Duration) {
-        let Subject {
-            type_name, mode, ..
-        } = subject;
-        histogram!(names::HOLD_SECONDS.name, TYPE => type_name, MODE => mode).record(held);
+        record(&names::HOLD_SECONDS, subject, held);
     }
+}
+
+/// The metadata that the macros of `metrics` use in this module.
+static METADATA: Metadata<'static> =
+    Metadata::new(module_path!(), Level::INFO, Some(module_path!()));
+
+fn record(histogram: &names::Metric, subject: Subject<'_>, duration: Duration) {
+    let key = key(histogram, [subject.type_name, subject.mode, ""]);
+    with_recorder(|recorder| recorder.register_histogram(&key, &METADATA)).record(duration);
 }
 
 impl Telemetry {
@@ -209,7 +217,7 @@ pub(crate) fn count_transaction(outcome: &rm_txn::Outcome) {
             Refusal::Unavailable { .. } => "unavailable",
         },
     };
-    counter!(names::TXN_OUTCOMES_TOTAL.name, OUTCOME => outcome).increment(1);
+    counter!(names::TXN_OUTCOMES_TOTAL.name, names::OUTCOME => outcome).increment(1);
 }
 
 #[expect(

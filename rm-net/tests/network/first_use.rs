@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use rm_core::policy::Decision;
 use rm_net::Client;
 use rm_test_support::net::Cluster;
 
@@ -37,6 +38,25 @@ async fn credit_is_returned_without_a_recall_once_caching_has_proved_useless() {
             server.domain().totals().loans == 0
         })
         .await;
+}
+
+#[tokio::test]
+async fn cached_locks_that_nobody_needs_do_not_delay_that_decision() {
+    let cluster = Cluster::new(Duration::from_secs(60)).await;
+    let (first, second) = (
+        cluster.client("first").await,
+        cluster.client("second").await,
+    );
+    for number in 0..LOCKS {
+        use_lock(&first, &format!("private/{number}")).await;
+    }
+    for name in (0..LOCKS).map(|number| format!("order/{number}")) {
+        use_lock(&first, &name).await;
+        use_lock(&second, &name).await;
+    }
+    // A recall can also cross a return, so count only recalls of credit that was still cached.
+    let recalls = first.totals().decisions.count(Decision::RecalledUnused);
+    assert!(recalls < LOCKS / 4, "{recalls}");
 }
 
 #[tokio::test]

@@ -12,6 +12,7 @@ use rm_core::id::{
     Boot, Class, Incarnation, LoanId, NodeId, Note, Order, ResourceKey, Stamp, TypeId, Version,
 };
 use rm_core::message::{Grant, Message, Step, Steps, Want};
+use rm_core::session::buffers::ITEMS;
 use rm_core::session::packet::{Body, Item, Packet};
 use smallvec::SmallVec;
 
@@ -68,6 +69,7 @@ pub(super) fn packet(bytes: &[u8]) -> Option<Packet> {
     })
 }
 
+#[inline(always)]
 fn data(data: &mut FieldReader<'_>) -> Option<Body> {
     let (ack, first) = (data.number(1)?, data.number(2)?);
     let mut items = Vec::new();
@@ -76,7 +78,7 @@ fn data(data: &mut FieldReader<'_>) -> Option<Body> {
             // Estimate the number of items from the size of the first one. Most packets have only
             // one item.
             let more = data.0.len() / (one.0.len() + 2);
-            items.reserve_exact((more + 1).min(ITEMS_MAX));
+            items = ITEMS.take((more + 1).min(ITEMS_MAX));
         }
         items.push(item(one)?);
     }
@@ -84,6 +86,7 @@ fn data(data: &mut FieldReader<'_>) -> Option<Body> {
     (items.len() <= ITEMS_MAX).then_some(Body::Data { ack, first, items })
 }
 
+#[inline(always)]
 fn item(mut fields: FieldReader<'_>) -> Option<Item> {
     let type_id = TypeId(fields.number(1)?.try_into().ok()?);
     let key = ResourceKey::new(fields.bytes(2)?).ok()?;
@@ -124,6 +127,7 @@ fn item(mut fields: FieldReader<'_>) -> Option<Item> {
     })
 }
 
+#[inline(always)]
 fn want(mut it: FieldReader<'_>) -> Option<Want<Opaque>> {
     let want = Want {
         order: order(&mut it, 1)?,
@@ -143,6 +147,7 @@ fn want(mut it: FieldReader<'_>) -> Option<Want<Opaque>> {
     Some(want)
 }
 
+#[inline(always)]
 fn grant(mut it: FieldReader<'_>) -> Option<Grant<Opaque>> {
     let grant = Grant {
         loan: loan(&mut it, 1)?,
@@ -159,6 +164,7 @@ fn grant(mut it: FieldReader<'_>) -> Option<Grant<Opaque>> {
     Some(grant)
 }
 
+#[inline(always)]
 fn steps(fields: &mut FieldReader<'_>, field: u8) -> Option<Steps<Opaque>> {
     let mut steps = Steps::new();
     while let Some(mut it) = fields.message(field)? {
@@ -175,6 +181,7 @@ fn steps(fields: &mut FieldReader<'_>, field: u8) -> Option<Steps<Opaque>> {
     Some(steps)
 }
 
+#[inline(always)]
 fn order(fields: &mut FieldReader<'_>, field: u8) -> Option<Order> {
     let mut it = fields.message(field)??;
     let order = Order {
@@ -194,6 +201,7 @@ fn order(fields: &mut FieldReader<'_>, field: u8) -> Option<Order> {
     Some(order)
 }
 
+#[inline(always)]
 fn loan(fields: &mut FieldReader<'_>, field: u8) -> Option<LoanId> {
     let mut it = fields.message(field)??;
     let loan = LoanId {
@@ -228,6 +236,7 @@ fn note(fields: &mut FieldReader<'_>, field: u8) -> Option<Option<Arc<Note>>> {
     Some(Some(note))
 }
 
+#[inline(always)]
 fn credit(fields: &mut FieldReader<'_>, field: u8) -> Option<Opaque> {
     let bytes = fields.bytes(field)?;
     (bytes.len() <= CREDIT_BYTES_MAX).then(|| Opaque(SmallVec::from_slice(bytes)))
@@ -245,6 +254,7 @@ fn classes(fields: &mut FieldReader<'_>, field: u8) -> Option<Classes> {
 
 impl<'a> FieldReader<'a> {
     /// Consumes the next key and returns `true` if it has the given field number and wire type.
+    #[inline(always)]
     fn is_next(&mut self, field: u8, kind: u8) -> bool {
         match self.0 {
             [key, rest @ ..] if *key == field << 3 | kind => {
@@ -255,7 +265,16 @@ impl<'a> FieldReader<'a> {
         }
     }
 
+    #[inline(always)]
     fn varint(&mut self) -> Option<u64> {
+        if let [byte @ ..0x80, rest @ ..] = self.0 {
+            self.0 = rest;
+            return Some((*byte).into());
+        }
+        self.long_varint()
+    }
+
+    fn long_varint(&mut self) -> Option<u64> {
         let mut value = 0;
         for shift in (0..63).step_by(7) {
             let byte = *self.0.split_off_first()?;
@@ -270,6 +289,7 @@ impl<'a> FieldReader<'a> {
     }
 
     /// Reads an optional varint field.
+    #[inline(always)]
     fn optional(&mut self, field: u8) -> Option<Option<u64>> {
         if self.is_next(field, 0) {
             self.varint().map(Some)
@@ -279,15 +299,18 @@ impl<'a> FieldReader<'a> {
     }
 
     /// Reads a varint field, which defaults to 0.
+    #[inline(always)]
     fn number(&mut self, field: u8) -> Option<u64> {
         self.optional(field).map(Option::unwrap_or_default)
     }
 
+    #[inline(always)]
     fn flag(&mut self, field: u8) -> Option<bool> {
         let number = self.number(field)?;
         (number <= 1).then_some(number == 1)
     }
 
+    #[inline(always)]
     fn fixed(&mut self, field: u8) -> Option<u64> {
         if !self.is_next(field, 1) {
             return Some(0);
@@ -298,6 +321,7 @@ impl<'a> FieldReader<'a> {
     }
 
     /// Reads a bytes field, which defaults to empty.
+    #[inline(always)]
     fn bytes(&mut self, field: u8) -> Option<&'a [u8]> {
         if !self.is_next(field, 2) {
             return Some(&[]);
@@ -307,6 +331,7 @@ impl<'a> FieldReader<'a> {
     }
 
     /// Reads a nested message, if it is the next field.
+    #[inline(always)]
     fn message(&mut self, field: u8) -> Option<Option<Self>> {
         let is_there = self.0.first() == Some(&(field << 3 | 2));
         if is_there {

@@ -217,13 +217,13 @@ fn message(out: &mut Vec<u8>, field: u8, write: impl FnOnce(&mut Vec<u8>) -> Wri
 
 fn bytes(out: &mut Vec<u8>, field: u8, bytes: &[u8]) {
     if !bytes.is_empty() {
-        out.push(key(field, 2));
-        varint(out, bytes.len() as u64);
+        keyed_varint(out, key(field, 2), bytes.len() as u64);
         out.extend_from_slice(bytes);
     }
 }
 
 /// Writes a varint field, unless it has the default value 0.
+#[inline(always)]
 fn number(out: &mut Vec<u8>, field: u8, value: u64) {
     if value != 0 {
         optional(out, field, value);
@@ -231,9 +231,19 @@ fn number(out: &mut Vec<u8>, field: u8, value: u64) {
 }
 
 /// Writes a varint field, even if it is 0.
+#[inline(always)]
 fn optional(out: &mut Vec<u8>, field: u8, value: u64) {
-    out.push(key(field, 0));
-    varint(out, value);
+    keyed_varint(out, key(field, 0), value);
+}
+
+#[inline(always)]
+fn keyed_varint(out: &mut Vec<u8>, key: u8, value: u64) {
+    if value < 0x80 {
+        out.extend_from_slice(&[key, value as u8]);
+    } else {
+        out.push(key);
+        varint(out, value);
+    }
 }
 
 fn flag(out: &mut Vec<u8>, field: u8, value: bool) {

@@ -152,6 +152,7 @@ pub fn decode(bytes: Bytes) -> Result<Packet, WireError> {
 }
 
 /// Decodes `bytes` with the fast decoder. Returns `None` if the generated decoder is needed.
+#[inline]
 pub(crate) fn decode_fast(bytes: &[u8]) -> Option<Packet> {
     fast_decode::packet(bytes)
 }

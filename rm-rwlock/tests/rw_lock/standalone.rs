@@ -42,6 +42,27 @@ fn busy_error_names_the_holders_node_mode_and_label() {
 }
 
 #[test]
+fn each_cached_hold_has_its_own_mode_and_label() {
+    let lock = RwLock::new(&domain(), "x");
+    block_on(async {
+        drop(lock.write().label("a").await.expect("free"));
+        let mut readers = Vec::new();
+        for label in ["a", "a", "b", "a"] {
+            readers.push(lock.read().label(label).await.expect("shared"));
+        }
+        let error = lock.try_write().await.expect_err("held");
+        let holders = error
+            .holders()
+            .iter()
+            .map(|it| format!("{} {}", it.mode, it.label));
+        assert_eq!(
+            holders.collect::<Vec<_>>(),
+            ["read a", "read a", "read b", "read a"]
+        );
+    });
+}
+
+#[test]
 fn a_waiting_writer_is_woken_by_the_last_reader_and_later_readers_wait_behind_it() {
     let lock = RwLock::new(&domain(), "x");
     let reader = block_on(lock.read().into_future()).expect("free");

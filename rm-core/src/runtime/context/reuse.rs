@@ -1,9 +1,10 @@
 //! Learns for each resource type whether a client should cache credit after its first use.
 //!
-//! A client starts by caching. If three quarters of its first uses end in a recall or an eviction
-//! without a second use, the client returns such credit on release instead. It records the returned
-//! names, and caches a name that it requests again. If about a quarter of the returned names are
-//! requested again, it resumes caching.
+//! A client starts by caching. Cached credit is then either used again, or recalled or evicted
+//! unused. If more than three quarters of the recent outcomes are the latter, the client returns such
+//! credit on release instead. Credit without an outcome yet is no evidence for either strategy. The
+//! client records the returned names, and caches a name that it requests again. If about a quarter of
+//! the returned names are requested again, it resumes caching.
 //!
 //! The history affects only when idle credit is returned, so a hash collision is harmless.
 
@@ -27,12 +28,21 @@ const SAMPLE: u32 = 64;
 /// What to do with the credit of a resource that has no state on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::runtime) enum FirstUse {
-    /// Cache the credit, and report whether that was useless.
+    /// Cache the credit, and report the outcome.
     Cache,
     /// Return the credit on release.
     Return,
     /// Cache the credit, because the name was used recently.
     Repeated,
+}
+
+/// What happened to credit that was cached after its first use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::runtime) enum FirstUseOutcome {
+    /// Another local request followed.
+    Reused,
+    /// The idle credit was recalled or evicted.
+    Unused,
 }
 
 /// The histories of all types. They are only hints, so loom does not model their mutex.
@@ -45,58 +55,78 @@ impl ReuseHistories {
         histories.entry(type_id).or_default().on_request(key.hash())
     }
 
-    /// Records that credit was recalled or evicted after a single use.
-    pub(in crate::runtime) fn on_unused(&self, type_id: TypeId) {
+    /// Records what happened to credit that was cached after its first use.
+    pub(in crate::runtime) fn on_outcome(&self, type_id: TypeId, outcome: FirstUseOutcome) {
         let mut histories = self.0.lock().unpoisoned();
-        histories.entry(type_id).or_default().on_unused();
+        histories.entry(type_id).or_default().on_outcome(outcome);
     }
 }
 
-#[derive(Debug, Default)]
-struct ReuseHistory {
-    first_uses: u32,
-    /// The number of first uses for which the current strategy proved wrong.
-    mistakes: u32,
-    /// The fingerprints of returned names, indexed by hash. `None` while the strategy is to cache.
-    returned: Option<Box<[u16]>>,
+/// The strategy for the first uses of one type, with the evidence against it.
+#[derive(Debug)]
+enum ReuseHistory {
+    Caching {
+        /// Each unused credit adds one, and each reused credit subtracts three.
+        mistakes: u32,
+    },
+    Returning {
+        first_uses: u32,
+        /// The estimated number of returned names that were requested again.
+        mistakes: u32,
+        /// The fingerprints of returned names, indexed by hash.
+        returned: Box<[u16]>,
+    },
+}
+
+impl Default for ReuseHistory {
+    fn default() -> Self {
+        Self::Caching { mistakes: 0 }
+    }
 }
 
 impl ReuseHistory {
     fn on_request(&mut self, hash: u64) -> FirstUse {
-        if let Some(returned) = &mut self.returned {
-            let half = RETURNED_NAMES_MAX / 2;
-            let is_sampled = ((hash >> 32) as u32).is_multiple_of(SAMPLE);
-            let index = hash as usize % half + usize::from(is_sampled) * half;
-            let fingerprint = ((hash >> 48) as u16).max(1);
-            if core::mem::replace(&mut returned[index], fingerprint) == fingerprint {
-                self.mistakes += if is_sampled { SAMPLE } else { 1 };
-                if self.mistakes >= MISTAKES_MIN.max(self.first_uses / 2) {
-                    *self = Self::default();
-                }
-                return FirstUse::Repeated;
+        let Self::Returning {
+            first_uses,
+            mistakes,
+            returned,
+        } = self
+        else {
+            return FirstUse::Cache;
+        };
+        let half = RETURNED_NAMES_MAX / 2;
+        let is_sampled = ((hash >> 32) as u32).is_multiple_of(SAMPLE);
+        let index = hash as usize % half + usize::from(is_sampled) * half;
+        let fingerprint = ((hash >> 48) as u16).max(1);
+        if core::mem::replace(&mut returned[index], fingerprint) == fingerprint {
+            *mistakes += if is_sampled { SAMPLE } else { 1 };
+            if *mistakes >= MISTAKES_MIN.max(*first_uses / 2) {
+                *self = Self::default();
             }
+            return FirstUse::Repeated;
         }
-        self.first_uses += 1;
-        if self.first_uses == WINDOW {
-            self.first_uses /= 2;
-            self.mistakes /= 2;
+        *first_uses += 1;
+        if *first_uses == WINDOW {
+            *first_uses /= 2;
+            *mistakes /= 2;
         }
-        match self.returned {
-            Some(_) => FirstUse::Return,
-            None => FirstUse::Cache,
-        }
+        FirstUse::Return
     }
 
-    fn on_unused(&mut self) {
-        if self.returned.is_none() {
-            self.mistakes += 1;
-            if self.mistakes >= MISTAKES_MIN.max(self.first_uses / 4 * 3) {
-                let returned = Some(vec![0; RETURNED_NAMES_MAX].into());
-                *self = Self {
-                    returned,
-                    ..Self::default()
-                };
-            }
+    fn on_outcome(&mut self, outcome: FirstUseOutcome) {
+        let Self::Caching { mistakes } = self else {
+            return;
+        };
+        *mistakes = match outcome {
+            FirstUseOutcome::Reused => mistakes.saturating_sub(3),
+            FirstUseOutcome::Unused => *mistakes + 1,
+        };
+        if *mistakes >= MISTAKES_MIN {
+            *self = Self::Returning {
+                first_uses: 0,
+                mistakes: 0,
+                returned: vec![0; RETURNED_NAMES_MAX].into(),
+            };
         }
     }
 }
@@ -114,9 +144,11 @@ mod tests {
         let mut history = ReuseHistory::default();
         for name in 0..1_000 {
             request(&mut history, u32::MAX - name);
-            if name % 10 < tenths {
-                history.on_unused();
-            }
+            history.on_outcome(if name % 10 < tenths {
+                FirstUseOutcome::Unused
+            } else {
+                FirstUseOutcome::Reused
+            });
         }
         history
     }
@@ -125,6 +157,18 @@ mod tests {
     fn credit_is_returned_only_if_most_of_it_is_never_reused() {
         assert_eq!(request(&mut after_unused(5), 0), FirstUse::Cache);
         assert_eq!(request(&mut after_unused(9), 0), FirstUse::Return);
+    }
+
+    #[test]
+    fn earlier_first_uses_do_not_delay_the_change_of_strategy() {
+        let mut history = after_unused(0);
+        for name in 0..1_000 {
+            request(&mut history, name);
+        }
+        for _ in 0..MISTAKES_MIN {
+            history.on_outcome(FirstUseOutcome::Unused);
+        }
+        assert_eq!(request(&mut history, 0), FirstUse::Return);
     }
 
     #[test]

@@ -20,6 +20,7 @@ impl Domain {
     ///
     /// Fails if the peer violated the protocol. The state is then unchanged.
     #[doc(hidden)]
+    #[inline]
     pub fn deliver(&self, from: PeerId, item: Item) -> Result<(), PeerMisbehaved> {
         self.deliver_at(None, from, item)
     }

@@ -201,7 +201,10 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
             ready!(resource.poll_announce(cx, request, |mode| Operation::Acquire(mode)))?;
         }
         let decided = match &self.waiting {
-            None if self.ask.is_plain() && !RequestTelemetry::may_be_traced() => {
+            None if self.rare.is_none()
+                && self.ask.is_plain()
+                && !RequestTelemetry::may_be_traced() =>
+            {
                 match resource.take_or_start(&self.ask, cx.waker()) {
                     Started::Cached(claim, fence) => {
                         return Poll::Ready(Ok(self.hold(claim, fence)));
@@ -221,12 +224,15 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
             },
             Some(waiting) => match resource.poll(waiting.token, cx.waker()) {
                 Poll::Pending => None,
-                Poll::Ready(Decided {
-                    outcome,
-                    released_by,
-                }) => Some(Resolution {
+                Poll::Ready((
+                    Decided {
+                        outcome,
+                        released_by,
+                    },
+                    now,
+                )) => Some(Resolution {
                     outcome: outcome.map(|fence| (HoldKey::Slot(waiting.token), fence)),
-                    waited: resource.context().host.now().since(waiting.since),
+                    waited: now.since(waiting.since),
                     released_by,
                     watched: self.waiting.take().and_then(|waiting| waiting.watched),
                 }),

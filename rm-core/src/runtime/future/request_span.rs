@@ -27,6 +27,7 @@ pub(super) struct RequestTelemetry {
 impl RequestTelemetry {
     /// Returns `true` if a request may get a tracing span or a trace context. Creating either one
     /// calls external code, which must not run under a lock.
+    #[inline]
     pub(super) fn may_be_traced() -> bool {
         crate::runtime::trace::may_listen(tracing::Level::INFO) || SOURCE.get().is_some()
     }

@@ -114,9 +114,7 @@ impl<L> Ask<L> {
     }
 
     pub(in crate::runtime) fn label(&self) -> &str {
-        let options = self.options.as_ref();
-        let label = options.and_then(|options| options.label.as_deref());
-        label.unwrap_or_default()
+        self.given_label().unwrap_or_default()
     }
 
     pub(in crate::runtime) fn trace(&self) -> Option<TraceContext> {
@@ -128,15 +126,19 @@ impl<L> Ask<L> {
         options.map_or(Duration::ZERO, |options| options.priority)
     }
 
-    /// Returns `true` if the request has no options that must be stored with its hold.
+    /// Returns `true` if the request has no option that must be stored with its hold, except a label.
+    #[inline]
     pub(in crate::runtime) fn is_plain(&self) -> bool {
         let is_plain = |options: &Options| {
-            options.label.is_none()
-                && options.group.is_none()
-                && options.gives_way.is_none()
-                && options.trace.is_none()
+            options.group.is_none() && options.gives_way.is_none() && options.trace.is_none()
         };
         self.options.as_deref().is_none_or(is_plain)
+    }
+
+    /// Returns the label, if the request has one.
+    #[inline]
+    pub(in crate::runtime) fn given_label(&self) -> Option<&str> {
+        self.options.as_ref()?.label.as_deref()
     }
 }
 

@@ -215,6 +215,7 @@ impl<T: ResourceType> Resource<T> {
 
     /// Locks the resource for a release and closes its fast path. A compacted resource has one hold
     /// and no waiters, so in that case this releases the hold directly and returns `None`.
+    #[inline]
     pub(super) fn lock_or_release(
         &self,
         token: Token,
@@ -290,6 +291,7 @@ impl<T: ResourceType> ResourceState<T> {
             age,
             drains,
             kept,
+            last_note: _,
             // The compact form omits the request counters, because they are added to the totals for
             // all resources.
             cached_acquires: _,

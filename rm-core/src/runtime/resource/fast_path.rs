@@ -162,6 +162,7 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// Locks the resource and closes its fast path.
+    #[inline]
     pub(in crate::runtime) fn lock(&self) -> LockedLedger<'_, T> {
         self.close_fast_path(self.wake())
     }

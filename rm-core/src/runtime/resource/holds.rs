@@ -53,13 +53,16 @@ impl<T: ResourceType> Resource<T> {
 
     /// Converts an unshared hold to `to` immediately, if that affects no other request. Returns the
     /// new fencing token on success.
+    #[inline]
     pub(in crate::runtime) fn convert_immediately(
         &self,
         token: Token,
         to: &T::Level,
     ) -> Option<u64> {
-        let (mut inner, now) = self.lock_with_valid_lease();
-        now?;
+        let mut inner = self.lock_for_use();
+        if (inner.link.as_ref()).is_some_and(|link| !link.lease.is_good(self.context.host.now())) {
+            return None;
+        }
         let is_held = matches!(inner.slots.state(token), Some(SlotState::Held(_)));
         if !is_held || inner.slots.is_shared(token) {
             return None;

@@ -134,6 +134,8 @@ pub(super) struct ResourceState<T: ResourceType> {
     drains: Vec<Arc<dyn Draining>>,
     /// Holds that were handed over to the node and have no guard.
     kept: SmallVec<[Token; 1]>,
+    /// The amount and description of the last request that had a label.
+    last_note: Option<Box<(T::Level, Arc<Note>)>>,
     /// The number of local requests served from the cache.
     cached_acquires: u64,
     /// The value of `cached_acquires` when the eviction sweep last examined this resource.
@@ -152,6 +154,7 @@ pub trait ResourceRef<T: ResourceType>: Deref<Target = Resource<T>> {}
 impl<T: ResourceType, R: Deref<Target = Resource<T>>> ResourceRef<T> for R {}
 
 impl<T: ResourceType> Resource<T> {
+    #[inline]
     pub(super) fn new(
         key: ResourceKey,
         context: Arc<DomainContext>,
@@ -160,14 +163,14 @@ impl<T: ResourceType> Resource<T> {
     ) -> Arc<Self> {
         let capital = owner.capital().clone();
         let has_own_capital = capital != *usual_capital;
-        let inner = ResourceState::new(owner);
+        let inner = Box::new(ResourceState::new(owner));
         Arc::new_cyclic(|own| Self {
             key,
             capital,
             context,
             fast_path: FastPathState::new(),
             modes: SelectedModes::new(),
-            inner: Mutex::new(ResourceCell::Awake(Box::new(inner))),
+            inner: Mutex::new(ResourceCell::Awake(inner)),
             used: AtomicBool::new(true),
             returns_on_release: false.into(),
             is_delayed: false.into(),
@@ -210,6 +213,7 @@ impl<T: ResourceType> Resource<T> {
     ///
     /// This method does not read the clock. Credit with an expired lease can safely stay in the
     /// cache, because every acquisition checks the lease.
+    #[inline]
     fn release_immediately(&self, token: Token, ending_hold: &mut Option<EndingHold>) -> bool {
         let Some(mut inner) = self.lock_or_release(token, ending_hold) else {
             return true;
@@ -235,14 +239,7 @@ impl<T: ResourceType> Resource<T> {
         self.doubt_value_if_panicking(HoldKey::Slot(token));
         let mut ending_hold = None;
         if !self.release_immediately(token, &mut ending_hold) {
-            let mut transition = self.enter(ClockPrecision::Exact);
-            let (inner, now) = (&mut *transition.inner, transition.now);
-            ending_hold = inner.ending_hold(self, token);
-            let hold = inner.owner.hold(token).filter(|hold| hold.is_wanted());
-            let note = hold.and_then(|hold| hold.note.as_ref());
-            transition.released_by = note.filter(|note| note.trace().is_some()).cloned();
-            inner.end(now, token);
-            self.leave(transition);
+            ending_hold = self.release_contended(token);
         } else if self.returns_on_release() {
             self.return_after_first_use();
         }
@@ -255,6 +252,20 @@ impl<T: ResourceType> Resource<T> {
             let held = self.context.host.now().since(since);
             shielded(|| observer.on_release(subject, held));
         }
+    }
+
+    /// Releases a hold whose credit may be needed elsewhere.
+    #[inline(never)]
+    fn release_contended(&self, token: Token) -> Option<EndingHold> {
+        let mut transition = self.enter(ClockPrecision::Exact);
+        let (inner, now) = (&mut *transition.inner, transition.now);
+        let ending_hold = inner.ending_hold(self, token);
+        let hold = inner.owner.hold(token).filter(|hold| hold.is_wanted());
+        let note = hold.and_then(|hold| hold.note.as_ref());
+        transition.released_by = note.filter(|note| note.trace().is_some()).cloned();
+        inner.end(now, token);
+        self.leave(transition);
+        ending_hold
     }
 
     /// Returns the reason that a hold was lost, or `None` if it is valid. Checks the lease against
@@ -408,6 +419,7 @@ impl<T: ResourceType> ResourceState<T> {
             age: Age::default(),
             drains: Vec::new(),
             kept: SmallVec::new(),
+            last_note: None,
             cached_acquires: 0,
             visited_at: 0,
             asked_acquires: 0,

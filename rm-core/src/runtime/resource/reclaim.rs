@@ -7,7 +7,7 @@ use crate::owner::Owner;
 use crate::policy::Decision;
 use crate::resource::ResourceType;
 use crate::runtime::context::eviction::{Age, Occupancy, Use};
-use crate::runtime::context::reuse::FirstUse;
+use crate::runtime::context::reuse::{FirstUse, FirstUseOutcome};
 use crate::runtime::routing::routes::CreditorLink;
 use crate::sync::Ordering;
 
@@ -62,7 +62,7 @@ impl<T: ResourceType> Resource<T> {
 
     /// Decides whether the credit for a new local request is cached or returned on release.
     pub(super) fn plan_caching(&self, inner: &mut ResourceState<T>) {
-        inner.owner.end_first_use();
+        self.note_request(inner);
         let is_first = (inner.asked_acquires, inner.cached_acquires) == (0, 0);
         let mut returns = false;
         if (is_first || self.returns_on_release()) && inner.owner.may_learn_from_first_use() {
@@ -81,10 +81,22 @@ impl<T: ResourceType> Resource<T> {
         self.returns_on_release.load(Ordering::Relaxed)
     }
 
+    /// Records a local request, which may be the second use of the resource.
+    #[inline]
+    pub(super) fn note_request(&self, inner: &mut ResourceState<T>) {
+        if inner.owner.end_first_use() {
+            self.context
+                .reuse
+                .on_outcome(self.kind_id(), FirstUseOutcome::Reused);
+        }
+    }
+
     /// Records that the resource's credit is being recalled or evicted.
     pub(super) fn note_unused(&self, inner: &mut ResourceState<T>) {
-        if inner.owner.end_first_use() {
-            self.context.reuse.on_unused(self.kind_id());
+        if inner.owner.end_first_use() && inner.owner.is_unused() {
+            self.context
+                .reuse
+                .on_outcome(self.kind_id(), FirstUseOutcome::Unused);
         }
     }
 

@@ -40,7 +40,7 @@ impl<T: ResourceType> Resource<T> {
             return None;
         }
         let mut transition = self.enter(ClockPrecision::Recent);
-        let note = label.map(|label| self.note(ask, label, None));
+        let note = label.map(|label| transition.inner.note(self, ask, label, None));
         let now = transition.now;
         let taken = transition.inner.take(self, now, ask, path, note);
         self.leave(transition);
@@ -53,13 +53,25 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// Acquires cached credit, or else starts a request, while locking the mutex only once. Only
-    /// for requests that have no options and no tracing span.
+    /// for plain requests that have no tracing span.
+    #[inline]
     pub(in crate::runtime) fn take_or_start(&self, ask: &Ask<T::Level>, waker: &Waker) -> Started {
         let (mut inner, now) = self.lock_with_valid_lease();
-        let taken = now.and_then(|now| inner.take(self, now, &ask.level, ask.door, None));
-        if let Some((claim, fence)) = taken {
-            return Started::Cached(claim, fence);
+        let note = (ask.given_label()).map(|label| inner.note(self, &ask.level, label, None));
+        let path = ask.door.filter(|_| note.is_none());
+        match now.and_then(|now| inner.take(self, now, &ask.level, path, note)) {
+            Some((claim, fence)) => Started::Cached(claim, fence),
+            None => self.start_locked(inner, ask, waker),
         }
+    }
+
+    #[inline(never)]
+    fn start_locked(
+        &self,
+        inner: LockedLedger<'_, T>,
+        ask: &Ask<T::Level>,
+        waker: &Waker,
+    ) -> Started {
         let transition = self.ready_to_ask(self.begin(inner, ClockPrecision::Exact));
         self.start_in(transition, ask, (None, None), waker)
     }
@@ -83,13 +95,22 @@ impl<T: ResourceType> Resource<T> {
     ) -> Started {
         let now = transition.now;
         let inner = &mut *transition.inner;
+        let mut note = inner.note(self, &ask.level, ask.label(), trace);
+        if ask.given_label().is_some()
+            && ask.is_plain()
+            && transaction.is_none()
+            && let Some((claim, fence)) =
+                inner.take(self, now, &ask.level, None, Some(Arc::clone(&note)))
+        {
+            self.leave(transition);
+            return Started::Cached(claim, fence);
+        }
         self.plan_caching(inner);
         let token = inner.slots.insert(SlotState::Waiting);
         inner.slots.wait(token, waker);
         if let Some(transaction) = transaction {
             inner.slots.join(token, transaction.state());
         }
-        let mut note = self.note(&ask.level, ask.label(), trace);
         let mut order = self.context.next_order(Class::New, ask.priority());
         if let Some(transaction) = transaction {
             note = note.part_of(transaction.state().born);
@@ -131,7 +152,7 @@ impl<T: ResourceType> Resource<T> {
         &self,
         ask: &Ask<T::Level>,
     ) -> Option<(HoldKey, u64)> {
-        if !ask.is_plain() {
+        if !ask.is_plain() || ask.given_label().is_some() {
             return None;
         }
         let sees_cached = trace::sees_cached();
@@ -148,30 +169,37 @@ impl<T: ResourceType> Resource<T> {
         taken
     }
 
-    /// Locks the resource for an operation that affects no other request, and returns the current
-    /// time. The time is `None` if the lease has expired, because handling the expiry does affect
-    /// other requests.
-    ///
-    /// The fast path stays closed until the next request that can use it reopens it.
-    pub(super) fn lock_with_valid_lease(&self) -> (LockedLedger<'_, T>, Option<Time>) {
+    /// Locks the resource for an operation that affects no other request. The fast path stays closed
+    /// until the next request that can use it reopens it.
+    #[inline]
+    pub(super) fn lock_for_use(&self) -> LockedLedger<'_, T> {
         let mut inner = self.lock();
         inner.leave_closed();
+        // Relaxed: the `used` flag is only a hint for the eviction sweep.
+        self.used.store(true, Ordering::Relaxed);
+        inner
+    }
+
+    /// Like `lock_for_use`, but also returns the current time. The time is `None` if the lease has
+    /// expired, because handling the expiry does affect other requests.
+    #[inline]
+    fn lock_with_valid_lease(&self) -> (LockedLedger<'_, T>, Option<Time>) {
+        let inner = self.lock_for_use();
         let now = match &inner.link {
             None => Some(self.context.recent()),
             Some(link) => Some(self.context.host.now()).filter(|&now| link.lease.is_good(now)),
         };
-        // Relaxed: the `used` flag is only a hint for the eviction sweep.
-        self.used.store(true, Ordering::Relaxed);
         (inner, now)
     }
 
-    /// Polls for the outcome of a request. If it is pending, `waker` is woken when it is decided.
-    pub(in crate::runtime) fn poll(&self, token: Token, waker: &Waker) -> Poll<Decided> {
+    /// Polls for the outcome of a request, and returns it with the current time. If the request is
+    /// pending, `waker` is woken when it is decided.
+    pub(in crate::runtime) fn poll(&self, token: Token, waker: &Waker) -> Poll<(Decided, Time)> {
         let mut transition = self.enter(ClockPrecision::Exact);
         let poll = match transition.inner.outcome(token) {
             Some(decided) => {
                 transition.is_granted = decided.outcome.is_ok();
-                Poll::Ready(decided)
+                Poll::Ready((decided, transition.now))
             }
             None => {
                 transition.inner.slots.wait(token, waker);
@@ -199,6 +227,7 @@ impl<T: ResourceType> Resource<T> {
 impl<T: ResourceType> ResourceState<T> {
     /// Acquires `ask` from the cache. If `path` is given, first tries to open the fast path and
     /// enter it.
+    #[inline]
     fn take(
         &mut self,
         resource: &Resource<T>,
@@ -207,6 +236,7 @@ impl<T: ResourceType> ResourceState<T> {
         path: Option<FastPath>,
         note: Option<Arc<Note>>,
     ) -> Option<(HoldKey, u64)> {
+        resource.note_request(self);
         if let Some(path) = path
             && self.select_mode(resource, path, ask)
             && let Some((pass, fence)) = self.open_for(resource, path, now)
@@ -219,6 +249,26 @@ impl<T: ResourceType> ResourceState<T> {
         debug_assert_eq!(token, same);
         self.cached_acquires += 1;
         Some((HoldKey::Slot(token), fence))
+    }
+
+    /// Returns the description of a request. Consecutive requests with the same amount and label share
+    /// one description.
+    #[inline]
+    fn note(
+        &mut self,
+        resource: &Resource<T>,
+        ask: &T::Level,
+        label: &str,
+        trace: Option<TraceContext>,
+    ) -> Arc<Note> {
+        if label.is_empty() || trace.is_some() {
+            return resource.note(ask, label, trace);
+        }
+        let last = match &mut self.last_note {
+            Some(last) if last.0 == *ask && last.1.label == label => last,
+            other => other.insert(Box::new((ask.clone(), resource.note(ask, label, None)))),
+        };
+        Arc::clone(&last.1)
     }
 
     /// Returns the outcome of a request, if it has been decided. A denied request's slot is freed.

@@ -21,6 +21,9 @@ use crate::runtime::context::transaction_state::{
 use crate::runtime::request::loss_signal::LossSender;
 use crate::time::Time;
 
+/// Wakers that must be woken or dropped after the lock is released.
+pub(super) type Wakers = SmallVec<[Waker; 1]>;
+
 /// The state of one caller.
 #[derive(Debug)]
 struct Slot {
@@ -141,7 +144,7 @@ pub(super) struct Slots {
     queue: Option<Box<QueueWatchers>>,
     /// Wakers that are no longer needed. Dropping a waker can run a task's destructor, which may
     /// use this resource, so they are dropped only after the lock is released.
-    spent: SmallVec<[Waker; 1]>,
+    spent: Wakers,
 }
 
 impl Slots {
@@ -225,19 +228,19 @@ impl Slots {
 
     /// Sets a slot's state and returns the wakers to wake.
     #[must_use]
-    pub(in crate::runtime) fn set(
-        &mut self,
-        token: Token,
-        state: SlotState,
-    ) -> SmallVec<[Waker; 1]> {
+    pub(in crate::runtime) fn set(&mut self, token: Token, state: SlotState) -> Wakers {
         let mut wake = SmallVec::new();
         if let Some(slot) = self.slot_mut(token) {
             slot.state = state;
             slot.on_decided();
-            wake.extend(slot.waker.take());
-            wake.extend(slot.watchers());
-            if let SlotState::Lost(_) = slot.state {
-                wake.extend(slot.signals());
+            if let Some(waker) = slot.waker.take() {
+                wake.push(waker);
+            }
+            if slot.is_watched() {
+                wake.extend(slot.watchers());
+                if let SlotState::Lost(_) = slot.state {
+                    wake.extend(slot.signals());
+                }
             }
         }
         wake
@@ -245,7 +248,7 @@ impl Slots {
 
     /// Records that a request is waiting for the hold, and returns the wakers to wake.
     #[must_use]
-    pub(super) fn notify(&mut self, token: Token, by: Conflict, now: Time) -> SmallVec<[Waker; 1]> {
+    pub(super) fn notify(&mut self, token: Token, by: Conflict, now: Time) -> Wakers {
         let mut wake = SmallVec::new();
         if let Some(slot) = self.slot_mut(token) {
             let audience = slot.audience.get_or_insert_default();
@@ -333,7 +336,8 @@ impl Slots {
 
     /// Records that credit is leaving the node, and returns the wakers to wake.
     #[must_use]
-    pub(super) fn depart(&mut self) -> SmallVec<[Waker; 1]> {
+    #[inline]
+    pub(super) fn depart(&mut self) -> Wakers {
         let Some(departures) = &mut self.departures else {
             return SmallVec::new();
         };
@@ -411,7 +415,7 @@ impl Slots {
     /// Denies the caller's request or conversion, and returns the wakers to wake. A denied
     /// conversion keeps its original hold.
     #[must_use]
-    pub(super) fn deny(&mut self, token: Token, why: Denied) -> SmallVec<[Waker; 1]> {
+    pub(super) fn deny(&mut self, token: Token, why: Denied) -> Wakers {
         let why = Box::new(why);
         let state = match self.state(token) {
             Some(SlotState::Converting(fence)) => SlotState::Unconverted(*fence, why),
@@ -422,12 +426,14 @@ impl Slots {
 
     /// Returns the slot to the `Held` state after the caller has seen or abandoned the outcome of
     /// its conversion.
+    #[inline]
     pub(in crate::runtime) fn resume(&mut self, token: Token, fence: u64) {
         if let Some(slot) = self.slot_mut(token) {
             slot.state = SlotState::Held(fence);
             slot.on_decided();
-            let former = slot.waker.take();
-            self.spent.extend(former);
+            if let Some(former) = slot.waker.take() {
+                self.spent.push(former);
+            }
         }
     }
 
@@ -496,9 +502,10 @@ impl Slots {
             return;
         };
         let is_known = |present: &Waker| present.will_wake(waker);
-        if !slot.waker.as_ref().is_some_and(is_known) {
-            let former = slot.waker.replace(waker.clone());
-            self.spent.extend(former);
+        if !slot.waker.as_ref().is_some_and(is_known)
+            && let Some(former) = slot.waker.replace(waker.clone())
+        {
+            self.spent.push(former);
         }
     }
 
@@ -506,15 +513,20 @@ impl Slots {
     pub(in crate::runtime) fn remove(&mut self, token: Token) -> Option<SlotState> {
         self.slot(token)?;
         let mut slot = self.slab.remove(token.index as usize);
-        self.spent.extend(slot.watchers());
-        self.spent.extend(slot.signals());
-        self.spent.extend(slot.waker);
+        if slot.is_watched() {
+            self.spent.extend(slot.watchers());
+            self.spent.extend(slot.signals());
+        }
+        if let Some(waker) = slot.waker {
+            self.spent.push(waker);
+        }
         Some(slot.state)
     }
 
     /// Takes the wakers that must be dropped after the lock is released.
     #[must_use]
-    pub(super) fn take_spent(&mut self) -> SmallVec<[Waker; 1]> {
+    #[inline]
+    pub(super) fn take_spent(&mut self) -> Wakers {
         core::mem::take(&mut self.spent)
     }
 

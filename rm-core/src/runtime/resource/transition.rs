@@ -5,7 +5,6 @@
 //! After unlocking, it wakes callers, flushes the queues and emits tracing events.
 
 use core::convert::Infallible;
-use core::task::Waker;
 use std::sync::{Arc, Weak};
 
 use smallvec::SmallVec;
@@ -20,8 +19,7 @@ use crate::id::{Note, PeerId};
 use crate::message::Message;
 use crate::resource::{FIRST_CUSTOM_ID, ResourceType};
 use crate::runtime::context::DomainContext;
-use crate::runtime::context::shutdown_report::Draining;
-use crate::runtime::resource::slots::SlotState;
+use crate::runtime::resource::slots::{SlotState, Wakers};
 use crate::runtime::routing::fragments;
 use crate::runtime::trace::{self, DeferredEvent};
 use crate::runtime::unwind::shielded;
@@ -56,13 +54,9 @@ pub(super) struct Transition<'a, T: ResourceType> {
 /// Work that is deferred until the lock is released.
 #[derive(Default)]
 pub(super) struct Deferred {
-    pub(super) wake: SmallVec<[Waker; 4]>,
-    /// Wakers to drop without waking. Dropping a waker can also run arbitrary code.
-    pub(super) spent: SmallVec<[Waker; 1]>,
-    pub(super) flush: SmallVec<[PeerId; 4]>,
+    pub(super) wake: Wakers,
+    pub(super) flush: SmallVec<[PeerId; 2]>,
     pub(super) rearm: bool,
-    /// The graceful shutdowns that were waiting for this resource.
-    pub(super) finished_shutdowns: Vec<Arc<dyn Draining>>,
     /// The events to emit to tracing subscribers.
     pub(super) happened: Vec<DeferredEvent>,
 }
@@ -150,25 +144,33 @@ impl<T: ResourceType> Resource<T> {
             let watchers = slots.on_queue(owner.known_waiters());
             transition.after.wake.extend(watchers);
         }
-        transition.after.spent = transition.inner.slots.take_spent();
-        if !transition.inner.drains.is_empty() && transition.inner.owner.is_shutdown_complete() {
-            transition.after.finished_shutdowns = core::mem::take(&mut transition.inner.drains);
-        }
         let Transition {
-            inner,
+            mut inner,
             mut after,
             is_granted,
             ..
         } = transition;
+        // Dropping a waker can run arbitrary code, like waking it.
+        let spent = inner.slots.take_spent();
+        let is_drained = !inner.drains.is_empty() && inner.owner.is_shutdown_complete();
+        let finished_shutdowns = is_drained.then(|| core::mem::take(&mut inner.drains));
         if is_granted {
             self.unlock_granted(inner);
         } else {
             self.unlock(inner);
         }
-        let happened = core::mem::take(&mut after.happened);
-        // Run the deferred work before tracing, because callers may be waiting for it.
-        after.run(&self.context);
-        for one in happened {
+        after.flush(&self.context);
+        if let Some(drains) = finished_shutdowns {
+            drains.iter().for_each(|drain| drain.on_shutdown_complete());
+        }
+        for waker in after.wake {
+            shielded(|| waker.wake());
+        }
+        for waker in spent {
+            shielded(|| drop(waker));
+        }
+        // Trace last, because callers may be waiting for the other work.
+        for one in after.happened {
             shielded(|| one.emit(self.kind_name(), &self.key, &*self.context.host));
         }
     }
@@ -186,12 +188,12 @@ impl<T: ResourceType> Resource<T> {
         let inner = &mut **inner;
         self.context.report_stranded(&inner.fx);
         inner.settle_link(*now);
+        if inner.fx.is_blank() {
+            return self.set_timer(inner, after);
+        }
         self.context.report_borrowers(&mut inner.fx);
         self.report_outages(&inner.owner, &mut inner.fx);
         self.context.count(&self.key, &self.capital, &mut inner.fx);
-        if inner.fx.is_empty() && inner.owner.next_deadline().is_none() {
-            return;
-        }
         let ResourceState {
             owner,
             slots,
@@ -199,9 +201,7 @@ impl<T: ResourceType> Resource<T> {
             kept,
             ..
         } = inner;
-        // Do not keep the buffer of effects for reuse, because it would be larger than the rest of
-        // the resource.
-        for effect in core::mem::take(fx).drain() {
+        for effect in fx.drain() {
             let wake = match effect {
                 Effect::Deny { token, why } => slots.deny(token, why),
                 Effect::Grant { token, fence } => {
@@ -225,7 +225,7 @@ impl<T: ResourceType> Resource<T> {
                     after.on_sending(to, &message);
                     if matches!(message, Message::Grant(_)) {
                         // Lending credit to a debtor also counts as the credit leaving this node.
-                        after.wake.extend(slots.depart());
+                        after.add(slots.depart());
                     }
                     let item = self.item_of(message, released_by.as_ref());
                     Self::in_fragments(item, |item| self.context.host.queue(to, item));
@@ -239,13 +239,15 @@ impl<T: ResourceType> Resource<T> {
                     slots.notify(token, by, self.context.host.now())
                 }
             };
-            after.wake.extend(wake);
+            after.add(wake);
         }
+        fx.trim();
         self.set_timer(inner, after);
     }
 
     /// Sets the timer if the state machine's next deadline is earlier than the one already
     /// registered.
+    #[inline]
     fn set_timer(&self, inner: &mut ResourceState<T>, after: &mut Deferred) {
         if let Some(at) = inner.owner.next_deadline()
             && inner.armed.is_none_or(|armed| at < armed.at)
@@ -258,6 +260,7 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// Encodes a message from the resource's state machine for sending over a session.
+    #[inline]
     pub(super) fn item_of(
         &self,
         message: Message<T::Credit, T::Level>,
@@ -278,6 +281,7 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// Passes `item` to `send`, preceded by the fragments of any oversized amounts.
+    #[inline]
     pub(super) fn in_fragments(mut item: Item, mut send: impl FnMut(Item)) {
         if let Some(intervals) = T::Credit::INTERVALS {
             let fragments = fragments::split(&mut item, intervals.escape);
@@ -340,24 +344,24 @@ impl Deferred {
         }
     }
 
-    fn run(self, context: &DomainContext) {
-        let mut flush = self.flush;
-        flush.sort_unstable();
-        flush.dedup();
-        for peer in flush {
+    #[inline]
+    fn add(&mut self, wakers: Wakers) {
+        for waker in wakers {
+            self.wake.push(waker);
+        }
+    }
+
+    #[inline]
+    fn flush(&mut self, context: &DomainContext) {
+        if self.flush.len() > 1 {
+            self.flush.sort_unstable();
+            self.flush.dedup();
+        }
+        for &peer in &self.flush {
             context.host.flush(peer);
         }
         if self.rearm {
             context.host.rearm();
-        }
-        for drain in self.finished_shutdowns {
-            drain.on_shutdown_complete();
-        }
-        for waker in self.wake {
-            shielded(|| waker.wake());
-        }
-        for waker in self.spent {
-            shielded(|| drop(waker));
         }
     }
 }

@@ -128,10 +128,14 @@ impl DomainCounters {
     /// among them. Removes the pending statistics from `fx` but leaves the actions.
     pub(in crate::runtime) fn count<T: ResourceType>(&self, fx: &mut Effects<T>) -> Moved {
         let mut moved = Moved::default();
-        if let Some(counts) = fx.take_counts() {
-            for (decision, count) in counts.decisions() {
-                add(&self.decided[decision as usize], count);
-            }
+        for (decision, count) in fx.take_decisions() {
+            add(&self.decided[decision as usize], count);
+        }
+        if let Some(wait) = fx.take_first_wait() {
+            add(&self.waits[Waits::bucket_of(wait)], 1);
+            add(&self.waited, wait.as_nanos() as u64);
+        }
+        if let Some(counts) = fx.take_other_counts() {
             self.count_waits(counts.waits());
         }
         for effect in fx.as_slice() {

@@ -180,6 +180,7 @@ impl SharedNodeState {
 
     /// Wraps `body` in a packet of `epoch`. Handshakes and renewals carry the current time, and
     /// other packets carry the highest timestamp seen, which needs no clock read.
+    #[inline]
     pub(crate) fn packet(&self, epoch: u32, body: Body) -> Packet {
         let (stamp, wall_nanos) = match (&body, self.domain()) {
             // Older servers refuse a hello whose timestamp is far ahead of their clock.

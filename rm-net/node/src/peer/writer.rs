@@ -12,6 +12,7 @@ use std::sync::{Arc, MutexGuard, TryLockError};
 
 use bytes::Buf;
 use rm_core::message::Message;
+use rm_core::session::buffers::ITEMS;
 use rm_core::session::packet::{Body, Item};
 use rm_core::session::{Membership, Session};
 use rm_process::Unpoisoned as _;
@@ -176,8 +177,13 @@ impl Peer {
     }
 
     fn write_to(&self, connection: &Connection, mut output: MutexGuard<'_, WriteBuffer>) -> Wrote {
+        // A thread that queues a message after the queue was emptied asks for its own write.
+        let mut has_more = true;
         loop {
-            if output.bytes.is_empty() && !self.fill(connection.number, &mut output) {
+            if output.bytes.is_empty() && has_more {
+                has_more = self.fill(connection.number, &mut output);
+            }
+            if output.bytes.is_empty() {
                 // Flush data that the stream has buffered but not yet written to the socket.
                 match connection.stream.try_flush() {
                     Ok(()) => {}
@@ -205,7 +211,7 @@ impl Peer {
     }
 
     /// Encodes pending packets for connection number `connection` into `output`. Returns `true` if
-    /// there is anything to write.
+    /// further packets may be pending.
     fn fill(&self, connection: u64, output: &mut WriteBuffer) -> bool {
         while output.bytes.len() < WRITE_BYTES {
             let mut state = self.state();
@@ -224,16 +230,18 @@ impl Peer {
                 state = self.state();
             }
             if state.connection != connection {
-                break;
+                return false;
             }
-            let next = state.session.transmit(read_lease_clock, membership);
+            let mut next = state.session.transmit(read_lease_clock, membership);
             let tells = matches!(state.session, Session::Creditor(_));
             let renews = matches!(next, Some(Body::Renew { .. } | Body::RenewIdle { .. }));
             if !tells && (renews || state.session.in_flight() > 0) {
                 state.unanswered_since.get_or_insert_with(read_lease_clock);
             }
             drop(state);
-            let next = next.or_else(|| self.aside().pop_front());
+            if next.is_none() {
+                next = self.aside().pop_front();
+            }
             // Check the view after dequeuing, so that a response produced under a new view is sent
             // after that view.
             let is_first = matches!(next, Some(Body::Welcome(_)));
@@ -245,13 +253,14 @@ impl Peer {
                 self.encode(Body::View(view), tells, output);
             }
             let Some(body) = next else {
-                break;
+                return false;
             };
             self.encode(body, tells, output);
         }
-        !output.bytes.is_empty()
+        true
     }
 
+    #[inline]
     fn encode(&self, body: Body, tells: bool, output: &mut WriteBuffer) {
         // A creditor uses the epoch of the last view that it sent.
         let epoch = match &body {
@@ -266,6 +275,9 @@ impl Peer {
             // Only a query response can be too large. The requester then times out and can ask for
             // less.
             tracing::warn!(target: LOG_TARGET, peer = %self.id, %error, "a packet could not be encoded");
+        }
+        if let Body::Data { items, .. } = packet.body {
+            ITEMS.recycle(items);
         }
     }
 
