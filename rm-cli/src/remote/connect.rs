@@ -8,12 +8,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rm_core::coordination::LOST_PAST;
+use rm_core::id::ResourceKey;
 use rm_core::modes::DeclaredType;
 use rm_node::client::DEFAULT_ENDPOINT;
 use rm_node::error::ConnectError;
 use rm_node::internal::task::spawn_blocking_on;
 use rm_node::internal::{ClientBuilderExt as _, ClientExt as _, ConnectErrorExt as _, host_name};
 use rm_node::{Client, ClientBuilder};
+use rm_rwlock::LockMode;
 
 use super::contact;
 use super::endpoints::{addresses, transport};
@@ -60,6 +62,8 @@ pub(crate) struct SessionOptions {
     pub(crate) reclaim: Reclaim,
     /// A custom type to register.
     pub(crate) declared: Option<DeclaredType>,
+    /// A read-write lock whose credit is requested while connecting, which saves a round trip.
+    pub(crate) prefetch: Option<(ResourceKey, LockMode)>,
 }
 
 impl SessionOptions {
@@ -70,6 +74,7 @@ impl SessionOptions {
             lease: None,
             reclaim: Reclaim::OnExit,
             declared: None,
+            prefetch: None,
         }
     }
 
@@ -133,6 +138,11 @@ impl SessionOptions {
         if let Some(declared) = self.declared {
             builder = builder.register(declared);
         }
+        builder = match &self.prefetch {
+            Some((name, LockMode::Read)) => builder.prefetch_read(name.as_bytes()),
+            Some((name, _)) => builder.prefetch_write(name.as_bytes()),
+            None => builder,
+        };
         match &self.reclaim {
             Reclaim::OnExit => builder,
             Reclaim::OnSignal(event) => builder.reclaim_on_signal(Arc::clone(event)),

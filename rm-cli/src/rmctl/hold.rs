@@ -73,6 +73,7 @@ pub(crate) async fn run(
     let session = SessionOptions {
         name: None,
         declared: selection.declared(),
+        prefetch: selection.prefetch(&names),
         lease: args.wanted.session.lease,
         reclaim: if args.wanted.session.no_reclaim_on_exit {
             Reclaim::AfterLease

@@ -5,8 +5,10 @@ use std::io::Write as _;
 use std::time::{Duration, Instant};
 
 use rm_test_support::cli::{Daemon, rmctl};
+use rm_test_support::net::Raw;
 use rm_test_support::process::{Running, TIMEOUT, code, finish, stderr, stdout};
 use rustix::process::Signal;
+use tokio::net::TcpListener;
 
 #[test]
 fn command_exit_code_is_forwarded() {
@@ -400,4 +402,31 @@ fn minimum_hold_ends_by_itself() {
     let output = daemon.run(&["lock", "--min-hold", "500ms", "cron", "--", "true"]);
     assert_eq!(code(&output), Some(0));
     assert!(started.elapsed() >= Duration::from_millis(500));
+}
+
+#[tokio::test]
+async fn command_on_a_free_lock_starts_after_one_round_trip() {
+    let daemon = Daemon::start();
+    for mode in ["--exclusive", "--shared"] {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let proxy = listener.local_addr().expect("bound").to_string();
+        let lock = [
+            "--endpoints",
+            &proxy,
+            "lock",
+            mode,
+            &mode[2..],
+            "--",
+            "echo",
+            "started",
+        ];
+        let lock = Running::start(rmctl(&lock));
+        let mut near = Raw::over(listener.accept().await.expect("accepted").0);
+        let mut far = Raw::connect(&daemon.address).await;
+        // The server receives only the hello.
+        far.say(near.hear().await.expect("a hello")).await;
+        tokio::spawn(async move { tokio::io::copy(&mut far.stream, &mut near.stream).await });
+        let line = tokio::task::spawn_blocking(move || lock.lines.next()).await;
+        assert_eq!(line.expect("no panic").as_deref(), Some("started"));
+    }
 }

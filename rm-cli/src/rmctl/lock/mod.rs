@@ -179,6 +179,7 @@ async fn run_with_server(
     let session = SessionOptions {
         name: None,
         declared: selection.declared(),
+        prefetch: selection.prefetch(&names),
         lease: args.wanted.session.lease,
         reclaim: supervision
             .watchdog

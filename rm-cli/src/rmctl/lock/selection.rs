@@ -77,6 +77,15 @@ impl Selection {
         }
     }
 
+    /// Returns the lock to prefetch, given the sorted names. Only the first lock qualifies, because
+    /// the credit of later ones would delay other clients if this process were stopped while it waits.
+    pub(crate) fn prefetch(self, names: &[ResourceKey]) -> Option<(ResourceKey, LockMode)> {
+        let AnyMode::ReadWrite(mode) = self.0 else {
+            return None;
+        };
+        Some((names.first()?.clone(), mode))
+    }
+
     /// Returns `true` if the mode conflicts with no mode, so that its token cannot protect a write.
     pub(crate) fn is_null(self) -> bool {
         match self.0 {
