@@ -97,11 +97,19 @@ impl SessionOptions {
             contact::look_up(only).await;
         }
         let mut lookup_time = started.elapsed();
+        // Prefetch only once. Each attempt whose answer is lost may leave the credit with a session
+        // that nobody uses, which blocks other clients.
+        let mut prefetch = self.prefetch.as_ref();
         let client = loop {
             let rest = CONNECT_TIMEOUT_MAX.saturating_sub(std::mem::take(&mut lookup_time));
             let timeout = limit.left().unwrap_or(rest);
             let timeout = timeout.clamp(CONNECT_TIMEOUT_MIN, CONNECT_TIMEOUT_MAX);
             let builder = self.apply(builder(&known)?).connect_timeout(timeout);
+            let builder = match prefetch.take() {
+                Some((name, LockMode::Read)) => builder.prefetch_read(name.as_bytes()),
+                Some((name, _)) => builder.prefetch_write(name.as_bytes()),
+                None => builder,
+            };
             match connect(builder, &known, progress).await {
                 Err(failure) if limit.left().is_none() && failure.error.contains(LOST_PAST) => {}
                 Err(failure) if limit.should_retry(&failure).await => {}
@@ -138,11 +146,6 @@ impl SessionOptions {
         if let Some(declared) = self.declared {
             builder = builder.register(declared);
         }
-        builder = match &self.prefetch {
-            Some((name, LockMode::Read)) => builder.prefetch_read(name.as_bytes()),
-            Some((name, _)) => builder.prefetch_write(name.as_bytes()),
-            None => builder,
-        };
         match &self.reclaim {
             Reclaim::OnExit => builder,
             Reclaim::OnSignal(event) => builder.reclaim_on_signal(Arc::clone(event)),

@@ -40,6 +40,14 @@ fn nonblocking_conflict_reports_the_holder() {
 }
 
 #[test]
+fn holder_of_prefetched_credit_reports_its_mode() {
+    let daemon = Daemon::start();
+    let _holder = daemon.hold(&["x"], "read line");
+    let error = stderr(&daemon.run(&["lock", "-n", "x", "--", "true"]));
+    assert!(error.contains("(write)"), "{error}");
+}
+
+#[test]
 fn wait_timeout_is_a_conflict() {
     let daemon = Daemon::start();
     let _holder = daemon.hold(&["x"], "read line");

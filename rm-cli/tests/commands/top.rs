@@ -155,7 +155,8 @@ fn live_view_requires_a_terminal_but_snapshot_does_not() {
     loop {
         let top = &objects(&daemon.run(&["--json", "top", "--interval", "50ms"]))[0];
         let lock = &top["locks"][0];
-        if top["waits"][0]["label"] == "resize" && lock["recalls"] == 1 {
+        // The waiter's prefetch causes one recall, and its request causes another.
+        if top["waits"][0]["label"] == "resize" && lock["recalls"] == 2 {
             assert_eq!(lock["name"], "volumes/42");
             assert_eq!(top["servers"][0]["waiting"], 1);
             break;

@@ -249,14 +249,14 @@ async fn ask(
         }
     };
     let named = names.iter().map(|name| Named::new(name.as_bytes(), mode));
-    let mut request = match wait {
+    let request = match wait {
         Some(Duration::ZERO) => client.try_lock_all(named),
         Some(wait) => client.lock_all(named).timeout(wait),
         None => client.lock_all(named),
     };
-    if let Some(label) = label {
-        request = request.label(label);
-    }
+    // Without a label, prefetched credit would be taken on the fast path, whose holds do not report
+    // their mode to other clients.
+    let request = request.label(label.unwrap_or_default());
     Ok(Guards::ReadWrite(request.await?, mode))
 }
 
