@@ -98,7 +98,7 @@ impl SessionOptions {
         }
         let mut lookup_time = started.elapsed();
         // Prefetch only once. Each attempt whose answer is lost may leave the credit with a session
-        // that nobody uses, which blocks other clients.
+        // that was abandoned, which blocks other clients.
         let mut prefetch = self.prefetch.as_ref();
         let client = loop {
             let rest = CONNECT_TIMEOUT_MAX.saturating_sub(std::mem::take(&mut lookup_time));
