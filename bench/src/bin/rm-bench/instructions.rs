@@ -36,7 +36,7 @@ const CEILINGS: [(Workload, Cost); 5] = [
     (Workload::Read, Cost::new(152.0, 2.0)),
     (Workload::Write, Cost::new(155.0, 2.0)),
     (Workload::ReadByMutex, Cost::new(915.0, 4.0)),
-    (Workload::Labeled, Cost::new(1_440.0, 6.0)),
+    (Workload::Labeled, Cost::new(1_414.0, 6.0)),
     (Workload::Upgrade, Cost::new(1_620.0, 6.0)),
 ];
 
