@@ -2,6 +2,6 @@ apiVersion: v2
 name: rmd
 description: A distributed lock service of three members, each with etcd in its pod
 type: application
-version: 0.1.1
+version: 0.1.2
 # Sidecar containers are enabled by default since 1.29.
 kubeVersion: ">=1.29.0-0"
