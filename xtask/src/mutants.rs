@@ -27,6 +27,15 @@ use crate::workspace::Workspace;
 use patch::{Patch, Test};
 use tree::Tree;
 
+/// Build settings for the mutants. Each mutant needs a rebuild, and most of their tests fail within
+/// a second, so compilation dominates the run. The profile `models` inherits from `explore`.
+const FAST_REBUILDS: [(&str, &str); 4] = [
+    ("CARGO_INCREMENTAL", "1"),
+    ("CARGO_PROFILE_EXPLORE_CODEGEN_UNITS", "256"),
+    ("CARGO_PROFILE_EXPLORE_LTO", "off"),
+    ("CARGO_PROFILE_EXPLORE_OPT_LEVEL", "1"),
+];
+
 /// Checks that each mutant in `names` is well-formed, names an existing test and applies cleanly.
 /// Checks all mutants if `names` is empty.
 pub(crate) fn check(workspace: &Workspace, names: &[String]) -> Result<(), String> {
@@ -61,8 +70,12 @@ pub(crate) fn check(workspace: &Workspace, names: &[String]) -> Result<(), Strin
 /// Applies each mutant in `names` to a copy of the tree and requires its test to fail. Runs all
 /// mutants if `names` is empty.
 pub(crate) fn run(workspace: &Workspace, names: &[String]) -> Result<(), String> {
-    let patches = patch::load(&folder(workspace), names)?;
+    let mut patches = patch::load(&folder(workspace), names)?;
     require_tests(workspace, &patches)?;
+
+    // Consecutive mutants of one test target differ in few lines, so each rebuild is small.
+    patches.sort_by(|a, b| a.header.caught_by.cmp(&b.header.caught_by));
+
     let yard = MutantWorkspace::new(workspace)?;
     yard.require_green(&patches)?;
 
@@ -213,6 +226,9 @@ impl MutantWorkspace {
     }
 
     fn cargo(&self, args: Vec<&str>) -> Cargo {
-        Cargo::in_folder(self.tree.root(), args).env("CARGO_TARGET_DIR", &self.target)
+        let cargo = Cargo::in_folder(self.tree.root(), args).env("CARGO_TARGET_DIR", &self.target);
+        FAST_REBUILDS
+            .into_iter()
+            .fold(cargo, |cargo, (name, value)| cargo.env(name, value))
     }
 }
