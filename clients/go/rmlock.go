@@ -14,6 +14,7 @@ import (
 	"strings"
 	"sync"
 	"time"
+	"unicode/utf8"
 )
 
 var (
@@ -66,6 +67,10 @@ type answer struct {
 func Acquire(ctx context.Context, agent, name string, options Options) (*Hold, error) {
 	if !strings.HasPrefix(agent, "http://") {
 		return nil, fmt.Errorf("the agent %q is not an http:// URL", agent)
+	}
+	if !utf8.ValidString(name) {
+		// The JSON encoder would replace the invalid bytes, which names a different lock.
+		return nil, fmt.Errorf("the lock name %q is not valid UTF-8", name)
 	}
 	for started, timeout := time.Now(), options.Timeout; ; time.Sleep(pause) {
 		// A restarted agent has forgotten the request, so make a new one.

@@ -11,7 +11,8 @@ public final class Contender {
     while (command.equals("contend")) {
       contend(arguments[1], arguments[2], new Random());
     }
-    RmLock.Request request = new RmLock.Request(arguments[2]).label(arguments[2]);
+    String name = command.equals("malformed") ? arguments[2] + "\ud800" : arguments[2];
+    RmLock.Request request = new RmLock.Request(name).label(arguments[2]);
     request.lease(Duration.ofSeconds(2));
     if (command.equals("try")) {
       request.timeout(Duration.ZERO);

@@ -24,7 +24,8 @@ while (command === "contend") {
 try {
   const signal = AbortSignal.timeout(command === "cancel" ? 300 : 60_000);
   const timeoutMs = command === "try" ? 0 : undefined;
-  const hold = await acquire(agent, name, { label: name, leaseMs: 2000, timeoutMs, signal });
+  const key = command === "malformed" ? `${name}\ud800` : name;
+  const hold = await acquire(agent, key, { label: name, leaseMs: 2000, timeoutMs, signal });
   print("held", hold.fence);
   if (command === "hold") await once(hold.signal, "abort");
   await hold.release();

@@ -3,6 +3,7 @@
 A participant takes a command, an address and a lock name:
 
     try, hold, cancel   makes one request, and prints "held FENCE" and its outcome
+    malformed           does the same, but appends invalid Unicode to the name
     contend             takes the lock forever. While it holds the lock, it prints
                         "held MODE FENCE NOW VALID_FOR", and "end NOW" before the release
 
@@ -100,6 +101,13 @@ def test_try_is_refused_only_while_the_lock_is_held(deployment, lock, language):
     held, fence, released = attempt()
     assert (held, released) == ("held", "released")
     assert int(fence) > guard.fence
+
+
+@pytest.mark.parametrize("language", OVER_HTTP)
+def test_name_that_is_not_unicode_is_refused(deployment: Deployment, language: str) -> None:
+    outcome = finish(deployment.participant(language, "malformed", "name"))
+    assert outcome.startswith("error")
+    assert "UTF-8" in outcome or "hex escape" in outcome
 
 
 @pytest.mark.parametrize("language", OVER_HTTP)

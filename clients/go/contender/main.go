@@ -43,6 +43,9 @@ func once(agent, name string) error {
 	}
 	defer cancel()
 	options := rmlock.Options{Label: name, Lease: 2 * time.Second, Try: os.Args[1] == "try"}
+	if os.Args[1] == "malformed" {
+		name += "\xe9"
+	}
 	hold, err := rmlock.Acquire(ctx, agent, name, options)
 	if err != nil {
 		return err
