@@ -1,11 +1,13 @@
 //! Locks over HTTP, at an agent.
 
+#[cfg(target_os = "linux")]
+mod exits;
 mod fixture;
 
 use std::time::{Duration, Instant};
 
 use rm_test_support::cli::{Daemon, rmd};
-use rm_test_support::process::{Running, code, finish, program, stderr};
+use rm_test_support::process::{Running, code, finish, stderr};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -218,6 +220,8 @@ fn bad_input_gets_a_reason() {
         (400, "PUT", &*hold, JSON, "{"),
         (400, "PUT", &hold, JSON, r#"["a"]"#),
         (400, "PUT", &hold, JSON, r#"{"name":""}"#),
+        (400, "PUT", &hold, JSON, r#"{"name":"a\ud800"}"#),
+        (400, "PUT", &hold, JSON, r#"{"name":"a\udc00"}"#),
         (400, "PUT", &hold, JSON, r#"{"name":"a","mode":"both"}"#),
         (400, "PUT", &hold, JSON, r#"{"name":"a","type":"journal"}"#),
         (400, "PUT", &hold, JSON, r#"{"name":"a","lease_ms":999}"#),
@@ -278,35 +282,6 @@ fn holds_are_limited_but_renewals_are_not() {
     let holds: Vec<_> = (0..32).map(|_| api.hold(&body).0).collect();
     assert_eq!(api.decide(&body).1.0, 429);
     assert_eq!(api.renew(&holds[0], "waiting").0, 200);
-}
-
-#[cfg(target_os = "linux")]
-#[test]
-fn exit_of_the_caller_releases_the_lock_on_request() {
-    use std::io::{Read as _, Write as _};
-
-    const SOCKET: &str = "RM_TEST_LOCK_API";
-    if let Ok(path) = std::env::var(SOCKET) {
-        let body = r#"{"name":"a","lease_ms":600000,"timeout_ms":0,"release_on_exit":true}"#;
-        let mut stream = std::os::unix::net::UnixStream::connect(path).unwrap();
-        let head = format!(
-            "PUT {} HTTP/1.0\r\n{JSON}Content-Length: {}",
-            new_hold(),
-            body.len()
-        );
-        write!(stream, "{head}\r\n\r\n{body}").unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).unwrap();
-        return assert!(answer.contains("fence"), "{answer}");
-    }
-    let socket_dir = tempfile::tempdir().unwrap();
-    let path = socket_dir.path().join("api");
-    let (server, api, _dir) = start(&["--lock-api", &format!("unix:{}", path.display())]);
-    server.run(&["--endpoints", &api.agent.address, "lock", "a", "--", "true"]);
-    let mut caller = program(std::env::current_exe().unwrap().to_str().unwrap());
-    caller.arg("exit_of_the_caller_releases").env(SOCKET, path);
-    assert_eq!(code(&finish(caller)), Some(0));
-    server.hold(&["a"], "true");
 }
 
 #[test]

@@ -15,6 +15,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::BytesMut;
 use rm_process::{ProcessBound, Unpoisoned as _};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{FileType, fstat};
 use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
@@ -58,12 +59,24 @@ impl ExitProof {
 /// The proof that all connections of one client offer, until the client withdraws it.
 pub(crate) type OfferedProof = Arc<Mutex<Option<ExitProof>>>;
 
-/// A descriptor that a client has passed to this server.
+/// A descriptor that becomes readable when a client has exited.
 #[derive(Debug)]
-pub(crate) struct ExitWatch(ProcessBound<Receiver>);
+pub struct ExitWatch(ProcessBound<Receiver>);
 
 impl ExitWatch {
-    fn new(descriptor: OwnedFd) -> Option<Self> {
+    /// Watches a pidfd or an eventfd.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the runtime cannot watch the descriptor, such as a file on disk.
+    pub fn new(descriptor: OwnedFd) -> io::Result<Self> {
+        // The receiver is never read. It registers the descriptor without `unsafe` code.
+        let watched = Receiver::from_owned_fd_unchecked(descriptor)?;
+        Ok(Self(ProcessBound::new(watched)))
+    }
+
+    /// Watches a descriptor that a client has passed, if it can prove an exit.
+    fn from_client(descriptor: OwnedFd) -> Option<Self> {
         // Keep the upper half of the descriptors for connections. Descriptor numbers are assigned
         // in ascending order.
         let most = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
@@ -73,15 +86,29 @@ impl ExitWatch {
         if !has_room || !matches!(kind, FileType::Unknown | FileType::RegularFile) {
             return None;
         }
-        // The receiver is never read. It registers the descriptor without `unsafe` code, and the
-        // registration fails for a file on disk.
-        let watched = Receiver::from_owned_fd_unchecked(descriptor).ok()?;
-        Some(Self(ProcessBound::new(watched)))
+        Self::new(descriptor).ok()
     }
 
     /// Waits until the client has exited. Returns `false` if the descriptor cannot be watched.
-    pub(crate) async fn exited(&self) -> bool {
-        self.0.readable().await.is_ok()
+    pub async fn exited(&self) -> bool {
+        // The runtime may report readiness spuriously, so only the kernel's answer counts.
+        while self.0.readable().await.is_ok() {
+            match self.0.try_io(|| self.confirm_exit()) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                confirmed => return confirmed.unwrap_or(false),
+            }
+        }
+        false
+    }
+
+    /// Returns `true` if the descriptor is readable now, and `false` if it reports only an error.
+    /// Fails with `WouldBlock` if it reports nothing.
+    fn confirm_exit(&self) -> io::Result<bool> {
+        let mut polled = [PollFd::new(&*self.0, PollFlags::IN)];
+        match rustix::io::retry_on_intr(|| poll(&mut polled, Some(&Timespec::default())))? {
+            0 => Err(io::ErrorKind::WouldBlock.into()),
+            _ => Ok(polled[0].revents().contains(PollFlags::IN)),
+        }
     }
 }
 
@@ -150,7 +177,7 @@ impl UnixConnection {
                 RecvAncillaryMessage::ScmRights(mut descriptors) => descriptors.next(),
                 _ => None,
             });
-            *self.received.lock().unpoisoned() = descriptor.and_then(ExitWatch::new);
+            *self.received.lock().unpoisoned() = descriptor.and_then(ExitWatch::from_client);
             Ok(read.bytes)
         };
         loop {

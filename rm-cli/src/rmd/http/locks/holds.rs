@@ -181,7 +181,7 @@ impl LockApi {
     ) -> Result<Arc<ApiHold>, NotStarted> {
         let mut table = self.holds.table();
         match (table.live.get(id), table.ended.get(id)) {
-            (Some(hold), _) if hold.request.body == request.body => return Ok(Arc::clone(hold)),
+            (Some(hold), _) if request.repeats(&hold.request) => return Ok(Arc::clone(hold)),
             (Some(_), _) => return Err(NotStarted::OtherBody),
             (None, Some(end)) => return Err(NotStarted::Ended(end.clone())),
             (None, None) if table.live.len() >= self.holds.most => return Err(NotStarted::TooMany),
@@ -383,15 +383,14 @@ impl ProxiedLock {
 /// Returns a future that completes when `process` has exited.
 #[cfg(target_os = "linux")]
 fn watch_exit(process: Option<i32>) -> io::Result<impl Future<Output = ()> + use<>> {
+    use rm_node::internal::ExitWatch;
     use rustix::process::{Pid, PidfdFlags, pidfd_open};
-    use tokio::net::unix::pipe::Receiver;
 
-    // This type registers any readable descriptor with the runtime.
-    let open = |pid| Receiver::from_owned_fd_unchecked(pidfd_open(pid, PidfdFlags::empty())?);
-    let descriptor = process.and_then(Pid::from_raw).map(open).transpose()?;
+    let open = |pid| ExitWatch::new(pidfd_open(pid, PidfdFlags::empty())?);
+    let watch = process.and_then(Pid::from_raw).map(open).transpose()?;
     Ok(async move {
-        match &descriptor {
-            Some(descriptor) if descriptor.readable().await.is_ok() => {}
+        match &watch {
+            Some(watch) if watch.exited().await => {}
             Some(_) | None => pending().await,
         }
     })

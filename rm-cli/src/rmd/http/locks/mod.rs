@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `api` | The routes and their responses |
 //! | `request` | The validation of a request for a lock |
+//! | `sender` | The identification of the process that writes to a Unix socket |
 //! | `holds` | The table of holds, and the task that drives each one |
 //!
 //! The holds belong to a *proxy*: a client within the agent's process that borrows from the agent
@@ -31,6 +32,7 @@ use tokio::net::{TcpListener, UnixListener, UnixSocket};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use self::holds::ApiHolds;
+use self::sender::{SenderRecord, SenderStream};
 use super::{ACCEPT_RETRY_DELAY, HEAD_BYTES_MAX, HEADERS_MAX, LOG_TARGET};
 use crate::args::Rmd;
 use crate::io::exit::Failure;
@@ -40,6 +42,7 @@ use crate::rmd::event::ServeEvent;
 mod api;
 mod holds;
 mod request;
+mod sender;
 
 /// Maximum number of holds, held or waiting. It is at most a quarter of the limit of open files.
 const HOLDS_MAX: u64 = 16_384;
@@ -68,7 +71,7 @@ enum LockSocket {
 #[derive(Clone, Debug)]
 enum ApiCaller {
     Tcp { local: SocketAddr, peer: SocketAddr },
-    Unix { uid: u32, pid: Option<i32> },
+    Unix { uid: u32, sender: SenderRecord },
 }
 
 impl ApiCaller {
@@ -108,6 +111,8 @@ impl LockListener {
             let bind =
                 |path: &_| UnixSocket::new_stream().and_then(|it| it.bind(path).map(|()| it));
             let (socket, file) = place(&path, mode, bind).await?;
+            #[cfg(target_os = "linux")]
+            rustix::net::sockopt::set_socket_passcred(&socket, true)?;
             return Ok(Self {
                 socket: LockSocket::Unix(socket.listen(BACKLOG)?),
                 address: address.into(),
@@ -176,10 +181,11 @@ async fn accept(socket: LockSocket, api: &'static LockApi, holds_max: usize) {
                 )))
             }),
             LockSocket::Unix(listener) => listener.accept().await.and_then(|(stream, _)| {
-                let (uid, pid) = stream.peer_cred().map(|it| (it.uid(), it.pid()))?;
+                let uid = stream.peer_cred()?.uid();
+                let (stream, sender) = SenderStream::new(stream);
                 Ok(task::spawn(converse(
                     stream,
-                    ApiCaller::Unix { uid, pid },
+                    ApiCaller::Unix { uid, sender },
                     api,
                     admitted,
                 )))

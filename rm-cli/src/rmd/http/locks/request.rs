@@ -14,6 +14,7 @@ use rm_rwlock::RwLockType;
 use rm_types::PathType;
 use serde::Deserialize;
 
+use super::sender::Sender;
 use super::{ApiCaller, LockApi};
 use crate::rmd::http::routes::HttpReply;
 
@@ -63,20 +64,9 @@ impl HoldRequest {
         let mode = AnyMode::named(&api.declared, kind, body.mode.as_deref().unwrap_or("write"));
         let mode = mode.map_err(|error| invalid(&error, "correct `type` or `mode`"))?;
         let terms = LeaseTerms::new(Duration::from_millis(body.lease_ms.unwrap_or(LEASE_MS)));
-        let process = match (body.release_on_exit, caller) {
-            (None | Some(false), _) => None,
-            (
-                Some(true),
-                &ApiCaller::Unix {
-                    pid: Some(pid @ 1..),
-                    ..
-                },
-            ) => Some(pid),
-            (Some(true), _) => {
-                let hint =
-                    "omit `release_on_exit`, or use a Unix socket from the agent's PID namespace";
-                return Err(invalid(&"the agent cannot see the caller's process", hint));
-            }
+        let process = match body.release_on_exit {
+            Some(true) => Some(sending_process(caller)?),
+            Some(false) | None => None,
         };
         let request = Self {
             resources: mode.resources(&name).map_err(|error| bad_name(&error))?,
@@ -93,6 +83,12 @@ impl HoldRequest {
             HttpReply::refuse(StatusCode::FORBIDDEN, &error, hint)
         })?;
         Ok(request)
+    }
+
+    /// Returns `true` if this request is a retry of `earlier`. With `release_on_exit`, it must come
+    /// from the same process, because only that process is watched.
+    pub(super) fn repeats(&self, earlier: &Self) -> bool {
+        self.body == earlier.body && self.process == earlier.process
     }
 
     /// Checks that the current access rules allow the caller to hold the lock.
@@ -116,4 +112,24 @@ impl HoldRequest {
                 .map_err(|why| format!("not allowed: {why}"))
         })
     }
+}
+
+/// Returns the ID of the process that has sent the current request.
+fn sending_process(caller: &ApiCaller) -> Result<i32, HttpReply> {
+    let sender = match caller {
+        ApiCaller::Tcp { .. } => Sender::Unknown,
+        ApiCaller::Unix { sender, .. } => sender.get(),
+    };
+    let (error, hint) = match sender {
+        Sender::Process(id) => return Ok(id),
+        Sender::Several => (
+            "cannot watch the caller's process: several processes have used this connection",
+            "open a new connection after a fork, or omit `release_on_exit`",
+        ),
+        Sender::Unknown => (
+            "the agent cannot see the caller's process",
+            "omit `release_on_exit`, or use a Unix socket from the agent's PID namespace on Linux",
+        ),
+    };
+    Err(HttpReply::refuse(StatusCode::BAD_REQUEST, error, hint))
 }
