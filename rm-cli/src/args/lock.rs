@@ -125,8 +125,8 @@ lock name.
 If the lease cannot be renewed, the command and its descendants receive SIGTERM
 one eighth of a lease before the lease expires. They receive SIGKILL at expiry,
 before any other client can acquire the lock, even if rmctl is suspended.
-Killing rmctl itself kills them immediately. Processes that call setsid
-or outlive the command keep running without the lock.
+Killing rmctl itself kills them immediately. Detached daemons, and processes
+that outlive an uninterrupted command, keep running without the lock.
 
 Exit status is that of the command, or one of:
   1      a lock is busy (see -E)

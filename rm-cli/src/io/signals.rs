@@ -1,7 +1,7 @@
 //! Signal handling.
 
 use std::io;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 
 use nix::sys::signal::SigSet;
 use rustix::process::Signal;
@@ -52,6 +52,14 @@ impl Signals {
     /// Waits for the next signal. This method is cancel safe.
     pub(crate) async fn next(&mut self) -> Signal {
         std::future::poll_fn(|cx| self.poll_next(cx)).await
+    }
+
+    /// Returns a signal that the runtime has already collected, if there is one.
+    pub(crate) fn pending(&mut self) -> Option<Signal> {
+        match self.poll_next(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(signal) => Some(signal),
+            Poll::Pending => None,
+        }
     }
 
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Signal> {

@@ -10,9 +10,9 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::killed::{is_granted, local_server, proc_file, wait_until, watchdog_of};
 
 /// Work that prints its process ID and ignores SIGTERM.
-const STUBBORN: &str = "trap '' TERM; echo $$; exec sleep 100";
+pub(crate) const STUBBORN: &str = "trap '' TERM; echo $$; exec sleep 100";
 /// Work that prints its process ID.
-const PLAIN: &str = "echo $$; exec sleep 100";
+pub(crate) const PLAIN: &str = "echo $$; exec sleep 100";
 /// Work that prints its process ID, reports SIGTERM, and echoes one line.
 const ECHO: &str = "trap 'echo term' TERM; echo $$; until read line; do :; done; echo $line";
 const UNDER_TIMEOUT: &str = r#"timeout 100 sh -c "$WORK"; true"#;
@@ -25,29 +25,29 @@ fn job(server: &Daemon, args: &[&str], script: &str, work: &str) -> Command {
 }
 
 /// Starts a [`job`], and returns it with the process ID of its work.
-fn start(server: &Daemon, args: &[&str], script: &str, work: &str) -> (Running, String) {
+pub(crate) fn start(server: &Daemon, args: &[&str], script: &str, work: &str) -> (Running, String) {
     let holder = Running::start(job(server, args, script, work));
     let id = holder.lines.next().expect("the work starts");
     (holder, id)
 }
 
-fn is_alive(id: &str) -> bool {
+pub(crate) fn is_alive(id: &str) -> bool {
     let status = proc_file(id, "status");
     !status.is_empty() && !status.contains("State:\tZ") && !status.contains("State:\tX")
 }
 
-fn signal(id: &str, signal: Signal) {
+pub(crate) fn signal(id: &str, signal: Signal) {
     let id = Pid::from_raw(id.parse().expect("a number")).expect("an ID");
     kill_process(id, signal).expect("the process exists");
 }
 
-fn parent_of(id: &str) -> String {
+pub(crate) fn parent_of(id: &str) -> String {
     let status = proc_file(id, "status");
     let parent = status.lines().find_map(|it| it.strip_prefix("PPid:\t"));
     parent.expect("the process exists").into()
 }
 
-fn revoke(server: &Daemon) {
+pub(crate) fn revoke(server: &Daemon) {
     let released = server.run(&["release", "--force", "--now", "--reason", "test", "x"]);
     assert_eq!(code(&released), Some(0));
 }

@@ -405,6 +405,14 @@ fn minimum_hold_outlasts_the_command_until_a_signal() {
 }
 
 #[test]
+fn minimum_hold_applies_if_the_command_exits_with_the_code_of_a_loss() {
+    let daemon = Daemon::start();
+    let _job = daemon.hold(&["--min-hold", "1h", "cron"], "exit 113");
+    let rival = daemon.run(&["lock", "-w", "1", "cron", "--", "true"]);
+    assert_eq!(code(&rival), Some(1));
+}
+
+#[test]
 fn minimum_hold_ends_by_itself() {
     let (daemon, started) = (Daemon::start(), Instant::now());
     let output = daemon.run(&["lock", "--min-hold", "500ms", "cron", "--", "true"]);

@@ -9,6 +9,8 @@ mod doctor;
 mod files;
 #[cfg(target_os = "linux")]
 mod flock;
+#[cfg(target_os = "linux")]
+mod interrupted;
 mod json;
 #[cfg(target_os = "linux")]
 mod killed;
@@ -17,6 +19,8 @@ mod other_services;
 mod outages;
 mod release;
 mod scenarios;
+#[cfg(target_os = "linux")]
+mod sessions;
 #[cfg(feature = "tls")]
 mod setup;
 #[cfg(target_os = "linux")]

@@ -6,9 +6,8 @@
 //!
 //! # Invariants
 //!
-//! - Only descendants in `rmctl`'s session are signaled. A process that called `setsid` has
-//!   detached on purpose. The watchdog of a nested `rmctl` is spared, because it has its own proof
-//!   to make.
+//! - Only descendants in [attached sessions](super::sessions) are signaled. The watchdog of a
+//!   nested `rmctl` is spared, because it has its own proof to make.
 //! - Sending `SIGKILL` proves nothing, because a process may belong to another user or be inside a
 //!   system call. A proof needs a scan in which every live process is unrelated.
 //! - A process can fork and exit during a scan. A scan is therefore complete only if the processes
@@ -16,16 +15,20 @@
 //!   dead in the previous scan.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use nix::unistd::getppid;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
 use super::lineage::{CommandLineage, OrphanAdoption};
 use super::process_table::{self, ProcessActivity, ProcessEntry};
+use super::sessions::AttachedSessions;
+use crate::host::lease_watch::CHECK_INTERVAL_MAX;
 
-/// The first argument of a watchdog process.
-pub(super) const WATCHDOG: &str = "__watchdog";
+/// Ratio of the pause between two routine scans to the duration of a scan.
+const SCAN_PAUSE_FACTOR: u32 = 400;
+/// Maximum pause between two routine scans.
+const SCAN_PAUSE_MAX: Duration = Duration::from_secs(10);
 /// Minimum pause between two scans of a sweep.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 
@@ -37,6 +40,7 @@ pub(super) struct Descendants {
     own: ProcessEntry,
     /// The result of the latest scan, by process ID.
     known: BTreeMap<i32, (ProcessEntry, Ancestry)>,
+    sessions: AttachedSessions,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,23 +64,67 @@ pub(super) enum Survivors {
 impl Descendants {
     /// Creates a tracker. Returns `None` if the system's processes cannot be listed.
     pub(super) fn new(lineage: CommandLineage) -> Option<Self> {
+        let own = ProcessEntry::own()?;
         Some(Self {
             lineage,
-            own: ProcessEntry::own()?,
+            own,
             known: BTreeMap::new(),
+            sessions: AttachedSessions::new(own.session),
         })
     }
 
     /// Classifies the current processes, so that later scans recognize them.
-    pub(super) fn observe(&mut self) {
+    fn observe(&mut self) {
         if let Some(ids) = process_table::list() {
             self.scan(&ids);
         }
     }
 
+    /// Records the sessions that the command waits for now. Call this before signaling the command,
+    /// because the signal may kill the waiting processes.
+    pub(super) fn prepare_signal(&mut self) {
+        self.observe();
+        self.sessions.retain();
+    }
+
+    /// Records the sessions that the command waited for in the latest scan. Call this if the
+    /// command may have received a signal from elsewhere.
+    pub(super) fn retain_sessions(&mut self) {
+        self.sessions.retain();
+    }
+
+    /// Returns the retained sessions that still have processes.
+    pub(super) fn retained_sessions(&self) -> BTreeSet<i32> {
+        let descendants = self.with_kinship(Ancestry::Descendant);
+        descendants
+            .map(|process| process.session)
+            .filter(|session| self.sessions.is_retained(*session))
+            .collect()
+    }
+
+    /// Adds the retained sessions of another tracker.
+    pub(super) fn adopt_sessions(&mut self, sessions: &[i32]) {
+        let mut has_changed = false;
+        for session in sessions {
+            has_changed |= self.sessions.insert_retained(*session);
+        }
+
+        // The members of these sessions are easiest to recognize while `rmctl` is alive.
+        if has_changed {
+            self.observe();
+        }
+    }
+
+    /// Suspends `group` and the known descendants, so that they do no work during the scan that
+    /// precedes `SIGKILL`.
+    pub(super) fn suspend(&self, group: Option<Pid>) {
+        signal_group(group, Signal::STOP);
+        self.send(Signal::STOP, BTreeSet::new());
+    }
+
     /// Sends `signal` once to the descendants outside `group`, the command's process group.
     pub(super) fn signal_other_groups(&mut self, group: Option<Pid>, signal: Signal) {
-        self.observe();
+        self.prepare_signal();
         let mut skipped: BTreeSet<_> = group.iter().map(|it| it.as_raw_pid()).collect();
         skipped.extend(self.nested_commands());
         self.send(signal, skipped);
@@ -97,22 +145,30 @@ impl Descendants {
         let may_omit = ids.is_none() || process_table::may_hide_processes();
         let ids = ids.or_else(process_table::list);
         let is_complete = ids.is_some_and(|ids| self.scan(&ids));
+        self.sessions.retain();
+
         // A watchdog does no work under the locks. Two unrelated watchdogs would otherwise wait for
         // each other.
         let may_work = |(process, kinship): &(ProcessEntry, Ancestry)| match kinship {
             _ if process.activity == ProcessActivity::Dead => false,
             Ancestry::Descendant => true,
             Ancestry::Unrelated => false,
-            Ancestry::Uncertain => !is_watchdog(process),
+            Ancestry::Uncertain => !process.is_watchdog(),
         };
-        let is_alive = |it: &ProcessEntry| it.activity != ProcessActivity::Dead;
-        if !is_complete || self.reachable().any(is_alive) {
+        if !is_complete || self.working().next().is_some() {
             Survivors::Reachable
         } else if may_omit || self.known.values().any(may_work) {
             Survivors::Spared
         } else {
             Survivors::Absent
         }
+    }
+
+    /// Returns the IDs of the live descendants in attached sessions, as of the latest scan.
+    pub(super) fn working(&self) -> impl Iterator<Item = i32> {
+        self.reachable()
+            .filter(|process| process.activity != ProcessActivity::Dead)
+            .map(|process| process.id)
     }
 
     /// Classifies the processes in `ids`. Returns `false` if one of them may have left behind a
@@ -125,6 +181,10 @@ impl Descendants {
         processes.sort_unstable_by_key(|it| (it.started, it.id));
         let reaper = reaper.filter(|_| self.reaper() == reaper);
         let previous = self.classify(&processes, reaper, ProcessEntry::file_lock_limit);
+
+        processes.retain(|process| self.known[&process.id].1 == Ancestry::Descendant);
+        self.sessions.update(&processes);
+
         let is_settled = |(process, kinship): &(ProcessEntry, Ancestry)| {
             *kinship == Ancestry::Unrelated || process.activity == ProcessActivity::Dead
         };
@@ -220,14 +280,14 @@ impl Descendants {
     /// Returns the descendants that may be signaled.
     fn reachable(&self) -> impl Iterator<Item = &ProcessEntry> {
         self.with_kinship(Ancestry::Descendant)
-            .filter(|it| it.session == self.own.session && !is_watchdog(it))
+            .filter(|process| self.sessions.contains(process.session) && !process.is_watchdog())
     }
 
     /// Returns the process groups to which a nested `rmctl` forwards its signals.
     fn nested_commands(&self) -> impl Iterator<Item = i32> {
         let all = || self.with_kinship(Ancestry::Descendant);
         all()
-            .filter(|it| is_watchdog(it))
+            .filter(|process| process.is_watchdog())
             .filter_map(move |watchdog| {
                 let rmctl = all().find(|it| it.id == watchdog.parent)?;
                 let age = |it: &ProcessEntry| (it.started, it.id);
@@ -259,14 +319,48 @@ impl Descendants {
     }
 }
 
+/// The schedule of the routine scans, which record the state before a process dies unexpectedly.
+///
+/// Scans are frequent at first, because a command usually starts its jobs early.
+#[derive(Debug)]
+pub(super) struct ScanSchedule {
+    next: Instant,
+    /// The upper limit of the next pause, which doubles with each scan.
+    pause_limit: Duration,
+}
+
+impl ScanSchedule {
+    pub(super) fn new() -> Self {
+        Self {
+            next: Instant::now() + CHECK_INTERVAL_MAX,
+            pause_limit: CHECK_INTERVAL_MAX,
+        }
+    }
+
+    /// Scans the processes if a scan is due.
+    pub(super) fn run(&mut self, descendants: &mut Descendants) {
+        let started = Instant::now();
+        if started < self.next {
+            return;
+        }
+
+        descendants.observe();
+        self.next = started + self.pause_limit.min(started.elapsed() * SCAN_PAUSE_FACTOR);
+        self.pause_limit = SCAN_PAUSE_MAX.min(self.pause_limit * 2);
+    }
+}
+
 /// Returns the pause before the next scan of a sweep that has lasted for `elapsed`.
 pub(super) fn sweep_pause(elapsed: Duration) -> Duration {
     PAUSE_MIN.max(elapsed / 8)
 }
 
-fn is_watchdog(process: &ProcessEntry) -> bool {
-    let start = format!("rmctl\0{WATCHDOG}\0");
-    process.id == process.group && process.command_line().starts_with(start.as_bytes())
+/// Signals the command's process group, if there is one.
+pub(super) fn signal_group(group: Option<Pid>, signal: Signal) {
+    if let Some(group) = group {
+        // Ignore errors, because the group may have just exited.
+        let _ = kill_process_group(group, signal);
+    }
 }
 
 #[cfg(test)]
@@ -297,6 +391,7 @@ mod tests {
             lineage,
             own,
             known,
+            sessions: AttachedSessions::new(own.session),
         }
     }
 

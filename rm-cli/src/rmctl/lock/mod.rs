@@ -11,10 +11,13 @@
 //! exec           starts the command so that it dies when rmctl does
 //! process_table  reads the system's processes from /proc
 //! lineage        makes the command's orphans recognizable
+//! sessions       distinguishes the command's jobs in other sessions from daemons
 //! descendants    finds and signals the command's descendants, and proves that they are dead
 //! watchdog       stops the command when rmctl is gone or suspended
 //! terminal       hands the terminal to the command, so that it receives Ctrl-C and Ctrl-Z
 //! environment    sets the command's environment variables
+//! supervision    listens for signals before the command starts
+//! guard          starts the command, and stops it and its descendants
 //! child          supervises the command: signals, the lease and the exit code
 //! ```
 
@@ -46,17 +49,22 @@ mod descriptor;
 pub(crate) mod environment;
 mod exec;
 mod files;
+mod guard;
 mod in_turn;
 mod lineage;
 mod process_table;
 pub(super) mod selection;
+mod sessions;
+pub(crate) mod supervision;
 mod target;
 mod terminal;
 mod watchdog;
 
 use self::acquire::Taken;
-use self::child::Supervision;
+use self::child::CommandEnd;
 pub(crate) use self::exec::cannot_run;
+use self::guard::EndCause;
+use self::supervision::{Supervision, is_stop_request};
 use self::target::LockTarget;
 
 /// Runs this process as a helper of `rmctl lock`, if it was started as one. Returns `None`
@@ -75,7 +83,7 @@ pub(crate) fn run_if_reexecuted() -> Option<ExitCode> {
             let command = args.get(4..).unwrap_or_default();
             (is_json, Err(exec::run(parent, report, command)))
         }
-        descendants::WATCHDOG => (false, watchdog::run()),
+        process_table::WATCHDOG => (false, watchdog::run()),
         _ => return None,
     };
     Some(Output::new(is_json).finish("rmctl", done))
@@ -141,7 +149,7 @@ async fn run_with_files(
     if !args.quiet {
         files.report_replaced(output);
     }
-    done
+    Ok(done?.exit)
 }
 
 /// Prints the messages of `--verbose` for locks that were requested at `started`.
@@ -198,9 +206,12 @@ async fn run_with_server(
         progress,
     );
     let done = run_over(&client, taking, target, args, &mut supervision, output).await;
+
     // Return the locks immediately, even if the command failed.
-    disconnect(&client, Exit::is_aborted(&done)).await;
-    done
+    let cause = done.as_ref().map(|end| end.cause);
+    let is_aborted = matches!(cause, Err(_) | Ok(EndCause::Interrupted(_)));
+    disconnect(&client, is_aborted).await;
+    Ok(done?.exit)
 }
 
 async fn run_over(
@@ -210,18 +221,20 @@ async fn run_over(
     args: &LockArgs,
     supervision: &mut Supervision,
     output: Output,
-) -> Result<Exit, Failure> {
+) -> Result<CommandEnd, Failure> {
     let started = Instant::now();
     let taken: Taken = tokio::select! {
         taken = taking => taken?,
-        signal = wait_for_termination(&mut supervision.signals) => return Ok(Exit::signaled(signal.as_raw())),
+        signal = wait_for_termination(&mut supervision.signals) => {
+            return Ok(CommandEnd::before_start(signal));
+        }
     };
     report_grant(args, started, &target.command, output);
     // If the connection has just broken, the lease duration is unknown, so use the remaining lease
     // time instead.
     let lease = client.lease().or(taken.valid_for()).unwrap_or_default();
     let granted = Instant::now();
-    let exit = child::run(
+    let end = child::run(
         &taken,
         lease,
         &target.command,
@@ -234,10 +247,15 @@ async fn run_over(
         .min_hold
         .unwrap_or_default()
         .saturating_sub(granted.elapsed());
-    if !left.is_zero() && exit != Exit::LOST && !supervision.was_told_to_end {
+    let keeps_holding = match end.cause {
+        EndCause::Finished => true,
+        EndCause::Interrupted(signal) => !is_stop_request(signal),
+        EndCause::Lost => false,
+    };
+    if keeps_holding && !left.is_zero() {
         tokio::select! {
             () = tokio::time::sleep(left) => {}
-            () = async { while !child::ends_minimum_hold(supervision.signals.next().await) {} } => {
+            () = async { while !is_stop_request(supervision.signals.next().await) {} } => {
                 output.notice("rmctl", "a signal has ended --min-hold");
             }
             reason = taken.lost() => {
@@ -245,7 +263,7 @@ async fn run_over(
             }
         }
     }
-    Ok(exit)
+    Ok(end)
 }
 
 /// Waits for a signal that aborts the wait for the locks. Ignores `SIGCONT`.

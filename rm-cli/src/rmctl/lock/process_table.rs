@@ -1,11 +1,19 @@
 //! The system's processes, as Linux's `/proc` lists them.
 
 use std::fs;
+use std::io::ErrorKind;
+use std::path::Path;
 
+/// The first argument of a watchdog process.
+pub(super) const WATCHDOG: &str = "__watchdog";
 /// Maximum number of attempts to list the processes while none of them forks.
 const LISTINGS_MAX: usize = 16;
 /// The kernel's flag for a thread that has begun to exit.
 const PF_EXITING: u64 = 4;
+/// The bit of SIGINT in a signal mask.
+const SIGINT_BIT: u64 = 2;
+/// The file names of common shells.
+const SHELLS: [&str; 8] = ["sh", "ash", "bash", "busybox", "dash", "ksh", "mksh", "zsh"];
 
 /// The state of one process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,9 +52,7 @@ impl ProcessEntry {
     }
 
     fn parse(id: i32, stat: &str) -> Option<Self> {
-        // The name may contain any character. The indices are the field numbers of proc(5).
-        let fields: Vec<_> = stat.rsplit_once(") ")?.1.split(' ').collect();
-        let text = |index: usize| fields.get(index - 3).copied();
+        let text = stat_fields(stat)?;
         let activity = match text(3)? {
             "Z" | "X" if text(20)? == "1" => ProcessActivity::Dead,
             _ if text(9)?.parse::<u64>().ok()? & PF_EXITING != 0 => ProcessActivity::Exiting,
@@ -75,10 +81,65 @@ impl ProcessEntry {
         values.next()?.parse().ok()
     }
 
-    /// Returns the arguments, each followed by a zero byte.
-    pub(super) fn command_line(&self) -> Vec<u8> {
-        fs::read(format!("/proc/{}/cmdline", self.id)).unwrap_or_default()
+    /// Returns `true` if the process is the watchdog of any `rmctl`.
+    pub(super) fn is_watchdog(&self) -> bool {
+        let start = format!("rmctl\0{WATCHDOG}\0");
+        let arguments = || fs::read(format!("/proc/{}/cmdline", self.id)).unwrap_or_default();
+        self.id == self.group && arguments().starts_with(start.as_bytes())
     }
+
+    /// Returns `true` if `parent` appears to be a script that has started this process with `&`.
+    ///
+    /// Such a job ignores SIGINT and reads from `/dev/null`, unless the job has changed that.
+    pub(super) fn resembles_background_job(&self, parent: &Self) -> bool {
+        let stat = read_text(&format!("/proc/{}/stat", self.id)).unwrap_or_default();
+        let Some(text) = stat_fields(&stat) else {
+            return false;
+        };
+        let has_terminal = text(7) != Some("0");
+        let ignored_signals = text(33).and_then(|mask| mask.parse::<u64>().ok());
+        let ignores_sigint = ignored_signals.is_some_and(|mask| mask & SIGINT_BIT != 0);
+
+        let link = |id: i32, name: &str| fs::read_link(format!("/proc/{id}/{name}"));
+        let has_no_input = link(self.id, "fd/0").is_ok_and(|file| file == Path::new("/dev/null"));
+        let is_in_script = match link(parent.id, "exe") {
+            Ok(program) => SHELLS.iter().any(|shell| program.ends_with(shell)),
+            // A parent that is exiting may have been a shell.
+            Err(error) => error.kind() == ErrorKind::NotFound,
+        };
+
+        !has_terminal && (ignores_sigint || (is_in_script && has_no_input))
+    }
+
+    /// Returns `true` if the process is blocked until a child exits, and has no child in its own
+    /// session.
+    pub(super) fn waits_only_for_other_sessions(&self) -> bool {
+        let read = |name: &str| read_text(&format!("/proc/{}/{name}", self.id));
+        let sleep_count = || field(&read("status")?, "voluntary_ctxt_switches:").map(str::to_owned);
+        // The `wait` command of Dash and Zsh blocks in `sigsuspend`.
+        let is_wait = |call: String| call.contains("do_wait") || call.contains("sigsuspend");
+        let is_waiting = || read("wchan").is_some_and(is_wait);
+
+        let sleeps_before = sleep_count();
+        if !is_waiting() {
+            return false;
+        }
+
+        let ids = list().unwrap_or_default();
+        let mut processes = ids.into_iter().rev().filter_map(Self::read);
+        let has_local_child =
+            processes.any(|other| other.parent == self.id && other.session == self.session);
+
+        // If the process woke up during the listing, it may now wait for an unlisted child.
+        !has_local_child && is_waiting() && sleep_count() == sleeps_before
+    }
+}
+
+/// Returns a function that looks up the fields of a `stat` file by their numbers in proc(5).
+fn stat_fields<'a>(stat: &'a str) -> Option<impl Fn(usize) -> Option<&'a str>> {
+    // The name, which is the second field, may contain any character.
+    let fields: Vec<_> = stat.rsplit_once(") ")?.1.split(' ').collect();
+    Some(move |number: usize| fields.get(number - 3).copied())
 }
 
 /// Lists the process IDs in ascending order. A process that forks and exits meanwhile can be

@@ -35,12 +35,13 @@ use rm_node::clock::BootClock;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{FileType, Stat, fstat};
 use rustix::io::{Errno, ioctl_fionbio};
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::{Pid, Signal};
 use serde::{Deserialize, Serialize};
 
-use super::descendants::{Descendants, Survivors, WATCHDOG, sweep_pause};
+use super::descendants::{Descendants, ScanSchedule, Survivors, signal_group, sweep_pause};
 use super::exec::own_program;
 use super::lineage::CommandLineage;
+use super::process_table::WATCHDOG;
 use crate::args::SessionArgs;
 use crate::host::lease_watch::{CHECK_INTERVAL_MAX, SignalDelays};
 use crate::io::exit::{Exit, Failure};
@@ -52,18 +53,18 @@ const WAIT_MAX: Duration = Duration::from_secs(30);
 /// Maximum duration of a successful proof. It is well below [`WAIT_MAX`], so that the timeout of a
 /// nested watchdog is not mistaken for the death of that watchdog's command.
 const PROOF_MAX: Duration = Duration::from_secs(15);
-/// Ratio of the pause between two routine scans to the duration of a scan.
-const SCAN_PAUSE_FACTOR: u32 = 400;
-/// Maximum pause between two routine scans.
-const SCAN_PAUSE_MAX: Duration = Duration::from_secs(10);
+/// Maximum number of sessions in a message, which must fit into one atomic write to a pipe.
+const SESSIONS_MAX: usize = 256;
 
 /// A command that may be running. `rmctl` sends each change to the watchdog as one line of JSON,
 /// and sends `null` once the command has ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct WatchedCommand {
     lineage: CommandLineage,
-    /// The command's process group, once it is known.
+    /// The command's process group, while it is known to exist.
     group: Option<i32>,
+    /// The [sessions](super::sessions) that `rmctl` has retained.
+    sessions: Vec<i32>,
     /// When to send SIGTERM, in nanoseconds of the [`BootClock`].
     term_at: Option<u64>,
     /// When to send SIGKILL, in nanoseconds of the [`BootClock`].
@@ -82,15 +83,24 @@ impl WatchedCommand {
         Self {
             lineage,
             group: group.map(Pid::as_raw_pid),
+            sessions: Vec::new(),
             term_at: delays.term.map(at),
             kill_at: delays.kill.map(at),
         }
     }
 
+    /// Adds the sessions that `descendants` has retained.
+    pub(super) fn add_sessions(&mut self, descendants: &Descendants) {
+        let retained = descendants.retained_sessions();
+        self.sessions = retained.into_iter().take(SESSIONS_MAX).collect();
+    }
+
     /// Returns `true` if `other` differs only by the jitter of reading the clock.
     fn resembles(&self, other: &Self) -> bool {
         let coarse = |it: &Self| [it.term_at, it.kill_at].map(|at| at.map(|at| at / 1_000_000));
-        self.group == other.group && coarse(self) == coarse(other)
+        self.group == other.group
+            && self.sessions == other.sessions
+            && coarse(self) == coarse(other)
     }
 
     fn group(&self) -> Option<Pid> {
@@ -128,7 +138,7 @@ impl Watchdog {
 
     /// Starts the watchdog unless it is running. Call this before spawning the command.
     pub(super) fn prepare(&mut self, command: WatchedCommand) -> io::Result<()> {
-        if self.send(Some(command)).is_ok() {
+        if self.send(Some(command.clone())).is_ok() {
             return Ok(());
         }
         self.stop();
@@ -138,7 +148,11 @@ impl Watchdog {
 
     /// Sends the command's current process group and deadlines to the watchdog.
     pub(super) fn update(&mut self, command: WatchedCommand) {
-        if !self.command.is_some_and(|sent| sent.resembles(&command)) {
+        if !self
+            .command
+            .as_ref()
+            .is_some_and(|sent| sent.resembles(&command))
+        {
             // This fails only if the watchdog has been killed or suspended.
             let _ = self.send(Some(command));
         }
@@ -226,7 +240,7 @@ impl WatchdogProcess {
     /// Routine scans record which new processes are unrelated. After the death of `rmctl`, a
     /// daemon that the system has started would look like an orphan of the command.
     fn watch(&mut self) -> io::Result<()> {
-        let mut next_scan = Instant::now() + CHECK_INTERVAL_MAX;
+        let mut scans = ScanSchedule::new();
         loop {
             let now = BootClock::new().now();
             let due = self.next_signal().map(|(at, it)| (at.since(now), it));
@@ -238,13 +252,10 @@ impl WatchdogProcess {
             } else if let Some((Duration::ZERO, signal)) = due {
                 self.intervene(signal);
             }
-            let started = Instant::now();
             if let Some(descendants) = &mut self.descendants
-                && started >= next_scan
                 && pause > CHECK_INTERVAL_MAX
             {
-                descendants.observe();
-                next_scan = started + SCAN_PAUSE_MAX.min(started.elapsed() * SCAN_PAUSE_FACTOR);
+                scans.run(descendants);
             }
         }
     }
@@ -257,14 +268,23 @@ impl WatchdogProcess {
         while let Some(end) = self.input.iter().position(|byte| *byte == b'\n') {
             self.command = serde_json::from_slice(self.input.drain(..=end).as_slice())?;
         }
-        if self.descendants.is_none() {
-            self.descendants = self.command.and_then(|it| Descendants::new(it.lineage));
+
+        if let Some(command) = &self.command {
+            if self.descendants.is_none() {
+                self.descendants = Descendants::new(command.lineage);
+            }
+            if let Some(descendants) = &mut self.descendants {
+                descendants.adopt_sessions(&command.sessions);
+            }
         }
         Ok(count > 0)
     }
 
     fn next_signal(&self) -> Option<(Time, Signal)> {
-        let command = self.command.filter(|_| self.sent != Some(Signal::KILL))?;
+        let command = self
+            .command
+            .as_ref()
+            .filter(|_| self.sent != Some(Signal::KILL))?;
         let term = command.term_at.filter(|_| self.sent.is_none());
         let term = term.map(|at| (Time::from_nanos(at), Signal::TERM));
         term.or(command
@@ -276,18 +296,35 @@ impl WatchdogProcess {
         self.sent = Some(signal);
         // This fails only if `rmctl` is gone.
         let _ = rustix::io::write(io::stderr(), b"!");
-        self.signal_group(signal);
+
+        let group = self.group();
+        if let Some(descendants) = &mut self.descendants {
+            if signal == Signal::KILL {
+                descendants.suspend(group);
+            }
+            descendants.prepare_signal();
+        }
+
+        signal_group(group, signal);
         if signal == Signal::KILL {
             self.sweep(Survivors::Spared);
         } else if let Some(descendants) = &mut self.descendants {
-            descendants.signal_other_groups(self.command.and_then(|it| it.group()), signal);
+            descendants.signal_other_groups(group, signal);
         }
     }
 
-    fn signal_group(&self, signal: Signal) {
-        // Ignore errors, because the group may have exited already.
-        let group = self.command.and_then(|it| it.group());
-        let _ = group.map(|group| kill_process_group(group, signal));
+    /// Kills the command's process group after the death of `rmctl`.
+    fn kill_group(&mut self) {
+        if let (Some(_), Some(descendants)) = (&self.command, &mut self.descendants) {
+            // The parent-death signal has already killed the command's first process.
+            descendants.retain_sessions();
+            descendants.prepare_signal();
+        }
+        signal_group(self.group(), Signal::KILL);
+    }
+
+    fn group(&self) -> Option<Pid> {
+        self.command.as_ref().and_then(WatchedCommand::group)
     }
 
     /// Kills descendants until at most the `tolerated` ones are left. Returns `false` if that does
@@ -340,7 +377,7 @@ pub(super) fn run() -> Result<Exit, Failure> {
         .map_err(|error| refused(error.into()))?;
     let mut watchdog = WatchdogProcess::default();
     watchdog.watch().map_err(refused)?;
-    watchdog.signal_group(Signal::KILL);
+    watchdog.kill_group();
     let is_null = |it: Stat| FileType::from_raw_mode(it.st_mode) == FileType::CharacterDevice;
     if watchdog.command.is_some() && fstat(io::stdout()).is_ok_and(is_null) {
         // No server waits for a proof. Exit early, because the watchdog may hold a file lock.

@@ -20,7 +20,8 @@ use crate::remote::connect::SessionOptions;
 use crate::remote::servers::past_agent;
 use crate::remote::wait_limit::CommandWait;
 use crate::rmctl::lock::acquire::{Taken, Working};
-use crate::rmctl::lock::child::{self, Supervision};
+use crate::rmctl::lock::child;
+use crate::rmctl::lock::supervision::Supervision;
 use crate::rmctl::lock::wait_for_termination;
 
 impl From<BeginError> for Failure {
@@ -168,7 +169,7 @@ impl OperationRun<'_> {
             self.output,
             &mut has_started,
         );
-        let done = done.await;
+        let done = done.await.map(|end| end.exit);
         let operation = taken
             .into_operation()
             .expect("`taken` was created from an operation");
