@@ -67,6 +67,9 @@ pub(crate) struct ClientArgs {
     /// How to reach the endpoints
     #[arg(long, value_enum, default_value_t = Route::Address)]
     route: Route,
+    /// Read the servers' answers on the client's own runtime
+    #[arg(long)]
+    read_on_runtime: bool,
     /// The directory for records and registers
     #[arg(long)]
     dir: PathBuf,
@@ -240,7 +243,7 @@ async fn stop_requested(mut stopped: watch::Receiver<bool>) {
 async fn connect(args: &ClientArgs, stopped: &watch::Receiver<bool>) -> Option<Client> {
     loop {
         // Plaintext is safe here, because all other hosts are network namespaces on this machine.
-        let builder = Client::builder().read_on_runtime(true);
+        let builder = Client::builder().read_on_runtime(args.read_on_runtime);
         let mut builder = builder.name(&args.name).insecure();
         for endpoint in &args.endpoints {
             builder = builder.endpoint(endpoint);

@@ -377,6 +377,10 @@ impl Cluster {
             let route = ["address", "name", "proxy"][(number + u64::from(run)) as usize % 3];
             words.extend(["--route".into(), route.into()]);
         }
+        // Half of the clients use the default read path, and each restart switches the path.
+        if (number + u64::from(run)).is_multiple_of(2) {
+            words.push("--read-on-runtime".into());
+        }
         for lock in watched_by(participant, layout) {
             words.extend(["--watched".into(), lock.to_string()]);
         }
