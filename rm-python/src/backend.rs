@@ -1,11 +1,15 @@
 //! The source of a process's locks: a server, or a node within the process.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::{Either, select};
 use rm_core::modes::DeclaredType;
-use rm_core::runtime::Domain;
-use rm_node::{Client, ConnectError, Node};
+use rm_core::runtime::{AcquireError, Domain};
+use rm_node::{Client, ConnectError};
+
+use crate::local::LocalSession;
 
 /// A client that has connected.
 #[derive(Clone)]
@@ -19,14 +23,14 @@ pub(crate) struct ConnectedClient {
 #[derive(Clone)]
 pub(crate) enum Backend {
     Remote(Client),
-    Local(Node),
+    Local(LocalSession),
 }
 
 impl Backend {
     pub(crate) const fn domain(&self) -> &Domain {
         match self {
             Self::Remote(client) => client.domain(),
-            Self::Local(node) => node.domain(),
+            Self::Local(session) => session.domain(),
         }
     }
 
@@ -37,23 +41,50 @@ impl Backend {
         }
     }
 
+    pub(crate) const fn local(&self) -> Option<&LocalSession> {
+        match self {
+            Self::Remote(_) => None,
+            Self::Local(session) => Some(session),
+        }
+    }
+
+    /// Awaits `request`, unless a local session is closed first. A remote client fails its own
+    /// requests when it shuts down.
+    pub(crate) async fn unless_closed<T>(
+        &self,
+        request: impl Future<Output = T>,
+    ) -> Result<T, AcquireError> {
+        let Some(session) = self.local() else {
+            return Ok(request.await);
+        };
+
+        match select(pin!(session.closed()), pin!(request)).await {
+            Either::Left(_) => Err(AcquireError::ShuttingDown),
+            Either::Right((output, _)) => Ok(output),
+        }
+    }
+
     /// Returns the reason why a server refuses this client, if one does.
     pub(crate) fn refusal(&self) -> Option<ConnectError> {
         self.remote()?.refusal()
     }
 
     /// Fails the waiting requests. Returns `true` if all guards are released `within` the given time.
+    /// A local session has no timer, so the caller's deadline has to end the wait.
     pub(crate) async fn shut_down_gracefully(&self, within: Duration) -> bool {
         match self {
             Self::Remote(client) => client.shut_down_gracefully(within).await.is_complete,
-            Self::Local(node) => node.shut_down_gracefully(within).await.is_complete,
+            Self::Local(session) => {
+                session.close().await;
+                true
+            }
         }
     }
 
     pub(crate) async fn close(&self) {
         match self {
             Self::Remote(client) => client.close().await,
-            Self::Local(node) => _ = node.stop().await,
+            Self::Local(session) => session.close().await,
         }
     }
 }

@@ -3,11 +3,13 @@
 //! The client has one strong reference to its connection, and so has each guard and each waiting
 //! request. The connection is therefore idle if and only if the client's reference is the only one.
 
-use std::sync::{Arc, Mutex};
+use std::pin::pin;
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use futures_util::future::{AbortHandle, BoxFuture, FutureExt as _, Shared, abortable};
+use futures_util::future::{AbortHandle, BoxFuture, FutureExt as _, Shared, abortable, select};
 use pyo3::prelude::*;
+use rm_core::inspect::Query;
 use rm_process::{ProcessBound, Unpoisoned as _};
 
 use crate::backend::ConnectedClient;
@@ -17,6 +19,11 @@ use crate::settings::ConnectSettings;
 
 /// Minimum timeout of a repeated attempt, so that a tiny `connect_timeout` causes no busy loop.
 const RETRY_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+
+/// How long to wait for the server to acknowledge a disconnect.
+pub(crate) const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+
+static CLIENTS: Mutex<Vec<Weak<LazyClient>>> = Mutex::new(Vec::new());
 
 /// A client that connects when it is first needed, and again after a `fork`.
 pub(crate) struct LazyClient {
@@ -44,13 +51,23 @@ pub(crate) struct ProcessConnection {
 type SharedAttempt = Shared<BoxFuture<'static, Result<ConnectedClient, ConnectFailure>>>;
 
 impl LazyClient {
-    pub(crate) fn new(settings: ConnectSettings, recipe: Py<PyAny>) -> Self {
-        let (settings, state) = (Arc::new(settings), Mutex::default());
-        Self {
-            settings,
+    pub(crate) fn new(settings: ConnectSettings, recipe: Py<PyAny>) -> Arc<Self> {
+        let client = Arc::new(Self {
+            settings: Arc::new(settings),
             recipe,
-            state,
-        }
+            state: Mutex::default(),
+        });
+
+        let mut clients = CLIENTS.lock().unpoisoned();
+        clients.retain(|known| known.strong_count() > 0);
+        clients.push(Arc::downgrade(&client));
+        client
+    }
+
+    /// Returns all clients, for the exit handlers.
+    pub(crate) fn all() -> Vec<Arc<Self>> {
+        let clients = CLIENTS.lock().unpoisoned();
+        clients.iter().filter_map(Weak::upgrade).collect()
     }
 
     /// Returns this process's connection. Starts a new attempt if there is none or it has failed.
@@ -136,6 +153,25 @@ impl LazyClient {
             client.return_idle_credit(within).await;
         }
         false
+    }
+
+    /// Like [`prepare_exit`](Self::prepare_exit), but usually takes only one round trip.
+    pub(crate) async fn prepare_immediate_exit(&self, within: Duration) {
+        // The first poll removes an idle connection from this client.
+        let mut prepared = pin!(self.prepare_exit(within));
+        if prepared.as_mut().now_or_never().is_some() {
+            return;
+        }
+
+        // A connection in use stays open, and its acknowledgments are delayed. The response to a
+        // query confirms sooner that the idle or revoked credit has arrived.
+        let in_use = self.connected();
+        match in_use.as_ref().and_then(|client| client.backend.remote()) {
+            Some(client) if client.domain().return_idle() => {
+                select(prepared, pin!(client.inspect(Query::Status))).await;
+            }
+            _ => _ = prepared.await,
+        }
     }
 
     /// Returns `true` if this process is no longer connected.

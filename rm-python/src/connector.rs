@@ -1,6 +1,6 @@
-//! The native part of a `Client`, and the list of all of them for the exit handler.
+//! The native part of a `Client`.
 
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join;
@@ -11,19 +11,14 @@ use rm_core::resource::FIRST_CUSTOM_ID;
 use rm_core::session::lease::{LEASE_MAX, LEASE_MIN};
 use rm_node::internal::mask_password;
 use rm_node::{Address, Client, ConnectError, Transport};
-use rm_process::{Process, Unpoisoned as _};
 
 use crate::arguments::{self, checked, optional_seconds, seconds};
-use crate::connection::LazyClient;
+use crate::connection::{DISCONNECT_TIMEOUT, LazyClient};
 use crate::error::invalid;
+use crate::local::LocalServer;
 use crate::locks::{PyPathLock, PyRwLock, PySemaphore, PyTypedLock};
 use crate::operation::{OperationOutput, PyOperation};
 use crate::settings::{ConnectSettings, PyTls, RemoteSettings, ServerSettings};
-
-/// How long to wait for the server to acknowledge a disconnect.
-const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-
-static CLIENTS: Mutex<Vec<Weak<LazyClient>>> = Mutex::new(Vec::new());
 
 /// The ID, the name and the modes of a lock type. A mode has a name and a mask of its conflicts.
 type TypeArguments = (u32, String, Vec<(String, u16)>);
@@ -38,11 +33,7 @@ impl PyConnector {
             connect_timeout,
             server,
         };
-        let client = Arc::new(LazyClient::new(settings, recipe));
-        let mut clients = CLIENTS.lock().unpoisoned();
-        clients.retain(|client| client.strong_count() > 0);
-        clients.push(Arc::downgrade(&client));
-        Self(client)
+        Self(LazyClient::new(settings, recipe))
     }
 }
 
@@ -126,7 +117,7 @@ impl PyConnector {
             let table = ModeTable(modes.into_iter().map(describe).collect());
             declared.push(DeclaredType::new(id, &name, &table).map_err(invalid)?);
         }
-        let server = ServerSettings::Local(Process::current(), declared.into());
+        let server = ServerSettings::Local(LocalServer::new(declared.into()));
         Ok(Self::register(recipe, Duration::ZERO, server))
     }
 
@@ -197,7 +188,10 @@ impl PyConnector {
     ) -> PyResult<PyOperation> {
         let within = arguments::duration("timeout", timeout)?;
         let (first, second) = (Arc::clone(&self.0), Arc::clone(&other.0));
-        let deadline = Instant::now() + within + DISCONNECT_TIMEOUT;
+        let mut deadline = Instant::now() + within;
+        if !first.settings.is_local() {
+            deadline += DISCONNECT_TIMEOUT;
+        }
         Ok(PyOperation::flag(Some(deadline), async move {
             let second = async { Arc::ptr_eq(&first, &second) || second.close(within).await };
             join(first.close(within), second).await == (true, true)
@@ -214,7 +208,5 @@ impl PyConnector {
 /// Returns all connectors, including those to which only a lock or a guard still refers.
 #[pyfunction]
 pub(crate) fn connectors() -> Vec<PyConnector> {
-    let clients = CLIENTS.lock().unpoisoned();
-    let alive = clients.iter().filter_map(Weak::upgrade);
-    alive.map(PyConnector).collect()
+    LazyClient::all().into_iter().map(PyConnector).collect()
 }

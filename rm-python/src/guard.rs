@@ -1,6 +1,7 @@
 //! The `Guard` class. A guard belongs to a process, but not to a thread or a task.
 
 use std::future::poll_fn;
+use std::mem;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -18,7 +19,9 @@ use crate::arguments::{self, optional_seconds};
 use crate::backend::Backend;
 use crate::connection::ProcessConnection;
 use crate::error::{UsageError, inherited, lost, not_acquired, report_misuse};
+use crate::exit::on_loss;
 use crate::granted::GrantedAccess;
+use crate::local::LocalSession;
 use crate::operation::{OperationOutput, PyOperation};
 use crate::resource::{NamedResource, RequestedAccess};
 use crate::self_waits::{ClaimRegistration, PyCaller, PyClaim};
@@ -46,9 +49,17 @@ struct PyGuardHold {
     /// A channel whose closing ends `wait_lost` and `upgrade`. The library's loss signal cannot report the
     /// release, because other readers may share the hold.
     released: Option<watch::Sender<()>>,
+    /// Whether a request has logged that it waits for the release of this lost hold.
+    was_reported: bool,
+    /// The token that makes the closing of a local client wait for this hold.
+    _counted: Option<watch::Receiver<()>>,
 }
 
 impl PyGuardHold {
+    fn why_lost(&self) -> Option<LostReason> {
+        self.granted.guard().why_lost().inspect(|_| on_loss())
+    }
+
     fn backend(&self) -> &Backend {
         &self
             .connection
@@ -75,11 +86,17 @@ impl PyGuard {
         connection: Arc<ProcessConnection>,
     ) -> Self {
         let (fence, resource) = (granted.guard().fence().into(), Arc::clone(&claim.resource));
+        let local = connection
+            .connected()
+            .and_then(|client| client.backend.local());
+        let counted = local.map(LocalSession::count_guard);
         let hold = Some(PyGuardHold {
             granted,
             connection,
             registration: ClaimRegistration::hold(caller, claim),
             released: None,
+            was_reported: false,
+            _counted: counted,
         });
         let state = ProcessBound::new(Mutex::new(PyGuardState { hold, lost: None }));
         Self {
@@ -102,7 +119,7 @@ impl PyGuard {
     pub(crate) fn end(&self) -> Option<PyResult<()>> {
         let mut state = self.state().ok()?.lock().unpoisoned();
         let hold = state.hold.take()?;
-        state.lost = hold.granted.guard().why_lost();
+        state.lost = hold.why_lost();
         Some(state.lost.map_or(Ok(()), |why| Err(self.loss(&hold, why))))
     }
 
@@ -125,7 +142,7 @@ impl PyGuard {
     fn poll_upgrade(&self, cx: &mut Context<'_>) -> Poll<PyResult<()>> {
         self.with_hold(|hold| {
             let outcome = std::task::ready!(hold.granted.poll_upgrade(cx));
-            Poll::Ready(match (outcome, hold.granted.guard().why_lost()) {
+            Poll::Ready(match (outcome, hold.why_lost()) {
                 (Ok(()), _) => {
                     self.on_conversion(hold, LockMode::Write);
                     Ok(())
@@ -169,7 +186,7 @@ impl PyGuard {
 
     /// Raises `Lost` if the lock was lost, and keeps the guard.
     fn check(&self) -> PyResult<()> {
-        self.with_hold(|hold| match hold.granted.guard().why_lost() {
+        self.with_hold(|hold| match hold.why_lost() {
             Some(why) => Err(self.loss(hold, why)),
             None => Ok(()),
         })?
@@ -207,22 +224,28 @@ impl PyGuard {
                     claim,
                     Some(&hold.registration),
                 );
-                (wait, hold.released.get_or_insert_default().subscribe())
+                let released = hold.released.get_or_insert_default().subscribe();
+                (wait, released, hold.backend().clone())
             })
         })?;
         let text = "upgrade needs the guard of lock.upgradable_read(), because two upgrading readers would deadlock";
-        let (wait, mut released) = started.ok_or_else(|| UsageError::new_err(text))?;
+        let (wait, mut released, backend) = started.ok_or_else(|| UsageError::new_err(text))?;
         let upgrade = PendingUpgrade(this);
         Ok(PyOperation::new(None, async move {
             let (_wait, guard) = (wait, upgrade.0.get());
-            match select(
+            let (upgraded, released) = (
                 poll_fn(|cx| guard.poll_upgrade(cx)),
                 pin!(released.changed()),
-            )
-            .await
-            {
-                Either::Left((outcome, _)) => outcome.map(|()| OperationOutput::Flag(true)),
-                Either::Right(_) => Err(guard.released()),
+            );
+            match backend.unless_closed(select(upgraded, released)).await {
+                Ok(Either::Left((outcome, _))) => outcome.map(|()| OperationOutput::Flag(true)),
+                Ok(Either::Right(_)) => Err(guard.released()),
+                Err(error) => Err(not_acquired(
+                    "upgrade",
+                    &guard.resource.name,
+                    &error,
+                    &backend,
+                )),
             }
         }))
     }
@@ -237,7 +260,7 @@ impl PyGuard {
 
     /// Returns `True` if the lock is still held. An invalid guard never becomes valid again.
     fn is_valid(&self) -> bool {
-        self.with_hold(|hold| hold.granted.guard().why_lost().is_none())
+        self.with_hold(|hold| hold.why_lost().is_none())
             .unwrap_or(false)
     }
 
@@ -310,7 +333,43 @@ impl PyGuard {
         let mut released = hold.released.get_or_insert_default().subscribe();
         Ok(PyOperation::flag(deadline, async move {
             let released = pin!(released.changed());
-            matches!(select(signal, released).await, Either::Left((Some(_), _)))
+            let is_lost = matches!(select(signal, released).await, Either::Left((Some(_), _)));
+            if is_lost {
+                on_loss();
+            }
+            is_lost
+        }))
+    }
+
+    /// Returns `True` if this process has yet to release the guard, even if the lock was lost.
+    pub(crate) fn _needs_release(&self) -> bool {
+        self.with_hold(|_| ()).is_ok()
+    }
+
+    /// Waits for the release of a lost guard that blocks its lock object. The result is `False`
+    /// after `timeout`.
+    fn _released(
+        &self,
+        #[pyo3(from_py_with = optional_seconds)] timeout: Option<f64>,
+    ) -> PyResult<PyOperation> {
+        let deadline = arguments::timeout(timeout)?.map(|timeout| Instant::now() + timeout);
+        let released = self.with_hold(|hold| {
+            if !mem::replace(&mut hold.was_reported, true) {
+                tracing::warn!(
+                    "'{}' was lost, and cannot be acquired through the same lock object until the \
+                     previous holder calls release()",
+                    self.resource.name
+                );
+            }
+            hold.released.get_or_insert_default().subscribe()
+        });
+
+        let released = released.ok();
+        Ok(PyOperation::flag(deadline, async move {
+            if let Some(mut released) = released {
+                let _ = released.changed().await;
+            }
+            true
         }))
     }
 }

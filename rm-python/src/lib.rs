@@ -5,7 +5,8 @@
 //! - **Only Python code waits.** A request is a future that Python polls, and its waker makes a file
 //!   descriptor readable. Signals, green threads and cancellation therefore work as for a socket.
 //!   No Rust frame is on the stack of a waiting thread, so the interpreter can end a daemon thread.
-//!   `rmlock/_methods.py` adds the methods that wait to the classes of this module.
+//!   `rmlock/_methods.py` adds the methods that wait to the classes of this module. The only
+//!   exception is the `exit` module.
 //! - **No Rust thread calls Python.** Lease renewal does not need the GIL.
 //! - **No mutex is held while Python code runs.** A mutex that only Python threads use is therefore
 //!   unlocked during a `fork`. State that is shared with the client's thread is `ProcessBound`.
@@ -15,8 +16,10 @@ mod backend;
 mod connection;
 mod connector;
 mod error;
+mod exit;
 mod granted;
 mod guard;
+mod local;
 mod locks;
 mod log;
 mod mutex;
@@ -31,6 +34,8 @@ mod settings;
 mod _native {
     #[pymodule_export]
     use crate::connector::{PyConnector, connectors};
+    #[pymodule_export]
+    use crate::exit::{disconnect_and_exit, disconnect_now, has_seen_loss};
     #[pymodule_export]
     use crate::guard::PyGuard;
     #[pymodule_export]

@@ -5,7 +5,8 @@ use std::time::Instant;
 
 use pyo3::prelude::*;
 use rm_core::id::{BadName, ResourceKey};
-use rm_core::runtime::AcquireError;
+use rm_core::inspect::{EntryKind, ResourceView};
+use rm_core::runtime::{AcquireError, ObserveAt};
 use rm_node::internal::any_lock::AnyMode;
 use rm_rwlock::{LockMode, RwLock};
 use rm_types::PathType;
@@ -67,6 +68,41 @@ impl PyRwLock {
             label,
         )
     }
+
+    /// Returns a future that connects, and then runs `query` on the lock.
+    fn observe<Q, F>(
+        &self,
+        query: Q,
+    ) -> PyResult<impl Future<Output = PyResult<OperationOutput>> + use<Q, F>>
+    where
+        Q: FnOnce(RwLock) -> F,
+        F: Future<Output = Result<OperationOutput, AcquireError>>,
+    {
+        let (resource, connection) = (Arc::clone(&self.0), self.0.client.connection()?);
+        Ok(async move {
+            let backend = connection.wait().await?.backend;
+            let lock = RwLock::new(backend.domain(), resource.name.as_bytes());
+            let error = match backend.unless_closed(query(lock)).await {
+                Ok(Ok(output)) => return Ok(output),
+                Ok(Err(error)) | Err(error) => error,
+            };
+
+            if error == AcquireError::ShuttingDown {
+                resource.client.check_open()?;
+            }
+            Err(not_acquired("observe", &resource.name, &error, &backend))
+        })
+    }
+}
+
+/// Returns `true` if `view` lists a holder. Fails if a holder could be missing from the list.
+fn has_holder(view: &ResourceView) -> Result<bool, AcquireError> {
+    let lists = |kind| view.entries.iter().any(|entry| entry.kind == kind);
+    let is_held = lists(EntryKind::Holds);
+    if !is_held && (view.omitted > 0 || lists(EntryKind::Silent)) {
+        return Err(AcquireError::Unavailable);
+    }
+    Ok(is_held)
 }
 
 #[pymethods]
@@ -110,29 +146,31 @@ impl PyRwLock {
         #[pyo3(from_py_with = optional_seconds)] timeout: Option<f64>,
     ) -> PyResult<PyOperation> {
         let deadline = arguments::timeout(timeout)?.map(|timeout| Instant::now() + timeout);
-        let (resource, connection) = (Arc::clone(&self.0), self.0.client.connection()?);
-        let observe = async move {
-            let backend = connection.wait().await?.backend;
-            let lock = RwLock::new(backend.domain(), resource.name.as_bytes());
+        let observe = self.observe(move |lock| async move {
             let writer = if waits {
-                lock.writer_after(known).await
+                lock.writer_after(known).await?
             } else {
-                lock.writer().await
+                lock.writer().await?
             };
-            if writer == Err(AcquireError::ShuttingDown) {
-                resource.client.check_open()?;
-            }
-            let writer = writer
-                .map_err(|error| not_acquired("observe", &resource.name, &error, &backend))?;
-            Ok(OperationOutput::Writer(
-                writer.map(|it| (it.label, it.node, it.fence)),
-            ))
-        };
+            let fields = writer.map(|writer| (writer.label, writer.node, writer.fence));
+            Ok(OperationOutput::Writer(fields))
+        })?;
         Ok(PyOperation::new(deadline, async move {
             until(deadline, observe)
                 .await
                 .unwrap_or(Ok(OperationOutput::Flag(false)))
         }))
+    }
+
+    /// Asks whether any client holds the lock, in any mode.
+    fn _is_held(&self) -> PyResult<PyOperation> {
+        let observe = self.observe(|lock| async move {
+            let resource = lock.resource().expect("the name was validated");
+            let view = resource.observe(ObserveAt::Now).await?;
+            let is_held = view.as_ref().map_or(Ok(false), has_holder)?;
+            Ok(OperationOutput::Flag(is_held))
+        })?;
+        Ok(PyOperation::new(None, observe))
     }
 
     fn __repr__(&self) -> String {

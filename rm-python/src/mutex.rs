@@ -2,9 +2,12 @@
 //!
 //! `release` and `__exit__` run no Python code, so an exception from a signal handler cannot prevent
 //! a release. The holds are in a table, so they outlive their object.
+//!
+//! A lock object admits one holder at a time, even if that holder has lost the lock. A release does
+//! not identify its caller reliably, so with two holders it could free the wrong hold.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex, Weak};
 
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
@@ -20,19 +23,29 @@ static TABLE: ProcessLocal<Mutex<BTreeMap<Vec<u8>, Vec<MutexEntry>>>> =
 /// One acquisition. A reentrant acquisition repeats the guard of the first.
 struct MutexEntry {
     owner: MutexOwner,
+    /// The identity of the lock object, which is dead if the object was garbage collected.
+    object: Weak<()>,
     guards: Vec<Py<PyGuard>>,
 }
 
 /// The identifier of a thread or task, and the object that keeps it unique.
-struct MutexOwner(
-    usize,
-    #[expect(dead_code, reason = "it is only kept")] Py<PyAny>,
-);
+struct MutexOwner(usize, Py<PyAny>);
 
-/// A base class. Objects with the same `key` share their holds.
+/// The way in which a caller ends an acquisition.
+#[derive(Clone, Copy)]
+enum ReleaseKind {
+    Call,
+    /// The end of a `with` block, which proves an acquisition through the same object. Another
+    /// thread or task ends the block when it finalizes a generator.
+    Block,
+}
+
+/// A base class. Reentrant objects with the same `key` share their holds. Other objects with the
+/// same `key` can release the holds of those that were garbage collected.
 #[pyclass(frozen, subclass, name = "Mutex", module = "rmlock._native")]
 pub(crate) struct PyMutex {
     key: Vec<u8>,
+    identity: Arc<()>,
     /// Whether an owner can acquire again. Otherwise, any caller can release.
     is_reentrant: bool,
     /// The function that returns the current task, if tasks own the holds instead of threads.
@@ -54,26 +67,89 @@ impl PyMutex {
         Ok(MutexOwner(thread.extract(py)?, thread))
     }
 
-    /// Returns the index of the caller's newest entry, or else the oldest one that it may release.
-    /// Several owners have entries only if the older holds were lost.
+    /// Returns the owner whose hold the caller may release. That is the caller, unless a task has
+    /// ended while it held the lock.
+    fn releasing_owner(&self, py: Python<'_>) -> PyResult<MutexOwner> {
+        let caller = self.owner(py)?;
+        if !self.is_reentrant || self.current_task.is_none() {
+            return Ok(caller);
+        }
+
+        let holder = self.with_entries(|entries| {
+            let own = self.find(entries, &caller);
+            let MutexOwner(id, task) = &entries.get(own.or(entries.len().checked_sub(1))?)?.owner;
+            Some(MutexOwner(*id, task.clone_ref(py)))
+        });
+        let Some(holder) = holder.filter(|holder| !holder.1.is_none(py)) else {
+            return Ok(caller);
+        };
+
+        let has_ended = holder.1.call_method0(py, "done")?.is_truthy(py)?;
+        Ok(if has_ended { holder } else { caller })
+    }
+
+    /// Calls `read`, which must not run Python code, with the entries of this object's key.
+    fn with_entries<R>(&self, read: impl FnOnce(&[MutexEntry]) -> R) -> R {
+        let table = TABLE.lock().unpoisoned();
+        read(table.get(&self.key).map_or(&[], Vec::as_slice))
+    }
+
+    fn has_created(&self, entry: &MutexEntry) -> bool {
+        entry.object.as_ptr() == Arc::as_ptr(&self.identity)
+    }
+
+    fn shares(&self, entry: &MutexEntry) -> bool {
+        self.is_reentrant || self.has_created(entry)
+    }
+
+    fn is_owned_by(&self, entry: &MutexEntry, owner: &MutexOwner) -> bool {
+        self.shares(entry) && entry.owner.0 == owner.0
+    }
+
+    /// Returns the guard of this object's current holder, which may have lost the lock.
+    fn holder<'a>(&self, entries: &'a [MutexEntry]) -> Option<&'a Py<PyGuard>> {
+        let shared = entries.iter().rev().filter(|entry| self.shares(entry));
+        let mut guards = shared.flat_map(|entry| &entry.guards);
+        guards.find(|guard| guard.get()._needs_release())
+    }
+
+    /// Returns the index of the newest entry of `owner`, or else of one that any caller can end.
+    /// Several owners have entries only if the older guards were released directly.
     fn find(&self, entries: &[MutexEntry], owner: &MutexOwner) -> Option<usize> {
-        let own = entries.iter().rposition(|it| it.owner.0 == owner.0);
-        own.or((!self.is_reentrant && !entries.is_empty()).then_some(0))
+        let own = entries
+            .iter()
+            .rposition(|entry| self.is_owned_by(entry, owner));
+        if own.is_some() || self.is_reentrant {
+            return own;
+        }
+        entries.iter().rposition(|entry| self.has_created(entry))
+    }
+
+    /// Returns the index of an entry that a caller without a hold may release.
+    fn find_foreign(&self, entries: &[MutexEntry], how: ReleaseKind) -> Option<usize> {
+        match how {
+            ReleaseKind::Block => entries.iter().rposition(|entry| self.has_created(entry)),
+            ReleaseKind::Call if self.is_reentrant => None,
+            // The oldest is first, so that the release of a lost hold cannot free a newer one.
+            ReleaseKind::Call => entries
+                .iter()
+                .position(|entry| entry.object.strong_count() == 0),
+        }
     }
 
     /// Removes an entry, and returns the guards to release. Returns `None` if there is no entry.
-    fn remove(&self, py: Python<'_>) -> PyResult<Option<Vec<Py<PyGuard>>>> {
-        let (owner, mut table) = (self.owner(py)?, TABLE.lock().unpoisoned());
+    fn remove(&self, py: Python<'_>, how: ReleaseKind) -> PyResult<Option<Vec<Py<PyGuard>>>> {
+        let (owner, mut table) = (self.releasing_owner(py)?, TABLE.lock().unpoisoned());
         let Some(entries) = table.get_mut(&self.key) else {
             return Ok(None);
         };
-        let Some(entry) = self
-            .find(entries, &owner)
-            .map(|index| entries.remove(index))
-        else {
+        let own = self.find(entries, &owner);
+        let Some(index) = own.or_else(|| self.find_foreign(entries, how)) else {
             return Ok(None);
         };
-        let is_nested = self.is_reentrant && self.find(entries, &owner).is_some();
+
+        let entry = entries.remove(index);
+        let is_nested = self.is_reentrant && self.find(entries, &entry.owner).is_some();
         if entries.is_empty() {
             table.remove(&self.key);
         }
@@ -83,8 +159,8 @@ impl PyMutex {
     }
 
     /// Releases one acquisition. Returns `false` if it belongs to the parent process.
-    fn leave(&self, kind: &Bound<'_, PyAny>) -> PyResult<bool> {
-        match self.remove(kind.py())? {
+    fn leave(&self, how: ReleaseKind, kind: &Bound<'_, PyAny>) -> PyResult<bool> {
+        match self.remove(kind.py(), how)? {
             Some(guards) => {
                 let outcomes: Vec<_> = guards.iter().map(|it| it.get().leave_block(kind)).collect();
                 outcomes
@@ -107,48 +183,63 @@ impl PyMutex {
         let process = Mutex::new(Process::current());
         Self {
             key,
+            identity: Arc::default(),
             is_reentrant,
             current_task,
             process,
         }
     }
 
-    /// Records an acquisition by the caller.
-    fn _add(&self, py: Python<'_>, guards: Vec<Py<PyGuard>>) -> PyResult<()> {
-        let entry = MutexEntry {
-            owner: self.owner(py)?,
-            guards,
-        };
+    /// Records an acquisition by the caller. If a previous holder has yet to release its lost hold,
+    /// this releases `guards` instead, and returns the guard of that holder.
+    fn _add(&self, py: Python<'_>, guards: Vec<Py<PyGuard>>) -> PyResult<Option<Py<PyGuard>>> {
+        let (owner, mut table) = (self.owner(py)?, TABLE.lock().unpoisoned());
+        let entries = table.entry(self.key.clone()).or_default();
+
+        // A reentrant acquisition repeats the holder's guard.
+        let is_other = |holder: &&Py<PyGuard>| !guards.iter().any(|guard| guard.is(*holder));
+        if let Some(previous) = self.holder(entries).filter(is_other) {
+            let previous = previous.clone_ref(py);
+            drop(table);
+            for guard in &guards {
+                guard.get().end();
+            }
+            return Ok(Some(previous));
+        }
+
         *self.process.lock().unpoisoned() = Process::current();
-        TABLE
-            .lock()
-            .unpoisoned()
-            .entry(self.key.clone())
-            .or_default()
-            .push(entry);
-        Ok(())
+        entries.push(MutexEntry {
+            owner,
+            object: Arc::downgrade(&self.identity),
+            guards,
+        });
+        Ok(None)
     }
 
     /// Returns a guard of the acquisition that the caller would release.
     fn _guard(&self, py: Python<'_>) -> PyResult<Option<Py<PyGuard>>> {
-        let (owner, table) = (self.owner(py)?, TABLE.lock().unpoisoned());
-        let entries = table.get(&self.key).map_or(&[][..], Vec::as_slice);
-        let guard = self
-            .find(entries, &owner)
-            .and_then(|index| entries[index].guards.first());
-        Ok(guard.map(|it| it.clone_ref(py)))
+        let owner = self.releasing_owner(py)?;
+        Ok(self.with_entries(|entries| {
+            let entry = &entries[self.find(entries, &owner)?];
+            Some(entry.guards.first()?.clone_ref(py))
+        }))
+    }
+
+    /// Returns `True` if any thread or task holds this object, even if it has lost the lock.
+    fn _has_holder(&self) -> bool {
+        self.with_entries(|entries| self.holder(entries).is_some())
     }
 
     /// Returns the number of the caller's acquisitions.
     fn _recursion_count(&self, py: Python<'_>) -> PyResult<usize> {
-        let (owner, table) = (self.owner(py)?, TABLE.lock().unpoisoned());
-        let entries = table.get(&self.key).into_iter().flatten();
-        Ok(entries.filter(|it| it.owner.0 == owner.0).count())
+        let owner = self.owner(py)?;
+        let is_own = |entry: &&MutexEntry| self.is_owned_by(entry, &owner);
+        Ok(self.with_entries(|entries| entries.iter().filter(is_own).count()))
     }
 
     /// Releases the lock. Raises `Lost` if the lock was lost while it was held.
     fn release(&self, py: Python<'_>) -> PyResult<()> {
-        self.leave(py.None().bind(py))?
+        self.leave(ReleaseKind::Call, py.None().bind(py))?
             .then_some(())
             .ok_or_else(inherited)
     }
@@ -160,6 +251,6 @@ impl PyMutex {
         _error: &Bound<'_, PyAny>,
         _traceback: &Bound<'_, PyAny>,
     ) -> PyResult<()> {
-        self.leave(kind).map(drop)
+        self.leave(ReleaseKind::Block, kind).map(drop)
     }
 }

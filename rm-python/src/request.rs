@@ -159,9 +159,9 @@ impl PyRequest {
             let granted = loop {
                 let acquired =
                     resource.acquire(&connection, domain, access, left, claim.label.as_deref());
-                let error = match acquired.await {
-                    Ok(granted) => break granted,
-                    Err(error) => error,
+                let error = match client.backend.unless_closed(acquired).await {
+                    Ok(Ok(granted)) => break granted,
+                    Ok(Err(error)) | Err(error) => error,
                 };
                 if matches!(error, AcquireError::ShuttingDown) {
                     resource.client.check_open()?;

@@ -13,6 +13,7 @@ use rm_types::Semaphore;
 
 use crate::connection::{LazyClient, ProcessConnection};
 use crate::granted::GrantedAccess;
+use crate::local::LocalSession;
 
 /// A lock or semaphore. Unlike the library's handles, it stays usable after a `fork`.
 pub(crate) struct NamedResource {
@@ -62,7 +63,10 @@ impl NamedResource {
         let handle = self.handle.lock().unpoisoned();
         let (lock, connection) = handle.as_ref()?;
         let connection = connection.upgrade()?;
-        connection.connected().filter(|it| it.caches)?;
+        let client = connection.connected()?;
+        if !client.caches || client.backend.local().is_some_and(LocalSession::is_closed) {
+            return None;
+        }
         let granted = match access {
             RequestedAccess::Mode(AnyMode::ReadWrite(LockMode::Read)) => {
                 GrantedAccess::Read(lock.try_read_cached_owned()?)

@@ -178,6 +178,11 @@ impl PyClaim {
     }
 }
 
+/// Returns `true` if this process has a guard that was not released, even a lost one.
+pub(crate) fn has_guards() -> bool {
+    !CLAIMS.lock().unpoisoned().holds.is_empty()
+}
+
 /// Returns a message for each wait that has just proved suspicious, with the waiting thread.
 #[pyfunction]
 pub(crate) fn take_self_waits() -> Vec<(u64, String)> {

@@ -9,14 +9,12 @@ use rm_core::inspect::{Answer, NodeRole, Query};
 use rm_core::modes::DeclaredType;
 use rm_node::internal::any_lock::declare_tables;
 use rm_node::internal::{ClientExt as _, OperatorExt as _, discover_endpoints};
-use rm_node::{
-    Address, Client, ClientBuilder, Node, NodeBuilder, Operator, TlsConfig, TlsFiles, Transport,
-};
-use rm_process::Process;
+use rm_node::{Address, Client, ClientBuilder, Operator, TlsConfig, TlsFiles, Transport};
 
 use crate::arguments::checked;
 use crate::backend::{Backend, ConnectedClient};
 use crate::error::{ConnectFailure, invalid};
+use crate::local::LocalServer;
 
 /// The validated arguments of a client.
 pub(crate) struct ConnectSettings {
@@ -26,8 +24,7 @@ pub(crate) struct ConnectSettings {
 
 pub(crate) enum ServerSettings {
     Remote(Box<RemoteSettings>),
-    /// A node within this process, with these lock types.
-    Local(Process, Arc<[DeclaredType]>),
+    Local(LocalServer),
 }
 
 pub(crate) struct RemoteSettings {
@@ -57,18 +54,14 @@ impl ConnectSettings {
             ServerSettings::Remote(remote) => {
                 remote.connect(self.endpoints(), timeout, is_exiting).await
             }
-            ServerSettings::Local(process, _) if !process.is_current() => {
-                Err(ConnectFailure::local_in_child())
-            }
-            ServerSettings::Local(_, declared) => {
-                let builder = declared
-                    .iter()
-                    .copied()
-                    .fold(Node::builder(), NodeBuilder::register);
+            ServerSettings::Local(server) => {
+                let session = server
+                    .connect()
+                    .ok_or_else(ConnectFailure::local_in_child)?;
                 Ok(ConnectedClient {
-                    backend: Backend::Local(builder.standalone()),
+                    backend: Backend::Local(session),
                     caches: true,
-                    declared: Arc::clone(declared),
+                    declared: Arc::clone(&server.declared),
                 })
             }
         }

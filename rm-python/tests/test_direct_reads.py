@@ -13,7 +13,7 @@ from rmlock._wait import wait
 def start_reading(lock):
     """Returns a request and the socket on which this thread is to read the answer."""
     for _ in range(20_000):
-        operation = lock.write(timeout=DEADLINE)._start(0, 0)
+        operation = lock.write(timeout=DEADLINE)._copy()._start(0, 0)
         socket = operation.start_blocking()
         if socket is not None:
             return operation, socket

@@ -159,6 +159,44 @@ def test_local_clients_have_separate_locks():
         assert [is_granted(it.rw_lock("a").write) for it in (first, second)] == [False, True]
 
 
+def test_tokens_of_a_local_client_rise_after_it_is_reopened() -> None:
+    client, tokens = rmlock.Client.local(), []
+    for _ in range(2):
+        with client, client.lock("a") as guard:
+            tokens.append(guard.fence)
+    assert tokens[0] < tokens[1]
+
+
+def test_guard_of_a_closed_local_client_blocks_the_reopened_one() -> None:
+    client = rmlock.Client.local()
+    lock = client.rw_lock("a")
+    guard = lock.write().acquire()
+    assert not client.close(0)
+    with client:
+        assert not is_granted(lock.write)
+        guard.release()
+        assert is_granted(lock.write)
+
+
+def test_closing_a_local_client_fails_requests_and_waits_for_guards() -> None:
+    async def main() -> None:
+        client = rmlock.Client.local()
+        lock = client.rw_lock("a")
+        with lock.read():
+            calls = [lock.write().acquire_async(), lock.writer_changed_async(None)]
+            waiters = [asyncio.create_task(call) for call in calls]
+            closing = asyncio.create_task(client.close_async(DEADLINE))
+            for waiter in waiters:
+                with pytest.raises(rmlock.Closed):
+                    await waiter
+            with pytest.raises(rmlock.Closed):
+                lock.read().acquire()
+            assert not closing.done()
+        assert await closing
+
+    asyncio.run(main())
+
+
 def test_local_client_refuses_a_forked_child():
     code = """
         import os, warnings, rmlock

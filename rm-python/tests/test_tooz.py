@@ -77,6 +77,19 @@ def test_loss_is_logged(driver, address, name, caplog):
     assert "was lost" in caplog.text
 
 
+@pytest.mark.parametrize("shared", [False, True])
+def test_lost_lock_stays_busy_until_its_release(
+    driver: coordination.CoordinationDriver, address: str, name: str, shared: bool
+) -> None:
+    lock = driver.get_lock(name)
+    assert lock.acquire(shared=shared)
+    rmctl(address, "release", "--force", "--now", "--reason", "test", name)
+    until(lambda: not lock.is_still_owner())
+    assert not lock.acquire(0.1, shared=shared)
+    assert not lock.release()
+    assert lock.acquire(DEADLINE, shared=shared)
+
+
 def test_dead_server_raises_instead_of_returning_false(folder):
     with (
         rmd(listen=f"unix:{folder}/rm.sock") as server,

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import time
 from collections.abc import Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING
 
 from ._decorate import F, decorate
 from ._errors import InvalidArgument, UsageError
-from ._mutex import unique_key
 from ._native import Mutex
+from ._wait import time_left
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -18,6 +19,8 @@ if TYPE_CHECKING:
     from ._native import Connector, Guard, Request, RwLock, Seconds
 
 _LOCKS_MAX = 1024
+
+_serials = itertools.count()
 
 
 class Guards(Mapping[str | bytes, "Guard"]):
@@ -59,7 +62,7 @@ class GroupRequest(Mutex):
     """
 
     def __new__(cls, *arguments: object) -> Self:
-        return super().__new__(cls, unique_key(), False, None)
+        return super().__new__(cls, b"%d" % next(_serials), False, None)
 
     def __init__(
         self,
@@ -99,7 +102,7 @@ class GroupRequest(Mutex):
         guards, started = Guards(), time.monotonic()
 
         def request(lock: RwLock, writes: bool) -> tuple[bytes, Request]:
-            left = self._timeout and max(0.0, self._timeout - (time.monotonic() - started))
+            left = time_left(self._timeout, started)
             return lock.name, (lock.write if writes else lock.read)(timeout=left, label=self._label)
 
         try:
@@ -111,10 +114,9 @@ class GroupRequest(Mutex):
             raise
 
     def _entered(self, guards: Guards) -> Guards:
-        if self._guard():
+        if self._guard() or self._add(list(guards.values())):
             guards.__exit__(UsageError, None, None)
             raise UsageError("another `with` statement is using this request: create one for each")
-        self._add(list(guards.values()))
         return guards
 
     def __enter__(self) -> Guards:

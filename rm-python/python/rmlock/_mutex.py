@@ -1,34 +1,47 @@
-"""Exclusive locks with the interfaces of `threading` and `asyncio`."""
+"""Exclusive locks with the interfaces of `threading` and `asyncio`.
+
+After a loss, a lock object admits its next holder only when the previous one has called `release`.
+"""
 
 from __future__ import annotations
 
 import _thread
-import itertools
+import sys
+import time
 from typing import TYPE_CHECKING, Any, ClassVar
 
+from . import _process
+from ._callers import caller_of_wait_for, result_enters_with
 from ._decorate import F, decorate
 from ._errors import InvalidArgument, Timeout, UsageError
 from ._native import Mutex
-from ._wait import current_task
+from ._wait import current_task, time_left, wait, wait_async
 
 if TYPE_CHECKING:
     from typing_extensions import Self
 
     from ._native import Guard, Request, RwLock, Seconds
 
-_serials = itertools.count()
-
-
-def unique_key() -> bytes:
-    """Returns the key of an object that shares its holds with no other."""
-    return b"%d" % next(_serials)
-
 
 def _task_or_none() -> object:
+    """Returns the task that owns the caller's acquisitions."""
     try:
-        return current_task()
+        task = current_task()
     except UsageError:
         return None
+
+    if sys.version_info < (3, 12) and task:
+        only_acquires = getattr(task.get_coro(), "cr_code", None) is _ForTasks.acquire.__code__
+        if only_acquires:
+            return caller_of_wait_for(task)
+    return task
+
+
+def _not_a_context_manager() -> TypeError:
+    return TypeError(
+        "acquire() returns a bool, so `with` cannot use its result: write `with lock:`, or "
+        "`with client.rw_lock(name).write(timeout=5):` for a timeout"
+    )
 
 
 class _NamedMutex(Mutex):
@@ -36,9 +49,7 @@ class _NamedMutex(Mutex):
 
     def __new__(cls, lock: RwLock, label: str | None = None) -> Self:
         is_async = issubclass(cls, _ForTasks)
-        # All reentrant objects for one name and client share their holds.
-        shared = b"%b%d%b" % (lock._recipe.token, is_async, lock.name)
-        key = shared if cls._IS_REENTRANT else unique_key()
+        key = b"%b%d%d%b" % (lock._recipe.token, is_async, cls._IS_REENTRANT, lock.name)
         return super().__new__(cls, key, cls._IS_REENTRANT, _task_or_none if is_async else None)
 
     def __init__(self, lock: RwLock, label: str | None = None) -> None:
@@ -77,7 +88,7 @@ class _NamedMutex(Mutex):
 
     def _own_guard(self) -> Guard | None:
         """Returns the guard with which the caller can acquire again."""
-        guard = self._guard() if self._IS_REENTRANT else None
+        guard = self._guard() if self._IS_REENTRANT and self._recursion_count() else None
         if guard:
             guard.check()
         return guard
@@ -87,17 +98,20 @@ class _NamedMutex(Mutex):
         if self._recursion_count() > count:
             self.__exit__(BaseException, None, None)
 
-    def _is_valid(self) -> bool:
-        guard = self._guard()
-        return guard is not None and guard.is_valid()
-
 
 class _ForThreads(_NamedMutex):
     def acquire(self, blocking: bool = True, timeout: Seconds | None = -1) -> bool:
         """Returns `False` if the lock stays busy. Raises `Unavailable` without a server."""
+        if result_enters_with():
+            raise _not_a_context_manager()
+
         request, count = self._request(blocking, timeout), self._recursion_count()
+        limit, started = request._timeout, time.monotonic()
         try:
-            self._add([self._own_guard() or request.acquire()])
+            while lost := self._add([self._own_guard() or request.acquire()]):
+                if not wait(lost._released(time_left(limit, started))):
+                    return False
+                request = self._request(True, time_left(limit, started))
         except Timeout:
             return False
         except BaseException:
@@ -106,8 +120,14 @@ class _ForThreads(_NamedMutex):
         return True
 
     def locked(self) -> bool:
-        """Returns `True` if any client holds the lock. This may ask the server."""
-        return self._is_valid() or self._lock.writer() is not None
+        """Returns `True` if any client holds the lock, even to read. This may ask the server.
+
+        A lost hold of this object counts until it is released.
+        """
+        if self._has_holder():
+            return True
+        _process.start()
+        return wait(self._lock._is_held())
 
     def __enter__(self) -> Guard:
         count = self._recursion_count()
@@ -122,16 +142,24 @@ class _ForThreads(_NamedMutex):
 class _ForTasks(_NamedMutex):
     async def acquire(self, blocking: bool = True, timeout: Seconds | None = -1) -> bool:
         """Returns `False` if the lock stays busy. Raises `Unavailable` without a server."""
+        if result_enters_with():
+            raise _not_a_context_manager()
+
         request = self._request(blocking, timeout)
+        limit, started = request._timeout, time.monotonic()
         try:
-            self._add([self._own_guard() or await request.acquire_async()])
+            while lost := self._add([self._own_guard() or await request.acquire_async()]):
+                if not await wait_async(lost._released(time_left(limit, started))):
+                    return False
+                request = self._request(True, time_left(limit, started))
         except Timeout:
             return False
         return True
 
     def locked(self) -> bool:
-        """Returns `True` if `release` would succeed. This does not ask the server."""
-        return self._is_valid()
+        """Returns `True` if there is a hold to release, even a lost one. This asks no server."""
+        guard = self._guard()
+        return guard is not None and guard._needs_release()
 
     async def __aenter__(self) -> Guard:
         await self.acquire()
@@ -174,6 +202,9 @@ class AsyncLock(_ForTasks):
 
 
 class AsyncRLock(_ForTasks):
-    """An exclusive lock that the task that holds it can acquire again."""
+    """An exclusive lock that the task that holds it can acquire again.
+
+    If that task ends without releasing the lock, any task can release it.
+    """
 
     _IS_REENTRANT = True

@@ -17,7 +17,7 @@ from time import sleep
 from typing import NoReturn
 
 from . import _log
-from ._native import capture_events, connectors
+from ._native import capture_events, connectors, disconnect_and_exit, disconnect_now, has_seen_loss
 from ._wait import wait
 
 # How long an exiting process waits for daemon threads to release their locks, in seconds.
@@ -34,7 +34,7 @@ _exiting: set[int] = set()
 def install() -> None:
     """Registers the exit handler for this process and its forked children."""
     capture_events()
-    atexit.register(_disconnect)
+    atexit.register(_on_exit)
     os.register_at_fork(after_in_child=_started.clear)
 
 
@@ -49,7 +49,7 @@ def start() -> None:
             signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
             start_new_thread(_log_events, (process,))
         except RuntimeError:
-            pass  # Events are still logged after each wait.
+            pass  # Events are still logged at exit.
         finally:
             signal.pthread_sigmask(signal.SIG_SETMASK, mask)
 
@@ -68,25 +68,35 @@ def _log_events(process: int) -> None:
 
 @functools.cache
 def _wrap_exit() -> None:
-    """Disconnects in `os._exit`, with which `multiprocessing`, Celery and RQ end their workers."""
+    """Disconnects in `os._exit`, with which `multiprocessing`, Celery and RQ end their workers.
+
+    Programs also call it to stop after a loss, so the wrapper must not log or run other threads.
+    """
     exit_now: Callable[[int], NoReturn] = os._exit
 
     @functools.wraps(exit_now)
-    def disconnect_and_exit(status: int) -> NoReturn:
-        try:
-            if os.getpid() in _started:
-                _disconnect()
-        finally:
-            exit_now(status)
+    def wrapper(status: int) -> NoReturn:
+        if os.getpid() in _started:
+            disconnect_and_exit(exit_now, status)
+        exit_now(status)
 
-    os._exit = disconnect_and_exit
+    os._exit = wrapper
+
+
+def _on_exit() -> None:
+    _exiting.add(os.getpid())
+    _disconnect()
+    _log.flush()
 
 
 def _disconnect() -> None:
-    _exiting.add(os.getpid())
     deadline = time.monotonic() + _HOLDER_TIMEOUT
     busy = connectors()
-    while busy := [it for it in busy if not wait(it.prepare_exit())]:
-        if time.monotonic() >= deadline:
+    while not has_seen_loss():
+        busy = [connector for connector in busy if not wait(connector.prepare_exit())]
+        if not busy or time.monotonic() >= deadline:
             return
         time.sleep(_RETRY_INTERVAL)
+
+    # Daemon threads may be working without their lock, so they get no more time.
+    disconnect_now()

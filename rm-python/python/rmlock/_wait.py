@@ -1,4 +1,7 @@
-"""Waiting for native operations. An exception that ends a wait also cancels the operation."""
+"""Waiting for native operations. An exception that ends a wait also cancels the operation.
+
+A wait must not log, because a blocked handler would delay a grant, a timeout or a loss.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +11,6 @@ import time
 from types import BuiltinFunctionType
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from . import _log
 from ._errors import UsageError
 from ._native import Notifier, Operation
 
@@ -33,7 +35,6 @@ def wait(operation: Operation[_T]) -> _T:
         while not operation.poll():
             if not _wait_notified(operation, socket):
                 time.sleep(_POLL_INTERVAL)
-        _log.flush()
         return operation.result()
 
 
@@ -71,6 +72,11 @@ def _wait_readable(descriptor: int, socket: int | None, seconds: float | None) -
         select.select([descriptor], [], [], seconds)
 
 
+def time_left(timeout: float | None, started: float) -> float | None:
+    """Returns the rest of a `timeout` that began at the monotonic time `started`."""
+    return timeout and max(0.0, timeout - (time.monotonic() - started))
+
+
 def current_task() -> asyncio.Task[Any] | None:
     """Returns the current task. Fails outside asyncio, even if the call would not have to wait."""
     try:
@@ -97,7 +103,6 @@ async def wait_async(operation: Operation[_T]) -> _T:
                 await asyncio.sleep(_POLL_INTERVAL)
             else:
                 await waiters.wait(operation, asyncio.Event())
-        _log.flush()
         return operation.result()
 
 

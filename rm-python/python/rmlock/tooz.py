@@ -12,6 +12,7 @@ from __future__ import annotations
 import hashlib
 import logging
 import threading
+import time
 from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn
 
 import tooz
@@ -20,6 +21,7 @@ from tooz import coordination, locking
 import rmlock
 
 from . import _url
+from ._wait import time_left, wait
 
 if TYPE_CHECKING:
     from oslo_utils.netutils import SplitResult
@@ -37,7 +39,7 @@ class _Hold(NamedTuple):
 
 
 class Lock(locking.Lock):
-    """A tooz lock. Threads can share one instance."""
+    """A tooz lock. Threads can share one instance. After a loss, it is busy until `release`."""
 
     def __init__(self, driver: Driver, name: bytes) -> None:
         super().__init__(name)
@@ -53,28 +55,49 @@ class Lock(locking.Lock):
         self, blocking: bool | float = True, shared: bool = False, timeout: float | None = None
     ) -> bool:
         """Returns `False` if the lock is busy. Raises `ToozConnectionError` without a server."""
-        thread, hold = threading.get_ident(), self._own_hold()
         try:
             if blocking is not True:
                 timeout = float(blocking)
-            if (
-                shared
-                and hold
-                and hold.thread == thread
-                and hold.is_shared
-                and hold.guard.is_valid()
-            ):
-                guard = hold.guard.read_again()
-            else:
-                lock = self._driver._started_client().rw_lock(self._key)
-                guard = (lock.read if shared else lock.write)(timeout=timeout).acquire()
+            guard = self._acquire_guard(shared, timeout)
         except rmlock.Timeout:
             return False
         except (rmlock.Error, ValueError, OverflowError) as error:
             raise _translate(error) from error
-        self._holds.append(_Hold(thread, shared, guard))
+        if guard is None:
+            return False
+
+        self._holds.append(_Hold(threading.get_ident(), shared, guard))
         self._driver._guards.add(guard)
         return True
+
+    def _acquire_guard(self, shared: bool, timeout: float | None) -> rmlock.Guard | None:
+        """Returns `None` if a lost hold of this instance is not released within `timeout`."""
+        hold = self._own_hold()
+        is_reading = hold and hold.thread == threading.get_ident() and hold.is_shared
+        if shared and hold and is_reading and hold.guard.is_valid():
+            return hold.guard.read_again()
+
+        lock = self._driver._started_client().rw_lock(self._key)
+        make_request = lock.read if shared else lock.write
+        request = make_request(timeout=timeout)
+        limit, started = request._timeout, time.monotonic()
+        while True:
+            guard = request.acquire()
+            lost = self._lost_guard()
+            if lost is None:
+                return guard
+
+            # The previous holder's `release` could otherwise free the new hold.
+            guard.__exit__(BaseException, None, None)
+            if not wait(lost._released(time_left(limit, started))):
+                return None
+            request = make_request(timeout=time_left(limit, started))
+
+    def _lost_guard(self) -> rmlock.Guard | None:
+        """Returns a guard that was lost and has yet to be released."""
+        guards = (hold.guard for hold in self._holds.copy())
+        lost = (guard for guard in guards if not guard.is_valid() and guard._needs_release())
+        return next(lost, None)
 
     def release(self) -> bool:
         """Returns `False` if the lock was not held or was lost."""
