@@ -236,6 +236,18 @@ impl<T: ResourceType> Owner<T> {
         None
     }
 
+    /// Fails a `try` request during a walk. Returns the request if it must stay in the queue.
+    fn dismiss_try(
+        &mut self,
+        mut item: Box<Waiting<T::Level>>,
+        fx: &mut Effects<T>,
+    ) -> Option<Box<Waiting<T::Level>>> {
+        if self.awaits_inquiry(&mut item, fx) {
+            return Some(item);
+        }
+        self.dismiss(&item, Refusal::Busy, fx)
+    }
+
     /// Processes one waiting request. Returns the request if it must keep waiting.
     fn visit(
         &mut self,
@@ -246,7 +258,8 @@ impl<T: ResourceType> Owner<T> {
     ) -> Option<Box<Waiting<T::Level>>> {
         let debtor = item.requester.debtor();
         let is_unreachable = |peer| self.debtors[peer].cannot_accept_grants() || !self.may_lend();
-        if debtor.is_some_and(is_unreachable) || self.is_barred(item.order) {
+        let is_on_hold = item.inquiry.is_some() || self.is_barred(item.order);
+        if is_on_hold || debtor.is_some_and(is_unreachable) {
             return Some(item);
         }
         if debtor.is_some()
@@ -326,7 +339,7 @@ impl<T: ResourceType> Owner<T> {
         }
         let have = need.draw(&walk.free);
         if item.try_only && self.cannot_succeed(walk, &item, &have, need) {
-            return self.dismiss(&item, Refusal::Busy, fx);
+            return self.dismiss_try(item, fx);
         }
         self.reserve_and_ask(walk, &item, &have, need);
         item.busy.retain(|peer| self.debtors.contains(*peer));
@@ -391,16 +404,14 @@ impl<T: ResourceType> Owner<T> {
     /// Denies the `try` requests in `unseen`, the part of the queue that was not scanned. No
     /// request in that part can be granted immediately.
     fn deny_tries(&mut self, unseen: &mut VecDeque<Box<Waiting<T::Level>>>, fx: &mut Effects<T>) {
-        let hears = |item: &Waiting<_>| {
+        for item in core::mem::take(unseen) {
             let debtor = item.requester.debtor();
-            debtor.is_none_or(|peer| !self.debtors[peer].cannot_accept_grants())
-        };
-        let all = core::mem::take(unseen).into_iter();
-        let (tries, rest): (Vec<_>, Vec<_>) = all.partition(|item| item.try_only && hears(item));
-        *unseen = rest.into();
-        for item in tries {
-            self.deny(&item, Refusal::Busy, fx);
-            self.waiting.note_gone(&item);
+            let hears = debtor.is_none_or(|peer| !self.debtors[peer].cannot_accept_grants());
+            if item.try_only && hears {
+                unseen.extend(self.dismiss_try(item, fx));
+            } else {
+                unseen.push_back(item);
+            }
         }
     }
 

@@ -403,6 +403,11 @@ impl<T: ResourceType> Owner<T> {
         self.on_value_from_above(value);
         self.raise_limit(limit, fx);
         self.wants.retain(|w| !closes(w, order, version));
+
+        // A granted inquiry gets no denial, and its `try` request may now succeed.
+        if let Some(waiting) = self.waiting.get_mut(order) {
+            waiting.inquiry.take_if(|inquiry| *inquiry == version);
+        }
         self.replace_recall(steps, fx);
         Ok(())
     }
@@ -415,15 +420,14 @@ impl<T: ResourceType> Owner<T> {
         blockers: Blockers,
         fx: &mut Effects<T>,
     ) {
-        let is_query = |item: &Waiting<_>| item.overtime == Some(version);
+        let queued = self.waiting.find(order).ok().map(|at| &self.waiting[at]);
         let why = match self.wants.iter().position(|w| w.order == order) {
             Some(index) if self.wants[index].version == version => {
                 self.wants.remove(index);
                 why
             }
-            None if (self.waiting.find(order)).is_ok_and(|at| is_query(&self.waiting[at])) => {
-                Refusal::Deadline
-            }
+            None if queued.is_some_and(|item| item.inquiry == Some(version)) => Refusal::Busy,
+            None if queued.is_some_and(|item| item.overtime == Some(version)) => Refusal::Deadline,
             // The denial refers to an older version of the request.
             Some(_) | None => return,
         };
@@ -434,8 +438,8 @@ impl<T: ResourceType> Owner<T> {
         waiting.blockers.extend(blockers);
         waiting.blockers.truncate(BLOCKERS_MAX);
         // Even if the creditor denies a `try` request as busy, this owner's debtors may still have
-        // enough credit.
-        if (why != Refusal::Busy || !waiting.try_only)
+        // enough credit. A request with an inquiry has already failed here.
+        if (why != Refusal::Busy || !waiting.try_only || waiting.inquiry.is_some())
             && let Some(waiting) = self.waiting.take(order)
         {
             self.deny(&waiting, why, fx);

@@ -8,6 +8,10 @@
 //! denial. The creditor knows the deadline, so the denial should already be in flight. A request
 //! that is queued behind an older one has no want of its own. It sends an *inquiry*, which repeats
 //! the older want with a deadline of zero. To the creditor, an inquiry is an ordinary want.
+//!
+//! **Try requests.** An older request that waits for the creditor is no evidence either, because an
+//! outage may be delaying that request. A `try` request that fails behind it sends an inquiry too.
+//! Until the answer arrives, the `try` stays in the queue, but reserves and requests nothing.
 
 use core::time::Duration;
 
@@ -19,7 +23,7 @@ use crate::message::{Message, Want};
 use crate::resource::ResourceType;
 use crate::time::Time;
 
-/// Number of requests at the front of the queue that may send an inquiry.
+/// Number of requests at the front of the queue that may send an inquiry when they expire.
 const INQUIRIES_MAX: usize = 64;
 
 /// What the host knows about the connection to the creditor.
@@ -118,15 +122,17 @@ impl<T: ResourceType> Owner<T> {
         // A local `try` has already waited longer than its creditor. A timeout of zero never waits.
         let is_final = item.requester.debtor().is_none()
             && (item.try_only || item.deadline == Some(item.since));
-        if limit.is_zero() || is_final || item.overtime.is_some() {
+        if limit.is_zero() || is_final || item.overtime.is_some() || item.inquiry.is_some() {
             return false;
         }
         if self.why_undecided(item, self.source_for(item)) != Some(Undecided::Unasked) {
             return false;
         }
         let own = self.wants.iter().find(|want| want.order == item.order);
-        let own = own.map(|want| want.version);
-        item.overtime = own.or_else(|| self.inquire(item, fx));
+        item.overtime = own.map(|want| want.version);
+        if item.overtime.is_none() && self.waiting.ahead_of(item.order) < INQUIRIES_MAX {
+            item.overtime = self.inquire(item, fx);
+        }
         if item.overtime.is_some() {
             item.deadline = Some(now.after(limit));
             item.try_until = None;
@@ -134,11 +140,34 @@ impl<T: ResourceType> Owner<T> {
         item.overtime.is_some()
     }
 
+    /// Sends an inquiry for a `try` request that has failed, if it needs one. Returns `true` if the
+    /// denial must wait for the creditor's answer.
+    pub(super) fn awaits_inquiry(
+        &mut self,
+        item: &mut Waiting<T::Level>,
+        fx: &mut Effects<T>,
+    ) -> bool {
+        if item.inquiry.is_none() && self.needs_inquiry(item) {
+            item.inquiry = self.inquire(item, fx);
+        }
+        item.inquiry.is_some()
+    }
+
+    /// Returns `true` if only an inquiry can tell why the `try` request `item` has failed.
+    fn needs_inquiry(&self, item: &Waiting<T::Level>) -> bool {
+        // A local conversion may overtake older requests, and an inquiry would replace a want.
+        !self.settings.answer_limit.is_zero()
+            && !matches!(item.requester, Requester::Convert(_))
+            && item.overtime.is_none()
+            && self.why_undecided(item, self.source_for(item)) == Some(Undecided::Unasked)
+            && self.wants.iter().all(|want| want.order != item.order)
+    }
+
     /// Sends an inquiry for `item` and returns its version.
     fn inquire(&mut self, item: &Waiting<T::Level>, fx: &mut Effects<T>) -> Option<Version> {
         let creditor = self.creditor()?;
         // The want of a conversion could cause another conversion to be denied as a deadlock.
-        if item.order.class != Class::New || self.waiting.ahead_of(item.order) >= INQUIRIES_MAX {
+        if item.order.class != Class::New {
             return None;
         }
         let mut older = self.wants.iter().filter(|want| want.order < item.order);

@@ -104,6 +104,8 @@ pub(super) struct Waiting<L> {
     pub(super) try_until: Option<Time>,
     /// For a request in [overtime](super::outage), the want that was outstanding when it expired.
     pub(super) overtime: Option<Version>,
+    /// For a `try` request that has failed, the [inquiry](super::outage) that will report the cause.
+    pub(super) inquiry: Option<Version>,
     pub(super) note: Option<Arc<Note>>,
     /// Whether the creditor has denied the request.
     pub(super) denied_above: bool,
@@ -138,6 +140,7 @@ impl<L> Waiting<L> {
             deadline: None,
             try_until: try_limit.map(|limit| now.after(limit)),
             overtime: None,
+            inquiry: None,
             note: None,
             denied_above: false,
             busy: SmallVec::new(),

@@ -107,9 +107,9 @@ impl<T: ResourceType> Owner<T> {
             && self.waiting.is_in_tail(item.order, item.requester)
     }
 
-    /// Queues a request that is too far back to make progress. A `try` request is denied instead.
-    pub(super) fn join_tail(&mut self, item: Box<Waiting<T::Level>>, fx: &mut Effects<T>) {
-        if item.try_only {
+    /// Queues a request that is too far back to make progress. A `try` request fails instead.
+    pub(super) fn join_tail(&mut self, mut item: Box<Waiting<T::Level>>, fx: &mut Effects<T>) {
+        if item.try_only && !self.awaits_inquiry(&mut item, fx) {
             self.deny(&item, Refusal::Busy, fx);
         } else {
             self.insert(item, fx);

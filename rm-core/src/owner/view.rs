@@ -302,6 +302,7 @@ fn hash_waiting<L: Hash, H: Hasher>(item: &Waiting<L>, numbers: &mut LinkNumbers
         deadline,
         try_until,
         overtime,
+        inquiry,
         note: _,
         denied_above,
         busy,
@@ -331,6 +332,9 @@ fn hash_waiting<L: Hash, H: Hasher>(item: &Waiting<L>, numbers: &mut LinkNumbers
         .hash(state);
     if overtime.is_some() {
         state.write_u8(4);
+    }
+    if inquiry.is_some() {
+        state.write_u8(5);
     }
 }
 

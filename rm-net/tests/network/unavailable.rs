@@ -5,8 +5,9 @@ use std::time::Duration;
 use rm_net::{Client, Named, Node};
 use rm_node::internal::NodeExt as _;
 use rm_rwlock::AcquireError;
-use rm_test_support::net::{Cluster, connect};
+use rm_test_support::net::{Cluster, connect, until};
 use rm_test_support::proxy::{Cable, Proxy};
+use tokio::task::JoinSet;
 
 const LEASE: Duration = Duration::from_secs(600);
 const SHORT: Duration = Duration::from_millis(50);
@@ -72,6 +73,30 @@ impl Chain {
         let outcome = lock.write().timeout(SHORT).await.map(drop);
         outcome.expect_err("not granted")
     }
+
+    /// Queues `count` requests at each client, calls `before_it`, and returns the error of a try
+    /// request that each client then makes for the same lock.
+    async fn tries_behind_waiters(
+        &self,
+        count: u64,
+        before_it: impl FnOnce(),
+    ) -> Vec<AcquireError> {
+        let mut waiters = JoinSet::new();
+        for client in &self.clients {
+            for _ in 0..count {
+                waiters.spawn(client.rw_lock("x").write_owned().into_future());
+            }
+            until("the requests wait", || client.totals().waiting == count).await;
+        }
+        before_it();
+
+        let mut tries = JoinSet::new();
+        for client in &self.clients {
+            let lock = client.rw_lock("x");
+            tries.spawn(async move { lock.try_write().await.map(drop).expect_err("not granted") });
+        }
+        tries.join_all().await
+    }
 }
 
 #[tokio::test]
@@ -136,6 +161,53 @@ async fn a_timeout_behind_a_waiter_reports_an_unresponsive_server() {
 }
 
 #[tokio::test]
+async fn a_try_behind_local_waiters_names_the_holder() {
+    for count in [1, 100] {
+        let chain = Chain::new().await;
+        let holder = chain.cluster.client("holder").await;
+        let _held = holder.rw_lock("x").write_owned().await.expect("free");
+        for error in chain.tries_behind_waiters(count, || {}).await {
+            assert!(matches!(error, AcquireError::Busy { .. }), "{error}");
+            assert_eq!(error.holders()[0].node, "holder", "{error}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_try_behind_local_waiters_reports_an_outage() {
+    let errors = async |count, cable| {
+        let chain = Chain::new().await;
+        let holder = chain.cluster.client("holder").await;
+        let _held = holder.rw_lock("x").write_owned().await.expect("free");
+        let fail = || chain.proxy.set(cable);
+        chain.tries_behind_waiters(count, fail).await
+    };
+    let all = tokio::join!(
+        errors(1, Cable::Cut),
+        errors(1, Cable::Held),
+        errors(100, Cable::Held)
+    );
+    for errors in <[_; 3]>::from(all) {
+        assert_eq!(errors, vec![AcquireError::Unavailable; 3]);
+    }
+}
+
+#[tokio::test]
+async fn a_try_behind_a_waiter_that_is_granted_meanwhile_is_busy() {
+    let chain = Chain::new().await;
+    for client in &chain.clients {
+        let lock = client.rw_lock("x");
+        let (first, second) = tokio::join!(biased; lock.write(), lock.try_write());
+        let second = second.map(drop);
+        assert!(first.is_ok());
+        assert!(
+            matches!(second, Err(AcquireError::Busy { .. })),
+            "{second:?}"
+        );
+    }
+}
+
+#[tokio::test]
 async fn a_local_holder_is_contention_only_if_it_leaves_too_few_units() {
     let chain = Chain::new().await;
     // The other client keeps the relay from caching all units.
@@ -183,7 +255,7 @@ async fn timeout_behind_a_local_waiter_does_not_make_a_healthy_server_unavailabl
     let cluster = Cluster::new(Duration::from_secs(600)).await;
     let (holder, client) = (cluster.client("a").await, cluster.client("b").await);
     let _held = holder.rw_lock("x").write_owned().await.expect("free");
-    let mut waiters = tokio::task::JoinSet::new();
+    let mut waiters = JoinSet::new();
     // The first request has the only want, so the server has no reason to send anything.
     for seconds in [600, 1] {
         let (lock, timeout) = (client.rw_lock("x"), Duration::from_secs(seconds));
