@@ -13,6 +13,8 @@
 //! * `origin` identifies the lock service to its clients. An empty or copied directory gets a new
 //!   origin.
 //! * `lists_counters` is set while the list of [`counters`] is complete.
+//! * `is_waiting` is set until a server has finished the wait for a directory that may have been
+//!   lost. A server that starts with it set repeats that wait.
 //!
 //! A server that stops cleanly also saves its [`ledgers`], which hold each resource's counters,
 //! lock value and loans.
@@ -113,6 +115,9 @@ struct StateFile {
     /// Older versions do not write this field.
     #[serde(default)]
     lists_counters: bool,
+    /// Older versions do not write this field.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_waiting: bool,
 }
 
 impl Store {
@@ -154,6 +159,7 @@ impl Store {
             lock: Some(dir.identity.clone()),
             origin: Some(origin.into()),
             lists_counters: counters.is_some(),
+            is_waiting: former.past.until_next_minute().is_some(),
         };
         let boot_id = dir.identity.boot_id.clone();
         let mut store = Self {
@@ -213,6 +219,14 @@ impl Store {
         })?;
         self.counters = None;
         Ok(())
+    }
+
+    /// Records that the wait for a lost predecessor is over. Syncs the record before returning.
+    pub(crate) fn end_wait(&mut self) -> io::Result<()> {
+        self.replace(StateFile {
+            is_waiting: false,
+            ..self.state.clone()
+        })
     }
 
     /// Takes the ledgers (per-resource state) that the previous process saved, if they are up to

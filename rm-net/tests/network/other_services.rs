@@ -16,7 +16,7 @@ const LEASE: Duration = Duration::from_secs(300);
 /// A standalone server on an empty directory. All such servers have the same name.
 struct Service {
     node: Node,
-    _dir: TempDir,
+    dir: TempDir,
 }
 
 impl Service {
@@ -29,10 +29,19 @@ impl Service {
     }
 
     async fn start_with(builder: NodeBuilder) -> Self {
-        let dir = tempfile::tempdir().expect("a directory");
+        Self::start_in(tempfile::tempdir().expect("a directory"), builder).await
+    }
+
+    async fn restart_waiting(self) -> Self {
+        let _report = self.node.shut_down_gracefully(Duration::ZERO).await;
+        drop(self.node);
+        Self::start_in(self.dir, Node::builder().wait_if_empty(true)).await
+    }
+
+    async fn start_in(dir: TempDir, builder: NodeBuilder) -> Self {
         let builder = builder.name("locks").lease(LEASE).listen("127.0.0.1:0");
         let node = builder.data_dir(dir.path()).start().await.expect("started");
-        Self { node, _dir: dir }
+        Self { node, dir }
     }
 
     fn endpoint(&self) -> String {
@@ -143,6 +152,61 @@ async fn client_of_a_lost_directory_keeps_its_counter_and_puts_the_others_in_dou
     );
     let cached = within("the sum", other.counter("cached").add(1)).await;
     assert_eq!(cached.ok(), Some(8));
+}
+
+#[tokio::test]
+async fn waiting_server_answers_no_read_of_a_counter() {
+    let service = Service::start_waiting().await;
+    let client = connect(&service.endpoint(), "early").await;
+    let counter = client.counter("c").timeout(Duration::from_millis(200));
+    let read = counter.current().await;
+    assert!(
+        matches!(read, Err(CounterError::Acquire(AcquireError::Unavailable))),
+        "{read:?}"
+    );
+}
+
+#[tokio::test]
+async fn try_behind_a_local_waiter_is_unavailable_while_the_server_waits() {
+    let service = Service::start_waiting().await;
+    let client = connect(&service.endpoint(), "early").await;
+    let lock = client.rw_lock("x");
+    let _waiter = tokio::spawn(lock.write_owned().into_future());
+    until("the request waits", || service.node.totals().waiting == 1).await;
+    let outcome = lock.try_write().await.map(drop);
+    assert_eq!(outcome, Err(AcquireError::Unavailable));
+}
+
+#[tokio::test]
+async fn client_of_a_lost_directory_puts_counters_in_doubt_after_a_restart_during_the_wait() {
+    let (_old, proxy, client) = behind_proxy().await;
+    let new = Service::start_waiting().await.restart_waiting().await;
+    let other = connect(&new.endpoint(), "other").await;
+    let counter = other.counter("orders");
+    let early = tokio::spawn(async move { counter.add(1).await });
+    until("the request arrives", || {
+        new.node.totals().waiting == 1 || early.is_finished()
+    })
+    .await;
+    switch(&proxy, || client.is_connected(), &[&new]).await;
+    let early = within("the answer", early).await.expect("no panic");
+    assert!(
+        matches!(early, Err(CounterError::Doubtful { .. })),
+        "{early:?}"
+    );
+}
+
+#[tokio::test]
+async fn own_client_puts_no_counter_in_doubt_after_a_restart_during_the_wait() {
+    let first = Service::start_waiting().await;
+    let proxy = Proxy::to(&first.endpoint()).await;
+    let client = connect(&proxy.endpoint, "own").await;
+    proxy.set(Cable::Cut);
+    let second = first.restart_waiting().await;
+    switch(&proxy, || client.is_connected(), &[&second]).await;
+    until("the client arrives", || client.is_connected()).await;
+    let list = std::fs::read_to_string(second.dir.path().join("state.json")).expect("readable");
+    assert!(list.contains(r#""lists_counters":true"#), "{list}");
 }
 
 #[tokio::test]

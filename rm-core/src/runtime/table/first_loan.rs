@@ -84,6 +84,11 @@ impl<T: ResourceType> Table<T> {
             return false;
         }
         let (context, key) = (&self.context, &item.key);
+
+        // A client of a lost predecessor may still show that the name was used.
+        if !context.host.owns_epoch() {
+            return false;
+        }
         let mut shard = self.shard(key).lock();
         if shard.find(key).is_some() || !self.is_new_name(key) || context.is_shut() {
             return false;

@@ -83,8 +83,13 @@ impl FirstLoans {
         let NameList::Complete { names, changes } = &mut *list else {
             return matches!(*list, NameList::Incomplete);
         };
+
+        // A name that is listed during the wait would be in doubt after a crash.
+        if now < self.not_before {
+            return false;
+        }
         if let Some(&listing) = names.get(name) {
-            return listing != Listing::Unsynced && now >= self.not_before;
+            return listing != Listing::Unsynced;
         }
         names.insert(name.clone(), Listing::Unsynced);
         changes.push(NameChange::Add(name.clone()));

@@ -50,6 +50,27 @@ pub(crate) enum DirectoryPast {
     /// The directory was empty, and may have been lost. Contains the time until the minute of the
     /// first epoch begins.
     MaybeLost(Duration),
+    /// Like `MaybeLost`, but an earlier server began the wait on this directory and did not finish.
+    WaitInterrupted(Duration),
+}
+
+impl DirectoryPast {
+    /// Returns the time until the next minute begins, if the server must wait for a lost
+    /// predecessor.
+    pub(crate) const fn until_next_minute(self) -> Option<Duration> {
+        match self {
+            Self::MaybeLost(left) | Self::WaitInterrupted(left) => Some(left),
+            Self::Recorded | Self::None => None,
+        }
+    }
+
+    /// Returns `true` if an earlier server has run on the directory.
+    pub(crate) const fn was_used(self) -> bool {
+        match self {
+            Self::Recorded | Self::WaitInterrupted(_) => true,
+            Self::MaybeLost(_) | Self::None => false,
+        }
+    }
 }
 
 impl Inheritance {
@@ -87,6 +108,12 @@ impl Inheritance {
                 let boot_id = dir.identity.boot_id.as_deref();
                 inherited.trusted = Some(lease);
                 inherited.borrowers = BorrowerList::read(dir.path(), boot_id, former.epoch);
+            }
+            if former.is_waiting {
+                inherited.past =
+                    DirectoryPast::WaitInterrupted(until_next_minute(SystemTime::now()));
+                inherited.trusted = inherited.trusted.max(Some(lease));
+                inherited.borrowers = None;
             }
         }
         if let Some(cluster) = cluster {
@@ -126,9 +153,11 @@ impl Inheritance {
         self.epoch = Some(minutes_since_2020(now));
         self.trusted = Some(lease);
         self.borrowers = None;
-        let seconds = now
-            .duration_since(SystemTime::UNIX_EPOCH)
-            .unwrap_or_default();
-        self.past = DirectoryPast::MaybeLost(Duration::from_secs(60 - seconds.as_secs() % 60));
+        self.past = DirectoryPast::MaybeLost(until_next_minute(now));
     }
+}
+
+fn until_next_minute(now: SystemTime) -> Duration {
+    let since_1970 = now.duration_since(SystemTime::UNIX_EPOCH);
+    Duration::from_secs(60 - since_1970.unwrap_or_default().as_secs() % 60)
 }

@@ -259,6 +259,20 @@ fn waiting_start_on_an_empty_directory_takes_the_next_minute_and_waits_for_it() 
 }
 
 #[test]
+fn every_start_repeats_the_wait_until_one_has_finished_it() {
+    let dir = tempfile::tempdir().expect("a directory");
+    drop(open_waiting(dir.path()));
+    drop(open_waiting(dir.path()));
+    let (mut store, trusted) = open(dir.path(), LEASE);
+    assert!(matches!(store.past(), DirectoryPast::WaitInterrupted(_)));
+    assert_eq!((trusted, store.former_borrowers()), (Some(LEASE), None));
+
+    store.end_wait().expect("written");
+    drop(store);
+    assert_eq!(open_waiting(dir.path()).0.past(), DirectoryPast::Recorded);
+}
+
+#[test]
 fn directory_that_returns_catches_up_with_a_server_that_ran_without_it() {
     let dir = tempfile::tempdir().expect("a directory");
     let stand_in_epoch = first_epoch() - 1;

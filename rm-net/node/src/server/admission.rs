@@ -312,7 +312,8 @@ impl Server {
             // to different clusters.
             return Err(gone());
         }
-        if is_another && let Err(error) = self.on_former_client(&hello.name, epoch).await {
+        if is_another && let Err(error) = self.on_former_client(&hello.name, hello.reg, epoch).await
+        {
             return Err(Body::Refuse {
                 code: RefuseCode::Limit,
                 text: error.to_string(),

@@ -38,9 +38,25 @@ impl Server {
                 tokio::time::sleep(first.not_before.since(self.context.now())).await;
             }
             self.resume_all();
+            self.record_end_of_wait().await;
         };
         let both = async { tokio::join!(wait, self.write_counters(first)) };
         self.context.ended.run_until_cancelled(both).await;
+    }
+
+    /// Spares the next start the wait for a lost predecessor, which this process has finished.
+    async fn record_end_of_wait(self: &Arc<Self>) {
+        if self
+            .past
+            .and_then(DirectoryPast::until_next_minute)
+            .is_none()
+        {
+            return;
+        }
+        let write = |server: &Self| server.notes().store()?.end_wait();
+        if let Err(error) = self.blocking(write).await {
+            tracing::error!(target: LOG_TARGET, %error, "cannot write to the data directory: the next start will wait again");
+        }
     }
 
     /// Resumes lending the resources that no condition suspends anymore.
@@ -86,7 +102,7 @@ impl Server {
         task.await.map_err(io::Error::other)?
     }
 
-    /// Handles a client whose previous server had another registration and the epoch `epoch`.
+    /// Handles a client whose previous server had the registration `reg` and the epoch `epoch`.
     ///
     /// If that server belonged to another lock service, logs the cause and enters a higher epoch.
     /// The client ignores a view that is not newer than its own, and its fencing tokens would
@@ -94,13 +110,17 @@ impl Server {
     pub(super) async fn on_former_client(
         self: &Arc<Self>,
         name: &[u8],
+        reg: u64,
         epoch: u32,
     ) -> io::Result<()> {
         let is_ahead = epoch >= self.context.node_state.epoch();
-        let Some(past) = self
-            .past
-            .filter(|&past| is_ahead || past != DirectoryPast::Recorded)
-        else {
+        let is_foreign = |past: &DirectoryPast| match past {
+            DirectoryPast::Recorded => is_ahead,
+            // The upper half of a registration identifies the data directory.
+            DirectoryPast::WaitInterrupted(_) => is_ahead || reg >> 32 != self.config.reg >> 32,
+            DirectoryPast::MaybeLost(_) | DirectoryPast::None => true,
+        };
+        let Some(past) = self.past.filter(is_foreign) else {
             return Ok(());
         };
         let is_waiting = !self.context.owns_epoch();
@@ -150,7 +170,7 @@ impl Server {
 /// Explains how a client of another lock service can have reached this server.
 const fn diagnosis(past: DirectoryPast, is_waiting: bool) -> &'static str {
     match past {
-        DirectoryPast::MaybeLost(_) if is_waiting => {
+        DirectoryPast::MaybeLost(_) | DirectoryPast::WaitInterrupted(_) if is_waiting => {
             "a client of an earlier server connected, but the data directory was empty: holders \
              keep their locks, and counters are in doubt; keep the data directory on a persistent \
              volume, and run only one standalone server at this address"
@@ -161,7 +181,9 @@ const fn diagnosis(past: DirectoryPast, is_waiting: bool) -> &'static str {
              persistent volume, pass --wait-if-empty, and run only one standalone server at this \
              address"
         }
-        DirectoryPast::MaybeLost(_) | DirectoryPast::Recorded => {
+        DirectoryPast::MaybeLost(_)
+        | DirectoryPast::WaitInterrupted(_)
+        | DirectoryPast::Recorded => {
             "a client of another lock service connected, so a lock may have had two holders: run \
              only one standalone server at this address, and always on the same data directory"
         }

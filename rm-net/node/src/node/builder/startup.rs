@@ -168,7 +168,7 @@ impl NodeBuilder {
         let _ = context.first_loans.set(first_loans);
         let domain = start(&context, settings, role, &self.types);
         let ledgers = store.take_ledgers();
-        if store.past() == DirectoryPast::Recorded && ledgers.is_none() {
+        if store.past().was_used() && ledgers.is_none() {
             domain.doubt_values();
         }
         let (view, me) = only_member(&context, terms, &addresses, &store, trusted.is_none())?;
@@ -389,7 +389,7 @@ fn spawn_maintenance(server: &Arc<Server>) {
 /// Returns the time until which a standalone server waits because its data directory may have been
 /// lost.
 fn end_of_wait(context: &NodeContext, past: DirectoryPast, terms: LeaseTerms) -> Time {
-    let DirectoryPast::MaybeLost(until_epoch) = past else {
+    let Some(until_epoch) = past.until_next_minute() else {
         return Time::ZERO;
     };
     let wait = until_epoch.max(terms.length());
