@@ -20,7 +20,7 @@ use rm_core::access::{
 };
 use rm_core::id::TypeId;
 use rm_core::resource::ResourceType as _;
-use rm_types::{IdRangeType, SemaphoreType, SequenceType};
+use rm_types::{IdRangeType, PathType, SemaphoreType, SequenceType};
 use serde::Deserialize;
 use toml::Spanned;
 
@@ -102,6 +102,10 @@ impl Section {
                 if let Some(meanings) = meanings.filter(|_| !is_allow) {
                     why = format!("{why}; the rule also denies {meanings}");
                 }
+                add(name.span().start, name.get_ref(), "names", &why);
+            } else if has_only(&[PathType::NAME])
+                && let Some(why) = lint::path(name.get_ref())
+            {
                 add(name.span().start, name.get_ref(), "names", &why);
             }
         }

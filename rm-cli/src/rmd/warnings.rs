@@ -7,6 +7,8 @@
 use std::env;
 use std::path::Path;
 
+use rm_dlm::counter::Width;
+
 use super::log_filter::LogFilter;
 use super::settings::{DaemonSettings, SettingSource};
 use super::values::literal_address;
@@ -56,6 +58,7 @@ pub(super) fn find(settings: &DaemonSettings) -> Vec<String> {
     found.name();
     found.socket_modes();
     found.plain_text_peers();
+    found.value_limit();
     found.texts
 }
 
@@ -185,6 +188,22 @@ impl SettingWarnings<'_> {
                 );
                 self.add(key, &text);
             }
+        }
+    }
+
+    /// Reports a limit on lock values that is too small for the widest counter.
+    fn value_limit(&mut self) {
+        let (bits, limit) = (
+            Width::Bits128.bits(),
+            self.settings.args.capacity.value_bytes_max,
+        );
+        let needed = bits as usize / 8;
+        if limit < needed {
+            let text = format!(
+                "a counter of {bits} bits does not fit in {limit} bytes, and its clients would be \
+                 disconnected: set value-bytes-max to at least {needed}"
+            );
+            self.add("value-bytes-max", &text);
         }
     }
 

@@ -56,7 +56,10 @@ pub(super) fn identity(entry: &str, context: &RuleContext) -> Option<String> {
         "write the name in the certificate without a label such as CN= or DNS:"
     } else if entry.split_once('/').is_some_and(|(host, _)| is_host(host)) {
         "rules match identities, not network addresses"
-    } else if entry.contains(['?', '[', '{', '|']) || entry.starts_with('^') {
+    } else if entry.contains(['?', '[', '{', '|'])
+        || entry.starts_with('^')
+        || has_foreign_pattern(entry)
+    {
         "the only wildcard is one * at the start or the end"
     } else if !context.has_client_ca {
         "without tls-client-ca, every caller is \"anonymous\" or unix:uid=N; write \"*\" for all \
@@ -79,10 +82,13 @@ pub(super) fn name(entry: &str, only_objects: bool, context: &RuleContext) -> Op
         || entry.ends_with('$')
         || has_pair('[', ']')
         || has_pair('{', '}')
+        || has_foreign_pattern(entry)
     {
-        let prefix = entry
-            .strip_suffix(".*")
-            .filter(|it| it.is_empty() || it.ends_with('/'));
+        let wildcards = [".*", ".+", "...", "%", "#"];
+        let prefix = (wildcards
+            .iter()
+            .find_map(|wildcard| entry.strip_suffix(wildcard)))
+        .filter(|prefix| prefix.is_empty() || prefix.ends_with('/'));
         let remedy = match prefix.unwrap_or(entry.trim_end_matches('*')) {
             "" => "omit `names` to match all names".into(),
             prefix if prefix != entry && !prefix.contains('*') => format!("write {prefix:?}"),
@@ -98,6 +104,31 @@ pub(super) fn name(entry: &str, only_objects: bool, context: &RuleContext) -> Op
     };
     (only_objects && !is_object)
         .then(|| format!("objects are named NODE:KEY: write \"NODE:{entry}\""))
+}
+
+/// Checks an entry in the `names` list of a rule that applies only to path locks.
+pub(super) fn path(entry: &str) -> Option<String> {
+    let is_normalized = entry == "/" || !(entry.starts_with('/') || entry.contains("//"));
+    (!is_normalized).then(|| "a path is matched without leading or repeated slashes".into())
+}
+
+/// Returns `true` if `entry` has a wildcard of regular expressions, SQL, MQTT, NATS or Go, or a
+/// placeholder. The same characters are accepted where ordinary names have them, as in `c++`.
+fn has_foreign_pattern(entry: &str) -> bool {
+    let is_percent_encoded = |rest: &str| {
+        let digits = rest.as_bytes().first_chunk::<2>();
+        digits.is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit))
+    };
+    let is_wildcard = |segment: &str| {
+        let variable = segment.strip_prefix('$');
+        matches!(segment, "+" | "#" | ">" | "...")
+            || variable.is_some_and(|name| name.starts_with(char::is_alphabetic))
+            || (segment.starts_with('<') && segment.ends_with('>'))
+    };
+    let operators = [".+", ".>", r"\.", r"\/", r"\d+", r"\w+", r"\S+"];
+    operators.iter().any(|operator| entry.contains(operator))
+        || !entry.split('%').skip(1).all(is_percent_encoded)
+        || entry.split('/').any(is_wildcard)
 }
 
 /// Finds whitespace, invisible characters and lists that were written as one string.

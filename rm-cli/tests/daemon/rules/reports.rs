@@ -53,6 +53,55 @@ fn the_check_reports_each_entry_that_can_match_nothing_with_its_line() {
     }
 }
 
+/// Returns the number of warnings for a deny rule with these names and types.
+fn name_warnings(names: &[&str], types: &str) -> usize {
+    let names = names.join("', '");
+    let found = warnings(&format!(
+        "who = ['*']\nwhat = ['write']\nnames = ['{names}']\n{types}"
+    ));
+    found.matches("does not match as intended").count()
+}
+
+#[test]
+fn the_check_reports_wildcards_and_variables_of_other_languages() {
+    let names = [
+        "live/.+",
+        "live/%",
+        "live%",
+        "%/live/",
+        "live/%s/",
+        "live/#",
+        "live/+/a",
+        "live.>",
+        "live/...",
+        r"live/\d+",
+        r"live\.a",
+        "live/$USER/",
+        "live/<id>",
+    ];
+    assert_eq!(name_warnings(&names, ""), names.len());
+}
+
+#[test]
+fn the_check_reports_a_path_that_is_not_normalized() {
+    assert_eq!(name_warnings(&["/live/", "a//b"], "types = ['path']"), 2);
+    assert_eq!(name_warnings(&["/", "live/"], "types = ['path']"), 0);
+}
+
+#[test]
+fn the_check_is_silent_about_punctuation_in_ordinary_names() {
+    let names = [
+        "c++/",
+        "a%20b/",
+        "slots#",
+        "db/t$1",
+        r"C:\data\",
+        "/var/lock/",
+        "a.b/",
+    ];
+    assert_eq!(name_warnings(&names, ""), 0);
+}
+
 #[test]
 fn the_check_is_silent_about_entries_that_can_match() {
     let keys = "who = ['*', 'anonymous', 'anon*', 'unix:*', 'unix:uid=*', 'unix:uid=0', 'unix:uid=10*', '*00']\n\

@@ -220,6 +220,7 @@ fn a_strict_check_fails_on_each_kind_of_warning() {
     for text in [
         format!("{free}\nrules = 'rules.toml'"),
         format!("{free}\nsocket-mode = '660'"),
+        format!("{free}\nvalue-bytes-max = 15"),
         format!("{free}\nresources-max = 5\nsession-resources-max = 6"),
         format!("listen = '{}'", other.local_addr().expect("an address")),
     ] {
