@@ -7,7 +7,7 @@
 //! **The root.** Every request first takes an intention lock on `/`. Access rules allow every
 //! identity to read `/`, so the two intentions use the two read-only modes there: a writer's
 //! intention is `Read`, and a reader of the whole tree takes `IntentWrite`. Exchanging those two
-//! modes does not change the table.
+//! modes does not change the table. Reports exchange the two names again.
 //!
 //! **Deadlocks.** Tasks that each hold one path at a time cannot deadlock. A second request can
 //! queue behind a request for a common ancestor, which in turn waits for the first guard. If tasks
@@ -61,6 +61,16 @@ impl PathType {
     /// The name of the root's resource.
     #[doc(hidden)]
     pub const ROOT: &[u8] = b"/";
+
+    /// Renames a mode that was reported for the root to the mode that has its meaning elsewhere.
+    #[doc(hidden)]
+    pub fn rename_root_mode(mode: &mut String) {
+        match mode.as_str() {
+            "Read" => "IntentWrite".clone_into(mode),
+            "IntentWrite" => "Read".clone_into(mode),
+            _ => {}
+        }
+    }
 
     /// Returns the resources that a request for `path` locks, from the root down, with their modes.
     #[doc(hidden)]
@@ -192,6 +202,18 @@ fn names(path: &[u8]) -> Result<Vec<Vec<u8>>, AcquireError> {
         .collect())
 }
 
+/// Renames the modes in the error of a request for the root.
+fn rename_root_modes(error: &mut AcquireError) {
+    if let AcquireError::Busy { holders }
+    | AcquireError::Timeout { holders, .. }
+    | AcquireError::WouldDeadlock { holders } = error
+    {
+        for holder in holders {
+            PathType::rename_root_mode(&mut holder.mode);
+        }
+    }
+}
+
 /// A request for a path or for one of its ancestors.
 type SegmentRequest = OwnedLockRequest<PathType, PathMode>;
 
@@ -284,7 +306,10 @@ impl PathRequest {
                 Ok(guard) => self.guards.push(guard),
                 // Older servers apply their access rules to the root too.
                 Err(AcquireError::NotAllowed { .. }) if is_root_intention => {}
-                Err(error) => {
+                Err(mut error) => {
+                    if depth == 0 {
+                        rename_root_modes(&mut error);
+                    }
                     return Poll::Ready(Err(error.waited_in_all(
                         self.waits_since.map_or(Duration::ZERO, |it| it.elapsed()),
                     )));
@@ -381,12 +406,18 @@ impl PathGuard {
     ///
     /// Fails if the guard is lost.
     pub async fn wanted(&self) -> Result<Waiter, LostReason> {
-        first_ready(&self.guards, OwnedLockGuard::wanted).await
+        let (index, waiter) = first_ready(&self.guards, OwnedLockGuard::wanted).await;
+        let mut waiter = waiter?;
+        let is_root = index + 1 == self.guards.len();
+        if is_root {
+            PathType::rename_root_mode(&mut waiter.mode);
+        }
+        Ok(waiter)
     }
 
     /// Waits until the guard is lost, and returns the reason. This method is cancel safe.
     pub async fn lost(&self) -> LostReason {
-        first_ready(&self.guards, OwnedLockGuard::lost).await
+        first_ready(&self.guards, OwnedLockGuard::lost).await.1
     }
 
     /// Returns a future that completes with the reason when the guard is lost, or with `None` when
@@ -405,11 +436,15 @@ impl PathGuard {
     }
 }
 
-/// Starts `event` on each guard, and returns the first output.
-async fn first_ready<'a, G, F: Future>(guards: &'a [G], event: fn(&'a G) -> F) -> F::Output {
+/// Starts `event` on each guard, and returns the first output with the index of its guard.
+async fn first_ready<'a, G, F: Future>(
+    guards: &'a [G],
+    event: fn(&'a G) -> F,
+) -> (usize, F::Output) {
     let mut events: Vec<_> = guards.iter().map(event).map(Box::pin).collect();
     core::future::poll_fn(|cx| {
-        let mut polls = events.iter_mut().map(|event| event.as_mut().poll(cx));
+        let mut polls = (events.iter_mut().enumerate())
+            .map(|(index, event)| event.as_mut().poll(cx).map(|output| (index, output)));
         polls.find(Poll::is_ready).unwrap_or(Poll::Pending)
     })
     .await

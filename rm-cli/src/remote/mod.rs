@@ -7,6 +7,7 @@ pub(crate) mod endpoints;
 pub(crate) mod merge;
 pub(crate) mod old_servers;
 pub(crate) mod pages;
+pub(crate) mod root_path;
 pub(crate) mod servers;
 pub(crate) mod similar_names;
 pub(crate) mod target;

@@ -31,7 +31,7 @@ use crate::io::exit::{Exit, Failure};
 use crate::io::output::{Output, duration, escape_text};
 
 /// Maximum number of creditors to follow up the tree. A longer chain indicates a cycle.
-const HOPS_MAX: usize = 8;
+pub(crate) const HOPS_MAX: usize = 8;
 
 /// A sorted page of resources, and whether more follow.
 #[cfg(feature = "http")]

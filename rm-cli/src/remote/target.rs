@@ -12,8 +12,8 @@ use rm_node::internal::OperatorExt as _;
 #[cfg(feature = "http")]
 use rm_node::node::Node;
 
-use super::contact;
 use super::pages::Inspector;
+use super::{contact, root_path};
 
 /// A server that can be queried.
 #[derive(Debug)]
@@ -29,6 +29,10 @@ pub(crate) enum QueryTarget {
 
 impl QueryTarget {
     pub(crate) async fn ask(&mut self, query: Query) -> Result<Answer, InspectError> {
+        self.send(query).await.map(root_path::rename_modes)
+    }
+
+    async fn send(&mut self, query: Query) -> Result<Answer, InspectError> {
         match self {
             Self::Operators(operator) => {
                 let asked = operator.ask(query.clone()).await;
@@ -47,6 +51,15 @@ impl QueryTarget {
             Self::Own(node) => Ok(node.inspect(query).await),
             #[cfg(feature = "http")]
             Self::Member(node, member) => node.ask_member(*member, query).await,
+        }
+    }
+
+    /// Returns the operator connection, if the server is reached over one.
+    pub(crate) fn operator(&mut self) -> Option<&mut Operator> {
+        match self {
+            Self::Operators(operator) => Some(operator),
+            #[cfg(feature = "http")]
+            Self::Own(_) | Self::Member(..) => None,
         }
     }
 

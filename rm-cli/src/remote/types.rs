@@ -5,6 +5,7 @@ use rm_node::internal::OperatorExt as _;
 
 use super::contact;
 use super::endpoints::addresses;
+use super::servers::Servers;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::escape_text;
 
@@ -13,12 +14,38 @@ pub(crate) async fn list(endpoints: &[String]) -> Result<(String, Vec<TypeDescri
     let (address, mut operator) = contact::open_first(&addresses(endpoints)?).await?;
     let types = operator.types().await;
     operator.close().await;
-    let too_old = || {
-        Failure::new(Exit::PROTOCOL, "the server is too old to list its types")
-            .hint(format!("upgrade rmd at {address}"))
-    };
-    let types = types?.ok_or_else(too_old)?;
+    let types = types?.ok_or_else(|| too_old(&address))?;
     Ok((address, types))
+}
+
+fn too_old(address: &str) -> Failure {
+    Failure::new(Exit::PROTOCOL, "the server is too old to list its types")
+        .hint(format!("upgrade rmd at {address}"))
+}
+
+/// Fails unless each of `servers` has the type `expected`, which a relay may have described.
+pub(crate) async fn require_same(
+    servers: &mut Servers,
+    expected: &TypeDescription,
+) -> Result<(), Failure> {
+    for server in servers.each() {
+        let Some(operator) = server.asked.operator() else {
+            continue;
+        };
+        let types = operator.types().await?;
+        let types = types.ok_or_else(|| too_old(operator.address()))?;
+        if !types.contains(expected) {
+            let error = format_args!(
+                "the type '{}' (ID {}) is missing or different at the server {}",
+                escape_text(&expected.name),
+                expected.id.0,
+                escape_text(&server.name)
+            );
+            return Err(Failure::new(Exit::PROTOCOL, error)
+                .hint("run 'rmctl doctor' to compare the lock types of the servers and agents"));
+        }
+    }
+    Ok(())
 }
 
 /// Returns the type whose name or numeric ID is `wanted`.

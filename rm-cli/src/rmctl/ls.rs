@@ -4,6 +4,7 @@ use std::os::unix::ffi::OsStringExt as _;
 
 use rm_core::inspect::Summary;
 
+use super::doctor::services;
 use crate::args::LsArgs;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{self, Columns, Output, escape_text, readable};
@@ -21,17 +22,23 @@ pub(crate) async fn run(
 ) -> Result<Exit, Failure> {
     let prefix = args.prefix.unwrap_or_default().into_vec();
     let mut servers = Servers::open(endpoints, output).await?;
-    let done = list(&mut servers, &prefix, output).await;
+    let done = list(endpoints, &mut servers, &prefix, output).await;
     servers.warn_of_caveats(output).await;
     servers.close().await;
     done
 }
 
-async fn list(servers: &mut Servers, prefix: &[u8], output: Output) -> Result<Exit, Failure> {
+async fn list(
+    endpoints: &[String],
+    servers: &mut Servers,
+    prefix: &[u8],
+    output: Output,
+) -> Result<Exit, Failure> {
     let mut merge = Merge::new(servers.each().map(|server| &mut server.asked), prefix);
     let mut page = merge.next().await?;
     if page.is_empty() && !output.is_json() {
         output.notice("rmctl", "no matching lock is held, cached or waited for");
+        services::notice_second(endpoints, output).await?;
     }
     let mut table = vec![HEADER.map(String::from).to_vec()];
     let mut columns = Columns::default();

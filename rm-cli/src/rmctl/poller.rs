@@ -4,10 +4,12 @@
 //! the poller reconnects once. If that does not help, the poll fails.
 
 use rm_core::id::{ResourceKey, TypeId};
+use rm_core::modes::TypeDescription;
 
 use crate::io::exit::Failure;
 use crate::io::output::Output;
 use crate::remote::servers::Servers;
+use crate::remote::types;
 use crate::report::why;
 use crate::report::why::graph::Graph;
 
@@ -18,6 +20,8 @@ pub(crate) struct ChangePoller<'a> {
     name: &'a ResourceKey,
     /// If set, these resources are polled instead of those that are called `name`.
     only: Option<(TypeId, Vec<ResourceKey>)>,
+    /// The type that the caller has learned from the first endpoint, which may be a relay.
+    expected: Option<TypeDescription>,
     output: Output,
     servers: Option<Servers>,
     /// Whether unreachable servers have already been reported. They are reported only once.
@@ -34,6 +38,7 @@ impl<'a> ChangePoller<'a> {
             endpoints,
             name,
             only: None,
+            expected: None,
             output,
             servers: None,
             is_told: false,
@@ -45,7 +50,12 @@ impl<'a> ChangePoller<'a> {
         self.only = Some((type_id, keys));
     }
 
-    /// Returns the current graph of each resource with this name, one per type. If there is none,
+    /// Makes each poll fail unless the servers have the type `expected`.
+    pub(crate) fn expect_type(&mut self, expected: TypeDescription) {
+        self.expected = Some(expected);
+    }
+
+    /// Returns the current graph of each resource that has or covers this name. If there is none,
     /// returns a single empty graph.
     pub(crate) async fn poll(&mut self) -> Result<Vec<Graph>, Failure> {
         let known = match self.servers.take() {
@@ -60,7 +70,10 @@ impl<'a> ChangePoller<'a> {
                 } else {
                     self.output
                 };
-                let servers = Servers::open(self.endpoints, output).await?;
+                let mut servers = Servers::open(self.endpoints, output).await?;
+                if let Some(expected) = &self.expected {
+                    types::require_same(&mut servers, expected).await?;
+                }
                 self.ask(servers).await?.unwrap_or_default()
             }
         };

@@ -12,6 +12,7 @@ use rm_rwlock::RwLockType;
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use super::doctor::services;
 use crate::args::{ReleaseArgs, parse_type};
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{Output, duration, escape_text, hex, millis, plural, readable};
@@ -82,6 +83,9 @@ pub(crate) async fn run(
         others.retain(|it| it.type_id != RwLockType::ID && (it.holds > 0 || it.debtors > 0));
     }
     let is_free = others.is_empty() && own_holds == 0 && loans.iter().all(|loan| is_over(loan.end));
+    if is_free && loans.is_empty() {
+        services::require_one(endpoints).await?;
+    }
     let line = ReleaseLine {
         name: readable(args.name.as_bytes()),
         name_hex: hex(args.name.as_bytes()),

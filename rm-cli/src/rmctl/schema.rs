@@ -41,8 +41,14 @@ fn shapes() -> Vec<Shape> {
     vec![
         shape::<hold::HoldEvent>("hold", "one each time the state of the locks changes"),
         shape::<resource::SummaryLine>("ls", "one for each lock"),
-        shape::<resource::ShowLine>("show", "one for each resource type that has this name"),
-        shape::<why::WhyLine>("why", "one for each resource type that has this name"),
+        shape::<resource::ShowLine>(
+            "show",
+            "one for each resource type that has this name, and for each path lock that covers it",
+        ),
+        shape::<why::WhyLine>(
+            "why",
+            "one for each resource type that has this name, and for each path lock that covers it",
+        ),
         shape::<tree::BranchLine<'_>>("tree", "one for each node, after its parent"),
         shape::<top::sample::TopLine>("top", "one"),
         shape::<watch::WatchLine<'_>>("watch", "one at the start and one for each change"),

@@ -1,5 +1,6 @@
 //! `rmctl show`: lists the holders, caching nodes and waiting requests of one lock.
 
+use super::doctor::services;
 use crate::args::ShowArgs;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::Output;
@@ -7,7 +8,7 @@ use crate::remote::servers::Servers;
 use crate::remote::similar_names::notice_similar;
 use crate::report::resource::{ShowLine, describe, unknown};
 use crate::report::why::graph::Graph;
-use crate::report::why::{is_type, notice_other_types};
+use crate::report::why::{ancestors, is_type, notice_other_types};
 
 pub(crate) async fn run(
     endpoints: &[String],
@@ -15,17 +16,22 @@ pub(crate) async fn run(
     output: Output,
 ) -> Result<Exit, Failure> {
     let mut servers = Servers::open(endpoints, output).await?;
-    let views = servers.views(&args.name).await;
+    let views = ancestors::views(&mut servers, &args.name).await;
     if views.as_ref().is_ok_and(Vec::is_empty) {
         notice_similar(&mut servers, &args.name, output).await;
     }
     servers.warn_of_caveats(output).await;
     servers.close().await;
     let mut views = views?;
-    let graphs: Vec<_> = views.iter().cloned().map(Graph::new).collect();
-    notice_other_types(&graphs, args.resource_type.as_deref(), output);
+    let mut graphs: Vec<_> = views.iter().cloned().map(Graph::new).collect();
+    notice_other_types(&args.name, &graphs, args.resource_type.as_deref(), output);
     if let Some(wanted) = &args.resource_type {
         views.retain(|view| is_type(wanted, view.type_id, &view.type_name));
+        graphs.retain(|graph| is_type(wanted, graph.type_id, &graph.type_name));
+    }
+    ancestors::notice(&args.name, &graphs, output);
+    if graphs.iter().all(Graph::is_free) {
+        services::notice_second(endpoints, output).await?;
     }
     if views.is_empty() {
         views.push(unknown(&args.name));

@@ -8,6 +8,7 @@
 use std::time::Instant;
 
 use rm_core::id::TypeId;
+use rm_core::modes::TypeDescription;
 use rm_core::resource::ResourceType as _;
 use rm_dlm::DlmType;
 use rm_types::PathType;
@@ -21,7 +22,6 @@ use super::poller::ChangePoller;
 use crate::args::{WaitArgs, parse_type};
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{Output, duration, hex, millis, readable};
-use crate::remote::endpoints::addresses;
 use crate::remote::types;
 use crate::remote::wait_limit::CommandWait;
 use crate::report::why::graph::Graph;
@@ -49,10 +49,18 @@ pub(crate) async fn run(
     let limit = CommandWait::start(args.wait);
     let mut poller = ChangePoller::new(endpoints, &args.name, output);
     let mut ignored = Vec::new();
-    if let Some((type_id, steps)) = steps(endpoints, args, limit).await? {
+    if let Some(SelectedLock {
+        type_id,
+        described,
+        steps,
+    }) = select(endpoints, args, limit).await?
+    {
         let keys;
         (keys, ignored) = steps.into_iter().unzip();
         poller.restrict(type_id, keys);
+        if let Some(described) = described {
+            poller.expect_type(described);
+        }
     }
     loop {
         let graphs = match poller.poll().await {
@@ -76,8 +84,7 @@ pub(crate) async fn run(
     }
     poller.close().await;
     let waited = began.elapsed();
-    // The lock may be held at a second service.
-    services::require_one(addresses(endpoints)?).await?;
+    services::require_one(endpoints).await?;
     let line = FreeLine {
         name: readable(args.name.as_bytes()),
         name_hex: hex(args.name.as_bytes()),
@@ -90,25 +97,50 @@ pub(crate) async fn run(
     Ok(Exit::OK)
 }
 
-/// Returns the type and the resources that the flags select, or `None` for all types.
-async fn steps(
+/// The lock that `--type` and `--mode` select.
+struct SelectedLock {
+    type_id: TypeId,
+    /// The first endpoint's description of the type, if the selection depends on it.
+    described: Option<TypeDescription>,
+    steps: Vec<Step>,
+}
+
+/// Returns the lock that the flags select, or `None` for all types.
+async fn select(
     endpoints: &[String],
     args: &WaitArgs,
     limit: CommandWait,
-) -> Result<Option<(TypeId, Vec<Step>)>, Failure> {
+) -> Result<Option<SelectedLock>, Failure> {
     let (kind, mode) = match (args.lock_type.as_deref(), args.mode.as_deref()) {
         (None, None) => return Ok(None),
-        (Some(kind), None) if parse_type(kind) != Ok(PathType::ID) => {
-            let type_id = match parse_type(kind) {
-                Ok(type_id) => type_id,
-                Err(_) => limit.retry(|| types::find(endpoints, kind)).await?.id,
-            };
-            return Ok(Some((type_id, vec![(args.name.clone(), Vec::new())])));
-        }
         (kind, mode) => (kind.unwrap_or(DlmType::NAME), mode),
     };
+    let describe = || limit.retry(|| types::find(endpoints, kind));
+
+    // Without a mode, every holder and waiter of the one resource counts.
+    if mode.is_none() && parse_type(kind) != Ok(PathType::ID) {
+        let (type_id, described) = match parse_type(kind) {
+            Ok(type_id) => (type_id, None),
+            Err(_) => describe().await.map(|found| (found.id, Some(found)))?,
+        };
+        let steps = vec![(args.name.clone(), Vec::new())];
+        return Ok(Some(SelectedLock {
+            type_id,
+            described,
+            steps,
+        }));
+    }
+
     let selection = Selection::resolve(endpoints, kind, mode, limit).await?;
-    Ok(Some((selection.type_id(), selection.steps(&args.name)?)))
+    let described = match selection.declared() {
+        Some(_) => Some(describe().await?),
+        None => None,
+    };
+    Ok(Some(SelectedLock {
+        type_id: selection.type_id(),
+        described,
+        steps: selection.steps(&args.name)?,
+    }))
 }
 
 fn not_free_error(graph: &Graph, args: &WaitArgs) -> Failure {

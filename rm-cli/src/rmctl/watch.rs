@@ -12,6 +12,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use tokio::time::sleep;
 
+use super::doctor::services;
 use super::poller::ChangePoller;
 use crate::args::{Until, WatchArgs};
 use crate::io::exit::{Exit, Failure};
@@ -88,6 +89,9 @@ pub(crate) async fn run(
         last = seen;
         if args.until.is_some_and(|until| is_reached(until, &graphs)) {
             poller.close().await;
+            if matches!(args.until, Some(Until::Free)) {
+                services::require_one(endpoints).await?;
+            }
             return Ok(Exit::OK);
         }
         sleep(args.interval).await;

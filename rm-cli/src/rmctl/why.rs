@@ -4,6 +4,7 @@
 //! combines states from slightly different times. If no request is waiting, the command shows the
 //! holders.
 
+use super::doctor::services;
 use crate::args::WhyArgs;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::Output;
@@ -11,7 +12,7 @@ use crate::remote::servers::Servers;
 use crate::remote::similar_names::notice_similar;
 use crate::report::why::graph::{Graph, GraphWait};
 use crate::report::why::paths::follow;
-use crate::report::why::{WhyLine, graphs, notice_other_types, render, unreported};
+use crate::report::why::{WhyLine, ancestors, graphs, notice_other_types, render, unreported};
 
 pub(crate) async fn run(
     endpoints: &[String],
@@ -19,20 +20,49 @@ pub(crate) async fn run(
     output: Output,
 ) -> Result<Exit, Failure> {
     let mut servers = Servers::open(endpoints, output).await?;
-    let done = explain(&mut servers, args, output).await;
+    let done = explain(endpoints, &mut servers, args, output).await;
     servers.close().await;
     done
 }
 
-async fn explain(servers: &mut Servers, args: &WhyArgs, output: Output) -> Result<Exit, Failure> {
+async fn explain(
+    endpoints: &[String],
+    servers: &mut Servers,
+    args: &WhyArgs,
+    output: Output,
+) -> Result<Exit, Failure> {
     let mut graphs = graphs(servers, &args.name).await?;
     if graphs.is_empty() {
         notice_similar(servers, &args.name, output).await;
         graphs.push(unreported(servers, &args.name).await?);
     }
-    notice_other_types(&graphs, None, output);
+    notice_other_types(&args.name, &graphs, None, output);
+    ancestors::notice(&args.name, &graphs, output);
+
+    // The lock may be held at a second service.
+    if graphs.iter().all(Graph::is_free)
+        && let Some(doubt) = services::describe_second(endpoints).await?
+    {
+        for graph in &mut graphs {
+            graph.doubts.push(doubt.clone());
+        }
+    }
+
+    // The request that `--for` selects waits for only one of the resources.
+    let wanted = args.r#for.as_deref();
+    if let Some(wanted) = wanted
+        && graphs
+            .iter()
+            .all(|graph| whose(graph, Some(wanted)).is_none())
+    {
+        let error = format_args!("no waiting request has '{wanted}' in its node name or label");
+        return Err(
+            Failure::new(Exit::NOT_DONE, error).hint("omit --for to see all waiting requests")
+        );
+    }
+
     for graph in &graphs {
-        let from = whose(graph, args.r#for.as_deref())?;
+        let from = whose(graph, wanted);
         let paths = follow(servers, graph).await?;
         output.print(&WhyLine::new(graph, from, &paths), || {
             render::describe(graph, from, &paths)
@@ -43,16 +73,8 @@ async fn explain(servers: &mut Servers, args: &WhyArgs, output: Output) -> Resul
 
 /// Selects the request whose wait chain is shown: the newest request that matches `wanted`. If
 /// `wanted` is `None`, selects the newest request overall, since it is last in the queue.
-fn whose(graph: &Graph, wanted: Option<&str>) -> Result<Option<usize>, Failure> {
-    let Some(wanted) = wanted else {
-        return Ok(graph.waits.len().checked_sub(1));
-    };
-    let is_it = |wait: &GraphWait| wait.node.contains(wanted) || wait.label.contains(wanted);
-    match graph.waits.iter().rposition(is_it) {
-        Some(place) => Ok(Some(place)),
-        None => {
-            let error = format_args!("no waiting request has '{wanted}' in its node name or label");
-            Err(Failure::new(Exit::NOT_DONE, error).hint("omit --for to see all waiting requests"))
-        }
-    }
+fn whose(graph: &Graph, wanted: Option<&str>) -> Option<usize> {
+    let wanted = wanted.unwrap_or_default();
+    let is_match = |wait: &GraphWait| wait.node.contains(wanted) || wait.label.contains(wanted);
+    graph.waits.iter().rposition(is_match)
 }

@@ -3,7 +3,7 @@
 use std::process::Stdio;
 
 use rm_test_support::cli::{Daemon, RMD, objects, rmctl};
-use rm_test_support::process::{Lines, Listening, Running, code, finish, program, stdout};
+use rm_test_support::process::{Lines, Listening, Running, code, finish, program, stderr, stdout};
 use rm_test_support::proxy::Proxy;
 use tokio::runtime::Runtime;
 
@@ -38,6 +38,46 @@ fn wait_does_not_report_a_lock_as_free_that_a_second_service_holds() {
     // A busy machine can make the survey miss a server.
     let wait = |_| code(&finish(rmctl(&["--endpoints", &both, "wait", "x"])));
     assert!((0..10).map(wait).any(|code| code == Some(64)));
+}
+
+#[test]
+fn commands_do_not_report_a_lock_as_free_through_a_relay_that_reaches_two_services() {
+    let (one, other) = (Daemon::start_with(&FLAGS), Daemon::start_with(&FLAGS));
+    let _holder = other.hold(&["x"], "exec cat");
+    let both = format!("{},{}", one.address, other.address);
+    let relay = Daemon::start_with(&["--creditor", &both]);
+    for (line, exit) in [
+        ("wait x", 64),
+        ("watch --until free x", 64),
+        ("why x", 0),
+        ("show x", 0),
+        ("ls", 0),
+    ] {
+        let is_reported = |_| {
+            let output = relay.run(&line.split(' ').collect::<Vec<_>>());
+            let text = stdout(&output) + &stderr(&output);
+            code(&output) == Some(exit) && text.contains("each would lend the same lock")
+        };
+        // A busy machine can make the survey miss a server.
+        assert!((0..10).any(is_reported), "{line}");
+    }
+}
+
+#[test]
+fn release_does_not_report_a_lock_as_free_that_a_second_service_holds() {
+    let (one, other) = (Daemon::start_with(&FLAGS), Daemon::start_with(&FLAGS));
+    let _holder = other.hold(&["x"], "exec cat");
+    let both = format!("{},{}", one.address, other.address);
+    let release = [
+        "--endpoints",
+        &both,
+        "release",
+        "--force",
+        "--reason=r",
+        "x",
+    ];
+    // A busy machine can make the survey miss a server.
+    assert!((0..10).any(|_| code(&finish(rmctl(&release))) == Some(64)));
 }
 
 #[test]

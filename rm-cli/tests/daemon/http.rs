@@ -312,6 +312,24 @@ fn foreign_web_pages_cannot_read_or_modify() {
 }
 
 #[test]
+fn explanation_of_a_path_names_the_ancestor_that_covers_it() {
+    let (daemon, page) = http::daemon(&[]);
+    let _holder = daemon.hold(&["--type", "path", "top"], "read line");
+    let doubts = get(&page, "/why?type=9&name=top%2Fa").json()["doubts"].to_string();
+    assert!(doubts.contains("the path lock 'top'"), "{doubts}");
+}
+
+#[test]
+fn writer_of_a_path_is_no_reader_of_the_root() {
+    let (daemon, page) = http::daemon(&[]);
+    let _holder = daemon.hold(&["--type", "path", "top"], "read line");
+    for path in ["/resource?type=9&name=%2F", "/why?type=9&name=%2F"] {
+        let body = get(&page, path).body;
+        assert!(body.contains(r#""mode":"IntentWrite""#), "{body}");
+    }
+}
+
+#[test]
 fn invalid_requests_get_an_error_and_a_hint() {
     let (_daemon, page) = http::daemon(&[]);
     for (path, status) in [

@@ -147,6 +147,96 @@ fn wait_ignores_compatible_modes_and_other_types() {
 }
 
 #[test]
+fn wait_fails_through_a_relay_whose_type_differs() {
+    let (server, _, dir) = server(&[]);
+    let _holder = server.hold(&["--type", "chain", "--mode", "B", "x"], "read line");
+    let exchanged = CHAIN.replace("\"A\"", "\"Z\"").replace("\"D\"", "\"A\"");
+    let renumbered = CHAIN.replace("5001", "5002");
+    for (table, mode) in [(exchanged, &["--mode", "A"][..]), (renumbered, &[])] {
+        let relay = relay(
+            &server,
+            &["--lock-types", &file(&dir, "other.toml", &table)],
+        );
+        let output = relay.run(&[&["wait", "-w", "0", "--type", "chain", "x"], mode].concat());
+        assert_eq!(code(&output), Some(76), "{mode:?}: {}", stderr(&output));
+    }
+}
+
+#[test]
+fn wait_uses_a_declared_table_through_a_relay() {
+    let (server, types, _dir) = server(&[]);
+    let _holder = server.hold(&["--type", "chain", "--mode", "B", "x"], "read line");
+    let relay = relay(&server, &["--lock-types", &types]);
+    let wait = |mode| code(&relay.run(&["wait", "-w", "0", "--type", "chain", "-m", mode, "x"]));
+    assert_eq!(["A", "D"].map(wait), [Some(1), Some(0)]);
+}
+
+#[test]
+fn commands_report_the_ancestor_that_blocks_a_path() {
+    for (held, asked) in [("top", "top/a/b"), ("/", "top"), ("top/a", "/top//a/")] {
+        let server = Daemon::start();
+        let _holder = server.hold(&["--type", "path", "--label", "rival", held], "read line");
+        for command in ["why", "show"] {
+            let text = stdout(&server.run(&[command, asked]));
+            let is_blocked = text.contains("rival") && !text.contains("no holders");
+            assert!(is_blocked, "{command} {asked}: {text}");
+        }
+        assert_eq!(code(&server.run(&["wait", "-w", "0", asked])), Some(1));
+    }
+}
+
+#[test]
+fn holder_of_a_sibling_path_is_not_reported() {
+    let server = Daemon::start();
+    let _holder = server.hold(&["--type", "path", "top/a"], "read line");
+    let text = stdout(&server.run(&["why", "top/b"]));
+    assert_eq!(text.trim(), "top/b: no holders, no waiters");
+    for flags in [&[][..], &["--type", "path"]] {
+        let output = server.run(&[&["wait", "-w", "0", "top/b"], flags].concat());
+        assert_eq!(code(&output), Some(0), "{}", stderr(&output));
+    }
+}
+
+#[test]
+fn modes_on_the_root_path_are_named_as_on_other_paths() {
+    for (mode, path, shown, reader_waits) in [
+        ("write", "top", "IntentWrite", 1),
+        ("read", "top", "IntentRead", 0),
+        ("read", "/", "Read", 0),
+        ("write", "/", "Write", 1),
+    ] {
+        let server = Daemon::start();
+        let _holder = server.hold(&["--type", "path", "--mode", mode, path], "read line");
+        let line = objects(&server.run(&["--json", "why", "/"])).remove(0);
+        assert_eq!(line["holders"][0]["mode"], shown, "{mode} {path}");
+        let wait = server.run(&["wait", "-w", "0", "--type", "path", "-m", "read", "/"]);
+        assert_eq!(code(&wait), Some(reader_waits), "{mode} {path}");
+    }
+}
+
+#[tokio::test]
+async fn error_of_a_path_lock_names_the_mode_of_a_reader_of_the_root() {
+    let server = Daemon::start();
+    let client = rm_net::Client::connect(&server.address)
+        .await
+        .expect("connected");
+    let _reader = client.path_lock("/").read().await.expect("free");
+    let error = client.path_lock("top").try_write().await.expect_err("busy");
+    assert_eq!(error.holders()[0].mode, "Read");
+}
+
+#[tokio::test]
+async fn guard_of_a_path_names_the_mode_of_a_waiting_reader_of_the_root() {
+    let server = Daemon::start();
+    let client = rm_net::Client::connect(&server.address)
+        .await
+        .expect("connected");
+    let writer = client.path_lock("top").write().await.expect("free");
+    let _reader = tokio::spawn(client.path_lock("/").read());
+    assert_eq!(writer.wanted().await.expect("valid").mode, "Read");
+}
+
+#[test]
 fn show_and_why_say_that_a_name_is_held_under_another_type() {
     let (server, _, _dir) = server(&[]);
     let _table = server.hold(&["--type", "chain", "--mode", "B", "x"], "read line");

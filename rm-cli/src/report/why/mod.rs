@@ -13,6 +13,7 @@ use crate::io::exit::Failure;
 use crate::io::output::{Output, escape_text, hex, millis, readable};
 use crate::remote::servers::Servers;
 
+pub(crate) mod ancestors;
 pub(crate) mod graph;
 pub(crate) mod paths;
 pub(crate) mod render;
@@ -164,15 +165,16 @@ struct LinkLine {
     waited_ms: u64,
 }
 
-/// Fetches the wait-for graph of each resource called `name`, one per resource type.
+/// Fetches the wait-for graph of each resource called `name`, one per resource type, and of each
+/// path lock that covers `name`.
 pub(crate) async fn graphs(
     servers: &mut Servers,
     name: &ResourceKey,
 ) -> Result<Vec<Graph>, Failure> {
-    let views = servers.views(name).await?;
+    let views = ancestors::views(servers, name).await?;
     let mut graphs: Vec<Graph> = views.into_iter().map(Graph::new).collect();
     for graph in &mut graphs {
-        graph.doubts = servers.doubts(&[graph.type_id], name).await?;
+        graph.doubts = servers.doubts(&[graph.type_id], &graph.key).await?;
     }
     Ok(graphs)
 }
@@ -203,10 +205,16 @@ pub(crate) async fn graph_of(
     })
 }
 
-/// Prints a notice if `graphs` show that their name is held under a type other than `asked`, or
-/// under several types.
-pub(crate) fn notice_other_types(graphs: &[Graph], asked: Option<&str>, output: Output) {
-    let held: Vec<_> = graphs.iter().filter(|graph| graph.is_held()).collect();
+/// Prints a notice if `graphs` show that `name` is held under a type other than `asked`, or under
+/// several types.
+pub(crate) fn notice_other_types(
+    name: &ResourceKey,
+    graphs: &[Graph],
+    asked: Option<&str>,
+    output: Output,
+) {
+    let is_held = |graph: &&Graph| graph.key == *name && graph.is_held();
+    let held: Vec<_> = graphs.iter().filter(is_held).collect();
     let is_other =
         |it: &Graph| asked.is_some_and(|asked| !is_type(asked, it.type_id, &it.type_name));
     let Some(first) = held.first() else { return };
@@ -217,7 +225,7 @@ pub(crate) fn notice_other_types(graphs: &[Graph], asked: Option<&str>, output: 
         let types: Vec<_> = held.iter().map(|it| escape_text(&it.type_name)).collect();
         let text = format!(
             "'{}' is held as {}; locks of different types do not exclude each other",
-            readable(first.key.as_bytes()),
+            readable(name.as_bytes()),
             types.join(" and as ")
         );
         output.notice("rmctl", &text);

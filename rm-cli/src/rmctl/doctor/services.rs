@@ -14,30 +14,60 @@ use rm_node::{Operator, Transport};
 
 use super::finding::{Finding, Severity};
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::escape_text;
+use crate::io::output::{Output, escape_text};
 use crate::remote::contact::{TIMEOUT, look_up};
-use crate::remote::endpoints::transport;
+use crate::remote::endpoints::{addresses, transport};
+use crate::remote::servers::HOPS_MAX;
 
 /// Number of connections per address. A proxy that chooses between two servers at random hides one
 /// of them once in 32,768 checks.
 const CONNECTIONS: usize = 16;
 
-/// How long [`require_one`] waits for each endpoint.
+/// How long [`find_second`] waits for each endpoint.
 const BRIEF_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Fails if `endpoints` lead to more than one lock service. Ignores slow endpoints.
-pub(crate) async fn require_one(endpoints: Vec<String>) -> Result<(), Failure> {
-    let mut surveys = TaskSet::default();
-    for endpoint in endpoints {
-        surveys.spawn(async move {
-            let answers = tokio::time::timeout(BRIEF_TIMEOUT, survey(&[endpoint])).await;
-            answers.unwrap_or_default()
-        });
-    }
-    match check(surveys.join_all().await.iter().flatten()) {
+/// Fails if `endpoints` lead to more than one lock service. A command calls this before it reports
+/// success for a free lock, which may be held at the second service.
+pub(crate) async fn require_one(endpoints: &[String]) -> Result<(), Failure> {
+    match find_second(endpoints).await? {
         Some(found) => Err(Failure::new(Exit::USAGE, escape_text(&found.text)).hint(found.advice)),
         None => Ok(()),
     }
+}
+
+/// Returns a description of the lock services if `endpoints` lead to more than one.
+pub(crate) async fn describe_second(endpoints: &[String]) -> Result<Option<String>, Failure> {
+    Ok(find_second(endpoints).await?.map(|found| found.text))
+}
+
+/// Prints a notice if `endpoints` lead to more than one lock service.
+pub(crate) async fn notice_second(endpoints: &[String], output: Output) -> Result<(), Failure> {
+    if let Some(found) = find_second(endpoints).await? {
+        output.notice("rmctl", &escape_text(&found.text));
+    }
+    Ok(())
+}
+
+/// Returns a finding if `endpoints` lead to more than one lock service, directly or through relays.
+/// Ignores slow endpoints.
+async fn find_second(endpoints: &[String]) -> Result<Option<Finding>, Failure> {
+    let mut next = addresses(endpoints)?;
+    let (mut asked, mut servers) = (BTreeSet::new(), Vec::new());
+    for _ in 0..=HOPS_MAX {
+        let mut surveys = TaskSet::default();
+        for endpoint in next {
+            if asked.insert(endpoint.clone()) {
+                surveys.spawn(async move {
+                    let answers = tokio::time::timeout(BRIEF_TIMEOUT, survey(&[endpoint])).await;
+                    answers.unwrap_or_default()
+                });
+            }
+        }
+        let answers = surveys.join_all().await.concat();
+        next = creditors(&answers);
+        servers.extend(answers);
+    }
+    Ok(check(servers.iter()))
 }
 
 /// Returns the answers of all servers that can be reached through `endpoints`.

@@ -98,8 +98,7 @@ async fn diagnose(awaited: Awaited<'_>, sought: CauseFilter) -> Option<Cause> {
 /// Describes what conflicts with a request for `name`. For a path, the cause may be an ancestor.
 async fn blocker(servers: &mut Servers, lock: Selection, name: &ResourceKey) -> Option<String> {
     for (key, compatible) in lock.steps(name).ok()?.iter().rev() {
-        let graphs = why::graphs(servers, key).await.unwrap_or_default();
-        let graph = graphs.into_iter().find(|it| it.type_id == lock.type_id());
+        let graph = why::graph_of(servers, lock.type_id(), key).await.ok();
         let graph = graph.filter(|graph| !graph.is_undecided());
         match graph.and_then(|graph| render::conflict(graph, compatible)) {
             Some(text) if key == name => return Some(text),

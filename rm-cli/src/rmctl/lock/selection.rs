@@ -137,7 +137,11 @@ fn path_steps(path: &ResourceKey, mode: LockMode) -> Result<Vec<Step>, Failure> 
     let table = table.unwrap_or_default();
     let step = |(name, mode): (Vec<u8>, usize)| {
         let key = ResourceKey::new(&name).map_err(|error| invalid(&error))?;
-        Ok((key, compatible(&table, mode)))
+        let mut modes = compatible(&table, mode);
+        if name == PathType::ROOT {
+            modes.iter_mut().for_each(PathType::rename_root_mode);
+        }
+        Ok((key, modes))
     };
     let steps = steps.map_err(|error| invalid(&error))?;
     steps

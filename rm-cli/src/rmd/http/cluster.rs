@@ -11,6 +11,8 @@ use std::sync::Arc;
 use rm_core::access::Target;
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::inspect::{Answer, MembersView, NodeRole, Query, Summary, TOP_MAX};
+use rm_core::resource::ResourceType as _;
+use rm_types::PathType;
 use serde::Serialize;
 
 use super::HttpState;
@@ -25,7 +27,7 @@ use crate::report::contended::{self, ContendedLine};
 use crate::report::long_wait::TopWaitLine;
 use crate::report::why::graph::Graph;
 use crate::report::why::paths::{Path, follow};
-use crate::report::why::{WhyLine, render};
+use crate::report::why::{WhyLine, ancestors, render};
 
 /// Default number of waiting requests in a response.
 const WAITS: u32 = 50;
@@ -193,7 +195,14 @@ pub(super) async fn why(state: &Arc<HttpState>, query: Option<&str>) -> HttpRepl
         return handlers::forbidden(&why);
     }
     let told = ask(state, async move |mut all: ClusterSnapshot| {
-        let graph = graph(&mut all, type_id, &key).await?;
+        let mut graph = graph(&mut all, type_id, &key).await?;
+        if type_id == PathType::ID {
+            for view in ancestors::covering(&mut all.servers, &key).await {
+                if visibility.shows(type_id, &view.key) {
+                    graph.doubts.push(ancestors::describe(&key, &view.key));
+                }
+            }
+        }
         let mut paths = follow(&mut all.servers, &graph).await?;
         paths.retain(|path| {
             let mut waits = path.links.iter().map(|link| &link.wait);

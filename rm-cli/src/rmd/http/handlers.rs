@@ -25,6 +25,7 @@ use super::visibility::Visibility;
 use super::{HttpState, cluster, ready};
 use crate::io::exit::Failure;
 use crate::io::output::hex;
+use crate::remote::root_path;
 use crate::report::members::MembersLine;
 use crate::report::resource::{ShowLine, SummaryLine};
 use crate::report::status::StatusLine;
@@ -91,7 +92,7 @@ pub(super) async fn run_blocking<T: Send + 'static>(
 async fn ask(state: &Arc<HttpState>, query: Query) -> Option<Answer> {
     let runtime = tokio::runtime::Handle::current();
     run_blocking(state, move |state| {
-        runtime.block_on(state.node.inspect(query))
+        root_path::rename_modes(runtime.block_on(state.node.inspect(query)))
     })
     .await
 }
