@@ -104,7 +104,7 @@ pub(super) struct Waiting<L> {
     pub(super) try_until: Option<Time>,
     /// For a request in [overtime](super::outage), the want that was outstanding when it expired.
     pub(super) overtime: Option<Version>,
-    /// For a `try` request that has failed, the [inquiry](super::outage) that will report the cause.
+    /// For a `try` request that has failed, the [inquiry](super::outage) into the cause.
     pub(super) inquiry: Option<Version>,
     pub(super) note: Option<Arc<Note>>,
     /// Whether the creditor has denied the request.
