@@ -24,6 +24,10 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::id::{BadName, NodeId, ResourceKey, TypeId};
 use crate::session::lease::{BadLease, LeaseTerms};
 
+mod services;
+
+pub use self::services::SurveyVerdict;
+
 /// Maximum number of members in a view.
 pub const MEMBERS_MAX: usize = 64;
 /// Maximum weight of a member. Each unit of weight costs one more hash per resource lookup.
@@ -243,20 +247,6 @@ impl View {
     #[must_use]
     pub const fn origin(&self) -> Option<Origin> {
         self.origin
-    }
-
-    /// Returns `true` if this view and `other` belong to different lock services, provided that
-    /// both views are in use at the same time.
-    ///
-    /// Views of older versions have no origin. Two such views belong to different services if they
-    /// have no member in common, because a cluster does not replace all of its members atomically.
-    #[must_use]
-    pub fn is_of_other_service(&self, other: &Self) -> bool {
-        let is_shared = |member: &Member| other.members.iter().any(|it| it.name == member.name);
-        match self.origin.zip(other.origin) {
-            Some((own, other)) => own.run != other.run,
-            None => !self.members.iter().any(is_shared),
-        }
     }
 
     /// Sets whether the members of this view exchange membership promises.

@@ -191,6 +191,7 @@ impl From<StartError> for Failure {
             StartError::Coordinator(_) => Exit::CONFIG,
             StartError::DataDir { .. }
             | StartError::DataDirInUse { .. }
+            | StartError::DataDirOfRunningCluster { .. }
             | StartError::DataDirStandsAlone { .. }
             | StartError::DataDamaged { .. }
             | StartError::ObjectsDamaged { .. } => Exit::DATA_DIR,

@@ -198,8 +198,7 @@ async fn connect(
     };
     match (connected, found) {
         (Err(error), Ok(Some(why))) if !is_permanent(&error) => {
-            let hint = "run 'rmctl doctor' to find the cause; once it is fixed, the server resumes \
-             automatically";
+            let hint = "run 'rmctl doctor' to find the cause and the remedy";
             Err(Failure::new(Exit::UNAVAILABLE, why).hint(hint))
         }
         (Err(ConnectError::Unreachable { last, .. }), _) if has_answered.get() => {

@@ -1,10 +1,12 @@
 //! Operator connections, over which `rmctl` sends queries and administrative commands to individual
 //! servers.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use rm_core::command::{Action, Command, Outcome};
 use rm_core::inspect::{Answer, MembersView, Query};
+use rm_core::view::View;
 use rm_node::Operator;
 use rm_node::internal::TransportExt as _;
 use rm_node::internal::host_name;
@@ -67,18 +69,24 @@ pub(crate) async fn order(
     let (mut address, mut operator) = open_first(addresses).await?;
     for _ in 0..HOPS_MAX {
         let outcome = operator.order(command.clone()).await;
+        let view = match outcome {
+            Ok(Outcome::Elsewhere { .. }) => view_of(&mut operator).await,
+            _ => None,
+        };
         operator.close().await;
         match outcome? {
             Outcome::Elsewhere {
                 node,
                 address: next,
             } => {
-                operator = open(&next).await.map_err(|failure| {
-                    let node = escape_text(&node);
-                    failure.hint(format!(
-                        "the command must be sent to {node} at {next}, which is not responding"
-                    ))
-                })?;
+                operator = open_member(&next, view.as_deref())
+                    .await
+                    .map_err(|failure| {
+                        let node = escape_text(&node);
+                        failure.hint(format!(
+                            "the command must be sent to {node} at {next}, which is not responding"
+                        ))
+                    })?;
                 address = next;
             }
             Outcome::Refused { text } => {
@@ -94,6 +102,24 @@ pub(crate) async fn order(
     }
     let error = "the servers keep redirecting the command to each other, because their views currently differ";
     Err(Failure::new(Exit::UNAVAILABLE, error).hint("try again in a few seconds"))
+}
+
+/// Connects to `address`, which a server with the view `known` has named as a member's address.
+/// Fails if another lock service answers there.
+pub(super) async fn open_member(address: &str, known: Option<&View>) -> Result<Operator, Failure> {
+    let mut operator = open(address).await?;
+    let theirs = view_of(&mut operator).await;
+    if (known.zip(theirs)).is_some_and(|(known, theirs)| known.has_other_origin(&theirs)) {
+        operator.close().await;
+        let error = format_args!("another lock service answers at {}", escape_text(address));
+        return Err(Failure::new(Exit::UNAVAILABLE, error));
+    }
+    Ok(operator)
+}
+
+/// Returns the server's view, unless the server has none or does not show it to this caller.
+async fn view_of(operator: &mut Operator) -> Option<Arc<View>> {
+    members(operator).await.ok()?.view
 }
 
 /// Returns the failure for a response that does not match the query.

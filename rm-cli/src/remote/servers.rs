@@ -87,7 +87,7 @@ impl Servers {
         let others = members.view.as_ref().map_or(&[][..], |view| view.members());
         for member in others.iter().filter(|member| member.reg != members.reg) {
             let name = String::from_utf8_lossy(&member.name).into_owned();
-            match contact::open(&member.address).await {
+            match contact::open_member(&member.address, members.view.as_deref()).await {
                 Ok(operator) => servers.all.push(ServerConnection {
                     name,
                     reg: member.reg,

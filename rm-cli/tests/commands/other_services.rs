@@ -113,5 +113,8 @@ fn empty_directory_stops_the_old_command_and_is_logged_with_the_remedy() {
 #[test]
 fn wait_if_empty_delays_the_first_grant() {
     let daemon = Daemon::start_with(&[&FLAGS[..], &["--wait-if-empty"]].concat());
-    assert_ne!(code(&daemon.run(&["lock", "-n", "x", "true"])), Some(0));
+    assert_ne!(
+        code(&daemon.run(&["lock", "-n", "x", "--", "true"])),
+        Some(0)
+    );
 }

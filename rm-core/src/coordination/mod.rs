@@ -56,6 +56,7 @@
 
 mod cold_start;
 mod confirmation;
+mod former_members;
 mod lease_change;
 mod liveness;
 mod plan;
@@ -86,6 +87,7 @@ pub use self::store::{
 
 use self::cold_start::ColdStart;
 use self::confirmation::Confirmation;
+use self::former_members::FormerMembers;
 use self::liveness::Liveness;
 use self::promises::Promises;
 use self::recovery::Recovery;
@@ -195,6 +197,7 @@ pub struct Coordination {
     /// node next registers.
     useless: Option<RecordKey>,
     recovery: Recovery,
+    former: FormerMembers,
     promises: Promises,
     confirmation: Confirmation,
     cold_start: ColdStart,
@@ -229,6 +232,7 @@ impl Coordination {
             refusal: None,
             useless: None,
             recovery: Recovery::default(),
+            former: FormerMembers::default(),
             promises: Promises::default(),
             confirmation: Confirmation::default(),
             cold_start: ColdStart::default(),
@@ -308,7 +312,7 @@ impl Coordination {
     /// no timer is pending, for example while disconnected.
     #[must_use]
     pub fn next_tick(&self) -> Time {
-        if !self.is_connected || self.is_refused_permanently() {
+        if !self.may_write() {
             return Time::MAX;
         }
         let tick = match self.phase {
@@ -340,7 +344,7 @@ impl Coordination {
     #[must_use]
     pub fn poll(&mut self, now: Time, first_epoch: u32) -> Option<Command> {
         self.check_deadlines(now);
-        if !self.is_connected || self.is_refused_permanently() {
+        if !self.may_write() {
             return None;
         }
         let command = match self.phase {
@@ -363,6 +367,7 @@ impl Coordination {
         self.is_connected = true;
         self.revision = 0;
         self.forget_confirmation();
+        self.former.forget_outcome();
         self.cold_start.interrupt();
         self.liveness.restart(now);
         if let MembershipPhase::In(life) = &mut self.phase {
@@ -497,6 +502,10 @@ impl Coordination {
         self.expire_confirmation(now);
     }
 
+    fn may_write(&self) -> bool {
+        self.is_connected && !self.is_refused_permanently() && !self.awaits_former_members()
+    }
+
     /// Returns the heartbeat interval.
     fn every(&self) -> Duration {
         (self.record.lease.member_length() / 4).max(GUARD)
@@ -548,6 +557,7 @@ impl Coordination {
         }
         self.begin_promises(now, &stored.value);
         self.recovery.on_accepted(&stored.value);
+        self.former.on_view(&stored.value);
         self.view = Some(stored.value.clone());
         if let MembershipPhase::In(life) = &mut self.phase {
             let (was_member, reg) = (life.is_member, life.reg);

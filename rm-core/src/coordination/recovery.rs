@@ -2,7 +2,8 @@
 //!
 //! A node remembers the newest view that it accepted, in memory and in its data directory. If the
 //! stored view does not descend from that view, clients may still hold locks that no current
-//! member knows about. The node then stops acting as a member and writes a *reset view*:
+//! member knows about. The node then stops acting as a member. Unless its cluster is still
+//! running (`former_members.rs`), it writes a *reset view*:
 //!
 //! * The reset view has no members, and the same transaction deletes the records of the members
 //!   that it replaces. Every later member is therefore a new registration without ledgers, and
@@ -68,6 +69,16 @@ impl SeenView {
     #[must_use]
     pub fn matches_origin(&self, origin: Option<Origin>) -> bool {
         origin.is_none() || origin == self.origin
+    }
+
+    /// Returns `true` if `view` belongs to the cluster of this view. If either view has no origin,
+    /// the clusters' first epochs are compared instead.
+    #[must_use]
+    pub fn is_of_same_service(&self, view: &View) -> bool {
+        match self.origin.zip(view.origin()) {
+            Some((own, other)) => own.run == other.run,
+            None => self.founded != 0 && self.founded == view.founded(),
+        }
     }
 }
 
@@ -147,7 +158,7 @@ impl Remembered {
 /// with the last view that it remembers.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Recovery {
-    remembered: Option<Remembered>,
+    pub(super) remembered: Option<Remembered>,
     /// Whether `remembered` was read from a data directory.
     is_from_disk: bool,
     /// The epoch that the data directory recorded when this process started.
@@ -224,6 +235,9 @@ impl Coordination {
         });
         self.recovery.needs_reset =
             has_diverged || !remembered.is_continued_by(snapshot, &self.name);
+        if !self.recovery.needs_reset {
+            self.former.forget_outcome();
+        }
         let origin = stored.and_then(View::origin);
         let was_reset = (self.seen_view()).is_some_and(|seen| !seen.matches_origin(origin));
         if self.recovery.needs_reset || was_reset {
@@ -268,7 +282,7 @@ impl Coordination {
         } else {
             remembered.epoch()
         };
-        let highest = known.max(stored.map_or(0, View::epoch));
+        let highest = (known.max(self.former.epoch)).max(stored.map_or(0, View::epoch));
         let epoch = first_epoch.max(highest.checked_add(1)?);
         let lease = self.record.lease.length();
         let replaced = stored.map_or(lease, |view| SeenView::of(view).lease);

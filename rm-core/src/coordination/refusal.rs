@@ -61,6 +61,14 @@ pub enum Refusal {
         /// The longest possible wait.
         wait: Duration,
     },
+    /// The coordinator does not have the node's cluster, but that cluster is still running.
+    #[error(
+        "the coordinator has no current record of this server's cluster, but other members of \
+         that cluster are running: check that --coordinator, --cluster and --etcd-prefix lead to \
+         the same etcd keys as on those members; to join another cluster, use an empty data \
+         directory"
+    )]
+    OtherCoordinator,
     /// The cluster was reset and admits no members until the old leases have expired.
     #[error(
         "{LOST_PAST}: the cluster admits no members for {wait:.1?}, because clients may \

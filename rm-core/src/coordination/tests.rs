@@ -2,6 +2,7 @@
 //! rule.
 
 use core::time::Duration;
+use std::sync::Arc;
 
 use super::*;
 use crate::session::lease::LEASE_DEFAULT;
@@ -446,4 +447,55 @@ fn a_member_resets_a_restored_store_that_has_another_view_with_its_epoch() {
     room.silent.push(1);
     room.pass(20 * MS);
     assert!(room.nodes[0].reset_wait().is_some());
+}
+
+/// Adds a node that remembers `view` and one other member. Returns the node's index.
+fn add_former_member(room: &mut Room, view: &View) -> usize {
+    let joiner = node(room.now, "z", 9).remembering(Remembered::View(SeenView::of(view)));
+    let joiner = joiner.asking_former_members(vec!["10.0.0.2:7600".into()]);
+    room.nodes.push(joiner);
+    room.pass(M);
+    room.nodes.len() - 1
+}
+
+/// Returns a view of the cluster of `view`, with a higher epoch and a member at another address.
+fn later_view(view: &View) -> View {
+    let mut members = view.members().to_vec();
+    members[0].address = "10.0.0.3:7600".into();
+    let later = View::new(view.epoch() + 500, LEASE_DEFAULT, members).unwrap();
+    later.founded_in(view.founded()).with_origin(view.origin())
+}
+
+#[test]
+fn a_node_writes_nothing_while_a_former_member_is_running() {
+    let view = Room::of(&["a"]).store.view().clone();
+    let mut room = Room::empty(&[]);
+    add_former_member(&mut room, &view);
+    room.nodes[0].on_former_members(room.now, &[Arc::new(later_view(&view))]);
+    room.pass(4 * M);
+    assert_eq!(room.store.0.revision, 0);
+    let refusal = room.nodes[0].reset_refusal();
+    assert_eq!(refusal, Some(Refusal::OtherCoordinator));
+}
+
+#[test]
+fn a_reset_after_silence_waits_and_exceeds_the_epochs_of_earlier_answers() {
+    let view = Room::of(&["a"]).store.view().clone();
+    let mut room = Room::empty(&[]);
+    add_former_member(&mut room, &view);
+    room.nodes[0].on_former_members(room.now, &[Arc::new(later_view(&view))]);
+    room.nodes[0].on_former_members(room.now, &[]);
+    room.pass(20 * MS);
+    assert!(room.nodes[0].reset_wait() > Some(M));
+    assert!(room.store.view().epoch() > later_view(&view).epoch());
+}
+
+#[test]
+fn a_former_member_that_runs_on_the_restored_store_prevents_no_reset() {
+    let mut room = Room::of(&["a"]);
+    let restored = room.store.view().clone();
+    let index = add_former_member(&mut room, &later_view(&restored));
+    room.nodes[index].on_former_members(room.now, &[Arc::new(restored)]);
+    room.pass(20 * MS);
+    assert!(room.nodes[index].reset_wait().is_some());
 }

@@ -37,6 +37,10 @@ const CALM: Network = Network {
     patience: Duration::from_secs(2),
 };
 
+fn address(index: usize) -> String {
+    format!("10.0.0.{index}:7600")
+}
+
 fn ensure(holds: bool, otherwise: &str) -> Result<(), String> {
     holds.then_some(()).ok_or_else(|| otherwise.into())
 }
@@ -317,6 +321,7 @@ impl World {
             } else {
                 self.work(node);
             }
+            self.ask_former_members();
             self.check()?;
         }
     }
@@ -435,18 +440,20 @@ impl World {
     fn start(&mut self, index: usize) {
         let terms = LeaseTerms::new(self.lease).expect("a lease");
         let record = Record {
-            address: format!("10.0.0.{index}:7600"),
+            address: address(index),
             weight: 1,
             lease: terms,
             state: RecordState::Full,
             wants_promises: self.nodes[index].wants_promises,
         };
         let run = self.random.next_u64();
+        let addresses = (0..self.nodes.len()).map(address).collect();
         let node = &mut self.nodes[index];
         let (now, name) = (node.clock(self.now), format!("n{index}"));
         node.process += 1;
         node.inbox.clear();
-        let mut machine = Coordination::new(now, name.as_bytes(), run, record).expect("a record");
+        let machine = Coordination::new(now, name.as_bytes(), run, record).expect("a record");
+        let mut machine = machine.asking_former_members(addresses);
         if self.waits_if_empty {
             machine = machine.wait_if_empty();
         }

@@ -54,8 +54,8 @@ pub(crate) use self::inheritance::{DirectoryPast, IfEmpty};
 use self::ledgers::SavedBy;
 pub(crate) use self::loan_notes::LoanNotes;
 #[cfg(feature = "etcd")]
-pub(crate) use self::membership::MemberDir;
-pub(crate) use self::membership::OriginValue;
+pub(crate) use self::membership::{MemberDir, RecordedCluster};
+pub(crate) use self::membership::{OriginValue, recorded_cluster};
 pub(crate) use self::monitor::DataDirMonitor;
 use crate::error::StartError;
 use crate::sys::durable::{found, publish, stage_private};

@@ -94,6 +94,16 @@ pub enum StartError {
         /// The path of the directory.
         path: PathBuf,
     },
+    /// A standalone server was started on the data directory of a member whose cluster is running.
+    #[error("the data directory {path} belongs to a member of a cluster that is still running at \
+     {member}, and a standalone server would grant the same locks: add --coordinator, or stop \
+     all members first", path = path.display())]
+    DataDirOfRunningCluster {
+        /// The path of the directory.
+        path: PathBuf,
+        /// The address of a member that answered.
+        member: String,
+    },
     /// The cluster coordinator is misconfigured or unusable.
     #[cfg(feature = "etcd")]
     #[error(transparent)]
@@ -226,6 +236,25 @@ pub enum ConnectError {
         /// An endpoint of a different cluster.
         other: String,
     },
+    /// Another lock service answers at a known address, and the node stays with its own service.
+    #[error(
+        "another lock service answers at {endpoint}, and is ignored: stop that server or change \
+         its address; to use that service instead, restart with endpoints that lead only there"
+    )]
+    OtherService {
+        /// The address at which the other service answers.
+        endpoint: String,
+    },
+    /// A cluster with a lower epoch has replaced the lock service, and the node cannot follow it.
+    #[error(
+        "the lock service at {endpoint} was replaced by a cluster with a lower epoch, whose \
+         fencing tokens are lower than earlier ones: restart this client or agent, and reset any \
+         storage that remembers fencing tokens"
+    )]
+    LowerEpoch {
+        /// The address at which the cluster answers.
+        endpoint: String,
+    },
     /// The requested lease duration is outside the allowed range.
     #[error("a lease of {given:?} cannot be used: choose one between {least:?} and {most:?}")]
     BadLease {
@@ -280,6 +309,8 @@ impl ConnectError {
             | Self::NetworkDenied { .. }
             | Self::Unreachable { .. }
             | Self::SeveralClusters { .. }
+            | Self::OtherService { .. }
+            | Self::LowerEpoch { .. }
             | Self::NoThread { .. }
             | Self::Closed => false,
         }

@@ -22,6 +22,7 @@
 //!   to prove that its previous process has exited.
 //! * Members join late, drain, lose their membership record and rejoin.
 //! * The lease duration changes between restarts, and send windows are small.
+//! * Another lock service answers at the address of a stopped member.
 //! * Operators release locks by force.
 //!
 //! # Invariants
@@ -186,6 +187,19 @@ fn detours_and_final_closes_preserve_exclusion_under_all_faults() {
     let extras = [Extra::BrokenLinks, Extra::ClosingClients];
     let sum = run_all_with(Kind::Everything, &extras, 20, "detours_and_final");
     assert!(sum.granted > 200 && sum.claimed > 20);
+}
+
+#[test]
+fn another_service_at_a_dead_members_address_costs_no_hold() {
+    let sum = run_all_with(Kind::Deaths, &[Extra::ReusedAddresses], 12, "costs_no_hold");
+    assert!(sum.claimed > 20 && sum.faults["other service"] > 100);
+}
+
+#[test]
+fn no_node_moves_to_another_service_under_all_faults() {
+    let extras = [Extra::ReusedAddresses];
+    let sum = run_all_with(Kind::Everything, &extras, 10, "no_node_moves");
+    assert!(sum.granted > 100 && sum.faults["other service"] > 20);
 }
 
 #[test]

@@ -21,6 +21,8 @@ pub enum Extra {
     BrokenLinks,
     /// Clients close shortly after each fault, and only one member receives the final close.
     ClosingClients,
+    /// Another lock service answers at the address of each member that is not running.
+    ReusedAddresses,
 }
 
 impl<T: ResourceType> World<T> {

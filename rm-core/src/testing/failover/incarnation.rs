@@ -50,6 +50,8 @@ pub(super) struct Live<T: ResourceType> {
     /// permanently.
     pub(super) over: Option<u64>,
     pub(super) view_epoch: u32,
+    /// The view of another service, until a client has surveyed its endpoints.
+    pub(super) met: Option<Arc<View>>,
     pub(super) ask_at: Time,
     pub(super) sweep_at: Time,
     pub(super) good_until: Time,
@@ -101,12 +103,13 @@ impl<T: ResourceType> Live<T> {
                 }
                 _ => Ok(()),
             },
-            Arrival::ViewReply(view) => self.learn(local, &view, out),
+            Arrival::ViewReply(view) if self.accepts(&view) => self.learn(local, &view, out),
+            Arrival::ViewReply(_) => Ok(()),
             Arrival::At(_, _, ConnectionEvent::Packet(packet))
                 if matches!(packet.body, Body::View(_)) =>
             {
                 match packet.body {
-                    Body::View(view) => self.learn(local, &view, out),
+                    Body::View(view) if self.accepts(&view) => self.learn(local, &view, out),
                     _ => Ok(()),
                 }
             }

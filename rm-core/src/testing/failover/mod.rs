@@ -18,6 +18,7 @@ mod incarnation;
 mod invariants;
 mod listener;
 mod network;
+mod other_service;
 mod plan;
 mod process;
 mod report;
@@ -196,6 +197,7 @@ impl<T: ResourceType> Schedule<'_, T> {
             stops_cleanly: extras.contains(&Extra::CleanStops),
             breaks_links: extras.contains(&Extra::BrokenLinks),
             closes_clients: extras.contains(&Extra::ClosingClients),
+            reuses_addresses: extras.contains(&Extra::ReusedAddresses),
             ..plan
         };
         let mut world = World::new(plan, random, is_traced);

@@ -70,6 +70,8 @@ pub(super) struct Plan<T: ResourceType> {
     pub(super) breaks_links: bool,
     /// Whether clients close and restart.
     pub(super) closes_clients: bool,
+    /// Whether another lock service answers at the addresses of stopped members.
+    pub(super) reuses_addresses: bool,
 }
 
 const MS: Duration = Duration::from_millis(1);
@@ -147,6 +149,7 @@ impl<T: ResourceType> Plan<T> {
             stops_cleanly: false,
             breaks_links: false,
             closes_clients: false,
+            reuses_addresses: false,
             changes_lease: kind == Kind::Standalone && random.percent(50),
             // Draw the batch size from a clone of the generator, so that later random values are
             // unaffected.

@@ -126,6 +126,7 @@ impl<T: ResourceType> Process<T> {
             boot,
             over: None,
             view_epoch: 0,
+            met: None,
             ask_at: Time::ZERO,
             sweep_at: now,
             good_until: Time::ZERO,

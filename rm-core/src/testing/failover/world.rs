@@ -350,6 +350,7 @@ impl<T: ResourceType> World<T> {
             is_closing: self.is_closing,
         };
         self.processes[index].work(&mut stage, &mut self.requests)?;
+        self.survey(index)?;
         for from in asked {
             self.answer(index, from);
         }
@@ -362,6 +363,7 @@ impl<T: ResourceType> World<T> {
             let to = self.random.below(self.plan.members as u64) as usize;
             self.network
                 .post(self.now, index, to, Arrival::Ask { from: index });
+            self.answer_as_other_service(index, to);
         }
         for (ticket, transaction) in self.requests.drain(..) {
             self.coordinator
@@ -435,6 +437,7 @@ impl<T: ResourceType> World<T> {
                         (to.index, to.incarnation),
                     ];
                     self.network.connect(self.now, id, ends);
+                    self.answer_as_other_service(index, ends[1].0);
                 }
                 Out::Detour(from, to, body) => {
                     if let Some(process) = self.process_of(to).filter(|_| self.plan.breaks_links) {

@@ -11,13 +11,14 @@
 //! * Any lease that those old members could have renewed expires within one current lease period.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use rm_core::coordination::Coordination;
 use rm_core::time::Time;
 use rm_core::view::{RootId, View};
 
-use super::{Fault, HEALED_AFTER, LEASE, M, World};
+use super::{Fault, HEALED_AFTER, LEASE, M, World, address};
 
 /// The way in which the coordinator loses data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,6 +95,30 @@ impl World {
         }
         self.repair_at = cuts;
         Ok(())
+    }
+
+    /// Gives each node that needs a reset the views of its former members with valid memberships.
+    pub(super) fn ask_former_members(&mut self) {
+        for index in 0..self.nodes.len() {
+            let machine = self.nodes[index].machine.iter();
+            let asked: Vec<_> = machine.flat_map(Coordination::former_members).collect();
+            if asked.is_empty() || self.now < self.nodes[index].paused_until {
+                continue;
+            }
+
+            let answers = self.nodes.iter().enumerate().filter_map(|(other, node)| {
+                let machine = node.machine.as_ref()?;
+                let is_valid = machine.good_until() > Some(node.clock(self.now));
+                let answers = is_valid && asked.contains(&&address(other));
+                machine.view().filter(|_| answers).cloned().map(Arc::new)
+            });
+            let answers: Vec<_> = answers.collect();
+
+            let local = self.nodes[index].clock(self.now);
+            if let Some(machine) = &mut self.nodes[index].machine {
+                machine.on_former_members(local, &answers);
+            }
+        }
     }
 
     pub(super) fn believed_until(&self) -> Time {

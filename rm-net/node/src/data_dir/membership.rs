@@ -1,7 +1,7 @@
 //! The files in which a cluster member records its cluster and its registration.
 //!
 //! * `cluster.json` describes the newest view that the member accepted. The next process uses it to
-//!   detect that the cluster coordinator has lost its data.
+//!   detect that the cluster coordinator has lost its data, and to find the other members.
 //! * `member.json` holds the member's registration and the identity of the directory's lock file. A
 //!   process that has locked the same file knows that the registered process has exited.
 //!
@@ -40,6 +40,9 @@ struct ClusterFile {
     founded: u32,
     lease_ms: u64,
     origin: Option<OriginValue>,
+    /// The advertised addresses of the members. Older versions do not write this field.
+    #[serde(default)]
+    addresses: Vec<String>,
 }
 
 /// The JSON form of an [`Origin`], which is used both in the data directory and in etcd.
@@ -87,6 +90,21 @@ fn read_registration(dir: &LockedDir) -> Result<Option<RegistrationFile>, StartE
 
 /// Returns the last view that a member recorded in `dir`, if any.
 pub(super) fn seen_view(dir: &std::path::Path) -> Result<Option<SeenView>, StartError> {
+    Ok(recorded_cluster(dir)?.map(|cluster| cluster.seen))
+}
+
+/// The contents of `cluster.json`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct RecordedCluster {
+    pub(crate) seen: SeenView,
+    /// The advertised addresses of the view's members.
+    pub(crate) addresses: Vec<String>,
+}
+
+/// Returns the cluster that a member recorded in `dir`, if any. This call blocks.
+pub(crate) fn recorded_cluster(
+    dir: &std::path::Path,
+) -> Result<Option<RecordedCluster>, StartError> {
     let path = dir.join(CLUSTER);
     let Some(bytes) = read_file(&path)? else {
         return Ok(None);
@@ -94,12 +112,14 @@ pub(super) fn seen_view(dir: &std::path::Path) -> Result<Option<SeenView>, Start
     let file: ClusterFile =
         serde_json::from_slice(&bytes).map_err(|error| damaged(&path, error.to_string()))?;
     super::check_format(&path, file.format)?;
-    Ok(Some(SeenView {
+    let seen = SeenView {
         epoch: file.epoch,
         founded: file.founded,
         origin: file.origin.map(Origin::from),
         lease: check_lease(&path, file.lease_ms)?,
-    }))
+    };
+    let addresses = file.addresses;
+    Ok(Some(RecordedCluster { seen, addresses }))
 }
 
 /// Returns the cluster information that is stored in the directory, if any. `lease` is the
@@ -139,6 +159,8 @@ pub(crate) struct MemberDir {
     dir: LockedDir,
     /// The cluster information that was found in the directory when it was opened.
     pub(crate) remembered: Option<Remembered>,
+    /// The addresses of the members of that cluster.
+    pub(crate) former_members: Vec<String>,
     /// The last epoch used by a standalone server in this directory, or 0 if there was none.
     pub(crate) standalone_epoch: u32,
     /// The registration number of the previous process, if that process locked the same lock file.
@@ -207,8 +229,10 @@ impl MemberDir {
         }
         let standalone_epoch = standalone.map(|state| state.epoch);
         let ledgers = first_ledgers(&dir, standalone_epoch.filter(|_| remembered.is_none()));
+        let cluster = recorded_cluster(dir.path())?;
         Ok(Self {
             remembered,
+            former_members: cluster.map_or_else(Vec::new, |cluster| cluster.addresses),
             standalone_epoch: standalone_epoch.unwrap_or(0),
             ledgers: Mutex::new(ledgers),
             predecessor,
@@ -250,13 +274,15 @@ impl MemberDir {
     }
 
     /// Writes the newest cluster view to disk and syncs it. This call blocks.
-    pub(crate) fn record_view(&self, seen: SeenView) -> io::Result<()> {
+    pub(crate) fn record_view(&self, cluster: RecordedCluster) -> io::Result<()> {
+        let RecordedCluster { seen, addresses } = cluster;
         let file = ClusterFile {
             format: FORMAT,
             epoch: seen.epoch,
             founded: seen.founded,
             lease_ms: millis(seen.lease),
             origin: seen.origin.map(OriginValue::from),
+            addresses,
         };
         self.write(CLUSTER, &file)
     }

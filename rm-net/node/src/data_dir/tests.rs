@@ -2,7 +2,7 @@
 
 use rm_core::coordination::{Remembered, SeenView};
 
-use super::membership::MemberDir;
+use super::membership::{MemberDir, RecordedCluster};
 use super::*;
 use crate::sys::durable::staged;
 
@@ -149,6 +149,11 @@ const SEEN: SeenView = SeenView {
     lease: Duration::from_secs(60),
 };
 
+const RECORDED: RecordedCluster = RecordedCluster {
+    seen: SEEN,
+    addresses: Vec::new(),
+};
+
 #[test]
 fn a_copy_trusts_neither_the_clean_flag_nor_the_list_of_borrowers() {
     for is_lent in [false, true] {
@@ -177,7 +182,9 @@ fn a_state_without_a_lock_identity_opens_as_before() {
 #[test]
 fn a_standalone_server_waits_out_the_cluster_that_its_directory_belonged_to() {
     let dir = tempfile::tempdir().expect("a directory");
-    open_member(dir.path()).record_view(SEEN).expect("written");
+    open_member(dir.path())
+        .record_view(RECORDED)
+        .expect("written");
     for _restart_during_the_wait in 0..2 {
         let (store, trusted) = open(dir.path(), LEASE);
         assert!(trusted > Some(SEEN.lease) && store.epoch() > SEEN.epoch);
@@ -220,7 +227,7 @@ fn registration_from_older_version_identifies_cluster_but_does_not_prove_death()
 fn only_the_original_directory_proves_a_death_and_only_in_the_same_cluster() {
     let dir = tempfile::tempdir().expect("a directory");
     let first = open_member(dir.path());
-    first.record_view(SEEN).expect("written");
+    first.record_view(RECORDED).expect("written");
     first.record_registration(5).expect("written");
     assert!(!open_member(copy_of(dir.path()).path()).proves_death_of(5, &SEEN));
     drop(first);

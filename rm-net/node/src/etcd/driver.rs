@@ -99,13 +99,15 @@ impl EtcdCoordinator {
         config: EtcdConfig,
         node: NodeRecord,
     ) -> Result<(EtcdHandle, watch::Receiver<State>), CoordinatorError> {
-        Self::start_in(None, IfEmpty::Grant, config, node)
+        Self::start_in(None, IfEmpty::Grant, None, config, node)
     }
 
-    /// Like [`start`](Self::start), for a node that may have a data directory.
+    /// Like [`start`](Self::start), for a node that may have a data directory. A node that passes
+    /// `former_members` must answer [`State::former_members`].
     pub(crate) fn start_in(
         dir: Option<&MemberDir>,
         if_empty: IfEmpty,
+        former_members: Option<Vec<String>>,
         config: EtcdConfig,
         node: NodeRecord,
     ) -> Result<(EtcdHandle, watch::Receiver<State>), CoordinatorError> {
@@ -129,6 +131,9 @@ impl EtcdCoordinator {
             .above_epoch(dir.map_or(0, |dir| dir.standalone_epoch));
         if let Some(remembered) = dir.and_then(|dir| dir.remembered) {
             machine = machine.remembering(remembered);
+        }
+        if let Some(recorded) = former_members {
+            machine = machine.asking_former_members(recorded);
         }
         match if_empty {
             IfEmpty::Wait => machine = machine.wait_if_empty(),
@@ -230,6 +235,11 @@ impl EtcdHandle {
         self.ask(DriverRequest::Dead(reg)).await;
     }
 
+    /// Reports the views with which the [`State::former_members`] have answered.
+    pub(crate) async fn on_former_members(&self, answers: Vec<Arc<View>>) {
+        self.ask(DriverRequest::FormerMembers(answers)).await;
+    }
+
     /// Sets the node's weight, which determines its share of the resources.
     ///
     /// # Errors
@@ -255,6 +265,7 @@ enum DriverRequest {
     /// A message from the first registration to the second.
     Detour(u64, u64, Box<Body>),
     Drain,
+    FormerMembers(Vec<Arc<View>>),
     Leave,
     NewEpoch,
     Promise(RootId, PromiseMessage),
@@ -298,6 +309,7 @@ impl Core {
                 }
             }
             DriverRequest::Drain => self.machine.drain(now),
+            DriverRequest::FormerMembers(answers) => self.machine.on_former_members(now, &answers),
             DriverRequest::Leave => self.machine.leave(now),
             DriverRequest::NewEpoch => self.machine.request_epoch(now),
             // `EtcdHandle::set_weight` has already validated the weight.
@@ -339,6 +351,9 @@ impl Core {
     /// Returns the reason why the node is not a member, unless the connection is the reason.
     fn refusal(&self) -> Option<Refusal> {
         let machine = &self.machine;
+        if let Some(refusal) = machine.reset_refusal() {
+            return Some(refusal);
+        }
         if machine.needs_confirmation(self.clock.now()) {
             return Some(match machine.ignores_confirmation() {
                 true => Refusal::StaleConfirmation,
@@ -373,6 +388,7 @@ impl Core {
                 && state.reg == machine.reg()
                 && state.has_left == machine.has_left()
                 && state.waits_for == machine.waits_for()
+                && state.former_members.iter().eq(machine.former_members())
                 && text(&state.problem) == text(&problem);
             if is_same {
                 return false;
@@ -395,6 +411,7 @@ impl Core {
             state.reg = machine.reg();
             state.has_left = machine.has_left();
             state.waits_for = machine.waits_for();
+            state.former_members = machine.former_members().cloned().collect();
             state.problem = problem;
             true
         });

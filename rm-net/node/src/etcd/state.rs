@@ -38,6 +38,8 @@ pub struct State {
     pub problem: Option<Arc<CoordinatorError>>,
     /// Whether the members of `view` exchange promises.
     pub has_promises: bool,
+    /// The members to ask for their views before this node may reset the cluster.
+    pub(crate) former_members: Vec<String>,
     /// The address under which this node registers.
     pub(super) address: String,
 }

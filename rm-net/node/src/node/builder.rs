@@ -32,6 +32,7 @@ use crate::sys::process_identity::host_name;
 use crate::transport::TlsConfig;
 use crate::transport::{Address, Listeners, Transport};
 
+mod former_cluster;
 mod startup;
 
 /// A builder that configures and starts a [`Node`].

@@ -156,6 +156,7 @@ impl ClusterMember {
         // Use a separate task, so that adopting a large view does not delay promises.
         let executor = &self.cluster.context().executor;
         executor.spawn(Arc::clone(&self).forward_traffic());
+        executor.spawn(Arc::clone(&self).ask_former_members());
         spawn_urgent(Arc::clone(&self).extend_membership());
         tokio::join!(recorded, self.follow_coordinator());
     }
@@ -175,6 +176,28 @@ impl ClusterMember {
                 lender.server.renew_until(until);
             }
         }
+    }
+
+    /// Asks the former members for their views while the coordinator needs a reset, until the
+    /// member is asked to stop.
+    async fn ask_former_members(self: Arc<Self>) {
+        let membership = self.plan.terms.member_length();
+        let timeout = (membership / 2).min(ANSWER);
+        let mut states = self.states.clone();
+        let rounds = async {
+            loop {
+                let is_needed = |state: &State| !state.former_members.is_empty();
+                let addresses = match states.wait_for(is_needed).await {
+                    Ok(state) => state.former_members.clone(),
+                    Err(_) => return,
+                };
+                let answers = self.cluster.views_at(&addresses, timeout).await;
+                self.coordinator.on_former_members(answers).await;
+                tokio::time::sleep((membership / 16).min(POLL_INTERVAL)).await;
+            }
+        };
+        let stopping = &self.cluster.context().stopping;
+        stopping.run_until_cancelled(rounds).await;
     }
 
     /// Passes the coordinator's messages to the lender until the member is asked to stop.
@@ -249,7 +272,7 @@ impl ClusterMember {
             state
                 .view
                 .iter()
-                .for_each(|view| self.cluster.on_view(Arc::clone(view)));
+                .for_each(|view| self.cluster.accept_view(Arc::clone(view)));
             return;
         };
         registration
@@ -267,7 +290,7 @@ impl ClusterMember {
             }
             // Update the borrower after the lender. This guarantees that when a debtor learns of a
             // view from its root server, that server has already adopted the view.
-            self.cluster.on_view(Arc::clone(view));
+            self.cluster.accept_view(Arc::clone(view));
         }
     }
 

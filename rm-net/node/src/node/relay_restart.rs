@@ -182,7 +182,7 @@ pub(super) fn restore(
         .store(handover.last_session, Ordering::Relaxed);
     if let Some(view) = handover.view {
         cluster.adopt(&view);
-        cluster.on_view(view);
+        cluster.accept_view(view);
     }
     let creditors = handover.creditors.into_iter();
     let creditors = creditors.map(|saved| restore_creditor(context, domain, saved));

@@ -16,6 +16,7 @@ use rustix::process::{Resource, getrlimit};
 use super::refusals::REFUSED;
 use super::{SESSIONS_MAX, Server};
 use crate::context::NodeContext;
+use crate::error::ConnectError;
 use crate::sys::clock::{BootClock, CLOCK_NAME, COUNTS_SUSPEND, stamp_now};
 
 impl Server {
@@ -63,7 +64,11 @@ impl Server {
             None => {
                 let domain = self.context.domain();
                 members.good_for = domain.and_then(|domain| domain.valid_for());
-                members.coordinator.is_connected = members.good_for != Some(Duration::ZERO);
+                // A relay that cannot follow its service grants nothing, even under a valid lease.
+                let is_stranded =
+                    |error: &ConnectError| matches!(error, ConnectError::LowerEpoch { .. });
+                members.coordinator.is_connected =
+                    members.good_for != Some(Duration::ZERO) && !refusals.iter().any(is_stranded);
                 if !members.coordinator.is_connected {
                     members.standing = NodeState::Suspended;
                     let refusal = refusals.iter().min_by_key(|it| it.may_pass());

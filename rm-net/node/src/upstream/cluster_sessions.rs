@@ -29,6 +29,7 @@ use tokio_util::sync::CancellationToken;
 pub(crate) use self::dialing::Purpose;
 use self::refusals::UpstreamRefusals;
 use self::services::OtherServices;
+pub(crate) use self::services::ViewSource;
 use crate::context::NodeContext;
 use crate::server::Server;
 use crate::sys::backoff::Backoff;
@@ -129,8 +130,9 @@ impl ClusterSessions {
         *place.unpoisoned() = lender;
     }
 
-    /// Records a view for adoption if it is newer than the current one.
-    fn accept_view(&self, view: Arc<View>) {
+    /// Records a view for adoption if it is newer than the current one. A view from a peer must go
+    /// through [`on_view`](Self::on_view) instead.
+    pub(crate) fn accept_view(&self, view: Arc<View>) {
         self.newest.send_if_modified(|newest| {
             let is_newer = newest
                 .as_ref()
@@ -206,6 +208,7 @@ impl ClusterSessions {
     /// Like [`run`](Self::run), but starts with the sessions of this relay's predecessor.
     pub(crate) async fn resume(self: Arc<Self>, restored: Vec<RestoredSession>) {
         let _end = EndOfSessions(&self);
+        let has_restored_view = self.newest.borrow().is_some();
         let mut tasks = TaskSet::default();
         let first = || Supervisor::first(&self, self.endpoints.clone(), self.phase.clone());
         if restored.is_empty() && !self.endpoints.is_empty() {
@@ -223,7 +226,7 @@ impl ClusterSessions {
         }
         tokio::select! {
             () = self.follow(&mut tasks) => {}
-            () = self.watch_services() => {}
+            () = self.watch_services(has_restored_view) => {}
         }
         // The supervisors disconnect on their own.
         while tasks.join_next().await.is_some() {}
@@ -233,11 +236,13 @@ impl ClusterSessions {
         }
     }
 
-    /// Asks each endpoint in turn until one returns a view.
+    /// Asks each endpoint in turn until one returns a view of this node's lock service.
     async fn ask_all(&self) {
         for endpoint in &self.endpoints {
-            if let Ok(Some(view)) = tokio::time::timeout(ATTEMPT, self.view_at(endpoint)).await {
-                return self.on_view(view);
+            if let Ok(Some(view)) = tokio::time::timeout(ATTEMPT, self.view_at(endpoint)).await
+                && self.on_view(None, endpoint, view) == ViewSource::OwnService
+            {
+                return;
             }
         }
     }

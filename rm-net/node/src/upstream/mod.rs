@@ -7,3 +7,4 @@ pub(crate) mod cluster_sessions;
 mod lease_review;
 pub(crate) mod renewal_hold;
 pub(crate) mod supervisor;
+pub(crate) mod view_query;

@@ -9,7 +9,7 @@ use rm_core::session::{CreditorConfig, LeaseTerms, Ticket, Window};
 use rm_core::time::Time;
 use rm_core::view::{self, MemberState, RootId, View};
 
-use super::NodeBuilder;
+use super::{NodeBuilder, former_cluster};
 use crate::client::DEFAULT_ENDPOINT;
 use crate::context::domain::start;
 use crate::context::first_loans::FirstLoans;
@@ -67,6 +67,8 @@ impl NodeBuilder {
         let context = self.context(&name, executor, ticket.unwrap_or_else(fresh_ticket));
         let opened = match data_dir {
             Some(data_dir) => {
+                let own = listeners.addresses();
+                former_cluster::check_stopped(&context, &self.transport, &data_dir, own).await?;
                 let if_empty = self.if_empty;
                 let open = move || Store::open(data_dir, lease, if_empty);
                 let opened = task::spawn_blocking(open);
@@ -245,8 +247,10 @@ impl NodeBuilder {
             weight: self.weight.unwrap_or(1),
             lease: terms,
         };
+        let former = dir.as_ref().map(|dir| dir.former_members.clone());
+        let (if_empty, former) = (self.if_empty, Some(former.unwrap_or_default()));
         let (handle, states) =
-            EtcdCoordinator::start_in(dir.as_deref(), self.if_empty, etcd.clone(), record)?;
+            EtcdCoordinator::start_in(dir.as_deref(), if_empty, former, etcd.clone(), record)?;
         let executor = context.executor.clone();
         #[cfg(feature = "tls")]
         monitor_etcd_certificates(&context, &etcd).await;
@@ -407,12 +411,9 @@ fn only_member(
     is_first: bool,
 ) -> Result<(Arc<View>, RootId), StartError> {
     let (epoch, origin) = (store.epoch(), store.origin());
-    // Two directories can have the same epoch, and clients of any version must tell their servers
-    // apart. With 20 bits of the origin, the registration is still an exact number in JSON.
-    let service = origin.map_or(0, |origin| origin.run >> 44);
     let member = view::Member {
         name: context.name.clone().into_bytes(),
-        reg: service << 32 | u64::from(epoch),
+        reg: origin.map_or_else(|| epoch.into(), |origin| origin.standalone_reg(epoch)),
         address: first(addresses),
         state: MemberState::Full,
         weight: 1,

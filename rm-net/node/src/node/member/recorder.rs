@@ -10,11 +10,10 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rm_core::coordination::SeenView;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::data_dir::MemberDir;
+use crate::data_dir::{MemberDir, RecordedCluster};
 use crate::etcd::State;
 use crate::sys::task;
 
@@ -41,18 +40,22 @@ pub(super) async fn record(
     progress: &watch::Sender<Recording>,
     stopping: &CancellationToken,
 ) {
-    let mut on_disk: Option<(SeenView, Option<u64>)> = None;
+    let mut on_disk: Option<(RecordedCluster, Option<u64>)> = None;
     let mut is_failing = false;
     loop {
         let wanted = {
             let state = states.borrow_and_update();
-            state.seen.map(|seen| (seen, state.reg))
+            let members = state.view.iter().flat_map(|view| view.members());
+            let addresses = members.map(|member| member.address.clone()).collect();
+            (state.seen).map(|seen| (RecordedCluster { seen, addresses }, state.reg))
         };
-        if let Some((seen, reg)) = wanted.filter(|_| wanted != on_disk) {
+        if wanted != on_disk
+            && let Some((cluster, reg)) = wanted.clone()
+        {
             // After a failed write, each file may hold either its old or its new content, so the
             // retry rewrites both files.
             let (old_view, old_reg) = on_disk.take().unzip();
-            let view = Some(seen).filter(|_| old_view != Some(seen));
+            let view = Some(cluster).filter(|cluster| old_view.as_ref() != Some(cluster));
             let written = write(&dir, view, reg.filter(|_| old_reg != Some(reg))).await;
             match &written {
                 Ok(()) => on_disk = wanted,
@@ -77,7 +80,11 @@ pub(super) async fn record(
     }
 }
 
-async fn write(dir: &Arc<MemberDir>, view: Option<SeenView>, reg: Option<u64>) -> io::Result<()> {
+async fn write(
+    dir: &Arc<MemberDir>,
+    view: Option<RecordedCluster>,
+    reg: Option<u64>,
+) -> io::Result<()> {
     let dir = Arc::clone(dir);
     let written = task::spawn_blocking(move || {
         view.map_or(Ok(()), |view| dir.record_view(view))?;

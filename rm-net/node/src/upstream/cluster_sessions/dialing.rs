@@ -8,10 +8,10 @@ use rm_core::view::{RootId, View};
 use tokio::time::timeout;
 
 use super::ClusterSessions;
-use super::services::ask_for_view;
 use crate::sys::task::TaskSet;
 use crate::transport::{DialError, Stream, Transport};
 use crate::upstream::supervisor::ATTEMPT;
+use crate::upstream::view_query::ask_for_view;
 
 /// The reason for a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,13 +1,8 @@
-//! Detection of a second lock service behind a borrower's endpoints.
+//! Detection of another lock service at a borrower's endpoints or at a member's address.
 //!
-//! Each view names the [origin](rm_core::view::Origin) of its service. A borrower that receives a
-//! view with another origin gives up its loans, unless that service has waited for the old leases.
-//! A survey of the endpoints then tells two cases apart:
-//!
-//! * The service was replaced, for example because its data directory was lost. The borrower
-//!   follows the new service.
-//! * Two services are running, and both would grant the same lock. The borrower gives up its loans
-//!   and stays disconnected until only one service responds.
+//! [`rm_core::view`] has the rules, and this module gathers their evidence. A member only reports
+//! the other service. A client or relay surveys its endpoints and the members that it knows, and
+//! acts on the [`SurveyVerdict`].
 //!
 //! A new client surveys its endpoints too, and fails if it finds two services. The exception is a
 //! client of the oldest service behind a single endpoint. That client only reports the error, so
@@ -16,20 +11,15 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use bytes::BytesMut;
-use rm_core::id::Stamp;
-use rm_core::session::packet::{Body, Hello, Packet, WIRE_VERSION};
-use rm_core::view::View;
+use rm_core::view::{RootId, SurveyVerdict, View};
 use rm_process::Unpoisoned as _;
-use rm_wire::frame::PacketCodec;
 use tokio::sync::watch;
-use tokio_util::codec::{Decoder as _, Encoder as _};
 
-use super::{ASK_AFTER_MAX, ClusterSessions, LOG_TARGET};
-use crate::context::NodeContext;
+use super::{ASK_AFTER_MAX, ASK_AFTER_MIN, ClusterSessions, LOG_TARGET};
 use crate::error::ConnectError;
+use crate::sys::backoff::Backoff;
 use crate::sys::task::TaskSet;
-use crate::transport::Transport;
+use crate::upstream::view_query::{ask_each, ask_for_view};
 
 /// How long to wait for endpoints to report which service they belong to.
 const SURVEY_TIMEOUT: Duration = Duration::from_millis(250);
@@ -49,28 +39,76 @@ const REPLACED: &str = "the endpoint leads to another lock service than before: 
 pub(super) struct OtherServices {
     /// The last view that arrived from another service.
     met: watch::Sender<Option<Arc<View>>>,
+    /// The last view that a survey rejected, and the reason.
+    rejected: Mutex<Option<(Arc<View>, Rejection)>>,
     /// Set while two services respond.
     conflict: Mutex<Option<ConnectError>>,
 }
 
-/// Returns `true` if both views name their service, and the services differ.
-fn has_other_origin(one: &View, other: &View) -> bool {
-    (one.origin().zip(other.origin())).is_some_and(|(one, other)| one.run != other.run)
+/// The reason why a borrower does not follow another service.
+#[derive(Clone, Copy, Debug)]
+enum Rejection {
+    NotReplaced,
+    LowerEpoch,
+}
+
+impl Rejection {
+    const fn at(self, endpoint: String) -> ConnectError {
+        match self {
+            Self::NotReplaced => ConnectError::OtherService { endpoint },
+            Self::LowerEpoch => ConnectError::LowerEpoch { endpoint },
+        }
+    }
+}
+
+/// The lock service that a peer's view belongs to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ViewSource {
+    OwnService,
+    OtherService,
 }
 
 impl ClusterSessions {
-    /// Records a received view. A view of another service is adopted only after a survey.
-    pub(crate) fn on_view(&self, view: Arc<View>) {
-        if !self.endpoints.is_empty() && self.is_foreign(&view) {
-            self.others.met.send_replace(Some(view));
-        } else {
+    /// Handles a view from the server at `endpoint`, which this node expects to be `root`.
+    pub(crate) fn on_view(
+        &self,
+        root: Option<RootId>,
+        endpoint: &str,
+        view: Arc<View>,
+    ) -> ViewSource {
+        if self.accepts(&view) {
             self.accept_view(view);
+            return ViewSource::OwnService;
+        }
+
+        if let Some(rejection) = self.rejection_of(&view) {
+            self.on_refusal(root, endpoint, rejection.at(endpoint.to_owned()));
+        }
+        if !self.is_member() {
+            self.others.met.send_replace(Some(view));
+        }
+        ViewSource::OtherService
+    }
+
+    const fn is_member(&self) -> bool {
+        self.endpoints.is_empty()
+    }
+
+    fn accepts(&self, heard: &View) -> bool {
+        match self.newest.borrow().as_ref() {
+            None => true,
+            Some(known) if self.is_member() => known.member_accepts(heard),
+            Some(known) => known.client_accepts(heard),
         }
     }
 
-    fn is_foreign(&self, view: &View) -> bool {
-        let newest = self.newest.borrow();
-        (newest.as_ref()).is_some_and(|known| has_other_origin(known, view))
+    /// Returns why this node does not follow the service of `view`, or `None` if that is undecided.
+    fn rejection_of(&self, view: &View) -> Option<Rejection> {
+        if self.is_member() {
+            return Some(Rejection::NotReplaced);
+        }
+        let (rejected, rejection) = self.others.rejected.lock().unpoisoned().clone()?;
+        (!rejected.is_of_other_service(view)).then_some(rejection)
     }
 
     /// Returns the error that keeps this borrower from connecting, while two services respond.
@@ -79,52 +117,119 @@ impl ClusterSessions {
     }
 
     /// Handles the views of other services. Never returns.
-    pub(super) async fn watch_services(self: &Arc<Self>) {
+    pub(super) async fn watch_services(&self, has_restored_view: bool) {
         let mut met = self.others.met.subscribe();
         met.mark_changed();
-        // A client's builder makes the first check.
-        if self.below.is_some() && self.survey(1, SURVEY_TIMEOUT).await.conflict().is_some() {
-            self.wait_out_conflict().await;
+
+        // A client's builder makes the first check. A restored relay already knows its service.
+        if self.below.is_some()
+            && !has_restored_view
+            && self.survey(1, SURVEY_TIMEOUT).await.conflict().is_some()
+        {
+            let survey = self.survey(SURVEY_CONNECTIONS, THOROUGH_TIMEOUT).await;
+            self.wait_out_conflict(&survey).await;
         }
-        let mut reported: Option<Arc<View>> = None;
+
+        let mut reported = None;
+        let mut backoff = Backoff::new(ASK_AFTER_MIN, ASK_AFTER_MAX);
         while met.changed().await.is_ok() {
             let view = met.borrow_and_update().clone();
-            let Some(view) = view.filter(|view| self.is_foreign(view)) else {
+            let view = view.filter(|view| !self.accepts(view));
+            let known = self.newest.borrow().clone();
+            let Some((view, known)) = view.zip(known) else {
                 continue;
             };
-            let last = reported.replace(Arc::clone(&view));
-            if last.is_none_or(|last| has_other_origin(&last, &view)) {
-                self.on_other_service(&view);
+
+            // The other service grants the same locks, and a survey may take seconds.
+            if known.is_standalone() {
+                self.on_replaced(&known, &view, &mut reported);
             }
-            if self.wait_out_conflict().await {
-                // The view may belong to the service that has stopped.
-                reported = None;
-                met.mark_unchanged();
-                continue;
+
+            let (verdict, survey) = self.judge(&known, &view).await;
+            let rejection = match verdict {
+                SurveyVerdict::Stay => Some(Rejection::NotReplaced),
+                SurveyVerdict::LowerEpoch => {
+                    self.give_up_loans(REPLACED);
+                    Some(Rejection::LowerEpoch)
+                }
+                SurveyVerdict::Follow(successor) => {
+                    self.on_replaced(&known, &successor, &mut reported);
+                    self.accept_view(successor);
+                    backoff.reset();
+                    None
+                }
+                SurveyVerdict::Conflict => {
+                    self.wait_out_conflict(&survey).await;
+                    // The view may belong to the service that has stopped.
+                    reported = None;
+                    met.mark_unchanged();
+                    None
+                }
+            };
+            *self.others.rejected.lock().unpoisoned() = rejection.map(|why| (view, why));
+
+            // Each attempt to connect meets the other service again.
+            if rejection.is_some() {
+                tokio::time::sleep(backoff.next_pause()).await;
             }
-            self.accept_view(view);
         }
     }
 
-    fn on_other_service(&self, view: &View) {
-        let endpoints = self.endpoints.join(",");
-        if view.origin().is_some_and(|it| it.former_lease.is_zero()) {
-            tracing::error!(target: LOG_TARGET, endpoints, "{REPLACED}");
+    /// Returns the views of the servers at `addresses` whose memberships are valid. Cancel safe.
+    pub(crate) async fn views_at(&self, addresses: &[String], timeout: Duration) -> Vec<Arc<View>> {
+        let ask = |address: String| {
+            let (context, transport) = (Arc::clone(&self.context), self.transport.clone());
+            async move { ask_for_view(&context, &transport, &address).await.ok()? }
+        };
+        ask_each(addresses, timeout, ask).await
+    }
+
+    /// Surveys the endpoints and the members of `known`, and decides what to do about `met`.
+    async fn judge(&self, known: &View, met: &Arc<View>) -> (SurveyVerdict, Survey) {
+        let members = known.members().iter().filter(|_| !known.is_standalone());
+        let addresses: Vec<_> = members.map(|member| member.address.clone()).collect();
+        let (survey, at_members) = tokio::join!(
+            self.survey(SURVEY_CONNECTIONS, THOROUGH_TIMEOUT),
+            self.views_at(&addresses, THOROUGH_TIMEOUT),
+        );
+        let at_endpoints = survey.0.iter().map(|answer| Arc::clone(&answer.view));
+        let at_endpoints: Vec<_> = at_endpoints.collect();
+
+        // A newer view of the own service may no longer list the address that was reused.
+        for view in at_endpoints.iter().chain(&at_members) {
+            if known.member_accepts(view) {
+                self.accept_view(Arc::clone(view));
+            }
+        }
+        (known.judge_survey(met, &at_endpoints, &at_members), survey)
+    }
+
+    /// Gives up the loans that `successor` does not respect. Reports the replacement, unless
+    /// `reported` is a view of the same service.
+    fn on_replaced(&self, known: &View, successor: &Arc<View>, reported: &mut Option<Arc<View>>) {
+        let keeps_loans = known.loans_survive_in(successor);
+        if !keeps_loans {
             self.give_up_loans(REPLACED);
-        } else {
+        }
+
+        let last = reported.replace(Arc::clone(successor));
+        let is_news = last.is_none_or(|last| last.has_other_origin(successor));
+        if !is_news || !known.has_other_origin(successor) {
+            return;
+        }
+        let endpoints = self.endpoints.join(",");
+        if keeps_loans {
             tracing::warn!(target: LOG_TARGET, endpoints, "{REPLACED}");
+        } else {
+            tracing::error!(target: LOG_TARGET, endpoints, "{REPLACED}");
         }
         self.context.warnings.push(REPLACED.into());
     }
 
-    /// Keeps the borrower disconnected while two services respond. Returns `false` if only one did.
-    async fn wait_out_conflict(self: &Arc<Self>) -> bool {
-        let Some(error) = self
-            .survey(SURVEY_CONNECTIONS, THOROUGH_TIMEOUT)
-            .await
-            .conflict()
-        else {
-            return false;
+    /// Keeps the borrower disconnected while two services respond, if `survey` has found two.
+    async fn wait_out_conflict(&self, survey: &Survey) {
+        let Some(error) = survey.conflict() else {
+            return;
         };
         tracing::error!(target: LOG_TARGET, %error, "disconnecting until only one lock service responds");
         *self.others.conflict.lock().unpoisoned() = Some(error.clone());
@@ -145,7 +250,6 @@ impl ClusterSessions {
         }
         tracing::info!(target: LOG_TARGET, "only one lock service responds: reconnecting");
         *self.others.conflict.lock().unpoisoned() = None;
-        true
     }
 
     fn give_up_loans(&self, reason: &str) {
@@ -227,51 +331,5 @@ impl Survey {
         };
         let (endpoint, other) = (describe(one), describe(other));
         Some(ConnectError::SeveralClusters { endpoint, other })
-    }
-}
-
-/// Asks an endpoint for its newest view. Returns `None` if it has none.
-pub(super) async fn ask_for_view(
-    context: &NodeContext,
-    transport: &Transport,
-    endpoint: &str,
-) -> std::io::Result<Option<Arc<View>>> {
-    let dialed = transport.dial(endpoint).await;
-    let stream = dialed.map_err(std::io::Error::other)?;
-    // Record the connection, because the endpoint may be this node itself.
-    let _call = context.self_connections.note(&stream);
-    let hello = Hello {
-        version: WIRE_VERSION,
-        name: context.name.clone().into_bytes(),
-        boot: context.incarnation.boot,
-        ticket: context.ticket,
-        session: 0,
-        reg: 0,
-        next_expected: 1,
-        capitals: Vec::new(),
-        options: Default::default(),
-    };
-    let packet = Packet {
-        epoch: 0,
-        stamp: Stamp(0),
-        wall_nanos: 0,
-        body: Body::Hello(hello),
-    };
-    let (mut codec, mut bytes) = (PacketCodec::new(), BytesMut::new());
-    let wrong = std::io::Error::other;
-    codec.encode(&packet, &mut bytes).map_err(wrong)?;
-    stream.write_all(&bytes).await?;
-    bytes.clear();
-    codec.on_session();
-    loop {
-        if let Some(packet) = codec.decode(&mut bytes).map_err(wrong)? {
-            return Ok(match packet.body {
-                Body::View(view) => Some(view),
-                _ => None,
-            });
-        }
-        if stream.read_buf(&mut bytes).await? == 0 {
-            return Err(std::io::ErrorKind::UnexpectedEof.into());
-        }
     }
 }

@@ -23,7 +23,7 @@ use crate::error::ConnectError;
 use crate::peer::{Extended, Handler, Peer, ProtocolResult};
 use crate::server::{Server, commands};
 use crate::transport::{self, Transport};
-use crate::upstream::cluster_sessions::ClusterSessions;
+use crate::upstream::cluster_sessions::{ClusterSessions, ViewSource};
 use crate::upstream::renewal_hold::RenewalHold;
 
 const LOG_TARGET: &str = "rm_net::supervisor::events";
@@ -38,6 +38,8 @@ pub(super) struct ClientHandler {
     lease: Duration,
     /// The server's name and registration number, from its `Welcome` packet.
     welcomed: Option<(Vec<u8>, u64)>,
+    /// The lock service that has accepted the session.
+    service: ViewSource,
     pub(super) outcome: SessionOutcome,
     /// The server's refusal, if any.
     pub(super) refused: Option<ConnectError>,
@@ -67,6 +69,7 @@ impl ClientHandler {
             endpoint: endpoint.to_owned(),
             lease: Duration::ZERO,
             welcomed: None,
+            service: ViewSource::OwnService,
             outcome: SessionOutcome::NeverEstablished,
             refused: None,
             offense: None,
@@ -286,9 +289,19 @@ impl ClientHandler {
                 self.phase = own_phase();
             }
         }
-        if self.member.is_some() {
-            self.context.node_state.expect_views();
-            self.cluster.on_view(view);
+        if self.member.is_none() {
+            return;
+        }
+        self.context.node_state.expect_views();
+        let service = self.cluster.on_view(self.root(), &self.endpoint, view);
+
+        // A member of another cluster can have the expected registration number, and then accepts
+        // the session. Its view arrives before its first lease, grant or report.
+        let is_new = self.welcomed.is_some() && self.outcome == SessionOutcome::NeverEstablished;
+        if service == ViewSource::OtherService && is_new {
+            self.service = service;
+            self.peer.bye("this is another lock service", |_| {});
+            self.peer.hang_up();
         }
     }
 
@@ -343,7 +356,7 @@ impl Handler for ClientHandler {
     }
 
     fn on_out_of_band(&mut self, body: Body) -> ProtocolResult {
-        let Some(domain) = self.context.domain() else {
+        let (Some(domain), ViewSource::OwnService) = (self.context.domain(), self.service) else {
             return Ok(());
         };
         match body {

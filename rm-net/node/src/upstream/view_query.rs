@@ -1,0 +1,87 @@
+//! Requests for a server's view, which need no session.
+//!
+//! A member answers only while its membership is valid.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use rm_core::id::Stamp;
+use rm_core::session::packet::{Body, Hello, Packet, WIRE_VERSION};
+use rm_core::view::View;
+use rm_wire::frame::PacketCodec;
+use tokio_util::codec::{Decoder as _, Encoder as _};
+
+use crate::context::NodeContext;
+use crate::sys::task::TaskSet;
+use crate::transport::Transport;
+
+/// Runs `ask` for all `addresses` concurrently, and returns the answers that arrive within
+/// `timeout`. Cancel safe.
+pub(crate) async fn ask_each<T, F>(
+    addresses: &[String],
+    timeout: Duration,
+    ask: impl Fn(String) -> F,
+) -> Vec<T>
+where
+    T: Send + 'static,
+    F: Future<Output = Option<T>> + Send + 'static,
+{
+    let mut queries = TaskSet::default();
+    for address in addresses {
+        let query = tokio::time::timeout(timeout, ask(address.clone()));
+        queries.spawn(async move { query.await.ok().flatten() });
+    }
+
+    let mut answers = Vec::new();
+    while let Some(answer) = queries.join_next().await {
+        answers.extend(answer.ok().flatten());
+    }
+    answers
+}
+
+/// Asks an endpoint for its newest view. Returns `None` if it has none.
+pub(crate) async fn ask_for_view(
+    context: &NodeContext,
+    transport: &Transport,
+    endpoint: &str,
+) -> std::io::Result<Option<Arc<View>>> {
+    let dialed = transport.dial(endpoint).await;
+    let stream = dialed.map_err(std::io::Error::other)?;
+    // Record the connection, because the endpoint may be this node itself.
+    let _call = context.self_connections.note(&stream);
+    let hello = Hello {
+        version: WIRE_VERSION,
+        name: context.name.clone().into_bytes(),
+        boot: context.incarnation.boot,
+        ticket: context.ticket,
+        session: 0,
+        reg: 0,
+        next_expected: 1,
+        capitals: Vec::new(),
+        options: Default::default(),
+    };
+    let packet = Packet {
+        epoch: 0,
+        stamp: Stamp(0),
+        wall_nanos: 0,
+        body: Body::Hello(hello),
+    };
+    let (mut codec, mut bytes) = (PacketCodec::new(), BytesMut::new());
+    let wrong = std::io::Error::other;
+    codec.encode(&packet, &mut bytes).map_err(wrong)?;
+    stream.write_all(&bytes).await?;
+    bytes.clear();
+    codec.on_session();
+    loop {
+        if let Some(packet) = codec.decode(&mut bytes).map_err(wrong)? {
+            return Ok(match packet.body {
+                Body::View(view) => Some(view),
+                _ => None,
+            });
+        }
+        if stream.read_buf(&mut bytes).await? == 0 {
+            return Err(std::io::ErrorKind::UnexpectedEof.into());
+        }
+    }
+}
