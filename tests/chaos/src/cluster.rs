@@ -72,6 +72,8 @@ pub(crate) struct Cluster {
     ending: BTreeSet<Participant>,
     /// Servers that were started and have not yet reported their address.
     starting: BTreeSet<Participant>,
+    /// The member at whose address another lock service is running.
+    reused: Option<Participant>,
     violations: Vec<String>,
 }
 
@@ -90,6 +92,7 @@ impl Cluster {
             runs: BTreeMap::new(),
             ending: BTreeSet::new(),
             starting: BTreeSet::new(),
+            reused: None,
             violations: Vec::new(),
         };
         let mut needs_confirmation = cluster.settings.member_promises;
@@ -122,10 +125,11 @@ impl Cluster {
     /// Injects a fault.
     pub(crate) async fn begin(&mut self, fault: &Fault) -> Result<(), String> {
         match fault.kind {
-            Kind::Kill(_) => {
-                if let Some(process) = self.remove(fault.participant) {
-                    process.kill().await;
-                }
+            Kind::Kill(_) => self.kill(fault.participant).await,
+            Kind::ReuseAddress => {
+                self.kill(fault.participant).await;
+                self.reused = Some(fault.participant);
+                self.start_one(fault.participant)?;
             }
             Kind::Restart(_) => self.request_stop(fault.participant),
             Kind::Pause(_) => self.processes[&fault.participant].signal(Signal::STOP),
@@ -145,6 +149,11 @@ impl Cluster {
     pub(crate) async fn end(&mut self, fault: &Fault) -> Result<(), String> {
         match fault.kind {
             Kind::Kill(_) => self.start_one(fault.participant)?,
+            Kind::ReuseAddress => {
+                self.kill(fault.participant).await;
+                self.reused = None;
+                self.start_one(fault.participant)?;
+            }
             Kind::Restart(_) => {
                 self.wait_for_end(fault.participant, EXIT_GRACE).await;
                 self.start_one(fault.participant)?;
@@ -283,6 +292,11 @@ impl Cluster {
 
     fn server(&self, participant: Participant) -> Result<Vec<String>, String> {
         let mut words = self.rmd(participant, &self.network.listen_address(participant)?);
+        if self.reused == Some(participant) {
+            let data = self.settings.dir.join("other-service");
+            words.extend(["--data-dir".into(), data.display().to_string()]);
+            return Ok(words);
+        }
         if self.settings.member_promises {
             words.push("--member-promises".into());
         }
@@ -330,6 +344,7 @@ impl Cluster {
         }
         let servers = self.settings.layout.of(Group::Server).into_iter();
         servers
+            .filter(|&to| Some(to) != self.settings.layout.unlisted_server())
             .map(|to| self.network.address(participant, to))
             .collect()
     }
@@ -436,6 +451,12 @@ impl Cluster {
             // The process was killed because it did not exit within the short timeout of a restart
             // fault. That is just another injected fault, not a violation.
             None => {}
+        }
+    }
+
+    async fn kill(&mut self, participant: Participant) {
+        if let Some(process) = self.remove(participant) {
+            process.kill().await;
         }
     }
 

@@ -24,6 +24,8 @@ pub(crate) struct Fault {
 pub(crate) enum Kind {
     /// A process is killed, and started again at the end of the fault.
     Kill(Group),
+    /// A member is killed, and a standalone server runs at its address until the fault ends.
+    ReuseAddress,
     /// A process is shut down gracefully and then restarted.
     Restart(Group),
     /// A process is suspended and later resumed.
@@ -66,7 +68,7 @@ impl Fault {
     /// Returns `true` if the fault stops or pauses a process.
     pub(crate) const fn acts_on_process(&self) -> bool {
         match self.kind {
-            Kind::Kill(_) | Kind::Restart(_) | Kind::Pause(_) => true,
+            Kind::Kill(_) | Kind::ReuseAddress | Kind::Restart(_) | Kind::Pause(_) => true,
             Kind::CutOff(..)
             | Kind::CutApart(..)
             | Kind::Slow(_)
@@ -87,6 +89,7 @@ impl Fault {
     pub(crate) fn links(&self, layout: &Layout) -> Vec<(Participant, Participant)> {
         let way = match self.kind {
             Kind::Kill(_)
+            | Kind::ReuseAddress
             | Kind::Restart(_)
             | Kind::Pause(_)
             | Kind::Disk(_)
@@ -128,6 +131,7 @@ impl Display for Kind {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
             Self::Kill(group) => write!(f, "{group} killed"),
+            Self::ReuseAddress => f.write_str("server replaced by another service"),
             Self::Restart(group) => write!(f, "{group} restarted"),
             Self::Pause(group) => write!(f, "{group} paused"),
             Self::CutOff(group, way) => write!(f, "{group} cut off, {way}"),

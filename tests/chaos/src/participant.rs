@@ -116,6 +116,12 @@ pub(crate) struct Layout {
 }
 
 impl Layout {
+    /// Returns the member that clients know only from the view, if there are more than two. Only
+    /// its address can be reused, because a new client cannot tell which of two endpoints is wrong.
+    pub(crate) fn unlisted_server(&self) -> Option<Participant> {
+        self.of(Group::Server).get(2..)?.last().copied()
+    }
+
     /// Returns all processes of one kind.
     pub(crate) fn of(&self, group: Group) -> Vec<Participant> {
         match group {

@@ -101,7 +101,7 @@ fn deck(layout: &Layout, abilities: Abilities) -> Vec<Scenario> {
     let ways = [Way::Both, Way::In, Way::Out];
     let mut kinds = vec![
         Kind::Kill(Server),
-        Kind::Kill(Server),
+        (layout.unlisted_server()).map_or(Kind::Kill(Server), |_| Kind::ReuseAddress),
         Kind::Restart(Server),
         Kind::Pause(Server),
         Kind::Kill(Client),
@@ -281,6 +281,7 @@ impl Planner {
     fn draw_single(&mut self, kind: Kind) -> Vec<Fault> {
         let lengths = match kind {
             Kind::WallClock(..) => JUMP,
+            Kind::ReuseAddress => LONG,
             _ if self.random.bool() => SHORT,
             _ => LONG,
         };
@@ -293,6 +294,7 @@ impl Planner {
             Kind::CutOff(group, _) | Kind::CutApart(group, ..) | Kind::Slow(group) => {
                 self.layout.networked(group)
             }
+            Kind::ReuseAddress => Vec::from_iter(self.layout.unlisted_server()),
             Kind::Disk(_) => {
                 let servers = self.layout.of(Group::Server).into_iter();
                 servers.filter(|server| server.has_disk()).collect()
