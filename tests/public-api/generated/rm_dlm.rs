@@ -367,6 +367,7 @@ check!(fn f<R: rm_core::runtime::ResourceRef<rm_dlm::DlmType>>(a: &rm_dlm::Guard
 check!(fn f<R: rm_core::runtime::ResourceRef<rm_dlm::DlmType>>(a: &rm_dlm::Guard<R>) { let _: Option<std::sync::Arc<str>> = <rm_dlm::Guard<R>>::release_reason(a); });
 check!(fn f<R: rm_core::runtime::ResourceRef<rm_dlm::DlmType>>(a: &rm_dlm::Guard<R>) { let _: Option<std::time::Duration> = <rm_dlm::Guard<R>>::valid_for(a); });
 check!(fn f<R: rm_core::runtime::ResourceRef<rm_dlm::DlmType>>(a: &rm_dlm::Guard<R>) { let _: Result<(), rm_core::value::WriteError> = <rm_dlm::Guard<R>>::doubt_value(a); });
+check!(fn f<R: rm_core::runtime::ResourceRef<rm_dlm::DlmType>>(a: &rm_dlm::Guard<R>) { let _: Result<(), rm_core::value::WriteError> = <rm_dlm::Guard<R>>::mark_value_stale(a); });
 check!(fn f<R: rm_core::runtime::ResourceRef<rm_dlm::DlmType>>(a: &rm_dlm::Guard<R>) { let _: Result<Option<std::sync::Arc<rm_core::value::Value>>, rm_core::runtime::AcquireError> = <rm_dlm::Guard<R>>::value(a); });
 check!(fn f<R: rm_core::runtime::ResourceRef<rm_dlm::DlmType>>(a: &rm_dlm::Guard<R>) { let _: bool = <rm_dlm::Guard<R>>::is_valid(a); });
 check!(fn f<R: rm_core::runtime::ResourceRef<rm_dlm::DlmType>>(a: &rm_dlm::Guard<R>) { let _: bool = <rm_dlm::Guard<R>>::is_wanted(a); });

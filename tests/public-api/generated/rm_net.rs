@@ -47,6 +47,7 @@ check!(async fn f(a: &rm_net::Node, b: std::time::Duration) { let _: rm_core::ru
 check!(async fn f(a: &rm_net::Node, b: std::time::Duration) { let _: rm_core::runtime::WindUpReport = <rm_net::Node>::wind_up(a, b).await; });
 check!(async fn f(a: &rm_net::Transport, b: &str, c: std::time::Duration) { let _: Result<rm_net::Operator, rm_net::ConnectError> = <rm_net::Operator>::connect_over(a, b, c).await; });
 check!(async fn f(a: &rm_net::etcd::EtcdConfig) { let _: Result<(), rm_net::etcd::CoordinatorError> = <rm_net::etcd::EtcdConfig>::confirm_stopped(a).await; });
+check!(async fn f(a: &rm_net::etcd::EtcdConfig, b: std::time::Duration) { let _: Result<std::time::Duration, rm_net::etcd::CoordinatorError> = <rm_net::etcd::EtcdConfig>::change_lease(a, b).await; });
 check!(async fn f(a: &rm_net::objects::operation::Operation) { <rm_net::objects::operation::Operation>::over(a).await; });
 check!(async fn f(a: &rm_net::objects::operation::Operation, b: &str) { let _: Result<(), rm_net::objects::operation::OperationError> = <rm_net::objects::operation::Operation>::phase(a, b).await; });
 check!(async fn f(a: &str) { let _: Result<rm_net::Client, rm_net::ConnectError> = <rm_net::Client>::connect(a).await; });
@@ -115,6 +116,7 @@ check!(fn f(a: &rm_net::CertificateView) { if let rm_net::CertificateView { subj
 check!(fn f(a: &rm_net::Client) { <rm_net::Client>::publish_metrics(a); });
 check!(fn f(a: &rm_net::Client) { let _: &rm_core::runtime::Domain = <rm_net::Client>::domain(a); });
 check!(fn f(a: &rm_net::Client) { let _: &str = <rm_net::Client>::name(a); });
+check!(fn f(a: &rm_net::Client) { let _: Option<rm_net::ConnectError> = <rm_net::Client>::refusal(a); });
 check!(fn f(a: &rm_net::Client) { let _: Option<std::time::Duration> = <rm_net::Client>::lease(a); });
 check!(fn f(a: &rm_net::Client) { let _: bool = <rm_net::Client>::is_connected(a); });
 check!(fn f(a: &rm_net::Client) { let _: bool = <rm_net::Client>::is_inherited(a); });
@@ -144,6 +146,7 @@ check!(fn f(a: &rm_net::ConnectError) { if let rm_net::ConnectError::Closed { ..
 check!(fn f(a: &rm_net::ConnectError) { if let rm_net::ConnectError::Insecure { endpoint: f0, .. } = a { let _: &String = f0; } });
 check!(fn f(a: &rm_net::ConnectError) { if let rm_net::ConnectError::NetworkDenied { endpoint: f0, why: f1, .. } = a { let _: &String = f0; let _: &String = f1; } });
 check!(fn f(a: &rm_net::ConnectError) { if let rm_net::ConnectError::NoThread { why: f0, .. } = a { let _: &String = f0; } });
+check!(fn f(a: &rm_net::ConnectError) { if let rm_net::ConnectError::NotResumed { endpoint: f0, why: f1, .. } = a { let _: &String = f0; let _: &String = f1; } });
 check!(fn f(a: &rm_net::ConnectError) { if let rm_net::ConnectError::Refused { endpoint: f0, code: f1, text: f2, .. } = a { let _: &String = f0; let _: &String = f2; } });
 check!(fn f(a: &rm_net::ConnectError) { if let rm_net::ConnectError::SeveralClusters { endpoint: f0, other: f1, .. } = a { let _: &String = f0; let _: &String = f1; } });
 check!(fn f(a: &rm_net::ConnectError) { if let rm_net::ConnectError::SocketDenied { endpoint: f0, why: f1, .. } = a { let _: &String = f0; let _: &String = f1; } });
@@ -236,6 +239,7 @@ check!(fn f(a: &rm_net::coordinator::EtcdTls) { if let rm_net::coordinator::Etcd
 check!(fn f(a: &rm_net::etcd::CoordinatorError) { if let rm_net::etcd::CoordinatorError::Authentication { endpoint: f0, what: f1, .. } = a { let _: &String = f0; let _: &String = f1; } });
 check!(fn f(a: &rm_net::etcd::CoordinatorError) { if let rm_net::etcd::CoordinatorError::BadCluster { cluster: f0, .. } = a { let _: &String = f0; } });
 check!(fn f(a: &rm_net::etcd::CoordinatorError) { if let rm_net::etcd::CoordinatorError::BadEndpoint { endpoint: f0, .. } = a { let _: &String = f0; } });
+check!(fn f(a: &rm_net::etcd::CoordinatorError) { if let rm_net::etcd::CoordinatorError::BadLease { 0: f0, .. } = a { } });
 check!(fn f(a: &rm_net::etcd::CoordinatorError) { if let rm_net::etcd::CoordinatorError::BadPrefix { prefix: f0, .. } = a { let _: &String = f0; } });
 check!(fn f(a: &rm_net::etcd::CoordinatorError) { if let rm_net::etcd::CoordinatorError::BadRecord { 0: f0, .. } = a { } });
 check!(fn f(a: &rm_net::etcd::CoordinatorError) { if let rm_net::etcd::CoordinatorError::Damaged { key: f0, what: f1, .. } = a { let _: &String = f0; let _: &String = f1; } });
@@ -243,8 +247,10 @@ check!(fn f(a: &rm_net::etcd::CoordinatorError) { if let rm_net::etcd::Coordinat
 check!(fn f(a: &rm_net::etcd::CoordinatorError) { if let rm_net::etcd::CoordinatorError::Failed { endpoint: f0, what: f1, .. } = a { let _: &String = f0; let _: &String = f1; } });
 check!(fn f(a: &rm_net::etcd::CoordinatorError) { if let rm_net::etcd::CoordinatorError::File { path: f0, what: f1, .. } = a { let _: &std::path::PathBuf = f0; let _: &String = f1; } });
 check!(fn f(a: &rm_net::etcd::CoordinatorError) { if let rm_net::etcd::CoordinatorError::Full { endpoint: f0, .. } = a { let _: &String = f0; } });
+check!(fn f(a: &rm_net::etcd::CoordinatorError) { if let rm_net::etcd::CoordinatorError::LeaseChange { 0: f0, .. } = a { } });
 check!(fn f(a: &rm_net::etcd::CoordinatorError) { if let rm_net::etcd::CoordinatorError::LeaseGrain { 0: f0, .. } = a { let _: &std::time::Duration = f0; } });
 check!(fn f(a: &rm_net::etcd::CoordinatorError) { if let rm_net::etcd::CoordinatorError::NoAuthority { endpoint: f0, .. } = a { let _: &String = f0; } });
+check!(fn f(a: &rm_net::etcd::CoordinatorError) { if let rm_net::etcd::CoordinatorError::OtherCluster { endpoint: f0, .. } = a { let _: &String = f0; } });
 check!(fn f(a: &rm_net::etcd::CoordinatorError) { if let rm_net::etcd::CoordinatorError::Permission { endpoint: f0, what: f1, prefix: f2, .. } = a { let _: &String = f0; let _: &String = f1; let _: &String = f2; } });
 check!(fn f(a: &rm_net::etcd::CoordinatorError) { if let rm_net::etcd::CoordinatorError::PlainEndpoint { endpoint: f0, .. } = a { let _: &String = f0; } });
 check!(fn f(a: &rm_net::etcd::CoordinatorError) { if let rm_net::etcd::CoordinatorError::PromisesNeedDataDir { .. } = a { } });
@@ -427,6 +433,7 @@ check!(fn f(a: rm_net::NodeBuilder) { let _: rm_net::Node = <rm_net::NodeBuilder
 check!(fn f(a: rm_net::NodeBuilder) { let _: rm_net::NodeBuilder = <rm_net::NodeBuilder>::insecure(a); });
 check!(fn f(a: rm_net::NodeBuilder) { let _: rm_net::NodeBuilder = <rm_net::NodeBuilder>::objects(a); });
 check!(fn f(a: rm_net::NodeBuilder) { let _: rm_net::NodeBuilder = <rm_net::NodeBuilder>::without_thread(a); });
+check!(fn f(a: rm_net::NodeBuilder, b: bool) { let _: rm_net::NodeBuilder = <rm_net::NodeBuilder>::wait_if_empty(a, b); });
 check!(fn f(a: rm_net::NodeBuilder, b: impl AsRef<[u8]>, c: impl rm_net::objects::Participant) { let _: rm_net::NodeBuilder = <rm_net::NodeBuilder>::participant(a, b, c); });
 check!(fn f(a: rm_net::NodeBuilder, b: impl Into<String>) { let _: rm_net::NodeBuilder = <rm_net::NodeBuilder>::advertise(a, b); });
 check!(fn f(a: rm_net::NodeBuilder, b: impl Into<String>) { let _: rm_net::NodeBuilder = <rm_net::NodeBuilder>::creditor(a, b); });
@@ -461,6 +468,7 @@ check!(fn f(a: rm_net::coordinator::EtcdConfig, b: rm_net::coordinator::EtcdTls)
 check!(fn f(a: rm_net::etcd::EtcdConfig) { let _: rm_net::etcd::EtcdConfig = <rm_net::etcd::EtcdConfig>::with_member_promises(a); });
 check!(fn f(a: rm_net::etcd::EtcdConfig, b: &str) { let _: Result<rm_net::etcd::EtcdConfig, rm_net::etcd::CoordinatorError> = <rm_net::etcd::EtcdConfig>::with_prefix(a, b); });
 check!(fn f(a: rm_net::etcd::EtcdConfig, b: &str, c: &str) { let _: rm_net::etcd::EtcdConfig = <rm_net::etcd::EtcdConfig>::with_user(a, b, c); });
+check!(fn f(a: rm_net::etcd::EtcdConfig, b: impl Into<std::path::PathBuf>) { let _: rm_net::etcd::EtcdConfig = <rm_net::etcd::EtcdConfig>::with_password_file(a, b); });
 check!(fn f(a: rm_net::etcd::EtcdConfig, b: rm_net::etcd::EtcdTls) { let _: Result<rm_net::etcd::EtcdConfig, rm_net::etcd::CoordinatorError> = <rm_net::etcd::EtcdConfig>::with_tls(a, b); });
 check!(fn f(a: rm_net::objects::Hold, b: &rm_net::Client) { let _: rm_net::objects::Hold = <rm_net::objects::Hold>::issued_by(a, b); });
 check!(fn f(a: rm_net::objects::ObjectTransaction) { let _: Result<rm_net::objects::Committed, rm_net::objects::CommitError> = <rm_net::objects::ObjectTransaction>::blocking(a); });
@@ -562,6 +570,7 @@ path!(rm_net::Value);
 path!(rm_net::Waiter);
 path!(rm_net::WriteError);
 path!(rm_net::WriteGuard);
+path!(rm_net::Writer);
 path!(rm_net::cli);
 path!(rm_net::cli::Daemon);
 path!(rm_net::cli::rmctl);

@@ -59,6 +59,7 @@ check!(fn f(a: &rm_types::Ids) { let _: bool = <rm_types::Ids>::is_empty(a); });
 check!(fn f(a: &rm_types::Ids) { let _: u64 = <rm_types::Ids>::len(a); });
 check!(fn f(a: &rm_types::PathGuard) { let _: &[rm_types::OwnedLockGuard<rm_types::PathType>] = <rm_types::PathGuard>::guards(a); });
 check!(fn f(a: &rm_types::PathGuard) { let _: Option<rm_core::error::LostReason> = <rm_types::PathGuard>::why_lost(a); });
+check!(fn f(a: &rm_types::PathGuard) { let _: Option<std::sync::Arc<str>> = <rm_types::PathGuard>::release_reason(a); });
 check!(fn f(a: &rm_types::PathGuard) { let _: Option<std::time::Duration> = <rm_types::PathGuard>::valid_for(a); });
 check!(fn f(a: &rm_types::PathGuard) { let _: bool = <rm_types::PathGuard>::is_valid(a); });
 check!(fn f(a: &rm_types::PathGuard) { let _: bool = <rm_types::PathGuard>::is_wanted(a); });

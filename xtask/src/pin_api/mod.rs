@@ -29,6 +29,10 @@ const CRATES: [&str; 7] = [
     "rm_loom",
 ];
 
+/// The packages to document: those of [`CRATES`], and those whose items they re-export.
+const PACKAGES: &str = "-p rm-cli -p rm-core -p rm-dlm -p rm-file -p rm-loom -p rm-net -p rm-node \
+                        -p rm-process -p rm-rwlock -p rm-txn -p rm-types -p rm-wire";
+
 /// The features that add public items.
 const FEATURES: &str = "rm-core/testing,rm-net/opentelemetry,rm-net/programs,rm-net/testing,\
                         rm-net/tower,rm-net/verify";
@@ -65,11 +69,14 @@ pub(crate) fn run(
         let index = Index::load(&folder)?;
         // With `--cfg rm_loom`, the other crates expose test internals that must not be pinned.
         let is_loom = folder.join("rm_loom.json").exists() && !folder.join("rm_net.json").exists();
-        for name in CRATES
-            .into_iter()
-            .filter(|name| (*name == "rm_loom") == is_loom)
-        {
-            let file = format!("tests/public-api/generated/{name}.rs");
+        for name in CRATES {
+            let stem = match (name, is_loom) {
+                // Without the flag, `rm-loom` has another API, which needs its own file.
+                ("rm_loom", false) => "rm_loom_app",
+                ("rm_loom", true) | (_, false) => name,
+                (_, true) => continue,
+            };
+            let file = format!("tests/public-api/generated/{stem}.rs");
             extend(&workspace.root().join(file), checks::of_crate(&index, name))?;
         }
     }
@@ -84,7 +91,8 @@ fn document(workspace: &Workspace, report: &mut Report) -> Result<Vec<PathBuf>, 
         Cargo::new(workspace, command).env("RUSTC_BOOTSTRAP", "1")
     };
     let [plain, loom] = ["pin-api", "pin-api-loom"].map(|name| workspace.target(name));
-    doc(&["--workspace", "--features", FEATURES])
+    let selection = Vec::from_iter(PACKAGES.split(' ').chain(["--features", FEATURES]));
+    doc(&selection)
         .env("RUSTDOCFLAGS", flags)
         .env("CARGO_TARGET_DIR", &plain)
         .run(report)?;
