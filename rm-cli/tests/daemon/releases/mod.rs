@@ -1,17 +1,31 @@
-//! Tests that the files which release `6f68bc45` wrote can still be used.
+//! Tests that the files which a release wrote can still be used. Each folder is named after the
+//! commit of its release.
 //!
-//! Some files record their own inode, so that a copy is not trusted. The tests replace only that
-//! record, and the checksum that covers it.
+//! Some files record their own inode or the boot ID, so that a copy is not trusted. The tests
+//! replace only those records, and the checksum that covers them.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use rm_test_support::cli::{Daemon, RMD};
 use rm_test_support::process::{Running, program};
 use serde_json::{Value, json};
 use xxhash_rust::xxh3::xxh3_64;
+
+const R3: &str = "6f68bc45";
+const V0_1_1: &str = "62f01fb5";
+
+/// Returns the path of a file that `release` wrote.
+fn recorded(release: &str, name: &str) -> PathBuf {
+    let releases = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/daemon/releases");
+    releases.join(release).join(name)
+}
+
+fn read(path: &Path) -> Vec<u8> {
+    fs::read(path).expect("the file exists")
+}
 
 /// Creates an empty file, and returns the identity that a release would record for it.
 fn create(path: &Path) -> Value {
@@ -40,27 +54,57 @@ fn write_with_checksum(path: &Path, parts: &[&[u8]]) {
 
 #[cfg(feature = "objects")]
 mod objects {
+    use std::process::Output;
+
     use rm_test_support::cli::{objects, rmctl, rmd};
     use rm_test_support::process::{Listening, code, finish, stderr, stdout};
+    use tempfile::TempDir;
 
     use super::*;
 
-    /// Restores the directory of a server `n0` that stopped cleanly.
-    fn unpack(data: &Path) {
-        for (name, bytes) in [
-            ("borrowers", &include_bytes!("6f68bc45/data/borrowers")[..]),
-            ("name", include_bytes!("6f68bc45/data/name")),
-            ("objects.db", include_bytes!("6f68bc45/data/objects.db")),
-            ("objects.json", include_bytes!("6f68bc45/data/objects.json")),
-        ] {
-            fs::write(data.join(name), bytes).expect("written");
+    /// Copies the data directory `source` of a server `n0` to a new directory.
+    fn unpack(source: &Path) -> TempDir {
+        let dir = tempfile::tempdir().expect("a directory");
+        let data = dir.path();
+        for entry in fs::read_dir(source).expect("a directory") {
+            let entry = entry.expect("an entry");
+            fs::write(data.join(entry.file_name()), read(&entry.path())).expect("written");
         }
-        let state = include_bytes!("6f68bc45/data/state.json");
-        let mut state: Value = serde_json::from_slice(state).expect("JSON");
-        state["lock"] = create(&data.join("lock"));
-        fs::write(data.join("state.json"), state.to_string()).expect("written");
 
-        let ledgers = without_checksum(include_bytes!("6f68bc45/data/ledgers"));
+        let state = data.join("state.json");
+        let mut fields: Value = serde_json::from_slice(&read(&state)).expect("JSON");
+        let lock = create(&data.join("lock"));
+        replace_header(&data.join("borrowers"), |_| {
+            let boot_id = lock["boot_id"].as_str().expect("a boot ID");
+            format!("{} {boot_id}", fields["epoch"])
+        });
+        fields["lock"] = lock;
+        fs::write(state, fields.to_string()).expect("written");
+
+        if data.join("counters-1").exists() {
+            replace_header(&data.join("counters-1"), |path| {
+                let inode = fs::metadata(path).expect("the file exists").ino();
+                let created = creation_time(path).unwrap_or_default();
+                format!("{inode} {}", created.as_nanos())
+            });
+        }
+        if data.join("ledgers").exists() {
+            seal_ledgers(data);
+        }
+        dir
+    }
+
+    /// Replaces the fields that follow the name and the format in the first line of a list.
+    fn replace_header(path: &Path, fields: impl FnOnce(&Path) -> String) {
+        let text = fs::read_to_string(path).expect("text");
+        let (header, lines) = text.split_once('\n').expect("a header");
+        let kept = Vec::from_iter(header.split(' ').take(2)).join(" ");
+        fs::write(path, format!("{kept} {}\n{lines}", fields(path))).expect("written");
+    }
+
+    fn seal_ledgers(data: &Path) {
+        let bytes = read(&data.join("ledgers"));
+        let ledgers = without_checksum(&bytes);
         let line_end = ledgers.iter().position(|&byte| byte == b'\n');
         let (header, ledgers) = ledgers.split_at(line_end.expect("a header"));
         let mut header: Value = serde_json::from_slice(header).expect("JSON");
@@ -75,11 +119,18 @@ mod objects {
     }
 
     fn start(data: &Path) -> Listening {
-        Listening::start(rmd(data).args(["--name", "n0", "--objects"])).expect("rmd starts")
+        let mut command = rmd(data);
+        command.args(["--name", "n0", "--objects", "--lock-types"]);
+        command.arg(recorded(V0_1_1, "lock-types.toml"));
+        Listening::start(&mut command).expect("rmd starts")
     }
 
-    fn run(server: &Listening, args: &[&str]) -> std::process::Output {
-        let output = finish(rmctl(&[&["--endpoints", &server.address], args].concat()));
+    fn try_run(server: &Listening, args: &[&str]) -> Output {
+        finish(rmctl(&[&["--endpoints", &server.address], args].concat()))
+    }
+
+    fn run(server: &Listening, args: &[&str]) -> Output {
+        let output = try_run(server, args);
         assert_eq!(code(&output), Some(0), "{args:?}: {}", stderr(&output));
         output
     }
@@ -95,36 +146,61 @@ mod objects {
 
     #[test]
     fn data_directory_keeps_its_counters_and_objects() {
-        let data = tempfile::tempdir().expect("a directory");
-        unpack(data.path());
+        for release in [R3, V0_1_1] {
+            let data = unpack(&recorded(release, "data"));
+            let server = start(data.path());
+            let next = run(&server, &["counter", "invoices", "--add", "1"]);
+            assert_eq!(stdout(&next), "42\n", "{release}");
+            assert_has_the_objects(&server);
+        }
+    }
+
+    /// The lock was held in the modes `A` and `C`. Its ledger has class groups and a digest.
+    #[test]
+    fn held_lock_of_a_declared_type_admits_only_compatible_modes() {
+        let data = unpack(&recorded(V0_1_1, "data"));
         let server = start(data.path());
-        let next = run(&server, &["counter", "invoices", "--add", "1"]);
-        assert_eq!(stdout(&next), "42\n");
-        assert_has_the_objects(&server);
+        let is_granted = ["B", "C"].map(|mode| {
+            let lock = ["lock", "-n", "--type", "chain", "--mode", mode, "x"];
+            code(&try_run(&server, &[&lock[..], &["--", "true"]].concat())) == Some(0)
+        });
+        assert_eq!(is_granted, [false, true]);
+    }
+
+    #[test]
+    fn only_the_listed_counters_are_in_doubt_after_a_crash() {
+        let data = unpack(&recorded(V0_1_1, "crashed"));
+        let server = start(data.path());
+        let unlisted = run(&server, &["counter", "orders", "--add", "1"]);
+        assert_eq!(stdout(&unlisted), "1\n");
+        let listed = stderr(&try_run(&server, &["counter", "invoices", "--add", "1"]));
+        assert!(listed.contains("in doubt"), "{listed}");
     }
 
     #[test]
     fn backup_can_be_restored() {
-        let dir = tempfile::tempdir().expect("a directory");
-        fs::write(dir.path().join("backup"), include_bytes!("6f68bc45/backup")).expect("written");
-        let mut restore = rmctl(&["restore", "--name", "n0", "--data-dir", "data", "backup"]);
-        restore.current_dir(dir.path());
-        let output = finish(restore);
-        assert_eq!(code(&output), Some(0), "{}", stderr(&output));
-        assert_has_the_objects(&start(&dir.path().join("data")));
+        for release in [R3, V0_1_1] {
+            let dir = tempfile::tempdir().expect("a directory");
+            let mut restore = rmctl(&["restore", "--name", "n0", "--data-dir", "data"]);
+            restore.arg(recorded(release, "backup"));
+            restore.current_dir(dir.path());
+            let output = finish(restore);
+            assert_eq!(code(&output), Some(0), "{release}: {}", stderr(&output));
+            assert_has_the_objects(&start(&dir.path().join("data")));
+        }
     }
 }
 
-/// The release also listed clients whose work outlives their process, so its list is not trusted.
-#[tokio::test]
-async fn state_file_is_accepted_but_proves_no_exit() {
+/// Connects a client with the state file of `release`. Returns the clients that the file listed
+/// before and after.
+async fn listed_clients(release: &str) -> (Value, Value) {
     let record = |text: &str| -> Value {
         serde_json::from_str(text.lines().nth(1).expect("a record")).expect("JSON")
     };
     let server = Daemon::start();
     let path = server.dir.path().join("client.state");
-    let text = include_str!("6f68bc45/client.state");
-    let mut old = record(text);
+    let text = fs::read_to_string(recorded(release, "client.state")).expect("text");
+    let mut old = record(&text);
     old["lock"] = create(&path);
     let header = text.lines().next().expect("a header");
     fs::write(&path, format!("{header}\n{old}\n")).expect("written");
@@ -135,15 +211,35 @@ async fn state_file_is_accepted_but_proves_no_exit() {
         .connect()
         .await
         .expect("connected");
-    let new = record(&fs::read_to_string(&path).expect("read"));
-    assert_ne!(new["clients"][0], old["clients"][0]);
-    assert!(new["clients"][1].is_null(), "{new}");
+    let mut new = record(&fs::read_to_string(&path).expect("read"));
+    (old["clients"].take(), new["clients"].take())
+}
+
+/// R3 also listed clients whose work outlives their process, so its list is not trusted.
+#[tokio::test]
+async fn state_file_of_r3_is_accepted_but_proves_no_exit() {
+    let (old, new) = listed_clients(R3).await;
+    assert_ne!(new[0], old[0]);
+    assert!(new[1].is_null(), "{new}");
+}
+
+#[tokio::test]
+async fn state_file_proves_the_exit_of_its_client() {
+    let (old, new) = listed_clients(V0_1_1).await;
+    assert!(old[0].is_array(), "{old}");
+    assert_eq!(new[1], old[0]);
+}
+
+#[test]
+fn handover_file_is_decoded() {
+    for release in [R3, V0_1_1] {
+        assert_handover_is_decoded(release);
+    }
 }
 
 /// The file holds readings of a clock that starts at boot, so its leases may or may not have expired.
 /// The agent checks the leases only after it has decoded the whole file.
-#[test]
-fn handover_file_is_decoded() {
+fn assert_handover_is_decoded(release: &str) {
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().join("agent.sock.handover");
     let identity = create(&path);
@@ -152,7 +248,8 @@ fn handover_file_is_decoded() {
     let seal = serde_json::to_string(&seal).expect("JSON");
     // The seal is field 2, and the last occurrence of a field wins.
     let length = [seal.len() as u8 | 0x80, (seal.len() >> 7) as u8];
-    let old = without_checksum(include_bytes!("6f68bc45/agent.sock.handover"));
+    let bytes = read(&recorded(release, "agent.sock.handover"));
+    let old = without_checksum(&bytes);
     write_with_checksum(&path, &[old, &[0x12], &length, seal.as_bytes()]);
 
     let mut command = program(&RMD);
@@ -166,11 +263,13 @@ fn handover_file_is_decoded() {
         "--creditor",
         "unix:server.sock",
     ]);
+    command.arg("--lock-types");
+    command.arg(recorded(V0_1_1, "lock-types.toml"));
     let agent = Running::start(command);
     let line = agent.errors.find("sessions of the previous agent");
     let line = line.expect("the agent reads the file");
     assert!(
         line.contains("clients=1") || line.contains("its leases have expired"),
-        "{line}"
+        "{release}: {line}"
     );
 }

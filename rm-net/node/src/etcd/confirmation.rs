@@ -77,6 +77,19 @@ mod tests {
     }
 
     #[test]
+    fn confirmation_of_release_62f01fb5_is_read_and_written_unchanged() {
+        let text = br#"{"format":1,"unix_seconds":1798556871,"etcd_cluster":14841639068965178418,"etcd_term":3}"#;
+        let now = SystemTime::UNIX_EPOCH + Duration::from_secs(1_798_556_871);
+        let header = ResponseHeader {
+            cluster_id: 14_841_639_068_965_178_418,
+            raft_term: 3,
+            ..HEADER
+        };
+        assert!(remaining(text, now, header).is_some());
+        assert_eq!(encode(now, header), text);
+    }
+
+    #[test]
     fn confirmation_is_invalid_in_another_term_or_etcd_cluster() {
         let (mut elected, mut replaced) = (HEADER, HEADER);
         elected.raft_term += 1;

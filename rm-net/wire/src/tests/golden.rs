@@ -1,11 +1,15 @@
 //! Golden tests, which check that released packets are still encoded exactly as before.
 
+use core::num::NonZeroU64;
+
 use rm_core::cluster::{MemberNote, Report};
 use rm_core::coordination::PromiseMessage;
 use rm_core::credit::Classes;
 use rm_core::message::Fragment;
-use rm_core::session::packet::{EarlyData, Predecessor};
+use rm_core::modes::{ModeDescription, ModeTable, TypeDescription};
+use rm_core::session::packet::{EarlyData, Predecessor, SemaphoreNotice, StatedCapital};
 use rm_core::time::Time;
+use rm_core::view::{Origin, View};
 
 use super::*;
 
@@ -235,4 +239,90 @@ fn member_note_encodings_are_stable() {
             &format!("0801110700000000000000 72 {length} 110200000000000000 {hex}"),
         );
     }
+}
+
+// Release `62f01fb5` added the following packets and fields.
+
+#[test]
+fn semaphore_notice_encodings_are_stable() {
+    let limit = NonZeroU64::new(5).unwrap();
+    for (notice, hex) in [
+        (SemaphoreNotice::Lent, "03 0a016b"),
+        (SemaphoreNotice::Held, "05 0a016b 1001"),
+        (SemaphoreNotice::OtherLimit(limit), "05 0a016b 1805"),
+    ] {
+        let key = ResourceKey::new(b"k").unwrap();
+        assert_bytes(
+            &packet(Body::Semaphore(key, notice)),
+            &format!("0801110700000000000000 aa02 {hex}"),
+        );
+    }
+}
+
+#[test]
+fn view_with_origin_encoding_is_stable() {
+    let origin = Origin {
+        run: 4,
+        epoch: 2,
+        former_lease: Duration::from_secs(1),
+    };
+    let view = View::new(3, Duration::from_secs(15), Vec::new()).unwrap();
+    let view = view.founded_in(2).with_origin(Some(origin));
+    assert_bytes(
+        &packet(Body::View(Arc::new(view))),
+        "0801110700000000000000 6a 1d 0803 1002 1880acc7f037 \
+         2a 11 090400000000000000 1002 188094ebdc03",
+    );
+}
+
+#[test]
+fn return_with_class_groups_encoding_is_stable() {
+    let message = Message::Return {
+        loan: LoanId::default(),
+        delta: Opaque::default(),
+        fence: 0,
+        value: None,
+        classes: Classes::new(0b11, 0b10),
+    };
+    assert_bytes(
+        &data(vec![item(b"k", message)]),
+        "0801110700000000000000 1a 14 0809 100a 1a 0e 0801 12016b 2a 07 0a00 288280f007",
+    );
+}
+
+#[test]
+fn capital_digest_encoding_is_stable() {
+    let mut item = item(b"k", returning(b"ab"));
+    item.capital = Some(Box::new(StatedCapital::Digest(0x0201)));
+    assert_bytes(
+        &data(vec![item]),
+        "0801110700000000000000 1a 2d 0809 100a 1a 27 0801 12016b 2a 0d 0a00 \
+         22 09 08ac02 1001 1a 02 6162 9201 10 01020000000000000000000000000000",
+    );
+}
+
+#[test]
+fn type_query_encoding_is_stable() {
+    let query = packet(Body::ListTypes { id: 3 });
+    assert_bytes(&query, "0801110700000000000000 5a 04 0803 5200");
+}
+
+#[test]
+fn type_list_encoding_is_stable() {
+    let mode = ModeDescription {
+        name: "R".into(),
+        is_read_only: true,
+        conflicts: 2,
+    };
+    let types = vec![TypeDescription {
+        id: TypeId(7),
+        name: "t".into(),
+        capital_digest: 0x0201,
+        table: ModeTable(vec![mode]),
+    }];
+    assert_bytes(
+        &packet(Body::Types { id: 3, types }),
+        "0801110700000000000000 62 24 0803 52 20 0a 1e 0807 120174 \
+         1a10 01020000000000000000000000000000 2205 0200010152",
+    );
 }
