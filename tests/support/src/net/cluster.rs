@@ -87,9 +87,12 @@ impl Cluster {
 }
 
 /// Connects a client to `endpoint`.
+///
+/// The last byte of `name` selects the read path, so that tests cover both paths reproducibly. For
+/// example, `a` reads on the test's runtime, and `b` uses the default.
 pub async fn connect(endpoint: &str, name: &str) -> Client {
-    // The direct reader adds interleavings. Tests that build their own client cover the default.
-    let client = Client::builder().read_on_runtime(true);
+    let reads_on_runtime = name.bytes().last().is_some_and(|byte| byte % 2 == 1);
+    let client = Client::builder().read_on_runtime(reads_on_runtime);
     let client = client.name(name).endpoint(endpoint);
     client.connect().await.expect("connected")
 }
