@@ -243,7 +243,7 @@ impl Peer {
         // nor a new waiter registration.
         let mut alarm = Alarm::new();
         let mut changed = pin!(self.changed.notified());
-        let (mut reads, mut is_tick_due) = (0, false);
+        let (mut reads, mut is_tick_due, mut has_writer) = (0, false, true);
         loop {
             let started = recent();
             if let Some(close) = self.process(&mut reading, handler) {
@@ -284,8 +284,12 @@ impl Peer {
                     Ok(false)
                 }
                 () = self.node_state.adopted(held.unwrap_or(0)), if held.is_some() => Ok(false),
-                // The writer task ends when the connection does.
-                () = writer.ended() => Err(InputFailure::Closed),
+                // The writer task ends when the connection does. Unread input may include a `Bye`.
+                () = writer.ended(), if has_writer => {
+                    has_writer = false;
+                    self.stop_input(&connection);
+                    Ok(true)
+                }
                 // Poll this last. No other branch is ready, so the run of consecutive reads has
                 // ended.
                 () = async { reads = 0; alarm.rings(read_lease_clock, due).await } => {
@@ -307,6 +311,14 @@ impl Peer {
                 Ok(false) => {}
                 Err(failure) => reading.failure = reading.failure.take().or(Some(failure)),
             }
+        }
+    }
+
+    /// Ends the input of a connection that cannot be written, after the data that has arrived.
+    fn stop_input(&self, connection: &Connection) {
+        // A session that has sent its final packet still waits for the peer to close.
+        if self.is_open() {
+            connection.close();
         }
     }
 

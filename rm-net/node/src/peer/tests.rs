@@ -1,5 +1,6 @@
 //! Tests of a creditor session across successive connections, with the test acting as the debtor.
 
+use std::io::Write as _;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -9,7 +10,7 @@ use rm_core::session::{CreditorConfig, CreditorSession, LeaseTerms};
 use rm_wire::frame::PacketCodec;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::{TcpListener, TcpStream};
-use tokio_util::codec::Decoder as _;
+use tokio_util::codec::{Decoder as _, Encoder as _};
 
 use super::*;
 use crate::context::NodeContext;
@@ -82,8 +83,8 @@ async fn greeting(debtor: &mut TcpStream) -> u32 {
     part
 }
 
-#[tokio::test]
-async fn handler_can_send_on_first_and_later_connections() {
+/// Returns a server's context, a debtor's hello, and the session that the hello has opened.
+fn accept() -> (Arc<NodeContext>, Hello, Arc<Peer>) {
     let executor = Executor::for_client(Threads::Present).expect("a runtime");
     let context = NodeContext::new("server", executor);
     let hello = Hello {
@@ -115,6 +116,12 @@ async fn handler_can_send_on_first_and_later_connections() {
         known,
         Session::Creditor(session),
     );
+    (context, hello, peer)
+}
+
+#[tokio::test]
+async fn handler_can_send_on_first_and_later_connections() {
+    let (context, hello, peer) = accept();
     let mut greeter = Greeter {
         peer: Arc::clone(&peer),
         connections: 0,
@@ -130,4 +137,57 @@ async fn handler_can_send_on_first_and_later_connections() {
         () = peer.run(Some(first), &mut greeter) => panic!("the session is over"),
         () = debtor => {}
     }
+}
+
+/// A handler that makes the debtor send a `Bye` and exit between a read and the next write.
+struct ExitingDebtor {
+    peer: Arc<Peer>,
+    socket: Option<std::net::TcpStream>,
+}
+
+impl Handler for ExitingDebtor {
+    fn on_head(&mut self, _: Time, _: &Packet) {
+        if let Some(mut debtor) = self.socket.take() {
+            let (reason, is_final) = ("done".into(), true);
+            send(&mut debtor, Body::Bye { reason, is_final });
+            // The welcome is unread, so closing the socket resets the connection.
+            drop(debtor);
+            assert!(self.peer.say(Body::ListTypes { id: 1 }));
+        }
+    }
+
+    fn on_out_of_band(&mut self, _: Body) -> ProtocolResult {
+        Ok(())
+    }
+
+    fn on_effects(&mut self, _: Time, fx: &mut SessionEffects) -> ProtocolResult {
+        fx.drain().for_each(drop);
+        Ok(())
+    }
+
+    fn on_broken(&mut self, _: &io::Error) {}
+}
+
+fn send(debtor: &mut std::net::TcpStream, body: Body) {
+    let (packet, mut bytes) = (SharedNodeState::default().packet(0, body), BytesMut::new());
+    let encoded = PacketCodec::new().encode(&packet, &mut bytes);
+    encoded.expect("encoded");
+    debtor.write_all(&bytes).expect("written");
+}
+
+#[tokio::test]
+async fn bye_is_read_even_if_a_write_fails_first() {
+    let (context, hello, peer) = accept();
+    let (connection, debtor) = connect(&context, &hello).await;
+    debtor.set_nodelay(true).expect("set");
+    let mut debtor = debtor.into_std().expect("a socket");
+    send(&mut debtor, Body::Renew { sent: 1, heard: 0 });
+
+    let mut handler = ExitingDebtor {
+        peer: Arc::clone(&peer),
+        socket: Some(debtor),
+    };
+    let session = tokio::spawn(async move { peer.run(Some(connection), &mut handler).await });
+    let ended = tokio::time::timeout(TIMEOUT, session).await;
+    ended.expect("the session ends").expect("no panic");
 }
