@@ -205,6 +205,12 @@ pub trait Host: Send + Sync + 'static {
         true
     }
 
+    /// Called when the last `Domain` or handle is dropped. Returns `true` if the host has called
+    /// `retain`, whose result keeps the domain in use. Dropping that result repeats this call.
+    fn postpone_drop(&self, _retain: &dyn Fn() -> Box<dyn Send>) -> bool {
+        false
+    }
+
     /// Called when the domain is no longer in use, so its sessions can be closed.
     ///
     /// This is called once, on the thread that dropped the last `Domain` or handle. The process may

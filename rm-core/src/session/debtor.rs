@@ -415,10 +415,15 @@ impl DebtorSession {
     }
 
     /// Returns `true` if the announcement that all claims are complete has not been sent yet.
+    ///
+    /// The result is also `true` during a resumption, because the server that answers may have
+    /// restarted and then needs the claims again.
     #[must_use]
     pub fn has_unsent_claims(&self) -> bool {
         match &self.state {
-            DebtorState::Live(live) => live.claims.is_some_and(|claims| !claims.is_said),
+            DebtorState::Live(live) => {
+                live.resuming.is_some() || live.claims.is_some_and(|claims| !claims.is_said)
+            }
             _ => false,
         }
     }

@@ -35,7 +35,7 @@ use rm_core::id::{Incarnation, NodeId, PeerId};
 use rm_core::runtime::{Domain, Quota};
 use rm_core::session::Ticket;
 use smallvec::SmallVec;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::CancellationToken;
 
 #[cfg(feature = "objects")]
@@ -99,6 +99,8 @@ pub(crate) struct NodeContext {
     /// Whether another server will replace this one. If so, client requests are left for the
     /// successor instead of being denied during graceful shutdown.
     has_successor: AtomicBool,
+    /// The channel to the task that keeps a dropped domain in use until its claims are sent.
+    pub(crate) keeper: Mutex<Option<oneshot::Sender<Box<dyn Send>>>>,
     /// Canceled when the node is asked to stop or the domain is no longer used. Sessions then
     /// disconnect.
     pub(crate) stopping: CancellationToken,
@@ -186,6 +188,7 @@ impl NodeContext {
             lease_review: Notify::new(),
             timer: Notify::new(),
             has_successor: AtomicBool::new(false),
+            keeper: Mutex::default(),
             stopping: CancellationToken::new(),
             leaving: CancellationToken::new(),
             ended: CancellationToken::new(),
@@ -213,12 +216,6 @@ impl NodeContext {
     /// Returns the domain, or `None` if it is no longer in use.
     pub(crate) fn domain(&self) -> Option<Domain> {
         self.node_state.domain()
-    }
-
-    /// Returns a handle to the domain. The handle keeps the domain alive, just as an application's
-    /// handle does.
-    pub(crate) fn domain_in_use(&self) -> Option<Domain> {
-        self.node_state.domain.get()?.upgrade_as_user()
     }
 
     /// Returns the metric counters of this context and its domain.
@@ -307,9 +304,12 @@ impl NodeContext {
         }
     }
 
-    /// Returns `true` if this node has sent its claims (reports of the credit that it has already
-    /// borrowed) to every creditor with which it has a session.
-    pub(crate) fn has_claimed(&self) -> bool {
+    /// Returns `true` if this node has a session, and has sent its claims (reports of the credit
+    /// that it has already borrowed) over all of its sessions.
+    pub(crate) fn is_settled(&self) -> bool {
+        if !self.has_session() {
+            return false;
+        }
         let is_claiming = self.domain().is_some_and(|domain| domain.is_claiming());
         let mut peers = self.peers.all().into_iter();
         !is_claiming && !peers.any(|peer| peer.has_unsent_claims())

@@ -40,3 +40,20 @@ async fn waiter_notices_that_its_connection_is_forgotten() {
             .is_ok()
     );
 }
+
+/// A process may exit as soon as it has dropped its client, so no task may keep the client alive.
+#[tokio::test]
+async fn client_dropped_right_after_a_resumption_disconnects_immediately() {
+    let cluster = Cluster::new(LEASE).await;
+    let proxy = Proxy::to(&cluster.endpoint).await;
+    let client = connect(&proxy.endpoint, "a").await;
+    let domain = client.domain().downgrade();
+    proxy.forget();
+    drop(within("the grant", client.rw_lock("x").write_owned()).await);
+
+    drop(client);
+    assert!(domain.upgrade().is_none(), "the client is still running");
+    cluster
+        .until("the lock is returned", |server| server.totals().loans == 0)
+        .await;
+}

@@ -121,6 +121,16 @@ impl Drop for User {
             core::mem::forget(Arc::clone(types));
             return;
         }
+
+        // The host may need the domain to finish sending its claims.
+        let retain = || -> Box<dyn Send> {
+            let types = Arc::clone(types);
+            Box::new(Self { types })
+        };
+        if types.context.host.postpone_drop(&retain) {
+            return;
+        }
+
         // Release pairs with the acquire in `upgrade`.
         types.is_used.store(false, Ordering::Release);
         for table in types.tables.values() {

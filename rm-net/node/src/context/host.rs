@@ -241,9 +241,24 @@ impl Host for NodeContext {
         true
     }
 
+    fn postpone_drop(&self, retain: &dyn Fn() -> Box<dyn Send>) -> bool {
+        let keeper = self.keeper.lock().unpoisoned().take();
+        match keeper {
+            // A settled node must disconnect now, because its process may be about to exit.
+            Some(keeper) if !keeper.is_closed() && !self.is_settled() => {
+                // If the task has just ended, the domain is dropped here after all.
+                drop(keeper.send(retain()));
+                true
+            }
+            Some(_) | None => false,
+        }
+    }
+
     fn on_domain_dropped(&self) {
+        // Stop first. A supervisor would otherwise replace the session that ends here, and the new
+        // session would outlive the process by a lease.
+        self.stopping.cancel();
         self.leave();
         self.timer.notify_one();
-        self.stopping.cancel();
     }
 }

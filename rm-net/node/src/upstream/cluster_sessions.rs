@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 use rm_core::id::PeerId;
 use rm_core::view::{RootId, View};
 use rm_process::Unpoisoned as _;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::dialing::Purpose;
@@ -254,9 +254,14 @@ impl ClusterSessions {
     /// If a client exits without sending its claims while a server is down or has just joined, all
     /// other clients must wait until the exited client's lease expires.
     pub(crate) async fn settle(&self) {
-        if self.is_settled() || !self.context.has_session() {
+        // A view that replaces every member ends all sessions before the new ones exist.
+        while !self.context.has_session() && self.is_dialing_new_member() {
+            self.context.executor.pause(SETTLED_EVERY).await;
+        }
+        if self.context.is_settled() || !self.context.has_session() {
             return;
         }
+
         // A dead member is removed from the view after about a third of the lease.
         let view = self.context.domain().and_then(|domain| domain.view());
         let lease = view.map_or(Duration::ZERO, |view| view.lease().length());
@@ -266,12 +271,19 @@ impl ClusterSessions {
         let mut looks = 0;
         while looks < 2 && started.elapsed() < within {
             self.context.executor.pause(SETTLED_EVERY).await;
-            looks = if self.is_settled() { looks + 1 } else { 0 };
+            let is_settled = self.context.is_settled();
+            looks = if is_settled { looks + 1 } else { 0 };
         }
     }
 
-    fn is_settled(&self) -> bool {
-        self.context.has_session() && self.context.has_claimed()
+    /// Returns `true` while the first attempt to open a session with some member is in flight. Such
+    /// an attempt has a timeout.
+    fn is_dialing_new_member(&self) -> bool {
+        let members = self.members.lock().unpoisoned();
+        let sessions = self.sessions();
+        !self.context.stopping.is_cancelled()
+            && !self.context.ended.is_cancelled()
+            && members.keys().any(|root| !sessions.contains_key(root))
     }
 
     /// Keeps a client's domain alive until the client has reported all credit that it holds, even
@@ -283,11 +295,16 @@ impl ClusterSessions {
         if self.endpoints.is_empty() || self.stays.swap(true, Ordering::Relaxed) {
             return;
         }
-        let (cluster, domain) = (Arc::clone(self), self.context.domain_in_use());
+
+        // The task receives the domain only if it is dropped too early. A task that always held the
+        // domain would also delay the disconnect of a client that has just settled.
+        let (keeper, kept) = oneshot::channel();
+        *self.context.keeper.lock().unpoisoned() = Some(keeper);
+        let cluster = Arc::clone(self);
         self.context.executor.spawn(async move {
             cluster.settle().await;
+            drop(kept);
             cluster.stays.store(false, Ordering::Relaxed);
-            drop(domain);
         });
     }
 

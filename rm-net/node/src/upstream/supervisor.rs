@@ -209,8 +209,13 @@ impl Supervisor {
                 Ok(_) if self.context.node_state.is_handing_over() => break,
                 Ok(stream) => {
                     let (peer, first) = (self.next_peer(&endpoint), self.pending(stream));
-                    let events = ClientHandler::new(&mut self, &peer, &endpoint);
                     self.context.peers.add(&peer);
+                    // A dropped client disconnects only the peers that were in the table.
+                    if stopping.is_cancelled() {
+                        self.context.peers.remove(peer.id);
+                        break;
+                    }
+                    let events = ClientHandler::new(&mut self, &peer, &endpoint);
                     let mut session = pin!(self.session(&peer, Some(first), events, &mut backoff));
                     tokio::select! {
                         ended = &mut session => ended,

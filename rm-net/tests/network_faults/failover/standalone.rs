@@ -93,6 +93,66 @@ async fn client_closed_while_its_server_is_down_delays_no_request() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn client_closed_while_its_resumption_is_unanswered_delays_no_request() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (proxy, client, server) = restart_behind_a_proxy(dir.path()).await;
+
+    // The client resumes its session on one connection, and asks for the view on another.
+    let connections = proxy.connections();
+    proxy.set(Cable::Held);
+    until("the client has dialed", || {
+        proxy.connections() >= connections + 2
+    })
+    .await;
+    tokio::join!(biased; client.close(), async { proxy.set(Cable::Good) });
+
+    let other = connect(&server.endpoint(), "o").await;
+    drop(write(&other, "new").await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn client_closed_between_two_sessions_returns_its_values() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (proxy, client, server) = restart_behind_a_proxy(dir.path()).await;
+
+    // The client has dropped its old session, and the welcome for the new one is in flight.
+    proxy.set_delays(Duration::ZERO, Duration::from_millis(300));
+    proxy.set(Cable::Good);
+    until("the client has opened a session", || {
+        server.node.status().sessions == 1
+    })
+    .await;
+    let end_delay = async { proxy.set_delays(Duration::ZERO, Duration::ZERO) };
+    tokio::join!(biased; client.close(), end_delay);
+
+    let other = connect(&server.endpoint(), "o").await;
+    let value = write(&other, "x").await.value().expect("the lock is held");
+    assert!(value.is_some_and(|value| *value.bytes == *b"cached"));
+}
+
+/// Restarts the server of a client that has cached the lock `x` with a value. The proxy between
+/// them is cut.
+async fn restart_behind_a_proxy(dir: &Path) -> (Proxy, Client, NodeIncarnation) {
+    let server = serve(dir, ANY, LONG).await;
+    let proxy = Proxy::to(&server.endpoint()).await;
+    let client = connect(&proxy.endpoint, "ends").await;
+    let guard = write(&client, "x").await;
+    guard.set_value(b"cached").expect("the lock is held");
+    drop(guard);
+
+    proxy.set(Cable::Cut);
+    server.kill().await;
+    until("the client detects the disconnect", || {
+        !client.is_connected()
+    })
+    .await;
+
+    let server = serve(dir, ANY, LONG).await;
+    proxy.lead_to(&server.endpoint());
+    (proxy, client, server)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn repeated_restarts_lose_nothing_and_tokens_increase() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut server = serve(dir.path(), ANY, LEASE).await;

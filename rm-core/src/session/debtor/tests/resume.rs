@@ -233,3 +233,16 @@ fn claims_announcement_follows_claims_on_each_connection() {
     let again = [renew(320), data(0, 1, &[want(1)]), said];
     assert_eq!(bench.sent(320), again);
 }
+
+#[test]
+fn claims_count_as_unsent_until_the_resumption_is_answered() {
+    let mut bench = Bench::live();
+    bench.session.say_claims(7);
+    bench.sent(200);
+    assert!(!bench.session.has_unsent_claims());
+
+    bench.disconnect(220);
+    bench.reconnect(300);
+    bench.sent(300);
+    assert!(bench.session.has_unsent_claims());
+}

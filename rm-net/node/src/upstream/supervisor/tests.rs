@@ -1,5 +1,8 @@
 //! Supervisor tests, with the test acting as the server.
 
+use std::sync::OnceLock;
+use std::task::{Context, Wake, Waker};
+
 use bytes::BytesMut;
 use rm_core::id::{Boot, Stamp};
 use rm_core::owner::Settings;
@@ -27,6 +30,15 @@ struct Server {
 }
 
 impl Server {
+    async fn accept(listener: &TcpListener) -> Self {
+        let (stream, _) = within(listener.accept()).await.expect("accepted");
+        Self {
+            stream,
+            codec: PacketCodec::new(),
+            input: BytesMut::new(),
+        }
+    }
+
     async fn hear(&mut self) -> Body {
         loop {
             if let Some(packet) = self.codec.decode(&mut self.input).expect("a packet") {
@@ -98,9 +110,8 @@ async fn within<F: Future>(future: F) -> F::Output {
         .expect("in time")
 }
 
-#[tokio::test]
-async fn lease_observed_as_expired_is_not_revived_and_new_session_starts() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+/// Creates a client of `listener` on the test's runtime.
+fn client(listener: &TcpListener) -> (Domain, Arc<ClusterSessions>, watch::Receiver<ClientPhase>) {
     let endpoint = listener.local_addr().expect("bound").to_string();
     let executor = Executor::for_client(Threads::Present).expect("a runtime");
     let context = NodeContext::new("client", executor);
@@ -108,22 +119,55 @@ async fn lease_observed_as_expired_is_not_revived_and_new_session_starts() {
     let settings = DomainSettings::new("client", Settings::default());
     let domain = Domain::new(settings, Role::Debtor, host).with_type(RwLockType::default());
     context.serve(&domain);
-    let (cluster, mut phase) = ClusterSessions::new(
-        Arc::clone(&context),
-        Transport::default(),
-        vec![endpoint],
-        None,
-    );
+    let transport = Transport::default();
+    let (cluster, phase) = ClusterSessions::new(context, transport, vec![endpoint], None);
+    (domain, cluster, phase)
+}
+
+/// A waker that records whether its client still had an open session when it was woken.
+struct SessionWitness {
+    context: Arc<NodeContext>,
+    was_open: OnceLock<bool>,
+}
+
+impl Wake for SessionWitness {
+    fn wake(self: Arc<Self>) {
+        let is_open = || self.context.peers.all().iter().any(|peer| peer.is_open());
+        self.was_open.get_or_init(is_open);
+    }
+}
+
+/// The dropping thread can be preempted between the two steps. In the other order, the supervisor
+/// would then open a session that no `Bye` ends.
+#[tokio::test]
+async fn dropped_client_stops_its_supervisor_before_it_ends_its_session() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let (domain, cluster, _) = client(&listener);
+    let context = Arc::clone(cluster.context());
+    tokio::spawn(cluster.run());
+    let mut server = Server::accept(&listener).await;
+    within(server.welcome()).await;
+
+    let mut stopped = pin!(context.stopping.cancelled());
+    let witness = Arc::new(SessionWitness {
+        context: Arc::clone(&context),
+        was_open: OnceLock::new(),
+    });
+    let waker = Waker::from(Arc::clone(&witness));
+    let polled = stopped.as_mut().poll(&mut Context::from_waker(&waker));
+    assert!(polled.is_pending());
+
+    drop(domain);
+    assert_eq!(witness.was_open.get(), Some(&true));
+}
+
+#[tokio::test]
+async fn lease_observed_as_expired_is_not_revived_and_new_session_starts() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let (_domain, cluster, mut phase) = client(&listener);
+    let context = Arc::clone(cluster.context());
     let running = tokio::spawn(cluster.run());
-    let accept = async || {
-        let (stream, _) = listener.accept().await.expect("accepted");
-        Server {
-            stream,
-            codec: PacketCodec::new(),
-            input: BytesMut::new(),
-        }
-    };
-    let mut server = within(accept()).await;
+    let mut server = Server::accept(&listener).await;
     within(server.welcome()).await;
     within(server.renew()).await;
     let connected = phase.wait_for(|phase| matches!(phase, ClientPhase::Connected { .. }));
@@ -135,7 +179,7 @@ async fn lease_observed_as_expired_is_not_revived_and_new_session_starts() {
     assert!(!peer.lease().expect("acknowledged").is_good(Time::MAX));
     // The session ends even though the server keeps answering renewals.
     within(server.renew_to_the_end()).await;
-    let mut next = within(accept()).await;
+    let mut next = Server::accept(&listener).await;
     within(next.welcome()).await;
     within(next.renew()).await;
     context.stopping.cancel();
