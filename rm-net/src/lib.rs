@@ -119,3 +119,23 @@ pub use rm_types::{
 };
 #[doc(hidden)]
 pub use rm_wire::{self as wire, frame};
+
+/// The examples of the manual's guides.
+#[cfg(doctest)]
+mod guides {
+    #[doc = include_str!("../../docs/guides/deadlocks.md")]
+    struct Deadlocks;
+
+    #[doc = include_str!("../../docs/guides/porting.md")]
+    struct Porting;
+
+    #[doc = include_str!("../../docs/guides/recipes.md")]
+    struct Recipes;
+
+    #[cfg(feature = "objects")]
+    #[doc = include_str!("../../docs/guides/transactions.md")]
+    struct Transactions;
+
+    #[doc = include_str!("../../docs/guides/using-locks.md")]
+    struct UsingLocks;
+}

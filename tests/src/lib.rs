@@ -7,3 +7,13 @@ pub mod rings;
 pub mod six_mode;
 pub mod star;
 pub mod workload;
+
+/// The examples of the README.
+#[cfg(all(doctest, feature = "network"))]
+#[doc = include_str!("../../README.md")]
+struct Readme;
+
+/// The examples of the tutorial on locks in a Rust service.
+#[cfg(all(doctest, feature = "network"))]
+#[doc = include_str!("../../docs/tutorial/rust-service.md")]
+struct RustService;

@@ -14,38 +14,3 @@ struct Sql;
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/guides/observability.md")]
 struct Observability;
-
-/// The README.
-#[cfg(doctest)]
-#[doc = include_str!("../../../README.md")]
-struct Readme;
-
-/// The tutorial on locks in a Rust service.
-#[cfg(doctest)]
-#[doc = include_str!("../../../docs/tutorial/rust-service.md")]
-struct RustService;
-
-/// The guide to using locks.
-#[cfg(doctest)]
-#[doc = include_str!("../../../docs/guides/using-locks.md")]
-struct UsingLocks;
-
-/// The recipes.
-#[cfg(doctest)]
-#[doc = include_str!("../../../docs/guides/recipes.md")]
-struct Recipes;
-
-/// The guide to deadlocks.
-#[cfg(doctest)]
-#[doc = include_str!("../../../docs/guides/deadlocks.md")]
-struct Deadlocks;
-
-/// The guide to objects and transactions.
-#[cfg(doctest)]
-#[doc = include_str!("../../../docs/guides/transactions.md")]
-struct Transactions;
-
-/// The guide to porting from other lock libraries.
-#[cfg(doctest)]
-#[doc = include_str!("../../../docs/guides/porting.md")]
-struct Porting;

@@ -1,6 +1,6 @@
 //! Runs two instances of a bank against a real lock server.
 //!
-//! `tests/embedding/bank` runs the same service in a model.
+//! `tests/tests/applications/bank` runs the same service in a model.
 
 mod ledger;
 mod service;

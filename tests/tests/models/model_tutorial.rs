@@ -102,7 +102,7 @@ async fn transfer_with_retry(node: Node, from: &str, to: &str) -> Outcome {
     }
 }
 
-const TUTORIAL: &str = include_str!("../../../../docs/tutorial/model-checking.md");
+const TUTORIAL: &str = include_str!("../../../docs/tutorial/model-checking.md");
 
 /// Asserts that the tutorial shows the failure, apart from its source locations.
 fn assert_shown(outcome: Result<u64, Failure>) {
@@ -151,13 +151,13 @@ fn tutorials_show_the_code_as_it_is() {
     let code = [
         include_str!("model_tutorial.rs"),
         include_str!("model_faults.rs"),
-        include_str!("lock_type.rs"),
-        include_str!("../../../../rm-net/examples/paths.rs"),
+        include_str!("../applications/lock_type.rs"),
+        include_str!("../../../rm-net/examples/paths.rs"),
     ]
     .concat();
     for page in [
         TUTORIAL,
-        include_str!("../../../../docs/tutorial/lock-type.md"),
+        include_str!("../../../docs/tutorial/lock-type.md"),
     ] {
         for rest in page.split("```rust\n").skip(1) {
             let (block, _) = rest.split_once("```").expect("the block is closed");

@@ -2,9 +2,9 @@
 //!
 //! A correct variant is searched for only 300 ms, unless `RM_FULL_SEARCH` is set.
 
-#[path = "../../../examples/bank/ledger.rs"]
+#[path = "../../../integrations/examples/bank/ledger.rs"]
 mod ledger;
-#[path = "../../../examples/bank/service.rs"]
+#[path = "../../../integrations/examples/bank/service.rs"]
 mod service;
 
 mod bugs;

@@ -1,0 +1,6 @@
+//! Models of the manual's complete programs.
+//!
+//! A plain `cargo test` leaves this target out. Run `cargo xtask verify --only applications`.
+
+mod bank;
+mod lock_type;

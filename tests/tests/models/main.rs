@@ -1,0 +1,8 @@
+//! Tests of `rm_loom::app`, which model-checks application code, and the code of its tutorial.
+
+mod model_faults;
+mod model_search;
+mod model_store;
+mod model_tokio;
+mod model_tutorial;
+mod models;
