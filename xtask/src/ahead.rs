@@ -16,7 +16,7 @@ use std::thread;
 use std::time::Duration;
 
 use crate::cargo::Cargo;
-use crate::report::{Report, Tally};
+use crate::report::Report;
 
 /// Polling interval for the running job.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -180,11 +180,13 @@ impl Outcome {
             is_success,
         } = self;
         let printed = fs::read(&log).map_err(|error| format!("{}: {error}", log.display()))?;
+        let own = Report::of_output(&printed);
         let printed = String::from_utf8_lossy(&printed);
         println!("$ {line}    # ran in the background\n{printed}");
-        let tally = Tally::of_output(&printed);
-        report.tally += tally;
-        match (is_success, tally.passed) {
+
+        let passed = own.tally.passed;
+        *report += own;
+        match (is_success, passed) {
             (false, _) => Err(format!("`{line}` failed")),
             (true, 0) => Err(format!("`{line}` ran no tests; check the name")),
             (true, _) => Ok(()),

@@ -11,7 +11,7 @@ use std::process::{Child, Command, Stdio};
 
 use serde_json::Value;
 
-use crate::report::{LineCounter, Report, Tally};
+use crate::report::{LineCounter, Report};
 use crate::workspace::Workspace;
 
 /// A command that is ready to run. It invokes either cargo or another program.
@@ -211,7 +211,7 @@ impl Cargo {
             .stdout
             .take()
             .expect("the output was piped just above");
-        let copied = copy_and_count(output, &mut io::stdout().lock(), &mut report.tally);
+        let copied = copy_and_count(output, &mut io::stdout().lock(), report);
         let status = child
             .wait()
             .map_err(|error| format!("cannot wait for `{}`: {error}", self.line))?;
@@ -229,9 +229,10 @@ impl Cargo {
         let line = self.line.clone();
         let mut own = Report::default();
         let result = self.run(&mut own);
-        report.tally += own.tally;
+        let passed = own.tally.passed;
+        *report += own;
         result?;
-        match own.tally.passed {
+        match passed {
             0 => Err(format!("`{line}` ran no tests; check the name")),
             _ => Ok(()),
         }
@@ -289,13 +290,13 @@ impl Cargo {
     }
 
     /// Runs the command with all output redirected to `log`. Returns whether it succeeded, and its
-    /// test counts.
+    /// test results.
     ///
     /// # Errors
     ///
     /// Fails if the command cannot be started or the log cannot be accessed. An unsuccessful exit
     /// is not an error.
-    pub(crate) fn logged(mut self, log: &Path) -> Result<(bool, Tally), String> {
+    pub(crate) fn logged(mut self, log: &Path) -> Result<(bool, Report), String> {
         let unusable =
             |error: io::Error| format!("cannot use the log file {}: {error}", log.display());
         let mut file = File::create(log).map_err(unusable)?;
@@ -307,16 +308,13 @@ impl Cargo {
             .status()
             .map_err(|error| format!("cannot start `{}`: {error}", self.line))?;
         let output = std::fs::read(log).map_err(unusable)?;
-        Ok((
-            status.success(),
-            Tally::of_output(&String::from_utf8_lossy(&output)),
-        ))
+        Ok((status.success(), Report::of_output(&output)))
     }
 }
 
 /// Copies `from` to `to` without line buffering, so that a test's name appears when the test
 /// starts.
-fn copy_and_count(mut from: impl Read, to: &mut impl Write, tally: &mut Tally) -> io::Result<()> {
+fn copy_and_count(mut from: impl Read, to: &mut impl Write, report: &mut Report) -> io::Result<()> {
     let mut counter = LineCounter::default();
     let mut piece = [0; 8192];
     loop {
@@ -331,6 +329,6 @@ fn copy_and_count(mut from: impl Read, to: &mut impl Write, tally: &mut Tally) -
             Err(error) => return Err(error),
         }
     }
-    *tally += counter.finish();
+    *report += counter.finish();
     Ok(())
 }

@@ -9,7 +9,7 @@ use std::process::Command;
 
 use crate::cargo::Cargo;
 use crate::report::Report;
-use crate::suite::PACKAGES;
+use crate::suite::targets;
 use crate::workspace::Workspace;
 
 /// The options of a chaos run.
@@ -72,29 +72,25 @@ impl Default for Options {
     }
 }
 
-/// Runs the suite's chaos step: a cluster coordinated by etcd, then a standalone server that
-/// restarts. Reuses the existing test build.
-pub(crate) fn run_both(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
-    // Building the examples selects the same features as the tests, so nothing is rebuilt.
-    let build = [&PACKAGES[..], &["--bins", "--examples"]].concat();
+/// Runs the step `chaos`: a cluster that etcd coordinates. Reuses the build of the tests.
+pub(crate) fn run_cluster(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
     let etcd = std::env::var_os("RM_ETCD").unwrap_or_else(|| "etcd".into());
-    let has_etcd = Command::new(etcd).arg("--version").output().is_ok();
-    if has_etcd {
-        run_built(workspace, &build, &Options::default(), report)?;
-    } else if std::env::var_os("CI").is_some() {
-        return Err("etcd was not found; install etcd-server or set RM_ETCD to its path".into());
-    } else {
-        println!(
-            "skipped: the cluster run, because etcd was not found; install etcd-server or \
-             set RM_ETCD to its path"
+    if Command::new(etcd).arg("--version").output().is_err() {
+        return report.missing_tool(
+            "chaos in a cluster, as etcd is missing (install etcd-server or set RM_ETCD)",
         );
     }
-    let alone = Options {
+    run_built(workspace, &targets::programs(), &Options::default(), report)
+}
+
+/// Runs the step `standalone-chaos`: one server that restarts. Reuses the build of the tests.
+pub(crate) fn run_standalone(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
+    let options = Options {
         minutes: STANDALONE_MINUTES.into(),
         more: STANDALONE.map(Into::into).into(),
         ..Options::default()
     };
-    run_built(workspace, &build, &alone, report)
+    run_built(workspace, &targets::programs(), &options, report)
 }
 
 pub(crate) fn run(

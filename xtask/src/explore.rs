@@ -6,7 +6,7 @@
 
 use crate::cargo::Cargo;
 use crate::report::Report;
-use crate::suite::tests_named;
+use crate::suite::targets::tests_named;
 use crate::workspace::Workspace;
 
 /// The environment variable that enables the test configurations that take minutes.
@@ -31,7 +31,7 @@ const BUILD: [&str; 14] = [
 ];
 
 /// The tests that simulate clusters, sessions and leases.
-pub(crate) const SIMULATIONS: [&str; 10] = [
+const SIMULATIONS: [&str; 10] = [
     "coordination",
     "deadlock_sim",
     "failover",
@@ -52,6 +52,12 @@ pub(crate) struct Options {
     long: bool,
     /// Run the explorations whose name contains this
     filter: Option<String>,
+}
+
+/// Returns `true` if the step `explore` or `simulations` runs the test target `name` of `package`.
+#[cfg(test)]
+pub(crate) fn runs(package: &str, name: &str) -> bool {
+    BUILD.contains(&package) && (name == "explore" || SIMULATIONS.contains(&name))
 }
 
 /// Returns the command that builds the searches and simulations without running them.

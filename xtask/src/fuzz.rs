@@ -76,19 +76,13 @@ impl Default for Options {
     }
 }
 
-/// Runs the suite's time-limited fuzz step. Without a C++ compiler the step is skipped, except in
-/// CI, where it fails.
+/// Runs the suite's time-limited fuzz step.
 pub(crate) fn run_bounded(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
     let compiler = std::env::var_os("CXX").unwrap_or_else(|| "c++".into());
     if Command::new(compiler).arg("--version").output().is_ok() {
         return run(workspace, &Options::default(), report);
     }
-    let missing = "fuzzing: there is no C++ compiler, which libFuzzer needs; install g++";
-    if std::env::var_os("CI").is_some() {
-        return Err(missing.into());
-    }
-    report.unchecked.push(missing.into());
-    Ok(())
+    report.missing_tool("fuzzing, as libFuzzer needs a C++ compiler (install g++)")
 }
 
 /// Returns the command that builds the fuzz targets.

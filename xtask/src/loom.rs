@@ -9,7 +9,7 @@ use crate::cargo::Cargo;
 use crate::report::Report;
 use crate::workspace::Workspace;
 
-/// The preemption bound in CI. A bound of 2 finds most bugs, and 3 has found every deliberately
+/// The default preemption bound. A bound of 2 finds most bugs, and 3 has found every deliberately
 /// seeded bug.
 const PREEMPTIONS: u8 = 3;
 
@@ -29,10 +29,15 @@ pub(crate) struct Options {
     filter: Option<String>,
 }
 
-impl Default for Options {
-    fn default() -> Self {
+impl Options {
+    /// The search for every change.
+    pub(crate) const SHALLOW: Self = Self::all_models(2);
+    /// The search of the `concurrency` group.
+    pub(crate) const DEEP: Self = Self::all_models(PREEMPTIONS);
+
+    const fn all_models(bound: u8) -> Self {
         Self {
-            bound: PREEMPTIONS,
+            bound,
             no_run: false,
             filter: None,
         }
@@ -49,7 +54,7 @@ pub(crate) struct RandomOptions {
     filter: Option<String>,
 }
 
-/// Number of random schedules per test case in CI. The whole run takes half a minute.
+/// Number of random schedules per test case. The whole run takes half a minute.
 const SCHEDULES: u32 = 1_000;
 
 impl Default for RandomOptions {
@@ -91,6 +96,12 @@ pub(crate) fn run_sample(workspace: &Workspace, report: &mut Report) -> Result<(
     models(workspace, "loom", "dev", &["--test", "sample"])
         .env("LOOM_MAX_PREEMPTIONS", PREEMPTIONS.to_string())
         .run_tests(report)
+}
+
+/// Returns `true` if the step `sample` or `loom` runs the test target `name` of `package`.
+#[cfg(test)]
+pub(crate) fn runs(package: &str, name: &str) -> bool {
+    package == "rm-loom" && ["models", "sample"].contains(&name)
 }
 
 /// Returns the command that builds the sample model without running it.

@@ -17,8 +17,8 @@ mod miri;
 mod mutants;
 mod packages;
 mod pin_api;
-mod proto;
 mod quick;
+mod release;
 mod report;
 mod stages;
 mod suite;
@@ -30,9 +30,10 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 
+use crate::cargo::Cargo;
 use crate::measure::{bench, peers, scale, simulate};
 use crate::report::Report;
-use crate::suite::Suite;
+use crate::suite::{Group, Tier};
 use crate::workspace::Workspace;
 
 /// Development tasks for this project.
@@ -52,17 +53,28 @@ enum Task {
     /// changes, checks the branch's changes since it diverged from `main`.
     ///
     /// Skips the integration tests of dependent packages, doctests, models, the exploration, and
-    /// browser and database tests. Use `cargo xtask test` and `cargo xtask verify` for those.
+    /// the long groups. Use `cargo xtask verify --all` and `cargo xtask long` for those.
     Quick,
-    /// Run the main test suite, stopping at the first failed step
+    /// Test the libraries; needs only cargo, git and a C compiler
     Test(suite::Options),
-    /// Run the longer checks, stopping at the first failed step
+    /// Run the other checks that every change must pass
     Verify {
         #[command(flatten)]
         options: suite::Options,
         /// Run the steps of `cargo xtask test` first
         #[arg(long)]
         all: bool,
+    },
+    /// Run the expensive checks, which only some changes need
+    Long {
+        /// Run these groups [default: all except release]
+        #[arg(value_enum, value_name = "GROUP")]
+        groups: Vec<Group>,
+        /// Run only the groups whose files differ from those of this commit
+        #[arg(long, value_name = "BASE")]
+        changed: Option<String>,
+        #[command(flatten)]
+        options: suite::Options,
     },
     /// Check concurrent code with loom: all interleavings up to a preemption bound
     Loom(loom::Options),
@@ -121,15 +133,30 @@ fn run(task: Task) -> Result<ExitCode, String> {
     let mut workspace = Workspace::locate()?;
     // A test suite builds everything once, which is slower with incremental compilation. Other
     // tasks typically rebuild after small changes, where incremental compilation helps.
-    workspace.is_incremental = !matches!(task, Task::Test(_) | Task::Verify { .. });
+    workspace.is_incremental = !matches!(
+        task,
+        Task::Test(_) | Task::Verify { .. } | Task::Long { .. }
+    );
     let mut report = Report::default();
     match task {
         // These tasks report failures themselves, so that their summary is printed last.
         Task::Quick => return quick::run(&workspace),
-        Task::Test(options) => return suite::run(&workspace, Suite::Test, &options),
+        Task::Test(options) => return suite::run(&workspace, &[Tier::Test], &options),
         Task::Verify { options, all } => {
-            let suite = if all { Suite::All } else { Suite::Verify };
-            return suite::run(&workspace, suite, &options);
+            let tiers: &[Tier] = match all {
+                true => &[Tier::Test, Tier::Verify],
+                false => &[Tier::Verify],
+            };
+            return suite::run(&workspace, tiers, &options);
+        }
+        Task::Long {
+            groups,
+            changed,
+            options,
+        } => {
+            let groups = Group::select(&workspace, groups, changed.as_deref())?;
+            let tiers: Vec<Tier> = groups.into_iter().map(Tier::Long).collect();
+            return suite::run(&workspace, &tiers, &options);
         }
         Task::Loom(options) => loom::run(&workspace, &options, &mut report)?,
         Task::Shuttle(options) => loom::run_random(&workspace, &options, &mut report)?,
@@ -143,7 +170,11 @@ fn run(task: Task) -> Result<ExitCode, String> {
         Task::Peers(options) => peers::run(&workspace, &options, &mut report)?,
         Task::Scale => scale::run(&workspace, &mut report)?,
         Task::Simulate(options) => simulate::run(&workspace, &options, &mut report)?,
-        Task::Proto { check } => proto::run(check)?,
+        Task::Proto { check } => {
+            let mut args = vec!["run", "--quiet", "--package", "rm-proto", "--"];
+            args.extend(check.then_some("--check"));
+            Cargo::new(&workspace, args).run(&mut report)?;
+        }
         Task::PinApi(options) => pin_api::run(&workspace, &options, &mut report)?,
     }
     Ok(ExitCode::SUCCESS)

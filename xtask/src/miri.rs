@@ -7,8 +7,8 @@
 //!
 //! Miri is about a thousand times slower than native code, so this task skips tests that gain
 //! nothing from it: property tests of credit arithmetic, protocol tests, and tests that use
-//! sockets. It is not part of `cargo xtask test`, because it takes minutes and is the only task
-//! that needs a nightly toolchain.
+//! sockets. Only the `release` group includes it, because it is the only task that needs a nightly
+//! toolchain.
 
 use crate::cargo::Cargo;
 use crate::report::Report;
@@ -67,16 +67,30 @@ pub(crate) struct Options {
     seeds: u32,
 }
 
+/// The command that installs Miri.
+const INSTALL: &str = "rustup toolchain install nightly --component miri,rust-src";
+
+fn is_installed(workspace: &Workspace) -> bool {
+    Cargo::nightly(workspace, ["miri", "--version"]).succeeds()
+}
+
+/// Runs the step `miri`.
+pub(crate) fn run_if_installed(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
+    if !is_installed(workspace) {
+        return report.missing_tool(format!(
+            "undefined behavior, as Miri is missing ({INSTALL})"
+        ));
+    }
+    run(workspace, &Options { seeds: SEEDS }, report)
+}
+
 pub(crate) fn run(
     workspace: &Workspace,
     options: &Options,
     report: &mut Report,
 ) -> Result<(), String> {
-    if !Cargo::nightly(workspace, ["miri", "--version"]).succeeds() {
-        return Err(
-            "Miri is missing; run: rustup toolchain install nightly --component miri,rust-src"
-                .into(),
-        );
+    if !is_installed(workspace) {
+        return Err(format!("Miri is missing; run: {INSTALL}"));
     }
     let flags = format!(
         "-Zmiri-strict-provenance -Zmiri-many-seeds=0..{}",

@@ -190,8 +190,8 @@ impl MutantWorkspace {
         let log = self.log("unpatched");
         for test in tests {
             println!("unpatched: cargo {}", test.run().join(" "));
-            let (success, tally) = self.cargo(test.run()).logged(&log)?;
-            let fault = match (success, tally) {
+            let (success, report) = self.cargo(test.run()).logged(&log)?;
+            let fault = match (success, report.tally) {
                 (true, Tally { passed: 0, .. }) => "runs no test",
                 (true, _) => continue,
                 (false, _) => "fails without any patch",

@@ -1,15 +1,13 @@
 //! Reads the workspace's packages from their manifests, and checks the packaged artifacts.
 
 use std::collections::BTreeSet;
-use std::env;
 use std::path::PathBuf;
-use std::process::Command;
 
 use serde_json::Value;
 
 use crate::cargo::Cargo;
 use crate::report::Report;
-use crate::suite::PACKAGES;
+use crate::suite::targets::{self, LIBRARIES};
 use crate::workspace::Workspace;
 
 /// One package.
@@ -31,6 +29,9 @@ pub(crate) struct Target {
     pub(crate) source: PathBuf,
     /// Whether a plain `cargo test` runs this target.
     pub(crate) is_tested: bool,
+    /// Whether a plain `cargo test` runs this target's doctests.
+    #[cfg(test)]
+    pub(crate) has_doctests: bool,
 }
 
 /// Returns all packages of the workspace.
@@ -48,51 +49,54 @@ pub(crate) fn all(workspace: &Workspace) -> Result<Vec<Package>, String> {
     packages.ok_or_else(|| "cargo metadata has an unexpected package format".into())
 }
 
-/// Runs `packaging/check`. If `dpkg-deb` is missing, the Debian package is skipped, except in CI.
+/// Runs the parts of `packaging/check` that need no git URL and no optimized build.
 pub(crate) fn check(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
-    let mut parts = vec!["readme", "path", "git", "crates"];
-    let asked = Command::new("dpkg-deb").arg("--version").output();
-    if asked.is_ok() || env::var_os("CI").is_some() {
+    let mut parts = vec!["readme", "path", "crates"];
+    if Cargo::installed(workspace, "dpkg-deb", ["--version"]).succeeds() {
         parts.push("debian");
     } else {
-        let missing = "the Debian package, as dpkg-deb is missing";
-        report.unchecked.push(missing.into());
+        report.missing_tool("the Debian package, as dpkg-deb is missing")?;
     }
     Cargo::script(workspace, "packaging/check", parts).run(report)
 }
 
-/// Runs `rm-python/check`. Without a suitable Python, the check is skipped, except in CI.
-pub(crate) fn check_python(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
+/// Runs `parts` of `rm-python/check`.
+pub(crate) fn check_python(
+    workspace: &Workspace,
+    parts: &[&str],
+    report: &mut Report,
+) -> Result<(), String> {
     let probe = "import ensurepip, sys; sys.exit(sys.version_info < (3, 11))";
-    let has_python = Cargo::installed(workspace, "python3", ["-c", probe]).succeeds();
-    if has_python || env::var_os("CI").is_some() {
-        return Cargo::script(workspace, "rm-python/check", [""; 0]).run(report);
+    if !Cargo::installed(workspace, "python3", ["-c", probe]).succeeds() {
+        return report
+            .missing_tool("the Python package, as Python 3.11 or its venv module is missing");
     }
-    let missing = "the Python package, as Python 3.11 or its venv module is missing";
-    report.unchecked.push(missing.into());
-    Ok(())
+    Cargo::script(workspace, "rm-python/check", parts).run(report)
 }
 
-/// Runs `clients/check`. Without its toolchains, the check is skipped, except in CI.
-pub(crate) fn check_clients(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
+/// Returns `true` if Go, a JDK and Node.js are installed.
+pub(crate) fn has_client_toolchains(workspace: &Workspace) -> bool {
     let probes = [
         ("go", "version"),
         ("javac", "--version"),
         ("node", "--version"),
     ];
     let is_installed = |(program, flag)| Cargo::installed(workspace, program, [flag]).succeeds();
-    if !probes.into_iter().all(is_installed) && env::var_os("CI").is_none() {
-        let missing = "the HTTP clients, as Go, a JDK or Node.js is missing";
-        report.unchecked.push(missing.into());
-        return Ok(());
+    probes.into_iter().all(is_installed)
+}
+
+/// Runs `clients/check`.
+pub(crate) fn check_clients(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
+    if !has_client_toolchains(workspace) {
+        return report.missing_tool("the HTTP clients, as Go, a JDK or Node.js is missing");
     }
-    // This builds the Rust participant, unless the step `tests` has.
-    Cargo::new(workspace, [&["test", "--no-run"], &PACKAGES[..]].concat()).run(report)?;
+    let rust_participant = [vec!["build"], LIBRARIES.args(&["--examples"])].concat();
+    Cargo::new(workspace, rust_participant).run(report)?;
     Cargo::script(workspace, "clients/check", [""; 0]).run(report)
 }
 
-/// Runs `packaging/helm/check`. Without its programs, the check is skipped, except in CI. It is
-/// always skipped on a machine that does not allow the namespaces of a container.
+/// Runs `packaging/helm/check`. Even in CI, the check is skipped on a machine that does not allow
+/// the namespaces of a container.
 pub(crate) fn check_chart(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
     let programs = [
         "helm",
@@ -102,19 +106,18 @@ pub(crate) fn check_chart(workspace: &Workspace, report: &mut Report) -> Result<
         "bwrap",
     ];
     let is_installed = |program| Cargo::installed(workspace, program, ["--help"]).succeeds();
-    if !programs.into_iter().all(is_installed) && env::var_os("CI").is_none() {
-        let missing = format!("the Helm chart, as it needs {}", programs.join(", "));
-        report.unchecked.push(missing);
-        return Ok(());
+    if !programs.into_iter().all(is_installed) {
+        return report.missing_tool(format!(
+            "the Helm chart, as it needs {}",
+            programs.join(", ")
+        ));
     }
     let isolated = "--map-root-user --net --pid --fork --mount-proc true".split(' ');
     if !Cargo::installed(workspace, "unshare", isolated).succeeds() {
-        let missing = "the Helm chart, as this machine does not allow user namespaces";
-        report.unchecked.push(missing.into());
+        report.not_checked("the Helm chart, as this machine does not allow user namespaces");
         return Ok(());
     }
-    // This builds rmd and rmctl, unless the step `tests` has.
-    Cargo::new(workspace, [&["test", "--no-run"], &PACKAGES[..]].concat()).run(report)?;
+    Cargo::new(workspace, [vec!["build"], targets::programs()].concat()).run(report)?;
     Cargo::script(workspace, "packaging/helm/check", [""; 0]).run(report)
 }
 
@@ -138,6 +141,8 @@ impl Target {
             kind: target["kind"][0].as_str()?.to_owned(),
             source: target["src_path"].as_str()?.into(),
             is_tested: target["test"].as_bool()?,
+            #[cfg(test)]
+            has_doctests: target["doctest"].as_bool()?,
         })
     }
 }

@@ -1,33 +1,47 @@
 //! `cargo xtask quick`: a pre-commit check of the parts that a small change is most likely to
 //! break.
-//!
-//! It selects the same packages as `cargo xtask test`, so both share their dependency builds.
 
 use std::path::Path;
 use std::process::{Command, ExitCode};
 
+use crate::checks::lints::{self, ALL_PROGRAMS};
 use crate::packages::{self, Package};
 use crate::report::Report;
-use crate::stages::Stages;
-use crate::suite::{self, ALL_TARGETS, PACKAGES};
+use crate::stages::{OnFailure, Stages};
+use crate::suite::targets;
 use crate::workspace::Workspace;
 
 /// The branch that changes are merged into.
 const TRUNK: &str = "main";
 
-/// Directories whose tests are skipped both here and by `cargo xtask test`. Each entry includes the
-/// command that runs those tests.
-const ELSEWHERE: [(&str, &str); 4] = [
-    ("loom-tests", "cargo xtask loom"),
-    ("rm-python", "cargo xtask verify --only clippy,python"),
+/// The packages of the steps `tests` and `servers`, except the loom models.
+const PACKAGES: [&str; 11] = [
+    "--workspace",
+    "--exclude",
+    "rm-browser",
+    "--exclude",
+    "rm-integrations",
+    "--exclude",
+    "rm-loom",
+    "--exclude",
+    "rm-proto",
+    "--exclude",
+    "rm-python",
+];
+
+/// The directories of the excluded packages. Each entry includes the command that runs their tests.
+const ELSEWHERE: [(&str, &str); 5] = [
     (
-        "tests/browser",
-        "cargo xtask verify --only clippy,integrations",
+        "loom-tests",
+        "cargo xtask verify --only tests,applications,loom",
     ),
+    ("rm-python", "cargo xtask verify --only clippy,lints,python"),
+    ("tests/browser", "cargo xtask verify --only clippy,browser"),
     (
         "tests/integrations",
         "cargo xtask verify --only clippy,integrations",
     ),
+    ("xtask/proto", "cargo xtask verify --only clippy,proto"),
 ];
 
 /// Packages whose test binaries start servers and take minutes in total. Such a binary runs only if
@@ -46,45 +60,44 @@ pub(crate) fn run(workspace: &Workspace) -> Result<ExitCode, String> {
     let mut report = Report::default();
     for (folder, command) in ELSEWHERE {
         if files.iter().any(|file| Path::new(file).starts_with(folder)) {
-            let missing = format!("the tests in {folder}: {command}");
-            report.unchecked.push(missing);
+            report.not_checked(format!("the tests in {folder}: {command}"));
         }
     }
     if changed
         .iter()
         .any(|package| WITH_SERVERS.contains(&&*package.name))
     {
-        report
-            .unchecked
-            .push("unchanged tests that start servers: cargo xtask test".into());
+        report.not_checked("unchanged tests that start servers: cargo xtask verify --only servers");
     }
-    let targets = changed.iter().flat_map(|package| &package.targets);
-    if targets
+    if changed
+        .iter()
+        .flat_map(|package| &package.targets)
         .filter(|target| target.kind == "test")
         .any(|target| !target.is_tested)
     {
-        let missing =
-            "explorations and simulations: cargo xtask verify --only types,explore,simulations";
-        report.unchecked.push(missing.into());
+        report.not_checked("the tests that a plain `cargo test` skips: cargo xtask verify");
     }
 
     let mut stages = Stages::default();
-    stages.add("fmt", |report| suite::fmt(workspace, report));
-    stages.add("clippy", |report| {
+    stages.add("fmt", OnFailure::Stop, |report| {
+        lints::fmt(workspace, report)
+    });
+    stages.add("clippy", OnFailure::Stop, |report| {
         // The selected tests never include examples or shared test support code, so lint all
         // targets if such a file has changed.
         let is_beside_src = |file: &String| {
             file.ends_with(".rs") && (!file.contains("/src/") || file.starts_with("tests/support/"))
         };
         if files.iter().any(is_beside_src) {
-            return suite::clippy(workspace, &PACKAGES, &ALL_TARGETS, report);
+            let targets = [&["--all-targets"][..], &ALL_PROGRAMS].concat();
+            return lints::clippy(workspace, &PACKAGES, &targets, report);
         }
         // This profile makes clippy lint the unit tests too.
-        let targets = [&["--profile", "test"], &ALL_TARGETS[1..], &tests].concat();
-        suite::clippy(workspace, &PACKAGES, &targets, report)
+        let targets = [&["--profile", "test"][..], &ALL_PROGRAMS, &tests].concat();
+        lints::clippy(workspace, &PACKAGES, &targets, report)
     });
-    stages.add("tests", |report| {
-        suite::test(workspace, &[&PACKAGES[..], &tests].concat(), report)
+    stages.add("tests", OnFailure::Stop, |report| {
+        targets::run_fast(workspace, &[&PACKAGES[..], &tests].concat(), report)
     });
     Ok(stages.run(report))
 }
@@ -172,6 +185,7 @@ mod tests {
             name: (*name).into(),
             kind: (*kind).into(),
             is_tested: *is_tested,
+            has_doctests: false,
             source: std::path::PathBuf::new(),
         };
         Package {

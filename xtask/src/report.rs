@@ -2,11 +2,16 @@
 //! skipped.
 //!
 //! The counts are parsed from the streamed output. Each test binary ends with a summary line such
-//! as `test result: ok. 3 passed; 0 failed; ...`.
+//! as `test result: ok. 3 passed; 0 failed; ...`. A test that cannot run on this machine prints a
+//! line that starts with `skipped: `, and passes.
 
+use std::env;
 use std::ops::AddAssign;
 
 const RESULT: &str = "test result: ";
+
+/// The start of a line that reports a skipped test: from our Rust tests, and from pytest.
+const SKIP_NOTICES: [&str; 2] = ["skipped: ", "SKIPPED "];
 
 /// Test counts by outcome.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -35,16 +40,6 @@ impl Tally {
             ignored: count("ignored")?,
         })
     }
-
-    /// Sums all summary lines in `output`.
-    pub(crate) fn of_output(output: &str) -> Self {
-        let mut sum = Self::default();
-        output
-            .lines()
-            .filter_map(Self::from_line)
-            .for_each(|tally| sum += tally);
-        sum
-    }
 }
 
 impl AddAssign for Tally {
@@ -63,10 +58,48 @@ pub(crate) struct Report {
     pub(crate) unchecked: Vec<String>,
 }
 
+impl Report {
+    /// Collects the test counts and the skipped tests in `output`.
+    pub(crate) fn of_output(output: &[u8]) -> Self {
+        let mut counter = LineCounter::default();
+        counter.feed(output);
+        counter.finish()
+    }
+
+    /// Lists `what` in the summary as not checked.
+    pub(crate) fn not_checked(&mut self, what: impl Into<String>) {
+        self.unchecked.push(what.into());
+    }
+
+    /// Records that `what` cannot be checked because a program is not installed.
+    ///
+    /// # Errors
+    ///
+    /// Fails in CI, which installs every program.
+    pub(crate) fn missing_tool(&mut self, what: impl Into<String>) -> Result<(), String> {
+        let what = what.into();
+        let is_ci = env::var_os("CI").is_some();
+        let result = if is_ci {
+            Err(format!("cannot check {what}"))
+        } else {
+            Ok(())
+        };
+        self.not_checked(what);
+        result
+    }
+}
+
+impl AddAssign for Report {
+    fn add_assign(&mut self, other: Self) {
+        self.tally += other.tally;
+        self.unchecked.extend(other.unchecked);
+    }
+}
+
 /// Counts tests in output that arrives in arbitrarily split chunks.
 #[derive(Debug, Default)]
 pub(crate) struct LineCounter {
-    tally: Tally,
+    report: Report,
     partial: Vec<u8>,
 }
 
@@ -86,14 +119,21 @@ impl LineCounter {
     }
 
     /// Processes any remaining output and returns the counts.
-    pub(crate) fn finish(mut self) -> Tally {
+    pub(crate) fn finish(mut self) -> Report {
         self.end_line();
-        self.tally
+        self.report
     }
 
     fn end_line(&mut self) {
-        if let Some(tally) = Tally::from_line(&String::from_utf8_lossy(&self.partial)) {
-            self.tally += tally;
+        let line = String::from_utf8_lossy(&self.partial);
+        if let Some(tally) = Tally::from_line(&line) {
+            self.report.tally += tally;
+        }
+        if let Some(reason) = SKIP_NOTICES
+            .iter()
+            .find_map(|start| line.strip_prefix(start))
+        {
+            self.report.not_checked(format!("skipped tests: {reason}"));
         }
         self.partial.clear();
     }
@@ -110,7 +150,7 @@ mod tests {
     fn summary_lines_of_several_binaries_are_summed() {
         let output = format!("running 13 tests\ntest a ... ok\n\n{PASSED}\n\n{FAILED}\n");
         assert_eq!(
-            Tally::of_output(&output),
+            Report::of_output(output.as_bytes()).tally,
             Tally {
                 passed: 14,
                 failed: 5,
@@ -122,7 +162,17 @@ mod tests {
     #[test]
     fn lines_that_only_mention_results_are_ignored() {
         let output = "the test result: ok. 1 passed; 1 failed; 0 ignored\ntest result: unknown\n3 passed; 4 failed\n";
-        assert_eq!(Tally::of_output(output), Tally::default());
+        assert_eq!(Report::of_output(output.as_bytes()).tally, Tally::default());
+    }
+
+    #[test]
+    fn notices_of_skipped_tests_are_not_checked() {
+        let output =
+            b"---- a stdout ----\nskipped: no etcd\nnone skipped: 0\nSKIPPED [2] a.py: no Go\n";
+        assert_eq!(
+            Report::of_output(output).unchecked,
+            ["skipped tests: no etcd", "skipped tests: [2] a.py: no Go"]
+        );
     }
 
     #[test]
@@ -135,8 +185,8 @@ mod tests {
                 .chunks(size)
                 .for_each(|piece| counter.feed(piece));
             assert_eq!(
-                counter.finish(),
-                Tally::of_output(&output),
+                counter.finish().tally,
+                Report::of_output(output.as_bytes()).tally,
                 "pieces of {size} bytes"
             );
         }
@@ -148,6 +198,6 @@ mod tests {
         counter.feed(&vec![b'x'; 3 * LineCounter::LINE_BYTES_MAX]);
         assert_eq!(counter.partial.len(), LineCounter::LINE_BYTES_MAX);
         counter.feed(format!("\n{FAILED}\n").as_bytes());
-        assert_eq!(counter.finish().failed, 5);
+        assert_eq!(counter.finish().tally.failed, 5);
     }
 }

@@ -26,24 +26,31 @@ const SLOW: Duration = Duration::from_secs(180);
 
 /// A test program that cargo has built.
 #[derive(Debug, PartialEq)]
-struct Program {
+pub(crate) struct Program {
+    /// The name of its cargo target.
+    target: String,
     /// The folder of its package.
     folder: PathBuf,
     path: PathBuf,
 }
 
-/// Builds and runs the test binaries of `cargo test SELECTION`, continuing after failures. Each
-/// binary receives `args`. Doctests are not included.
+/// Builds the test binaries of `cargo test SELECTION`. Doctests are not included.
+pub(crate) fn build(workspace: &Workspace, selection: &[&str]) -> Result<Vec<Program>, String> {
+    let built = Cargo::new(workspace, [&["test", "--no-run"], selection].concat()).messages()?;
+    let by_source: BTreeMap<_, _> = built.iter().filter_map(Program::parse).collect();
+    Ok(by_source.into_values().collect())
+}
+
+/// Runs `programs` with `args`, continuing after failures.
 pub(crate) fn run(
     workspace: &Workspace,
-    selection: &[&str],
+    programs: Vec<Program>,
     args: &[&str],
     report: &mut Report,
 ) -> Result<(), String> {
-    let built = Cargo::new(workspace, [&["test", "--no-run"], selection].concat()).messages()?;
-    let by_source: BTreeMap<_, _> = built.iter().filter_map(Program::parse).collect();
-    let logs = workspace.target("test-logs");
-    run_all(by_source.into_values().collect(), args, &logs, report)
+    // A skipped test passes, and the harness hides the notice of a passed test by default.
+    let args = [args, &["--show-output"]].concat();
+    run_all(programs, &args, &workspace.target("test-logs"), report)
 }
 
 fn run_all(
@@ -67,13 +74,13 @@ fn run_all(
         while let Some(program) = next() {
             failures.extend(program.run(args, logs, &mut own).err());
         }
-        (own.tally, failures)
+        (own, failures)
     };
     let mut failures = Vec::new();
     thread::scope(|scope| {
         for lane in [(); LANES].map(|()| scope.spawn(lane)) {
-            let (tally, more) = lane.join().expect("a lane does not panic");
-            report.tally += tally;
+            let (own, more) = lane.join().expect("a lane does not panic");
+            *report += own;
             failures.extend(more);
         }
     });
@@ -85,9 +92,14 @@ fn run_all(
 }
 
 impl Program {
+    pub(crate) fn target(&self) -> &str {
+        &self.target
+    }
+
     /// Extracts the source path and test binary from a cargo message, if it describes one.
     fn parse(message: &Value) -> Option<(&str, Self)> {
         let program = Self {
+            target: message["target"]["name"].as_str()?.into(),
             folder: Path::new(message["manifest_path"].as_str()?)
                 .parent()?
                 .into(),
@@ -97,17 +109,15 @@ impl Program {
         (message["profile"]["test"] == true).then_some((source, program))
     }
 
-    /// Runs the binary and then prints its whole output.
+    /// Runs the binary and then prints its output.
     fn run(&self, args: &[&str], logs: &Path, report: &mut Report) -> Result<(), String> {
         let log = logs.join(self.path.file_name().unwrap_or_default());
         eprintln!("running, with output in {}", log.display());
         let show = || {
-            print!(
-                "{}",
-                String::from_utf8_lossy(&fs::read(&log).unwrap_or_default())
-            )
+            let output = fs::read(&log).unwrap_or_default();
+            print!("{}", without_successes(&String::from_utf8_lossy(&output)));
         };
-        let (is_success, tally) = thread::scope(|scope| {
+        let (is_success, own) = thread::scope(|scope| {
             let (_running, ended) = mpsc::channel::<()>();
             scope.spawn(move || {
                 if ended.recv_timeout(SLOW) == Err(mpsc::RecvTimeoutError::Timeout) {
@@ -116,7 +126,7 @@ impl Program {
             });
             Cargo::test_program(&self.folder, &self.path, args).logged(&log)
         })?;
-        report.tally += tally;
+        *report += own;
         show();
         let failed = || {
             format!(
@@ -129,6 +139,17 @@ impl Program {
     }
 }
 
+/// Removes the section that `--show-output` adds to the output of a test binary.
+fn without_successes(output: &str) -> String {
+    let Some((progress, rest)) = output.split_once("\nsuccesses:\n") else {
+        return output.into();
+    };
+    let end = rest
+        .find("\nfailures:\n")
+        .or_else(|| rest.rfind("\ntest result: "));
+    format!("{progress}{}", &rest[end.unwrap_or_default()..])
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -138,6 +159,7 @@ mod tests {
     fn outcome_of(commands: &[&str]) -> Result<(), String> {
         let logs = tempfile::tempdir().expect("a directory");
         let program = |name: &&str| Program {
+            target: (*name).into(),
             folder: logs.path().into(),
             path: name.into(),
         };
@@ -162,12 +184,22 @@ mod tests {
     }
 
     #[test]
+    fn only_the_output_of_failed_tests_is_shown() {
+        let output =
+            "test a ... ok\n\nsuccesses:\nnoise\n\nfailures:\ncause\n\ntest result: FAILED\n";
+        assert_eq!(
+            without_successes(output),
+            "test a ... ok\n\nfailures:\ncause\n\ntest result: FAILED\n"
+        );
+    }
+
+    #[test]
     fn non_test_binaries_are_ignored() {
         let message = |is_test| {
             json!({
                 "manifest_path": "/a/Cargo.toml",
                 "executable": "/t/rmd",
-                "target": { "src_path": "/a/rmd.rs" },
+                "target": { "name": "rmd", "src_path": "/a/rmd.rs" },
                 "profile": { "test": is_test },
             })
         };

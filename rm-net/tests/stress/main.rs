@@ -1,6 +1,6 @@
 //! CPU-intensive tests of peers that violate the protocol and of writers that exit.
 //!
-//! A plain `cargo test` leaves this target out. Run `cargo xtask verify --only faults`.
+//! A plain `cargo test` leaves this target out. Run `cargo xtask long --only stress`.
 
 mod hostile_clients;
 mod hostile_limits;

@@ -3,9 +3,9 @@
 //! In a build of the whole workspace, every crate gets the features that any other crate enables.
 //! That hides missing feature declarations, and code that is unused without a feature.
 
+use super::lints::clippy;
 use crate::packages;
 use crate::report::Report;
-use crate::suite::clippy;
 use crate::workspace::Workspace;
 
 /// The libraries that are checked with their default features, dependencies first.

@@ -1,8 +1,8 @@
 //! Checks dependencies against the rules in `deny.toml`.
 //!
 //! `cargo deny` checks all the rules, but takes many minutes to build. This module therefore checks
-//! the offline rules itself: licenses, sources, pre-releases, wildcards and bans. `cargo deny` also
-//! runs if it is installed. Otherwise the final summary lists what was not checked.
+//! the offline rules itself: licenses, sources, pre-releases, wildcards and bans. Only a release
+//! runs `cargo deny`, which adds the advisories.
 
 use std::path::Path;
 
@@ -16,7 +16,7 @@ use crate::workspace::Workspace;
 const CRATES_IO: &str = "registry+https://github.com/rust-lang/crates.io-index";
 
 /// Checks every crate in the lock file against `deny.toml`.
-pub(crate) fn run(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
+pub(crate) fn run(workspace: &Workspace) -> Result<(), String> {
     let file = workspace.root().join("deny.toml");
     let text = std::fs::read_to_string(&file)
         .map_err(|error| format!("cannot read {}: {error}", file.display()))?;
@@ -47,14 +47,18 @@ pub(crate) fn run(workspace: &Workspace, report: &mut Report) -> Result<(), Stri
     if !problems.is_empty() {
         return Err(problems.join("\n       "));
     }
-
-    if Cargo::new(workspace, ["deny", "--version"]).succeeds() {
-        return Cargo::new(workspace, ["deny", "check"]).run(report);
-    }
-    report.unchecked.push(
-        "security advisories and yanked crates, as cargo-deny is missing (cargo install --locked cargo-deny)".into(),
-    );
     Ok(())
+}
+
+/// Runs `cargo deny`, which downloads the current security advisories.
+pub(crate) fn advisories(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
+    if !Cargo::new(workspace, ["deny", "--version"]).succeeds() {
+        return report.missing_tool(
+            "security advisories and yanked crates, as cargo-deny is missing (cargo install \
+             --locked cargo-deny)",
+        );
+    }
+    Cargo::new(workspace, ["deny", "check"]).run(report)
 }
 
 /// The part of `deny.toml` that is checked here.

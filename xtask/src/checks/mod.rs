@@ -7,6 +7,7 @@ mod documented;
 pub(crate) mod layers;
 #[cfg(test)]
 mod links;
+pub(crate) mod lints;
 #[cfg(test)]
 mod log_targets;
 pub(crate) mod names;

@@ -39,9 +39,7 @@ pub(crate) fn run(workspace: &Workspace, report: &mut Report) -> Result<(), Stri
     }
     if !missing.is_empty() {
         let remedy = format!("rustup target add {}", missing.join(" "));
-        report
-            .unchecked
-            .push(format!("targets without a standard library ({remedy})"));
+        report.not_checked(format!("targets without a standard library ({remedy})"));
     }
     Ok(())
 }

@@ -5,7 +5,6 @@
 //! `xtask/retired-words-allowed.txt` records how many lines of each file may match.
 
 use std::collections::BTreeMap;
-use std::env;
 use std::fs;
 
 use crate::cargo::Cargo;
@@ -41,16 +40,13 @@ pub(crate) fn retired_words(workspace: &Workspace) -> Result<(), String> {
     Err(errors.join("\n       "))
 }
 
-/// Runs the spell checker `typos`. If it is not installed, this fails in CI and is reported as
-/// skipped elsewhere.
+/// Runs the spell checker `typos`.
 pub(crate) fn spelling(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
-    let is_installed = Cargo::installed(workspace, "typos", ["--version"]).succeeds();
-    if is_installed || env::var_os("CI").is_some() {
-        return Cargo::installed(workspace, "typos", ["--format", "brief"]).run(report);
+    if !Cargo::installed(workspace, "typos", ["--version"]).succeeds() {
+        return report
+            .missing_tool("spelling, as typos is missing (cargo install --locked typos-cli)");
     }
-    let missing = "spelling, as typos is missing (cargo install --locked typos-cli)";
-    report.unchecked.push(missing.into());
-    Ok(())
+    Cargo::installed(workspace, "typos", ["--format", "brief"]).run(report)
 }
 
 /// Parses lines of the form `FILE:COUNT`, as `git grep -c` prints them.

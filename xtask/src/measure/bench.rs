@@ -111,22 +111,12 @@ pub(crate) fn run(
     Ok(())
 }
 
-/// Fails if a cached read or write exceeds its instruction limit. In CI, also fails if valgrind is
-/// missing.
+/// Fails if a cached read or write exceeds its instruction limit.
 pub(crate) fn check_instructions(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
     if !answers("valgrind") {
-        if std::env::var_os("CI").is_some() {
-            return Err(NO_VALGRIND.into());
-        }
-        report.unchecked.push(NO_VALGRIND.into());
-        return Ok(());
+        return report.missing_tool(NO_VALGRIND);
     }
     alone(workspace, "rm-bench", &["check-instructions"])?.run(report)
-}
-
-/// Returns the command that builds the benchmark program that counts instructions.
-pub(crate) fn build_instructions(workspace: &Workspace) -> Cargo {
-    Cargo::new(workspace, [&["build"], &selection("rm-bench")[..]].concat())
 }
 
 /// Returns the cargo arguments that build an `rm-bench` program without the network features.

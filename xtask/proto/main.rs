@@ -3,9 +3,12 @@
 //! The generated files are committed, so building the product needs neither this task nor a
 //! protobuf compiler. The compiler used here is a pure Rust crate. A test fails if a committed file
 //! does not match its schema.
+//!
+//! The generator is a package of its own, so that the other tasks do not wait for its dependencies.
 
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::{env, fs};
 
 /// Each schema and the file generated from it.
 const SCHEMAS: [(&str, &str); 3] = [
@@ -20,8 +23,19 @@ const SCHEMAS: [(&str, &str); 3] = [
     ),
 ];
 
+fn main() -> ExitCode {
+    let check = env::args().any(|arg| arg == "--check");
+    match run(check) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(reason) => {
+            eprintln!("error: {reason}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
 /// Regenerates the files. With `check`, only verifies that the committed files are up to date.
-pub(crate) fn run(check: bool) -> Result<(), String> {
+fn run(check: bool) -> Result<(), String> {
     for (schema, generated) in SCHEMAS {
         let path = root().join(generated);
         let fresh = generate(schema)?;
@@ -67,7 +81,7 @@ fn generate(name: &str) -> Result<String, String> {
 
 /// Returns the workspace root.
 fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
 #[cfg(test)]

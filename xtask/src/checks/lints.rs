@@ -1,0 +1,72 @@
+//! Runs the formatter and the linters of every language in the project.
+
+use crate::cargo::Cargo;
+use crate::packages;
+use crate::report::Report;
+use crate::workspace::Workspace;
+
+/// Every package, including the clients of other lock services. A single clippy run checks each
+/// dependency only once.
+const EVERYTHING: [&str; 3] = [
+    "--workspace",
+    "--features",
+    "rm-peers/services,rm-public-api/integrations",
+];
+
+/// Cargo arguments that enable the binaries that no test uses.
+pub(crate) const ALL_PROGRAMS: [&str; 2] = [
+    "--features",
+    "rm-bench/network,rm-bench/simulation,rm-tests/simulation",
+];
+
+pub(crate) fn fmt(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
+    if !Cargo::new(workspace, ["fmt", "--version"]).succeeds() {
+        return report
+            .missing_tool("formatting, as rustfmt is missing (rustup component add rustfmt)");
+    }
+    Cargo::new(workspace, ["fmt", "--all", "--", "--check"]).run(report)
+}
+
+/// Runs clippy on the given packages and targets, treating warnings as errors.
+pub(crate) fn clippy(
+    workspace: &Workspace,
+    packages: &[&str],
+    targets: &[&str],
+    report: &mut Report,
+) -> Result<(), String> {
+    let command = [&["clippy"], packages, targets, &["--", "-D", "warnings"]].concat();
+    Cargo::new(workspace, command).run(report)
+}
+
+/// Runs clippy on every target of every package.
+pub(crate) fn all_rust(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
+    let packages = [&EVERYTHING[..], &ALL_PROGRAMS].concat();
+    clippy(workspace, &packages, &["--all-targets"], report)?;
+
+    // `--all-targets` omits the tests that a plain `cargo test` skips.
+    clippy(
+        workspace,
+        &packages,
+        &["--lib", "--bins", "--test", "*"],
+        report,
+    )
+}
+
+/// Runs the linters of Python, Go, Java, JavaScript and the workflows.
+pub(crate) fn other_languages(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
+    let python = packages::check_python(workspace, &["lint"], report);
+
+    let clients = if packages::has_client_toolchains(workspace) {
+        Cargo::script(workspace, "clients/lint", [""; 0]).run(report)
+    } else {
+        report.missing_tool("the lints of the HTTP clients, as Go, a JDK or Node.js is missing")
+    };
+
+    let workflows = if Cargo::installed(workspace, "actionlint", ["--version"]).succeeds() {
+        Cargo::installed(workspace, "actionlint", [""; 0]).run(report)
+    } else {
+        report.missing_tool("the workflows, as actionlint is missing")
+    };
+
+    python.and(clients).and(workflows)
+}

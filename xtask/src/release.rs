@@ -1,0 +1,78 @@
+//! The checks of a release that build the project in another way than the tests do.
+
+use std::env;
+use std::path::PathBuf;
+
+use crate::cargo::Cargo;
+use crate::packages;
+use crate::report::Report;
+use crate::workspace::Workspace;
+
+/// The oldest supported Rust, as the workspace's manifest declares it.
+const OLDEST_RUST: &str = env!("CARGO_PKG_RUST_VERSION");
+
+/// Names the directory of the oldest toolchain, if rustup did not install that toolchain.
+const OLDEST_RUST_HOME: &str = "RM_OLDEST_RUST";
+
+/// The packages that users build. They depend on all other libraries.
+const PRODUCTS: [&str; 5] = ["rm-cli", "rm-libdlm", "rm-loom", "rm-net", "rm-python"];
+
+pub(crate) fn build_with_oldest_rust(
+    workspace: &Workspace,
+    report: &mut Report,
+) -> Result<(), String> {
+    let Some(toolchain) = oldest_toolchain(workspace) else {
+        return report.missing_tool(format!(
+            "the build with Rust {OLDEST_RUST} (rustup toolchain install {OLDEST_RUST}, or set \
+             {OLDEST_RUST_HOME} to that toolchain's directory)"
+        ));
+    };
+
+    // A newer toolchain would pass without proving anything.
+    let tool = |name: &str| toolchain.join("bin").join(name).display().to_string();
+    let version = Cargo::installed(workspace, &tool("rustc"), ["--version"]).output()?;
+    if !version.starts_with(&format!("rustc {OLDEST_RUST}.")) {
+        return Err(format!(
+            "expected Rust {OLDEST_RUST}, found {}",
+            version.trim()
+        ));
+    }
+
+    let mut args = vec![
+        "build",
+        "--locked",
+        "--features",
+        "rm-net/opentelemetry,rm-net/tower,rm-net/verify",
+    ];
+    args.extend(PRODUCTS.iter().flat_map(|name| ["--package", *name]));
+    Cargo::installed(workspace, &tool("cargo"), args)
+        .env("RUSTC", tool("rustc"))
+        .env("CARGO_INCREMENTAL", "0")
+        .env("CARGO_TARGET_DIR", workspace.target("oldest-rust"))
+        .run(report)
+}
+
+/// Returns the directory of the oldest supported toolchain, if that toolchain is installed.
+fn oldest_toolchain(workspace: &Workspace) -> Option<PathBuf> {
+    if let Some(folder) = env::var_os(OLDEST_RUST_HOME) {
+        return Some(folder.into());
+    }
+    let query = ["run", OLDEST_RUST, "rustc", "--print", "sysroot"];
+    let folder = Cargo::installed(workspace, "rustup", query).output().ok()?;
+    Some(folder.trim().into())
+}
+
+/// Builds the programs as the README installs them, and takes a lock with them.
+pub(crate) fn check_binaries(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
+    Cargo::script(workspace, "packaging/check", ["release"]).run(report)
+}
+
+/// Installs the programs, the library and the Python package from a git URL.
+pub(crate) fn install_from_git(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
+    let rust = Cargo::script(workspace, "packaging/check", ["git"]).run(report);
+    rust.and(packages::check_python(
+        workspace,
+        &["wheels", "git"],
+        report,
+    ))
+}

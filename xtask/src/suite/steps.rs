@@ -1,0 +1,256 @@
+//! The steps of the test suite: the tier of each step, and what the step runs.
+
+use clap::ValueEnum;
+
+use super::groups::Group;
+use super::targets;
+use crate::ahead::Job;
+use crate::cargo::Cargo;
+use crate::checks::{self, alone, dependencies, layers, lints, names, purity, sizes, wording};
+use crate::measure::bench;
+use crate::report::Report;
+use crate::workspace::Workspace;
+use crate::{chaos, explore, fuzz, loom, miri, mutants, packages, release};
+
+/// How often a step runs.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Tier {
+    /// The README's test command, which CI runs for every change.
+    Test,
+    /// The other steps that CI runs for every change.
+    Verify,
+    /// Steps that run if their area changes, and before a release.
+    Long(Group),
+}
+
+/// A step of the suite. The variants are in execution order. Within a tier, steps that mostly wait
+/// come early, so that they overlap with the [background builds](crate::ahead).
+#[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
+pub(crate) enum Step {
+    /// The code is formatted
+    Fmt,
+    /// Dependencies, layers, file sizes and type names follow the project's rules
+    Purity,
+    /// The text has no retired words, and no spelling mistakes if typos is installed
+    Wording,
+    /// The tests of the libraries, of application models and of the README pass
+    Tests,
+    /// A loom model of the read-write lock passes
+    Sample,
+
+    /// Licenses, sources and versions of all dependencies follow deny.toml
+    Deps,
+    /// Clippy reports no warnings for any target
+    Clippy,
+    /// The Python, Go, Java and JavaScript code and the workflows pass their linters
+    Lints,
+    /// The tests of clients, servers, the programs and the manual pass
+    Servers,
+    /// Servers and clients survive crashes, partitions and invalid input
+    Faults,
+    /// Lock guarantees hold for a cluster of real processes under faults; needs etcd
+    Chaos,
+    /// The resource type verifier accepts sound types and rejects each unsound one
+    Types,
+    /// The models of the manual's complete programs find each seeded bug
+    Applications,
+    /// The generated wire types match the message schema
+    Proto,
+    /// Every seeded mutant still applies and names an existing test
+    Mutants,
+    /// The documentation builds without warnings
+    Doc,
+    /// The exhaustive exploration of small clusters finds no violation
+    Explore,
+    /// Cluster, session and lease guarantees hold under simulated failures
+    Simulations,
+    /// The loom models pass with up to two preemptions
+    Loom,
+
+    /// Cached reads and writes stay within their instruction limits; needs valgrind
+    Instructions,
+    /// The models pass under shuttle with random schedules
+    Shuttle,
+    /// The loom models pass with up to three preemptions
+    DeepLoom,
+
+    /// Servers and clients survive floods, crowds and long outages
+    Stress,
+    /// Lock guarantees hold for a standalone server under faults
+    StandaloneChaos,
+    /// Code that handles untrusted input survives brief fuzzing; needs a C++ compiler
+    Fuzz,
+
+    /// The Python package passes its tests, and installs with pip; needs Python 3.11
+    Python,
+    /// The Go, Java and Node clients work under faults; needs their toolchains and the step python
+    Clients,
+
+    /// The Helm chart installs, and its pods keep locks under faults; needs Helm and Kubernetes
+    Chart,
+    /// The web page of rmd works in a browser; needs chromium
+    Browser,
+    /// The project works when installed, packaged or used as a dependency; needs dpkg-deb
+    Packages,
+
+    /// Each library crate builds without warnings by itself, rm-net and rm-cli with each feature
+    Alone,
+    /// The libraries and programs type-check for other platforms; needs their standard libraries
+    Targets,
+    /// The database, web framework and telemetry tests pass
+    Integrations,
+
+    /// No dependency has a security advisory or was yanked; needs cargo-deny
+    Advisories,
+    /// The oldest supported Rust builds the libraries and programs
+    OldestRust,
+    /// The optimized rmd and rmctl build and take a lock
+    Binaries,
+    /// The programs, the library and the Python package install from a git URL
+    Git,
+    /// The lock tests pass in Miri; needs a nightly toolchain
+    Miri,
+    /// A test catches every seeded mutant
+    AllMutants,
+}
+
+impl Tier {
+    /// Returns the arguments of `cargo xtask` that run this tier.
+    pub(super) fn command(self) -> String {
+        match self {
+            Self::Test => "test".into(),
+            Self::Verify => "verify".into(),
+            Self::Long(group) => format!("long {}", group.name()),
+        }
+    }
+}
+
+impl Step {
+    pub(super) fn name(self) -> String {
+        let value = self.to_possible_value().expect("no step is hidden");
+        value.get_name().to_owned()
+    }
+
+    pub(super) fn description(self) -> String {
+        let value = self.to_possible_value().expect("no step is hidden");
+        value
+            .get_help()
+            .map(ToString::to_string)
+            .unwrap_or_default()
+    }
+
+    pub(super) const fn tier(self) -> Tier {
+        match self {
+            Self::Fmt | Self::Purity | Self::Wording | Self::Tests | Self::Sample => Tier::Test,
+            Self::Deps
+            | Self::Clippy
+            | Self::Lints
+            | Self::Servers
+            | Self::Faults
+            | Self::Chaos
+            | Self::Types
+            | Self::Applications
+            | Self::Proto
+            | Self::Mutants
+            | Self::Doc
+            | Self::Explore
+            | Self::Simulations
+            | Self::Loom => Tier::Verify,
+            Self::Instructions | Self::Shuttle | Self::DeepLoom => Tier::Long(Group::Concurrency),
+            Self::Stress | Self::StandaloneChaos | Self::Fuzz => Tier::Long(Group::Load),
+            Self::Python | Self::Clients => Tier::Long(Group::Languages),
+            Self::Chart | Self::Browser | Self::Packages => Tier::Long(Group::Deploy),
+            Self::Alone | Self::Targets | Self::Integrations => Tier::Long(Group::Features),
+            Self::Advisories
+            | Self::OldestRust
+            | Self::Binaries
+            | Self::Git
+            | Self::Miri
+            | Self::AllMutants => Tier::Long(Group::Release),
+        }
+    }
+
+    pub(super) fn run(self, workspace: &Workspace, report: &mut Report) -> Result<(), String> {
+        match self {
+            Self::Tests
+            | Self::Servers
+            | Self::Faults
+            | Self::Types
+            | Self::Applications
+            | Self::Proto
+            | Self::Stress
+            | Self::Browser
+            | Self::Integrations => targets::run(self, workspace, report),
+            Self::Fmt => lints::fmt(workspace, report),
+            Self::Purity => layers::run(workspace)
+                .and(sizes::run(workspace))
+                .and(names::run(workspace))
+                .and(purity::run(workspace)),
+            Self::Wording => {
+                wording::retired_words(workspace).and(wording::spelling(workspace, report))
+            }
+            Self::Sample => loom::run_sample(workspace, report),
+            Self::Deps => dependencies::run(workspace),
+            Self::Clippy => {
+                lints::all_rust(workspace, report).and_then(|()| loom::lint(workspace, report))
+            }
+            Self::Lints => lints::other_languages(workspace, report),
+            Self::Chaos => chaos::run_cluster(workspace, report),
+            Self::Mutants => mutants::check(workspace, &[]),
+            Self::Doc => Cargo::new(workspace, ["doc", "--workspace", "--no-deps"])
+                .env("RUSTDOCFLAGS", "-D warnings")
+                .run(report),
+            Self::Explore | Self::Simulations | Self::Loom | Self::Shuttle | Self::DeepLoom => {
+                let search = self.search(workspace).expect("these steps are searches");
+                search.run_tests(report)
+            }
+            Self::Instructions => bench::check_instructions(workspace, report),
+            Self::StandaloneChaos => chaos::run_standalone(workspace, report),
+            Self::Fuzz => fuzz::run_bounded(workspace, report),
+            Self::Python => packages::check_python(workspace, &["wheels", "tests"], report),
+            Self::Clients => packages::check_clients(workspace, report),
+            Self::Chart => packages::check_chart(workspace, report),
+            Self::Packages => packages::check(workspace, report),
+            Self::Alone => alone::run(workspace, report),
+            Self::Targets => checks::targets::run(workspace, report),
+            Self::Advisories => dependencies::advisories(workspace, report),
+            Self::OldestRust => release::build_with_oldest_rust(workspace, report),
+            Self::Binaries => release::check_binaries(workspace, report),
+            Self::Git => release::install_from_git(workspace, report),
+            Self::Miri => miri::run_if_installed(workspace, report),
+            Self::AllMutants => mutants::run(workspace, &[]),
+        }
+    }
+
+    /// Returns the step's separate build, if the step has one.
+    pub(super) fn background_build(self, workspace: &Workspace) -> Option<Job> {
+        let build = match self {
+            Self::Sample => loom::build_sample(workspace),
+            Self::Explore => explore::build(workspace),
+            Self::Loom | Self::DeepLoom => loom::build(workspace, "loom"),
+            Self::Shuttle => loom::build(workspace, "shuttle"),
+            // If the build cannot be set up, the step itself reports the error.
+            Self::Fuzz => fuzz::build(workspace).ok()?,
+            _ => return None,
+        };
+        Some(Job::Build(build))
+    }
+
+    /// Returns the step's tests, if they can run in the background.
+    pub(super) fn background_tests(self, workspace: &Workspace) -> Option<Job> {
+        Some(Job::Tests(self.name(), self.search(workspace)?))
+    }
+
+    /// Returns the command of a step that searches a state space. The result of a search does not
+    /// depend on timing.
+    fn search(self, workspace: &Workspace) -> Option<Cargo> {
+        Some(match self {
+            Self::Explore => explore::searches(workspace, &explore::Options::default()),
+            Self::Simulations => explore::simulations(workspace),
+            Self::Loom => loom::interleavings(workspace, &loom::Options::SHALLOW),
+            Self::DeepLoom => loom::interleavings(workspace, &loom::Options::DEEP),
+            Self::Shuttle => loom::schedules(workspace, &loom::RandomOptions::default()),
+            _ => return None,
+        })
+    }
+}

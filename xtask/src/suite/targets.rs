@@ -1,0 +1,263 @@
+//! Assigns each test target of the workspace to a step, and runs the targets of a step.
+//!
+//! Cargo builds a crate once for each set of features, and the features depend on the selected
+//! packages. The steps therefore share a few selections. `rm-feature-floor` gives most dependencies
+//! the same features in all of them.
+
+use super::steps::Step;
+use crate::cargo::Cargo;
+use crate::report::Report;
+use crate::test_programs;
+use crate::workspace::Workspace;
+
+/// Packages that are built together.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Selection {
+    packages: &'static [&'static str],
+    features: &'static str,
+}
+
+/// The libraries, and the tests that use `rm-net` without its optional features.
+pub(crate) const LIBRARIES: Selection = Selection::of(&[
+    "rm-core",
+    "rm-dlm",
+    "rm-feature-floor",
+    "rm-file",
+    "rm-loom",
+    "rm-process",
+    "rm-rwlock",
+    "rm-tests",
+    "rm-txn",
+    "rm-types",
+    "rm-wire",
+]);
+
+/// The packages that need TLS, etcd, SQLite or the programs.
+pub(crate) const SERVERS: Selection = Selection::of(&[
+    "rm-bench",
+    "rm-chaos",
+    "rm-cli",
+    "rm-feature-floor",
+    "rm-fuzz",
+    "rm-libdlm",
+    "rm-libdlm-lt",
+    "rm-net",
+    "rm-node",
+    "rm-public-api",
+    "xtask",
+]);
+
+const PROTO: Selection = Selection::of(&["rm-feature-floor", "rm-proto"]);
+
+const BROWSER: Selection = Selection::of(&["rm-browser", "rm-feature-floor"]);
+
+/// The packages that need databases, web frameworks, telemetry or other lock services.
+const INTEGRATIONS: Selection = Selection {
+    packages: &["rm-feature-floor", "rm-integrations", "rm-peers"],
+    features: "rm-peers/services",
+};
+
+/// The tests of a selection that a step runs.
+#[derive(Clone, Copy, Debug)]
+enum Tests {
+    /// The tests and doctests that a plain `cargo test` runs, except the [`SLOW`] tests.
+    Default,
+    /// The [`SLOW`] tests.
+    Slow,
+    /// Targets that a plain `cargo test` skips.
+    Targets(&'static [&'static str]),
+    /// Like `Targets`, for tests that mostly wait for leases and for etcd.
+    Waiting(&'static [&'static str]),
+}
+
+/// The tests that run in the `dev` profile. [`crate::explore`] and [`crate::loom`] run the others.
+const TESTS: [(Step, Selection, Tests); 12] = [
+    (Step::Tests, LIBRARIES, Tests::Default),
+    (Step::Servers, SERVERS, Tests::Default),
+    (
+        Step::Faults,
+        SERVERS,
+        Tests::Waiting(&["network_faults", "promises"]),
+    ),
+    (
+        Step::Faults,
+        SERVERS,
+        Tests::Targets(&["corpus", "crashes"]),
+    ),
+    // This target instantiates so many types that an optimized build costs more time than it saves.
+    (Step::Types, LIBRARIES, Tests::Targets(&["verify"])),
+    (
+        Step::Applications,
+        LIBRARIES,
+        Tests::Targets(&["applications"]),
+    ),
+    (Step::Proto, PROTO, Tests::Default),
+    (Step::Stress, LIBRARIES, Tests::Slow),
+    (Step::Stress, SERVERS, Tests::Slow),
+    (Step::Stress, SERVERS, Tests::Targets(&["crowds", "stress"])),
+    (Step::Browser, BROWSER, Tests::Default),
+    (Step::Integrations, INTEGRATIONS, Tests::Default),
+];
+
+/// Filters for the load tests in the default targets, and for the tests that wait for many seconds.
+const SLOW: [&str; 7] = [
+    "a_program_gets_sigterm_in_each_outage",
+    "deadlocks::load::",
+    "ls_resumes_after_its_reader_pauses",
+    "one_sweep_returns_a_bounded_number_of_loans",
+    "server_returns_the_memory_of_evicted_locks",
+    "takeover_does_not_wait_for_lease",
+    "ten_thousand_locks_are_released",
+];
+
+/// Arguments for a test binary whose tests mostly wait.
+const MANY_THREADS: [&str; 2] = ["--test-threads", "6"];
+
+impl Selection {
+    const fn of(packages: &'static [&'static str]) -> Self {
+        Self {
+            packages,
+            features: "",
+        }
+    }
+
+    /// Returns the cargo arguments that select these packages, followed by `targets`.
+    pub(crate) fn args<'a>(self, targets: &[&'a str]) -> Vec<&'a str> {
+        let packages = self.packages.iter().flat_map(|name| ["--package", *name]);
+        let mut args: Vec<&str> = packages.collect();
+        if !self.features.is_empty() {
+            args.extend(["--features", self.features]);
+        }
+        args.extend(targets);
+        args
+    }
+}
+
+/// Returns the cargo arguments that build `rmd`, `rmctl` and `rm-chaos`. Building the examples too
+/// selects the same features as the tests, so that both share their libraries.
+pub(crate) fn programs() -> Vec<&'static str> {
+    SERVERS.args(&["--bins", "--examples"])
+}
+
+/// Returns the cargo arguments that select the named test targets.
+pub(crate) fn tests_named<'a>(names: &[&'a str]) -> Vec<&'a str> {
+    names.iter().flat_map(|name| ["--test", *name]).collect()
+}
+
+/// Runs all tests of `step`, continuing after failures.
+pub(super) fn run(step: Step, workspace: &Workspace, report: &mut Report) -> Result<(), String> {
+    let ignored_before = report.tally.ignored;
+    let mut failures = Vec::new();
+    for (_, selection, tests) in TESTS.into_iter().filter(|(owner, ..)| *owner == step) {
+        failures.extend(tests.run(selection, workspace, report).err());
+    }
+
+    let ignored = report.tally.ignored - ignored_before;
+    if ignored > 0 {
+        failures.push(format!("ignored tests: {ignored}; fix or remove them"));
+    }
+    match failures.is_empty() {
+        true => Ok(()),
+        false => Err(failures.join("\n")),
+    }
+}
+
+/// Runs the test binaries of `cargo test ARGS`, without the [`SLOW`] tests.
+pub(crate) fn run_fast(
+    workspace: &Workspace,
+    args: &[&str],
+    report: &mut Report,
+) -> Result<(), String> {
+    let skipped = SLOW.map(|filter| ["--skip", filter]);
+    let programs = test_programs::build(workspace, args)?;
+    test_programs::run(workspace, programs, skipped.as_flattened(), report)
+}
+
+impl Tests {
+    fn run(
+        self,
+        selection: Selection,
+        workspace: &Workspace,
+        report: &mut Report,
+    ) -> Result<(), String> {
+        match self {
+            Self::Default => {
+                let programs = run_fast(workspace, &selection.args(&[]), report);
+                let doctests = [vec!["test", "--no-fail-fast"], selection.args(&["--doc"])];
+                programs.and(Cargo::new(workspace, doctests.concat()).run(report))
+            }
+            Self::Slow => {
+                let programs = test_programs::build(workspace, &selection.args(&[]))?;
+                test_programs::run(workspace, programs, &SLOW, report)
+            }
+            Self::Targets(names) | Self::Waiting(names) => {
+                // Without a target of their own, cargo would ignore the other packages, change the
+                // features of the dependencies, and rebuild.
+                let targets = [vec!["--lib", "--bins"], tests_named(names)].concat();
+                let programs = test_programs::build(workspace, &selection.args(&targets))?;
+                let args: &[&str] = match self {
+                    Self::Waiting(_) => &MANY_THREADS,
+                    _ => &[],
+                };
+
+                // Each of these targets loads the machine, so they run one after another.
+                let named = programs
+                    .into_iter()
+                    .filter(|program| names.contains(&program.target()));
+                let results =
+                    named.map(|program| test_programs::run(workspace, vec![program], args, report));
+                results.fold(Ok(()), Result::and)
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::packages::{self, Target};
+    use crate::{explore, loom};
+
+    /// Returns `true` if a step runs `target` of `package`.
+    fn is_run(package: &str, target: &Target) -> bool {
+        let name = target.name.as_str();
+        let in_dev_profile = TESTS.iter().any(|(_, selection, tests)| {
+            let is_selected = match tests {
+                Tests::Default => target.is_tested || target.has_doctests,
+                Tests::Slow => false,
+                Tests::Targets(names) | Tests::Waiting(names) => names.contains(&name),
+            };
+            is_selected && selection.packages.contains(&package)
+        });
+        in_dev_profile || explore::runs(package, name) || loom::runs(package, name)
+    }
+
+    #[test]
+    fn every_test_target_belongs_to_a_step() {
+        let workspace = Workspace::locate().expect("cargo runs this test");
+        let mut orphans = Vec::new();
+        for package in packages::all(&workspace).expect("cargo reads the manifests") {
+            for target in &package.targets {
+                let has_tests = target.kind == "test" || target.is_tested || target.has_doctests;
+                if has_tests && !is_run(&package.name, target) {
+                    orphans.push(format!("{} of {}", target.name, package.name));
+                }
+            }
+        }
+        assert!(orphans.is_empty(), "add these to TESTS: {orphans:?}");
+    }
+
+    #[test]
+    fn a_new_package_or_a_new_slow_target_belongs_to_no_step() {
+        let target = |is_tested| Target {
+            name: "new".into(),
+            kind: "test".into(),
+            source: "new.rs".into(),
+            is_tested,
+            has_doctests: false,
+        };
+        assert!(is_run("rm-core", &target(true)));
+        assert!(!is_run("rm-core", &target(false)));
+        assert!(!is_run("rm-new", &target(true)));
+    }
+}
