@@ -61,6 +61,23 @@ fn tries_deadlines_cancels_and_conversions_keep_the_rules() {
 }
 
 #[test]
+fn inquiries_behind_local_waiters_keep_the_rules() {
+    run_everywhere("inquiries", &LOCK, &LOCK.write(), |simulation| {
+        simulation.answer_limit(10 * MS).clients(
+            Clients::everywhere()
+                .each(3)
+                .asking(modes)
+                .thinking(DurationRange::between(MS, 40 * MS))
+                .holding(DurationRange::between(MS / 10, 5 * MS))
+                .trying(40)
+                .with_deadline(20, DurationRange::between(MS, 30 * MS))
+                .cancelling(15, DurationRange::between(MS / 10, 30 * MS))
+                .converting(20, up_or_down),
+        )
+    });
+}
+
+#[test]
 fn few_shares_for_many_readers_keep_the_rules() {
     let lock = RwLockType::with_shares(3);
     let write = lock.write();

@@ -488,7 +488,7 @@ impl<T: ResourceType> World<'_, T> {
         // A `try` request is also denied as busy if no response arrives within the configured
         // `try_limit` or before the request's own deadline.
         let waited = Duration::from_nanos(self.now - state.asked_at);
-        let is_due = state.deadline == Some(self.now);
+        let is_due = state.deadline.is_some_and(|deadline| deadline <= self.now);
         let answered = waited < self.plan.settings.try_limit && !is_due;
         // Consumable credit is never recalled, so even an uncontended `try` may be denied.
         let is_alone =
@@ -499,9 +499,7 @@ impl<T: ResourceType> World<'_, T> {
             (Phase::Converting | Phase::Waiting, _) if is_closed => group.closed += 1,
             (Phase::Converting, Denied::WouldDeadlock { .. }) => group.deadlocked += 1,
             (Phase::Waiting, Denied::Busy { .. }) if state.try_only && !is_alone => group.busy += 1,
-            (Phase::Waiting, Denied::Timeout { .. }) if state.deadline == Some(self.now) => {
-                group.late += 1;
-            }
+            (Phase::Waiting, Denied::Timeout { .. }) if is_due => group.late += 1,
             _ => {
                 let alone = if is_alone {
                     ", although there was no competing request"
@@ -545,11 +543,16 @@ impl<T: ResourceType> World<'_, T> {
         self.note_over(client);
         let state = &self.clients[client];
         self.oracle.on_outcome(&state.asked, state.order);
+        let overtime = self.plan.settings.answer_limit;
         match state.deadline {
-            Some(deadline) if self.now > deadline => Err(Fault(format!(
-                "{} receives the outcome of its request after its deadline",
-                self.client_name(client)
-            ))),
+            Some(deadline)
+                if Duration::from_nanos(self.now.saturating_sub(deadline)) > overtime =>
+            {
+                Err(Fault(format!(
+                    "{} receives the outcome of its request after its deadline",
+                    self.client_name(client)
+                )))
+            }
             Some(_) | None => Ok(()),
         }
     }

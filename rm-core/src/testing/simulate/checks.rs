@@ -47,6 +47,7 @@ impl<T: ResourceType> World<'_, T> {
         if self.is_quiet()
             && self.event - self.checked_at >= self.world_size()
             && !self.is_batching()
+            && !self.has_unanswered_inquiry()
         {
             self.checked_at = self.event;
             self.check_progress()?;
@@ -110,6 +111,15 @@ impl<T: ResourceType> World<'_, T> {
     fn is_batching(&self) -> bool {
         let mut owners = self.nodes.iter().filter_map(|node| node.owner.as_ref());
         owners.any(|owner| owner.batch_due().is_some())
+    }
+
+    /// Returns `true` if an owner is about to answer an inquiry. An inquiry expires on arrival, so
+    /// its answer follows at the same simulated time, in a separate event.
+    fn has_unanswered_inquiry(&self) -> bool {
+        let owners = self.nodes.iter().filter_map(|node| node.owner.as_ref());
+        let mut deadlines = owners.filter_map(|owner| owner.next_deadline());
+        !self.plan.settings.answer_limit.is_zero()
+            && deadlines.any(|due| due.as_nanos() <= self.now)
     }
 
     /// Checks progress when no message is in flight. Every `try` request must be decided. Handing

@@ -227,6 +227,14 @@ impl<T: ResourceType> Simulation<T> {
         self
     }
 
+    /// Lets a failed request ask its creditor for the cause, as the requests of real nodes do. The
+    /// request may then be decided up to `limit` after its deadline.
+    #[doc(hidden)]
+    pub fn answer_limit(mut self, limit: Duration) -> Self {
+        Arc::make_mut(&mut self.plan.settings).answer_limit = limit;
+        self
+    }
+
     /// Sets how much credit owners grant beyond the requested amount. Defaults to the default
     /// [`Policy`].
     pub fn policy(mut self, policy: Policy) -> Self {

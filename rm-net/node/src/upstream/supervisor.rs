@@ -246,10 +246,8 @@ impl Supervisor {
             if turn % self.endpoints.len() == 0
                 && let Some(refused) = refused.take()
             {
-                self.set(ClientPhase::Connecting {
-                    last: refused.to_string(),
-                    refused: Some(refused),
-                });
+                let (last, refused) = (refused.to_string(), Some(refused));
+                self.set(ClientPhase::Connecting { last, refused });
             }
             self.pause_after(outcome, &mut backoff).await;
         }
