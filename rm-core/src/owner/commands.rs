@@ -414,15 +414,9 @@ impl<T: ResourceType> Owner<T> {
             return false;
         };
         let is_in_tail = self.waiting.is_in_tail(order, Requester::Local(token));
-        // A request that an older one has displaced can be parked before its want is withdrawn.
-        let has_want = || {
-            self.wants
-                .binary_search_by_key(&order, |it| it.order)
-                .is_ok()
-        };
-        let is_parked = self.waiting.is_parked(order) && !has_want();
+        let is_far_back = is_in_tail || self.waiting.is_parked(order);
         self.waiting.take(order);
-        if is_in_tail || is_parked {
+        if is_far_back && !self.has_want(order) {
             self.decide_nothing(now);
         } else {
             self.balance_soon(now, fx);

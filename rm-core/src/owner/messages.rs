@@ -222,7 +222,7 @@ impl<T: ResourceType> Owner<T> {
         }
         let is_in_tail = self.waiting.is_in_tail(order, requester);
         self.waiting.remove(index);
-        if is_in_tail {
+        if is_in_tail && !self.has_want(order) {
             BalanceNeed::Unneeded
         } else {
             BalanceNeed::Needed

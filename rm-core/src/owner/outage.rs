@@ -160,7 +160,7 @@ impl<T: ResourceType> Owner<T> {
             && !matches!(item.requester, Requester::Convert(_))
             && item.overtime.is_none()
             && self.why_undecided(item, self.source_for(item)) == Some(Undecided::Unasked)
-            && self.wants.iter().all(|want| want.order != item.order)
+            && !self.has_want(item.order)
     }
 
     /// Sends an inquiry for `item` and returns its version.

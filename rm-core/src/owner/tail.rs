@@ -116,6 +116,16 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
+    /// Returns `true` if this owner has asked its creditor on behalf of the request `order`. Only a
+    /// pass withdraws that want, so the request cannot leave the queue without one.
+    ///
+    /// A request far back in the queue can have a want. Older requests may have displaced it just
+    /// now, or it may be in [overtime](super::outage).
+    pub(super) fn has_want(&self, order: Order) -> bool {
+        let place = self.wants.binary_search_by_key(&order, |want| want.order);
+        place.is_ok()
+    }
+
     /// Finishes handling an input that needs no decision, because it affected only requests that
     /// are too far back in the queue to make progress.
     pub(super) fn decide_nothing(&mut self, now: Time) {
