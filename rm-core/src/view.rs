@@ -26,7 +26,7 @@ use crate::session::lease::{BadLease, LeaseTerms};
 
 mod services;
 
-pub use self::services::SurveyVerdict;
+pub use self::services::{Silence, SurveyVerdict};
 
 /// Maximum number of members in a view.
 pub const MEMBERS_MAX: usize = 64;

@@ -8,12 +8,14 @@
 //!   ([`member_accepts`](View::member_accepts)).
 //! * A client or relay changes its origin only after a survey of its configured endpoints and of
 //!   the members that it knows ([`client_accepts`](View::client_accepts),
-//!   [`judge_survey`](View::judge_survey)).
+//!   [`judge_survey`](View::judge_survey)). One address does not replace a cluster whose other
+//!   members are briefly silent.
 //! * A node does not replace the cluster in its data directory while a member of that cluster
 //!   answers ([`SeenView::is_of_same_service`](crate::coordination::SeenView::is_of_same_service)).
 //!
 //! A server answers a request for its view only while its membership is valid.
 
+use core::time::Duration;
 use std::sync::Arc;
 
 use super::{Origin, View};
@@ -31,6 +33,21 @@ pub enum SurveyVerdict {
     LowerEpoch,
     /// The endpoints lead to several services, and the client may use none of them.
     Conflict,
+}
+
+/// How long and how widely a client's own service has failed to answer its surveys.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "a driver must measure each field"
+)]
+pub struct Silence {
+    /// The time since the first survey that the service did not answer.
+    pub duration: Duration,
+    /// The number of configured endpoints at which no server answered.
+    pub silent_endpoints: usize,
+    /// The number of configured endpoints.
+    pub endpoints: usize,
 }
 
 impl Origin {
@@ -117,6 +134,7 @@ impl View {
         met: &Arc<Self>,
         at_endpoints: &[Arc<Self>],
         at_members: &[Arc<Self>],
+        silence: Silence,
     ) -> SurveyVerdict {
         // Only the endpoints identify a standalone server, so its answer decides nothing.
         let mut answers = at_endpoints.iter().chain(at_members);
@@ -129,11 +147,16 @@ impl View {
             return SurveyVerdict::Follow(Arc::clone(met));
         }
 
-        let Some(newest) = at_endpoints.iter().max_by_key(|view| view.epoch) else {
+        // A stray server at one endpoint is neither a successor nor a rival of the successor.
+        let may_be_successor =
+            |view: &&Arc<Self>| self.may_be_replaced_by(view, at_members, silence);
+        let candidates: Vec<_> = at_endpoints.iter().filter(may_be_successor).collect();
+
+        let Some(&newest) = candidates.iter().max_by_key(|view| view.epoch) else {
             return SurveyVerdict::Stay;
         };
         let is_rival = |view: &Arc<Self>| view.is_of_other_service(newest);
-        if at_endpoints.iter().any(is_rival) {
+        if candidates.iter().copied().any(is_rival) {
             SurveyVerdict::Conflict
         } else if self.is_of_same_service(newest) {
             SurveyVerdict::Stay
@@ -144,17 +167,50 @@ impl View {
             SurveyVerdict::LowerEpoch
         }
     }
+
+    /// Returns `true` if there is evidence that the service of `other` has replaced this one.
+    ///
+    /// The silence of a cluster is no such evidence. The cluster may be running behind a broken
+    /// link, and a client that left it would lock the same names in two services.
+    fn may_be_replaced_by(&self, other: &Self, at_members: &[Arc<Self>], silence: Silence) -> bool {
+        if self.members.len() <= 1 {
+            return true;
+        }
+
+        // A member that resets its cluster, or restarts standalone, continues the cluster's epochs
+        // and waits for its leases.
+        let is_known = |name: &[u8]| self.members.iter().any(|member| member.name == name);
+        let is_continuation = self.loans_survive_in(other)
+            && other.origin.is_some_and(|origin| origin.epoch > self.epoch)
+            && other.members.iter().any(|member| is_known(&member.name));
+
+        // The cluster was set up again on the same machines.
+        let is_other = |view: &&Arc<Self>| !view.is_of_other_service(other);
+        let has_most_addresses =
+            2 * at_members.iter().filter(is_other).count() > self.members.len();
+
+        // The endpoints were moved, and the client has no loan left to lose.
+        let is_abandoned = silence.duration >= self.lease().length()
+            && 2 * silence.silent_endpoints < silence.endpoints;
+
+        is_continuation || has_most_addresses || is_abandoned
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use core::time::Duration;
-
     use super::*;
     use crate::view::{Member, MemberState};
 
     const OWN: u64 = 1 << 60;
     const OTHER: u64 = 2 << 60;
+
+    /// One lease without an answer, for a client whose only endpoint answers.
+    const LONG_SILENCE: Silence = Silence {
+        duration: Duration::from_secs(15),
+        silent_endpoints: 0,
+        endpoints: 1,
+    };
 
     fn origin(run: u64) -> Origin {
         Origin {
@@ -202,7 +258,7 @@ mod tests {
         assert!(view(None, 5, &[5]).client_accepts(&view(None, 6, &[6])));
 
         let (known, met) = (view(None, 5, &[2, 3]), view(None, 6, &[7, 8]));
-        let verdict = known.judge_survey(&met, &[], &[]);
+        let verdict = known.judge_survey(&met, &[], &[], LONG_SILENCE);
         assert_eq!(verdict, SurveyVerdict::Follow(met));
     }
 
@@ -210,7 +266,7 @@ mod tests {
     fn a_client_stays_while_a_known_member_answers() {
         let met = [cluster(OTHER, 9)];
         for known in [cluster(OWN, 5), view(Some(OWN), 5, &[2])] {
-            let verdict = known.judge_survey(&met[0], &met, &[cluster(OWN, 6)]);
+            let verdict = known.judge_survey(&met[0], &met, &[cluster(OWN, 6)], LONG_SILENCE);
             assert_eq!(verdict, SurveyVerdict::Stay);
         }
     }
@@ -218,23 +274,71 @@ mod tests {
     #[test]
     fn a_client_follows_only_the_service_at_its_endpoints() {
         let (known, met) = (cluster(OWN, 5), [cluster(OTHER, 9)]);
-        assert_eq!(known.judge_survey(&met[0], &[], &met), SurveyVerdict::Stay);
+        assert_eq!(
+            known.judge_survey(&met[0], &[], &met, LONG_SILENCE),
+            SurveyVerdict::Stay
+        );
 
-        let verdict = known.judge_survey(&met[0], &met, &[]);
+        let verdict = known.judge_survey(&met[0], &met, &[], LONG_SILENCE);
         assert_eq!(verdict, SurveyVerdict::Follow(cluster(OTHER, 9)));
+    }
+
+    #[test]
+    fn a_brief_silence_does_not_move_a_client_to_the_service_at_its_endpoint() {
+        let brief = Silence {
+            duration: Duration::from_secs(14),
+            ..LONG_SILENCE
+        };
+        for met in [standalone(OTHER, 9), cluster(OTHER, 9), cluster(OTHER, 1)] {
+            let answers = [Arc::clone(&met)];
+            let verdict = cluster(OWN, 5).judge_survey(&met, &answers, &answers, brief);
+            assert_eq!(verdict, SurveyVerdict::Stay);
+        }
+    }
+
+    #[test]
+    fn a_service_at_a_minority_of_the_endpoints_is_never_followed() {
+        let met = [standalone(OTHER, 9)];
+        let silence = Silence {
+            duration: Duration::MAX,
+            silent_endpoints: 1,
+            endpoints: 2,
+        };
+        let verdict = cluster(OWN, 5).judge_survey(&met[0], &met, &met, silence);
+        assert_eq!(verdict, SurveyVerdict::Stay);
+    }
+
+    #[test]
+    fn a_service_at_most_addresses_of_the_members_is_followed_immediately() {
+        let met = [cluster(OTHER, 9), cluster(OTHER, 9)];
+        let verdict = cluster(OWN, 5).judge_survey(&met[0], &met, &met, Silence::default());
+        assert_eq!(verdict, SurveyVerdict::Follow(cluster(OTHER, 9)));
+    }
+
+    #[test]
+    fn a_reset_cluster_is_followed_immediately_despite_a_stray_server() {
+        let origin = Origin {
+            run: 3 << 60,
+            epoch: 7,
+            former_lease: Duration::from_secs(15),
+        };
+        let reset = Arc::new(View::clone(&view(None, 7, &[4])).with_origin(Some(origin)));
+        let met = [standalone(OTHER, 9), Arc::clone(&reset)];
+        let verdict = cluster(OWN, 5).judge_survey(&met[0], &met, &met, Silence::default());
+        assert_eq!(verdict, SurveyVerdict::Follow(reset));
     }
 
     #[test]
     fn two_standalone_servers_at_the_endpoints_are_a_conflict() {
         let both = [standalone(OWN, 5), standalone(OTHER, 6)];
-        let verdict = both[0].judge_survey(&both[1], &both, &[]);
+        let verdict = both[0].judge_survey(&both[1], &both, &[], LONG_SILENCE);
         assert_eq!(verdict, SurveyVerdict::Conflict);
     }
 
     #[test]
     fn a_cluster_with_a_lower_epoch_cannot_be_followed() {
         let met = [cluster(OTHER, 5)];
-        let verdict = standalone(OWN, 5).judge_survey(&met[0], &met, &[]);
+        let verdict = standalone(OWN, 5).judge_survey(&met[0], &met, &[], LONG_SILENCE);
         assert_eq!(verdict, SurveyVerdict::LowerEpoch);
     }
 }

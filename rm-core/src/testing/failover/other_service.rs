@@ -3,6 +3,7 @@
 //! Its view always has a higher epoch than the cluster's. A node that adopts that view never gets
 //! a session again, so the simulation fails.
 
+use core::time::Duration;
 use std::sync::Arc;
 
 use super::driver::Fault;
@@ -11,7 +12,7 @@ use super::network::Arrival;
 use super::plan::LEASE;
 use super::world::World;
 use crate::resource::ResourceType;
-use crate::view::{Member, MemberState, Origin, SurveyVerdict, View};
+use crate::view::{Member, MemberState, Origin, Silence, SurveyVerdict, View};
 
 impl<T: ResourceType> World<T> {
     /// Lets the other service answer process `from`, if it has the address of member `to`.
@@ -36,7 +37,7 @@ impl<T: ResourceType> World<T> {
         let origin = Origin {
             run: u64::MAX,
             epoch,
-            former_lease: LEASE,
+            former_lease: Duration::ZERO,
         };
         let member = Member {
             name: process.name.clone(),
@@ -73,13 +74,23 @@ impl<T: ResourceType> World<T> {
         let members = (0..self.plan.members).filter(is_known);
         let at_members: Vec<_> = members.filter_map(|to| self.own_view_at(to)).collect();
 
-        // With all known members silent, a client is right to follow its endpoint. The simulation
+        // If its only member is silent, a client is right to follow its endpoint. The simulation
         // has no second service to follow, so the endpoint is then silent too.
         let endpoint = index % self.plan.members;
-        let other = (self.other_view_at(endpoint)).filter(|_| !at_members.is_empty());
+        let must_stay = !at_members.is_empty() || known.members().len() > 1;
+        let other = if must_stay {
+            self.other_view_at(endpoint)
+        } else {
+            None
+        };
         let at_endpoint = self.own_view_at(endpoint).or(other);
 
-        let verdict = known.judge_survey(&met, at_endpoint.as_slice(), &at_members);
+        let verdict = known.judge_survey(
+            &met,
+            at_endpoint.as_slice(),
+            &at_members,
+            Silence::default(),
+        );
         let process = &mut self.processes[index];
         match (verdict, &mut process.live) {
             (SurveyVerdict::Stay, _) | (_, None) => Ok(()),

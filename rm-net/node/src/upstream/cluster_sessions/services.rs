@@ -8,10 +8,13 @@
 //! client of the oldest service behind a single endpoint. That client only reports the error, so
 //! that a replica that is added by mistake does not stop all new clients.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use rm_core::view::{RootId, SurveyVerdict, View};
+use rm_core::runtime::Host as _;
+use rm_core::time::Time;
+use rm_core::view::{RootId, Silence, SurveyVerdict, View};
 use rm_process::Unpoisoned as _;
 use tokio::sync::watch;
 
@@ -41,6 +44,8 @@ pub(super) struct OtherServices {
     met: watch::Sender<Option<Arc<View>>>,
     /// The last view that a survey rejected, and the reason.
     rejected: Mutex<Option<(Arc<View>, Rejection)>>,
+    /// The start of the first survey since the own service last answered.
+    silent_since: Mutex<Option<Time>>,
     /// Set while two services respond.
     conflict: Mutex<Option<ConnectError>>,
 }
@@ -77,6 +82,7 @@ impl ClusterSessions {
         view: Arc<View>,
     ) -> ViewSource {
         if self.accepts(&view) {
+            *self.others.silent_since.lock().unpoisoned() = None;
             self.accept_view(view);
             return ViewSource::OwnService;
         }
@@ -188,6 +194,12 @@ impl ClusterSessions {
     async fn judge(&self, known: &View, met: &Arc<View>) -> (SurveyVerdict, Survey) {
         let members = known.members().iter().filter(|_| !known.is_standalone());
         let addresses: Vec<_> = members.map(|member| member.address.clone()).collect();
+        let started = self.context.now();
+        self.others
+            .silent_since
+            .lock()
+            .unpoisoned()
+            .get_or_insert(started);
         let (survey, at_members) = tokio::join!(
             self.survey(SURVEY_CONNECTIONS, THOROUGH_TIMEOUT),
             self.views_at(&addresses, THOROUGH_TIMEOUT),
@@ -198,10 +210,24 @@ impl ClusterSessions {
         // A newer view of the own service may no longer list the address that was reused.
         for view in at_endpoints.iter().chain(&at_members) {
             if known.member_accepts(view) {
+                *self.others.silent_since.lock().unpoisoned() = None;
                 self.accept_view(Arc::clone(view));
             }
         }
-        (known.judge_survey(met, &at_endpoints, &at_members), survey)
+
+        let verdict = known.judge_survey(met, &at_endpoints, &at_members, self.silence(&survey));
+        (verdict, survey)
+    }
+
+    fn silence(&self, survey: &Survey) -> Silence {
+        let since = *self.others.silent_since.lock().unpoisoned();
+        let answering: BTreeSet<_> = survey.0.iter().map(|answer| &answer.endpoint).collect();
+        let is_silent = |endpoint: &&String| !answering.contains(endpoint);
+        Silence {
+            duration: since.map_or(Duration::ZERO, |since| self.context.now().since(since)),
+            silent_endpoints: self.endpoints.iter().filter(is_silent).count(),
+            endpoints: self.endpoints.len(),
+        }
     }
 
     /// Gives up the loans that `successor` does not respect. Reports the replacement, unless
@@ -293,7 +319,11 @@ impl ClusterSessions {
                 let context = Arc::clone(&self.context);
                 queries.spawn(async move {
                     let view = ask_for_view(&context, &transport, &endpoint).await.ok()??;
-                    Some(SurveyAnswer { route, view })
+                    Some(SurveyAnswer {
+                        endpoint,
+                        route,
+                        view,
+                    })
                 });
             }
             while let Some(answer) = queries.join_next().await {
@@ -311,6 +341,7 @@ impl ClusterSessions {
 struct Survey(Vec<SurveyAnswer>);
 
 struct SurveyAnswer {
+    endpoint: String,
     /// The endpoint, and its IP address if it has several.
     route: String,
     view: Arc<View>,
