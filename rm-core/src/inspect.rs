@@ -445,7 +445,8 @@ pub struct MembersView {
     pub role: NodeRole,
     /// The node's state, which determines whether it may lend.
     pub standing: NodeState,
-    /// The node's current view, if any. The view includes the cluster's lease duration.
+    /// The node's current view, if any. The view includes the cluster's lease duration. A relay
+    /// reports the view of its creditor, to remote callers only.
     pub view: Option<Arc<View>>,
     /// The members that have not yet handed over their ledgers of loans to this node.
     pub missing: Vec<String>,

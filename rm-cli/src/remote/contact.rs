@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rm_core::command::{Action, Command, Outcome};
-use rm_core::inspect::{Answer, MembersView, Query};
+use rm_core::inspect::{Answer, MembersView, NodeRole, Query};
 use rm_core::view::View;
 use rm_node::Operator;
 use rm_node::internal::TransportExt as _;
@@ -46,12 +46,49 @@ pub(crate) async fn open_first(addresses: &[String]) -> Result<(String, Operator
     Err(last.unwrap_or_else(|| Failure::new(Exit::USAGE, "no address was given")))
 }
 
-/// Returns the server's view of its cluster.
+/// Returns the server's state and its view of its cluster. A relay belongs to no cluster.
 pub(crate) async fn members(operator: &mut Operator) -> Result<MembersView, Failure> {
     match operator.ask(Query::Members).await? {
-        Answer::Members(view) => Ok(*view),
+        Answer::Members(members) => Ok(without_creditors_view(*members)),
         _ => Err(not_understood()),
     }
+}
+
+/// Removes the view from the answer of a relay, where the view only identifies the lock service.
+pub(crate) fn without_creditors_view(mut members: MembersView) -> MembersView {
+    if members.role == NodeRole::Relay {
+        members.view = None;
+    }
+    members
+}
+
+/// Connects to the lock service from which `relay` borrows. Returns the connection, and the
+/// addresses to try for that service.
+pub(super) async fn open_creditor(
+    relay: &mut Operator,
+    configured: &str,
+) -> Result<(Operator, Vec<String>), Failure> {
+    // The relay stays with its cluster even if its configured addresses now lead elsewhere.
+    let known = view_of(relay).await;
+    let members = known.iter().flat_map(|view| view.members());
+    let is_cluster = known.as_ref().is_some_and(|view| !view.is_standalone());
+    let mut addresses: Vec<String> = configured.split(',').map(String::from).collect();
+    if is_cluster {
+        let others = members.map(|member| member.address.clone());
+        let others: Vec<String> = others
+            .filter(|address| !addresses.contains(address))
+            .collect();
+        addresses.extend(others);
+    }
+
+    let mut last = None;
+    for (index, address) in addresses.iter().enumerate() {
+        match open_member(address, known.as_deref()).await {
+            Ok(operator) => return Ok((operator, addresses.split_off(index))),
+            Err(failure) => last = Some(failure),
+        }
+    }
+    Err(last.expect("splitting a string gives at least one address"))
 }
 
 /// Sends a command to the first server that responds, and follows redirects to other servers.
@@ -117,9 +154,13 @@ pub(super) async fn open_member(address: &str, known: Option<&View>) -> Result<O
     Ok(operator)
 }
 
-/// Returns the server's view, unless the server has none or does not show it to this caller.
+/// Returns the view of the server's lock service, unless the server has none or does not show it to
+/// this caller.
 async fn view_of(operator: &mut Operator) -> Option<Arc<View>> {
-    members(operator).await.ok()?.view
+    match operator.ask(Query::Members).await {
+        Ok(Answer::Members(members)) => members.view,
+        _ => None,
+    }
 }
 
 /// Returns the failure for a response that does not match the query.

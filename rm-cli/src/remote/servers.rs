@@ -188,7 +188,7 @@ impl Servers {
     /// Returns `true` if the cluster view has changed since these servers were discovered.
     pub(crate) async fn is_stale(&mut self) -> Result<bool, Failure> {
         let now = match self.all[0].asked.ask(Query::Members).await {
-            Ok(Answer::Members(members)) => members.view,
+            Ok(Answer::Members(members)) => contact::without_creditors_view(*members).view,
             Err(InspectError::NotAllowed { .. }) => None,
             Err(error) => return Err(error.into()),
             Ok(_) => return Err(contact::not_understood()),
@@ -533,9 +533,8 @@ async fn look_up(
         if members.role != NodeRole::Relay || members.creditor.is_empty() {
             break;
         }
-        let above: Vec<String> = members.creditor.split(',').map(String::from).collect();
-        match contact::open_first(&above).await {
-            Ok((_, next)) => {
+        match contact::open_creditor(&mut operator, &members.creditor).await {
+            Ok((next, above)) => {
                 *relay_caveat = relay_caveat.take().or_else(|| caveat(&members));
                 operator.close().await;
                 operator = next;

@@ -14,6 +14,7 @@ use rm_test_support::cli::{Daemon, rmd};
 use rm_test_support::net::RW;
 use rm_test_support::process::{Running, TIMEOUT, code, finish, stderr, stdout};
 use rm_test_support::proxy::{Cable, Proxy};
+use rustix::process::Signal;
 use tokio::runtime::Runtime;
 
 /// A lease that outlasts every test, so that no loss is caused by its expiry.
@@ -74,6 +75,12 @@ impl Pair {
 
     /// Gives the advertised address of `a` to `server`, and closes the connections to it.
     fn lead_to(&self, server: &Daemon) {
+        self.cut_off_a();
+        self.proxy.lead_to(&server.address);
+        self.proxy.set(Cable::Good);
+    }
+
+    fn cut_off_a(&self) {
         self.proxy.set(Cable::Cut);
         until("the address of a is unreachable", || {
             let output = self
@@ -81,8 +88,6 @@ impl Pair {
                 .run(&["lock", "-n", &self.lock_of("a", 1), "--", "true"]);
             code(&output) == Some(75)
         });
-        self.proxy.lead_to(&server.address);
-        self.proxy.set(Cable::Good);
     }
 
     /// Returns the name of a lock whose root is `member`. Each `index` gives another lock.
@@ -163,6 +168,63 @@ fn an_agent_keeps_its_locks_when_one_of_its_endpoints_leads_to_another_service()
     );
     holder.close_stdin();
     assert_eq!(holder.end().code(), Some(0));
+}
+
+#[test]
+fn an_agent_stays_with_its_cluster_while_only_another_service_answers() {
+    let Some(pair) = Pair::start(LONG) else {
+        return;
+    };
+    let agent = Agent::with(&pair.b, LONG, &["--creditor", &pair.proxy.endpoint]);
+    let lock = pair.lock_of("b", 0);
+    let _holder = pair.b.hold(&[&lock], "exec cat");
+    assert_eq!(
+        code(&agent.run(&["lock", "-n", &lock, "--", "true"])),
+        Some(1)
+    );
+
+    // Each start raises the epoch, so that the agent could follow this server.
+    let mut other = standalone_named_a();
+    for _ in 0..8 {
+        other.kill_and_start_again("1s");
+    }
+    pair.cut_off_a();
+    pair.b.child.signal(Signal::STOP);
+    pair.proxy.lead_to(&other.address);
+    pair.proxy.set(Cable::Good);
+    pair.until_reported_by(&agent.address);
+
+    pair.b.child.signal(Signal::CONT);
+    let rival = agent.run(&["lock", "-w", "2", &lock, "--", "true"]);
+    assert_ne!(code(&rival), Some(0), "two clients held the lock");
+}
+
+#[test]
+fn queries_through_an_agent_do_not_use_another_service_at_its_endpoint() {
+    let Some(mut pair) = Pair::start(LONG) else {
+        return;
+    };
+    pair.a.address.clone_from(&pair.proxy.endpoint);
+    let agent = Agent::of(&pair.a, LONG);
+    let lock = pair.lock_of("b", 0);
+    let _holder = pair.b.hold(&[&lock], "exec cat");
+    assert_eq!(
+        code(&agent.run(&["lock", "-n", &lock, "--", "true"])),
+        Some(1)
+    );
+
+    let other = standalone_named_a();
+    let mut their_holder = other.hold(&["theirs"], "exec cat");
+    pair.proxy.lead_to(&other.address);
+
+    let waited = agent.run(&["wait", "--type", "rw-lock", "-w", "1", &lock]);
+    assert_eq!(code(&waited), Some(1), "{}", stderr(&waited));
+    let released = agent.run(&[
+        "release", "theirs", "--force", "--now", "--reason", "a test",
+    ]);
+    assert!(stderr(&released).contains(REPORT), "{}", stderr(&released));
+    their_holder.close_stdin();
+    assert_eq!(their_holder.end().code(), Some(0));
 }
 
 #[test]

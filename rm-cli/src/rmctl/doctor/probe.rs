@@ -19,7 +19,7 @@ use rm_node::internal::task::TaskSet;
 use rustix::process::{Resource, getrlimit};
 
 use super::certificates::{self, Certificate};
-use crate::remote::contact::{TIMEOUT, look_up, not_understood};
+use crate::remote::contact::{TIMEOUT, look_up, not_understood, without_creditors_view};
 use crate::remote::endpoints::transport;
 
 /// Number of consecutive samples per clock or round-trip measurement.
@@ -177,7 +177,7 @@ async fn ask(address: &str) -> Result<ServerFacts, ProbeError> {
     for _ in 0..CLOCK_SAMPLES {
         let sent = BootClock::new().now();
         if let Answer::Members(view) = operator.ask(Query::Members).await? {
-            members = *view;
+            members = without_creditors_view(*view);
         }
         trips.push(BootClock::new().now().since(sent));
     }

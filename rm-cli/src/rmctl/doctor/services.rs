@@ -63,11 +63,20 @@ async fn find_second(endpoints: &[String]) -> Result<Option<Finding>, Failure> {
                 });
             }
         }
-        let answers = surveys.join_all().await.concat();
+        let mut answers = surveys.join_all().await.concat();
+        answers.retain(|answer| !servers.iter().any(|relay| is_ignored_by(relay, answer)));
         next = creditors(&answers);
         servers.extend(answers);
     }
     Ok(check(servers.iter()))
+}
+
+/// Returns `true` if `relay` borrows from a cluster, and `server` belongs to another service. Such
+/// a relay grants no lock of that service.
+fn is_ignored_by(relay: &MembersView, server: &MembersView) -> bool {
+    let views = relay.view.as_ref().zip(server.view.as_ref());
+    relay.role == NodeRole::Relay
+        && views.is_some_and(|(own, other)| own.members().len() > 1 && own.has_other_origin(other))
 }
 
 /// Returns the answers of all servers that can be reached through `endpoints`.

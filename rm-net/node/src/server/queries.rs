@@ -8,7 +8,8 @@ use std::time::Duration;
 use rm_core::error::LostReason;
 use rm_core::id::{Incarnation, NodeId, Order, PeerId, ResourceKey};
 use rm_core::inspect::{
-    Answer, EDGES_MAX, ENTRIES_MAX, Entry, EntryKind, NodeRef, Query, ResourceView, StatusView,
+    Answer, EDGES_MAX, ENTRIES_MAX, Entry, EntryKind, NodeRef, NodeRole, Query, ResourceView,
+    StatusView,
 };
 use rm_core::policy::Decision;
 use rm_core::runtime::{Domain, Host as _};
@@ -75,7 +76,14 @@ impl Server {
             return Answer::Unknown;
         };
         match &query {
-            Query::Members => Answer::Members(Box::new(self.members())),
+            Query::Members => {
+                let mut members = self.members();
+                // An operator goes on to a relay's creditor, and must recognize the right service.
+                if self.role == NodeRole::Relay && asker.is_some() {
+                    members.view = domain.view();
+                }
+                Answer::Members(Box::new(members))
+            }
             Query::Health => Answer::Health(Box::new(self.health().await)),
             Query::Show { type_id, key } => {
                 if asker.is_some_and(|asker| !self.may_inspect(asker, *type_id, key)) {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rm_core::inspect::{Answer, Query};
+use rm_core::inspect::{Answer, NodeRole, Query};
 use rm_core::view::View;
 use rm_process::FixedPath;
 
@@ -66,7 +66,7 @@ async fn view_at(context: &NodeContext, transport: &Transport, address: &str) ->
     let answer = operator.ask(Query::Members).await;
     operator.close().await;
     match answer {
-        Ok(Answer::Members(members)) => members.view,
+        Ok(Answer::Members(members)) if members.role != NodeRole::Relay => members.view,
         _ => None,
     }
 }
