@@ -12,13 +12,13 @@ use crate::workspace::Workspace;
 pub(crate) enum Group {
     /// Rare races, and the instruction limits of the fast path
     Concurrency,
-    /// Overload, long outages and fuzzing
+    /// Crashes, overload, long outages and fuzzing
     Load,
     /// The Python package, and the Go, Java and Node clients
     Languages,
     /// The Helm chart, the packages and the web page
     Deploy,
-    /// Each feature by itself, other platforms, and third-party crates
+    /// Each feature by itself, other platforms, the API documentation, and third-party crates
     Features,
     /// All mutants, Miri, advisories, the oldest Rust and the optimized programs; takes hours
     Release,
@@ -43,6 +43,8 @@ const AREAS: [(Group, &[&str]); 5] = [
         Group::Load,
         &[
             "fuzz",
+            "rm-cli/src/rmctl/backup",
+            "rm-cli/src/rmctl/txn",
             "rm-cli/tests",
             "rm-core/src/deadlock",
             "rm-core/src/session",
@@ -51,6 +53,7 @@ const AREAS: [(Group, &[&str]); 5] = [
             "rm-net/tests/crowds*",
             "rm-net/tests/stress",
             "rm-net/wire",
+            "rm-txn/src",
             "tests/chaos",
             "tests/support",
         ],

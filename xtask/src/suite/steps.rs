@@ -46,7 +46,7 @@ pub(crate) enum Step {
     Lints,
     /// The tests of clients, servers, the programs and the manual pass
     Servers,
-    /// Servers and clients survive crashes, partitions and invalid input
+    /// Servers and clients survive restarts, partitions and invalid input
     Faults,
     /// Lock guarantees hold for a cluster of real processes under faults; needs etcd
     Chaos,
@@ -58,8 +58,6 @@ pub(crate) enum Step {
     Proto,
     /// Every seeded mutant still applies and names an existing test
     Mutants,
-    /// The documentation builds without warnings
-    Doc,
     /// The exhaustive exploration of small clusters finds no violation
     Explore,
     /// Cluster, session and lease guarantees hold under simulated failures
@@ -74,6 +72,8 @@ pub(crate) enum Step {
     /// The loom models pass with up to three preemptions
     DeepLoom,
 
+    /// Data survives crashes of the servers and failures of their disks
+    Crashes,
     /// Servers and clients survive floods, crowds and long outages
     Stress,
     /// Lock guarantees hold for a standalone server under faults
@@ -97,6 +97,8 @@ pub(crate) enum Step {
     Alone,
     /// The libraries and programs type-check for other platforms; needs their standard libraries
     Targets,
+    /// The documentation builds without warnings
+    Doc,
     /// The database, web framework and telemetry tests pass
     Integrations,
 
@@ -152,15 +154,18 @@ impl Step {
             | Self::Applications
             | Self::Proto
             | Self::Mutants
-            | Self::Doc
             | Self::Explore
             | Self::Simulations
             | Self::Loom => Tier::Verify,
             Self::Instructions | Self::Shuttle | Self::DeepLoom => Tier::Long(Group::Concurrency),
-            Self::Stress | Self::StandaloneChaos | Self::Fuzz => Tier::Long(Group::Load),
+            Self::Crashes | Self::Stress | Self::StandaloneChaos | Self::Fuzz => {
+                Tier::Long(Group::Load)
+            }
             Self::Python | Self::Clients => Tier::Long(Group::Languages),
             Self::Chart | Self::Browser | Self::Packages => Tier::Long(Group::Deploy),
-            Self::Alone | Self::Targets | Self::Integrations => Tier::Long(Group::Features),
+            Self::Alone | Self::Targets | Self::Doc | Self::Integrations => {
+                Tier::Long(Group::Features)
+            }
             Self::Advisories
             | Self::OldestRust
             | Self::Binaries
@@ -178,6 +183,7 @@ impl Step {
             | Self::Types
             | Self::Applications
             | Self::Proto
+            | Self::Crashes
             | Self::Stress
             | Self::Browser
             | Self::Integrations => targets::run(self, workspace, report),

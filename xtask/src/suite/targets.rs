@@ -71,7 +71,7 @@ enum Tests {
 }
 
 /// The tests that run in the `dev` profile. [`crate::explore`] and [`crate::loom`] run the others.
-const TESTS: [(Step, Selection, Tests); 12] = [
+const TESTS: [(Step, Selection, Tests); 13] = [
     (Step::Tests, LIBRARIES, Tests::Default),
     (Step::Servers, SERVERS, Tests::Default),
     (
@@ -79,11 +79,7 @@ const TESTS: [(Step, Selection, Tests); 12] = [
         SERVERS,
         Tests::Waiting(&["network_faults", "promises"]),
     ),
-    (
-        Step::Faults,
-        SERVERS,
-        Tests::Targets(&["corpus", "crashes"]),
-    ),
+    (Step::Faults, SERVERS, Tests::Targets(&["corpus"])),
     // This target instantiates so many types that an optimized build costs more time than it saves.
     (Step::Types, LIBRARIES, Tests::Targets(&["verify"])),
     (
@@ -92,6 +88,7 @@ const TESTS: [(Step, Selection, Tests); 12] = [
         Tests::Targets(&["applications"]),
     ),
     (Step::Proto, PROTO, Tests::Default),
+    (Step::Crashes, SERVERS, Tests::Targets(&["crashes"])),
     (Step::Stress, LIBRARIES, Tests::Slow),
     (Step::Stress, SERVERS, Tests::Slow),
     (Step::Stress, SERVERS, Tests::Targets(&["crowds", "stress"])),
