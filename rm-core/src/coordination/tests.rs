@@ -452,7 +452,9 @@ fn a_member_resets_a_restored_store_that_has_another_view_with_its_epoch() {
 /// Adds a node that remembers `view` and one other member. Returns the node's index.
 fn add_former_member(room: &mut Room, view: &View) -> usize {
     let joiner = node(room.now, "z", 9).remembering(Remembered::View(SeenView::of(view)));
-    let joiner = joiner.asking_former_members(vec!["10.0.0.2:7600".into()]);
+    let mut joiner = joiner.asking_former_members(vec!["10.0.0.2:7600".into()]);
+    // A node does not ask its own address, which the other nodes of a room share.
+    joiner.record.address = "10.0.0.9:7600".into();
     room.nodes.push(joiner);
     room.pass(M);
     room.nodes.len() - 1
