@@ -281,15 +281,15 @@ impl WatchdogProcess {
     }
 
     fn next_signal(&self) -> Option<(Time, Signal)> {
-        let command = self
-            .command
-            .as_ref()
-            .filter(|_| self.sent != Some(Signal::KILL))?;
-        let term = command.term_at.filter(|_| self.sent.is_none());
-        let term = term.map(|at| (Time::from_nanos(at), Signal::TERM));
-        term.or(command
-            .kill_at
-            .map(|at| (Time::from_nanos(at), Signal::KILL)))
+        if self.sent == Some(Signal::KILL) {
+            return None;
+        }
+
+        let command = self.command.as_ref()?;
+        if let (None, Some(at)) = (self.sent, command.term_at) {
+            return Some((Time::from_nanos(at), Signal::TERM));
+        }
+        Some((Time::from_nanos(command.kill_at?), Signal::KILL))
     }
 
     fn intervene(&mut self, signal: Signal) {

@@ -192,8 +192,11 @@ impl ClusterSessions {
 
     /// Surveys the endpoints and the members of `known`, and decides what to do about `met`.
     async fn judge(&self, known: &View, met: &Arc<View>) -> (SurveyVerdict, Survey) {
-        let members = known.members().iter().filter(|_| !known.is_standalone());
-        let addresses: Vec<_> = members.map(|member| member.address.clone()).collect();
+        let mut addresses = Vec::new();
+        if !known.is_standalone() {
+            addresses.extend(known.members().iter().map(|member| member.address.clone()));
+        }
+
         let started = self.context.now();
         self.others
             .silent_since
