@@ -356,3 +356,51 @@ async fn query_to_the_root_shows_holders_below_a_relay() {
         ("low", "middle", "deep")
     );
 }
+
+/// Starts a relay whose creditor has the two addresses `paths`. Returns the relay and its address.
+async fn relay_with_two_addresses(paths: [&str; 2]) -> (Node, String) {
+    let builder = Node::builder().name("middle").listen("127.0.0.1:0");
+    let builder = builder.lease(LONG).creditor(paths[0]).creditor(paths[1]);
+    let relay = builder.start().await.expect("started");
+    let address = relay.local_addr().expect("it listens").to_string();
+    (relay, address)
+}
+
+#[tokio::test]
+async fn holder_below_a_relay_with_two_addresses_survives_an_outage() {
+    let cluster = Cluster::new(LONG).await;
+    let proxy = Proxy::to(&cluster.endpoint).await;
+    let (relay, at) = relay_with_two_addresses([&proxy.endpoint; 2]).await;
+    let holder = connect(&at, "holder").await;
+    let guard = holder.rw_lock("x").write_owned().await.expect("free");
+    let cached = holder.rw_lock("cached");
+    drop(cached.write().await.expect("free"));
+
+    proxy.set(Cable::Cut);
+    until("the relay wants to leave, and recalls idle loans", || {
+        relay.totals().loans < 2 || !holder.is_connected()
+    })
+    .await;
+    assert!(holder.is_connected(), "the relay has dismissed the holder");
+
+    proxy.set(Cable::Good);
+    let granted = within("the relay lends again", cached.write().into_future()).await;
+    drop(granted.expect("free"));
+    assert!(guard.is_valid());
+}
+
+#[tokio::test]
+async fn cached_credit_does_not_keep_a_relay_from_its_second_address() {
+    let cluster = Cluster::new(Duration::from_secs(3_600)).await;
+    let proxy = Proxy::to(&cluster.endpoint).await;
+    let second = Proxy::bind().await.expect("a port");
+    let (_relay, at) = relay_with_two_addresses([&proxy.endpoint, &second.endpoint]).await;
+    let client = connect(&at, "client").await;
+    drop(client.rw_lock("cached").write().await.expect("free"));
+
+    second.lead_to(&cluster.endpoint);
+    proxy.set(Cable::Cut);
+    let request = client.rw_lock("new").write_owned().into_future();
+    let granted = within("the relay uses its second address", request).await;
+    drop(granted.expect("free"));
+}

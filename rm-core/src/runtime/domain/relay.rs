@@ -101,14 +101,21 @@ impl Domain {
         (routes.find_peer(creditor)).is_some_and(|link| link.onward.is_withheld())
     }
 
-    /// Permanently withholds the credit from `creditor`, starting with the next review. Returns
-    /// `true` once a review has shown that no debtor has any of that credit.
+    /// Withholds the credit from `creditor`, starting with the next review. Returns `true` once a
+    /// review has shown that no debtor has any of that credit.
     pub fn stop_lending(&self, creditor: PeerId) -> bool {
         let routes = self.context().routes();
         routes.find_peer(creditor).is_none_or(|link| {
-            link.onward.stop();
+            link.onward.set_stopped(true);
             !link.onward.may_be_lent()
         })
+    }
+
+    /// Undoes [`stop_lending`](Self::stop_lending), starting with the next review.
+    pub fn resume_lending(&self, creditor: PeerId) {
+        if let Some(link) = self.context().routes().find_peer(creditor) {
+            link.onward.set_stopped(false);
+        }
     }
 
     /// Records that a root has refused a claim. The credit is lost, but a paused debtor may use

@@ -17,7 +17,7 @@ pub(in crate::runtime) struct OnwardLending {
     /// Whether the credit is withheld from debtors. Accesses are relaxed, because the thread that
     /// sets the flag then locks each resource before it relies on the flag.
     is_withheld: AtomicBool,
-    /// Whether the credit is to be withheld permanently.
+    /// Whether the credit is to be withheld even if its lease does not lag.
     is_stopped: AtomicBool,
     dependents: Mutex<DependentDebtors>,
 }
@@ -43,8 +43,8 @@ impl OnwardLending {
         self.is_stopped.load(Ordering::Relaxed)
     }
 
-    pub(in crate::runtime) fn stop(&self) {
-        self.is_stopped.store(true, Ordering::Relaxed);
+    pub(in crate::runtime) fn set_stopped(&self, is_stopped: bool) {
+        self.is_stopped.store(is_stopped, Ordering::Relaxed);
     }
 
     /// Returns `true` if `debtor` may have some of the credit.

@@ -33,20 +33,26 @@ impl Supervisor {
         departure: &mut Option<DismissedDebtors>,
     ) {
         let mut told: Option<Instant> = None;
+        let mut has_stopped_lending = false;
         loop {
+            let is_ending = told.is_some() || departure.is_some() || has_stopped_lending;
             tokio::select! {
                 () = self.context.stopping.cancelled(), if told.is_none() => told = Some(Instant::now()),
-                () = recheck(&mut seen, told.is_some() || departure.is_some()) => {}
+                () = recheck(&mut seen, is_ending) => {}
             }
             let (connectivity, is_member) = (*seen.borrow(), left.borrow().is_some());
             if told.is_none() && !self.gives_up(connectivity, is_member) {
-                // The session continues after all, so debtors that were disconnected may reconnect.
-                if departure.take().is_some() {
-                    self.renewals.allow();
+                if std::mem::take(&mut has_stopped_lending) {
+                    self.resume_lending(peer);
                 }
                 continue;
             }
-            let is_unlent = if told.is_none() && is_member && connectivity == Connectivity::Over {
+
+            // Holders below a relay keep their sessions while their loans can survive, either in a
+            // resumed session or at a new root.
+            let may_keep_loans = is_member || connectivity != Connectivity::Over;
+            let is_unlent = if told.is_none() && may_keep_loans {
+                has_stopped_lending = true;
                 self.stop_lending(peer)
             } else {
                 let departure = departure.get_or_insert_with(|| self.renewals.dismiss_debtors());
@@ -55,6 +61,7 @@ impl Supervisor {
             if !is_unlent {
                 continue;
             }
+
             let is_held = || {
                 let domain = self.context.domain();
                 domain.is_some_and(|domain| domain.is_held_over(peer.id))
@@ -84,13 +91,21 @@ impl Supervisor {
         is_unlent && self.renewals.dismissed_debtors().is_over()
     }
 
+    /// Lends the credit from `peer` again, because the session continues after all.
+    fn resume_lending(&self, peer: &Peer) {
+        if let Some(domain) = self.context.domain() {
+            domain.resume_lending(peer.id);
+        }
+        self.context.lease_review.notify_one();
+    }
+
     /// Returns `true` if the session should be abandoned as soon as no lock is held.
     fn gives_up(&self, connectivity: Connectivity, is_member: bool) -> bool {
         // In a cluster with several members, the other endpoints lead to different members and are
         // not alternatives.
         let elsewhere = self.endpoints.len() > 1 && !(is_member && self.cluster.has_many());
         let is_long = connectivity.broken_for() >= Some(UNREACHABLE_MAX);
-        // A relay first tries for a while, because giving up costs its debtors their locks.
+        // A relay first tries for a while, because giving up empties the caches of all its debtors.
         let is_refused = connectivity.was_refused() && (self.server.is_none() || is_long);
         connectivity == Connectivity::Over || is_refused || (elsewhere && is_long)
     }
