@@ -185,8 +185,9 @@ pub(crate) struct ModeArgs {
     /// Mode of the locks. Without --type, take six-mode locks in the mode nl, cr, cw, pr, pw or ex
     #[arg(short, long, value_name = "MODE", conflicts_with_all = ["shared", "exclusive"])]
     pub(crate) mode: Option<String>,
-    /// Fail immediately instead of waiting for a lock
-    #[arg(short, long, aliases = ["nb", "nonblocking"], conflicts_with = "wait")]
+    /// Fail immediately instead of waiting for a lock. With -w, wait through an outage, but not for
+    /// a holder
+    #[arg(short, long, aliases = ["nb", "nonblocking"])]
     pub(crate) nonblock: bool,
     /// Maximum total time to wait for a server and all locks, such as 10, 0.5, 250ms or 2m
     #[arg(short, long, alias = "timeout", value_name = "SECS", value_parser = parse_duration)]
@@ -403,9 +404,8 @@ mod tests {
     }
 
     #[test]
-    fn conflicting_mode_and_wait_flags_are_rejected() {
+    fn conflicting_modes_and_invalid_exit_codes_are_rejected() {
         assert!(lock(&["-s", "-x", "a", "--", "cmd"]).is_err());
-        assert!(lock(&["-n", "-w", "1", "a", "--", "cmd"]).is_err());
         assert!(lock(&["-E", "256", "a", "--", "cmd"]).is_err());
     }
 

@@ -26,17 +26,26 @@ const MISCONFIGURED: [&str; 5] = [
 pub(crate) struct CommandWait {
     started: Instant,
     wait: Option<Duration>,
+    /// Whether the limit covers only connecting and outages.
+    is_try: bool,
 }
 
 impl CommandWait {
     pub(crate) fn start(wait: Option<Duration>) -> Self {
-        let started = Instant::now();
-        Self { started, wait }
+        Self {
+            started: Instant::now(),
+            wait,
+            is_try: false,
+        }
     }
 
-    /// Starts the wait of a command that takes locks. `--nonblock` is a limit of zero.
+    /// Starts the wait of a command that takes locks. `--nonblock` alone is a limit of zero.
     pub(crate) fn of(wanted: &ModeArgs) -> Self {
-        Self::start(wanted.is_try().then_some(Duration::ZERO).or(wanted.wait))
+        let is_try = wanted.is_try();
+        Self {
+            is_try,
+            ..Self::start(wanted.wait.or(is_try.then_some(Duration::ZERO)))
+        }
     }
 
     /// Returns the remaining time, or `None` without `--wait`.
@@ -44,8 +53,11 @@ impl CommandWait {
         Some(self.wait?.saturating_sub(self.started.elapsed()))
     }
 
-    /// Returns the timeout for a request that starts now. It is zero only if the limit is zero.
+    /// Returns the timeout for a request that starts now. Zero stands for a try request.
     pub(crate) fn for_request(self) -> Option<Duration> {
+        if self.is_try {
+            return Some(Duration::ZERO);
+        }
         Some(self.left()?.max(REQUEST_TIME_MIN).min(self.wait?))
     }
 

@@ -53,6 +53,20 @@ enum Guards {
     Operation(Box<Working>),
 }
 
+/// The failure of a request for locks.
+enum Denial {
+    Confirmed(Failure),
+    /// The lock was free when the failure was examined.
+    NowFree(Failure),
+}
+
+/// The outcome of the try request that examines a failure.
+enum TryOutcome {
+    Granted,
+    Busy,
+    Unanswered,
+}
+
 /// An operation that `rmctl op run` has started, with the details that its command receives in
 /// environment variables.
 #[derive(Debug)]
@@ -126,23 +140,15 @@ async fn take_once(
         lock: wanted.0,
         names,
     };
-    let done = tokio::select! {
-        done = ask(client, names, wanted, wait) => done,
-        name = causes::closed(awaited), if wanted.1.is_try() => Err(LockAllError::Lock {
-            name: name.as_bytes().into(),
-            why: AcquireError::Busy { holders: Vec::new() },
-        }),
-        () = causes::tell(client, awaited, output) => unreachable!("this future never completes"),
-    };
-    let guards = match done {
-        Ok(guards) => guards,
-        Err(LockAllError::Lock { name, why }) => {
-            let key = ResourceKey::new(&name).map_err(|error| Failure::new(Exit::USAGE, error))?;
-            let names = &[key];
-            return Err(explain(client, Awaited { names, ..awaited }, wanted, why).await);
-        }
-        Err(error) => return Err(Failure::new(Exit::USAGE, error)),
-    };
+
+    // A failover can end while a failure is being explained. A free lock is not reported as busy.
+    let mut outcome = request(client, awaited, wanted, wait, output).await;
+    if wanted.1.is_try() && matches!(outcome, Err(Denial::NowFree(_))) {
+        outcome = request(client, awaited, wanted, wait, output).await;
+    }
+    let guards =
+        outcome.map_err(|(Denial::Confirmed(failure) | Denial::NowFree(failure))| failure)?;
+
     let domain = Some(client.domain().clone());
     let issuer = Vec::new();
     let taken = Taken {
@@ -159,6 +165,35 @@ async fn take_once(
     Ok(taken)
 }
 
+/// Requests the locks once, and explains a failure.
+async fn request(
+    client: &Client,
+    awaited: Awaited<'_>,
+    wanted: Wanted<'_>,
+    wait: Option<Duration>,
+    output: Output,
+) -> Result<Guards, Denial> {
+    let done = tokio::select! {
+        done = ask(client, awaited.names, wanted, wait) => done,
+        name = causes::closed(awaited), if wanted.1.is_try() => Err(LockAllError::Lock {
+            name: name.as_bytes().into(),
+            why: AcquireError::Busy { holders: Vec::new() },
+        }),
+        () = causes::tell(client, awaited, output) => unreachable!("this future never completes"),
+    };
+
+    match done {
+        Ok(guards) => Ok(guards),
+        Err(LockAllError::Lock { name, why }) => {
+            let key = ResourceKey::new(&name);
+            let names =
+                &[key.map_err(|error| Denial::Confirmed(Failure::new(Exit::USAGE, error)))?];
+            Err(explain(client, Awaited { names, ..awaited }, wanted, why).await)
+        }
+        Err(error) => Err(Denial::Confirmed(Failure::new(Exit::USAGE, error))),
+    }
+}
+
 /// Builds the failure for the one lock in `awaited`. A lock is reported as busy only if a server
 /// has answered.
 async fn explain(
@@ -166,9 +201,10 @@ async fn explain(
     awaited: Awaited<'_>,
     wanted: Wanted<'_>,
     mut why: AcquireError,
-) -> Failure {
+) -> Denial {
     let name = output::readable(awaited.names[0].as_bytes());
     let (mut cause, type_id) = (None, awaited.lock.type_id());
+    let mut denial: fn(Failure) -> Denial = Denial::Confirmed;
     if why == AcquireError::Unavailable {
         let refusal = client
             .refusal()
@@ -192,10 +228,14 @@ async fn explain(
         };
         if cause.is_some() {
             holders.clear();
-        } else if holders.iter().all(|one| one.kind == BlockerKind::Older)
-            && !is_answered(client, awaited.names, wanted, has_timed_out).await
-        {
-            cause = Some(Cause::Closed("its server is not responding".into()));
+        } else if holders.iter().all(|one| one.kind == BlockerKind::Older) {
+            match try_again(client, awaited.names, wanted, has_timed_out).await {
+                TryOutcome::Granted => denial = Denial::NowFree,
+                TryOutcome::Busy => {}
+                TryOutcome::Unanswered => {
+                    cause = Some(Cause::Closed("its server is not responding".into()));
+                }
+            }
         }
     }
     let mut failure = Failure::acquire(&name, &why, Exit(wanted.1.conflict_exit_code));
@@ -207,29 +247,35 @@ async fn explain(
         }
         None => {}
     }
-    failure
+    denial(failure)
 }
 
-/// Returns `true` if a server answers a try request. Unlike a query, the request passes through an
+/// Checks whether a server answers a try request. Unlike a query, the request passes through an
 /// agent, so this also works if only the agent may connect to the server.
-async fn is_answered(
+async fn try_again(
     client: &Client,
     names: &[ResourceKey],
     wanted: Wanted<'_>,
     has_query_timed_out: bool,
-) -> bool {
+) -> TryOutcome {
     let started = Instant::now();
     let Err(LockAllError::Lock { why, .. }) =
         ask(client, names, wanted, Some(Duration::ZERO)).await
     else {
-        return true;
+        return TryOutcome::Granted;
     };
-    match why.holders() {
+
+    let is_answered = match why.holders() {
         [] => why != AcquireError::Unavailable && started.elapsed() < UNANSWERED_AFTER,
         // An agent reports an older request without asking the server.
         blockers => {
             !has_query_timed_out || blockers.iter().any(|one| one.kind != BlockerKind::Older)
         }
+    };
+    if is_answered {
+        TryOutcome::Busy
+    } else {
+        TryOutcome::Unanswered
     }
 }
 
