@@ -9,7 +9,7 @@ use rm_core::inspect::{Answer, MembersView, NodeRole, Query};
 use rm_core::view::View;
 use rm_node::Operator;
 use rm_node::internal::TransportExt as _;
-use rm_node::internal::host_name;
+use rm_node::internal::{first_success, host_name};
 
 use super::endpoints::transport;
 use crate::io::exit::{Exit, Failure};
@@ -35,15 +35,18 @@ pub(crate) async fn open(address: &str) -> Result<Operator, Failure> {
 }
 
 /// Connects to the first of `addresses` that responds. Returns that address and the connection.
+///
+/// The attempts overlap, so that the address of a dead machine does not cost a full timeout.
 pub(crate) async fn open_first(addresses: &[String]) -> Result<(String, Operator), Failure> {
-    let mut last = None;
+    let mut attempts = Vec::new();
     for address in addresses {
-        match open(address).await {
-            Ok(operator) => return Ok((address.clone(), operator)),
-            Err(failure) => last = Some(failure),
-        }
+        attempts.push(async move { Ok((address.clone(), open(address).await?)) });
     }
-    Err(last.unwrap_or_else(|| Failure::new(Exit::USAGE, "no address was given")))
+
+    first_success(attempts).await.map_err(|mut failures| {
+        let last = failures.pop();
+        last.unwrap_or_else(|| Failure::new(Exit::USAGE, "no address was given"))
+    })
 }
 
 /// Returns the server's state and its view of its cluster. A relay belongs to no cluster.
@@ -81,14 +84,19 @@ pub(super) async fn open_creditor(
         addresses.extend(others);
     }
 
-    let mut last = None;
+    let (known, mut attempts) = (known.as_deref(), Vec::new());
     for (index, address) in addresses.iter().enumerate() {
-        match open_member(address, known.as_deref()).await {
-            Ok(operator) => return Ok((operator, addresses.split_off(index))),
-            Err(failure) => last = Some(failure),
-        }
+        attempts.push(async move { Ok((open_member(address, known).await?, index)) });
     }
-    Err(last.expect("splitting a string gives at least one address"))
+
+    let (operator, index) =
+        first_success(attempts)
+            .await
+            .map_err(|mut failures: Vec<Failure>| {
+                let last = failures.pop();
+                last.expect("splitting a string gives at least one address")
+            })?;
+    Ok((operator, addresses.split_off(index)))
 }
 
 /// Sends a command to the first server that responds, and follows redirects to other servers.

@@ -1,5 +1,6 @@
 //! Tests of `--wait` and `--nonblock` while no server can grant locks.
 
+use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
 use rm_test_support::cli::agent::Agent;
@@ -26,6 +27,7 @@ fn commands_wait_for_a_server_for_as_long_as_they_may() {
     let holder = start(&socket, "hold -w 600 h");
     let waiters = [
         ("lock -w 600 x -- true", 0),
+        ("lock -n -w 600 y -- true", 0),
         ("op run -w 600 --alone v --journal n1 work -- true", 0),
         ("counter -w 600 c", 0),
         ("wait -w 600 free", 0),
@@ -43,6 +45,40 @@ fn commands_wait_for_a_server_for_as_long_as_they_may() {
     for (mut waiter, line, exit) in waiters {
         assert_eq!(waiter.end().code(), Some(exit), "{line}");
     }
+}
+
+#[test]
+fn nonblock_with_a_wait_does_not_wait_for_a_holder() {
+    let server = Daemon::start();
+    let _holder = server.hold(&["x"], "read line");
+    let mut rival = start(&server.address, "lock -n -w 600 x -- true");
+    assert_eq!(rival.end().code(), Some(1));
+}
+
+#[test]
+fn nonblock_with_a_wait_outlasts_a_grace_period() {
+    let mut server = Daemon::start_with_lease("3s");
+    let holder = start(&server.address, "hold h");
+    assert!(holder.lines.find("held").is_some());
+    holder.signal(Signal::STOP);
+    server.kill_and_start_again("3s");
+
+    let mut job = start(&server.address, "lock -n -w 600 x -- true");
+    assert_eq!(job.end().code(), Some(0));
+}
+
+#[test]
+fn timeouts_of_dead_endpoints_do_not_add_up() {
+    let server = Daemon::start();
+    let dead = [(); 8].map(|()| TcpListener::bind("127.0.0.1:0").expect("a port"));
+    let address = |listener: &TcpListener| listener.local_addr().expect("bound").to_string();
+    let mut endpoints: Vec<_> = dead.iter().map(address).collect();
+    endpoints.push(server.address.clone());
+
+    // Each attempt times out after 3 s.
+    let started = Instant::now();
+    assert!(start(&endpoints.join(","), "members").end().success());
+    assert!(started.elapsed() < Duration::from_secs(20));
 }
 
 #[test]

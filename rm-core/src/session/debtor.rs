@@ -77,6 +77,8 @@ pub struct DebtorSession {
     is_relay: bool,
     /// The time at which the last packet arrived.
     received_at: Time,
+    /// The hello that [withdraws](Self::take_withdrawal) early data. Cleared by the first lease.
+    withdrawal: Option<Box<Hello>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -583,3 +585,4 @@ mod renewal;
 mod resume;
 #[cfg(test)]
 mod tests;
+mod withdrawal;

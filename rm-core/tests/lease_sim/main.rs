@@ -15,6 +15,7 @@
 //!   credit.
 //! * No item arrives under an idle lease, which the creditor may end early.
 //! * An expired lease never becomes valid again.
+//! * A session that had a lease is never withdrawn.
 //! * Items arrive in order and exactly once, across any number of connections.
 //!
 //! After the faults stop, the debtor must have a valid lease again, and every item sent in the last
@@ -264,7 +265,8 @@ impl World {
         }
         self.broken_validity = None;
         self.connections.push(self.new_connection());
-        self.sessions += 1;
+        // A withdrawal uses the number that follows its session's.
+        self.sessions += 1 + usize::from(self.options.early_data && self.sessions > 0);
         let config = DebtorConfig {
             name: b"debtor".to_vec(),
             boot: Boot(1),
@@ -444,7 +446,7 @@ impl World {
             return self.debtor_did(&mut fx);
         }
         self.debtor_transmits();
-        Ok(())
+        self.withdraw()
     }
 
     fn debtor_transmits(&mut self) {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use rm_core::session::packet::HelloOptions;
 use rm_core::session::{CreditorSession, DebtorSession, Window};
 
-use super::{Connection, Faults, MS, World, creditor_config};
+use super::{Connection, Faults, MS, Verdict, World, creditor_config};
 
 /// The features that a run uses.
 #[derive(Clone, Copy, Debug, Default)]
@@ -38,6 +38,26 @@ impl World {
             session.push(super::talk::upward(said[0])).expect("room");
         }
         session.with_early_data()
+    }
+
+    /// Sends the withdrawal of the current session on a new connection, if one is due.
+    pub(crate) fn withdraw(&mut self) -> Verdict {
+        let debtor = self.debtor.as_mut();
+        let Some(packets) = debtor.and_then(DebtorSession::take_withdrawal) else {
+            return Ok(());
+        };
+
+        let session = self.sessions - 1;
+        if self.trusted == Some(session) || self.lost.contains(&session) {
+            return Err(format!("session {session} had a lease, and was withdrawn"));
+        }
+
+        let mut connection = self.new_connection();
+        for body in packets {
+            connection.up.send(self.now, body, &mut self.random);
+        }
+        self.connections.push(connection);
+        Ok(())
     }
 
     pub(crate) fn new_connection(&self) -> Connection {

@@ -66,6 +66,42 @@ fn early_data_keeps_leases_safe_and_items_in_order() {
     assert!(reconnected.count() > 0);
 }
 
+/// Returns the state of a run in which only the first hello passes the first connection, after the
+/// debtor has given up and all packets have arrived. The debtor opens no further session.
+fn after_unanswered_hello(seed: u64) -> Result<World, String> {
+    let mut world = World::new(seed, Rules::AsTheyAre, Faults::All);
+    world.options.early_data = true;
+    (world.fault_at, world.talk_at) = (FAULTS_UNTIL, TALK_UNTIL);
+
+    world.connect()?;
+    world.connections[0].down.cut();
+    world.arrive_up(0)?;
+    world.connections[0].up.cut();
+
+    loop {
+        world.connect_at = None;
+        let is_waiting = world.debtor.as_ref().and_then(DebtorSession::next_tick);
+        let has_packets = |connection: &Connection| !connection.up.packets.is_empty();
+        if is_waiting.is_none() && !world.connections.iter().any(has_packets) {
+            return Ok(world);
+        }
+        let (at, event) = world.next_event();
+        world.now = at;
+        world.handle(event)?;
+    }
+}
+
+#[test]
+fn unanswered_early_data_is_withdrawn() {
+    for seed in seeds() {
+        let replay = format!("replay with RM_SEED={seed}");
+        let world = after_unanswered_hello(seed).unwrap_or_else(|what| panic!("{what}; {replay}"));
+        let has_requests = world.said[&0][0] > 0;
+        let is_reclaimed = world.taken_back.contains(&0) && world.taken_back.contains(&1);
+        assert_eq!(is_reclaimed, has_requests, "{replay}");
+    }
+}
+
 #[test]
 fn renewals_may_overtake_messages() {
     let options = Options {

@@ -95,6 +95,30 @@ async fn prefetch_of_a_held_lock_leaves_no_waiter() {
 }
 
 #[tokio::test]
+async fn client_that_gives_up_withdraws_its_prefetch() {
+    let cluster = Cluster::new(Duration::from_secs(3_600)).await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let builder = Client::builder().endpoint(listener.local_addr().expect("bound").to_string());
+    let builder = builder.connect_timeout(Duration::from_secs(2));
+    let client = tokio::spawn(builder.prefetch_write("x").connect());
+
+    // TCP sends nothing after a hello that is never acknowledged.
+    let mut near = Raw::over(listener.accept().await.expect("accepted").0);
+    let mut far = Raw::connect(&cluster.endpoint).await;
+    far.say(near.hear().await.expect("a hello")).await;
+    let has_loans = |count| move |server: &Node| server.totals().loans == count;
+    cluster.until("the credit is lent", has_loans(1)).await;
+    assert!(client.await.expect("no panic").is_err());
+
+    let accepted = within("a second connection", listener.accept()).await;
+    let mut near = accepted.expect("accepted").0;
+    let mut far = Raw::connect(&cluster.endpoint).await;
+    let copied = tokio::io::copy(&mut near, &mut far.stream).await;
+    copied.expect("copied");
+    cluster.until("the credit is reclaimed", has_loans(0)).await;
+}
+
+#[tokio::test]
 async fn longest_names_do_not_overflow_the_hello() {
     let cluster = Cluster::new(LEASE).await;
     let builder = Client::builder()

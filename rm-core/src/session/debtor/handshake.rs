@@ -44,6 +44,7 @@ impl DebtorSession {
             link: SessionLink::new(now, SessionSide::Debtor, config.window),
             is_relay: false,
             received_at: now,
+            withdrawal: None,
         }
     }
 
@@ -78,6 +79,12 @@ impl DebtorSession {
                 }
                 _ => Vec::new(),
             };
+            if !items.is_empty() {
+                self.withdrawal = Some(Box::new(Hello {
+                    session: hello.session + 1,
+                    ..hello.clone()
+                }));
+            }
             hello.options.early = Some(EarlyData { sent: 0, items });
         }
         self
@@ -134,6 +141,7 @@ impl DebtorSession {
             link: SessionLink::restore(SessionSide::Debtor, window, saved.sequences),
             is_relay: true,
             received_at: Time::ZERO,
+            withdrawal: None,
         })
     }
 

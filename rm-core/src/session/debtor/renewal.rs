@@ -89,6 +89,7 @@ impl DebtorSession {
             return;
         }
         live.heard = live.heard.max(sent);
+        self.withdrawal = None;
         if let Some(deadline) = live.lease.deadline() {
             fx.push(SessionEffect::Extended { deadline });
         }

@@ -31,7 +31,8 @@ impl NodeContext {
                 acknowledged >= returned.min(queued)
             };
             while peer.as_debtor(has_arrived) == Some(false) {
-                if !may_wait() {
+                // A member that has left the view acknowledges nothing.
+                if !may_wait() || self.peers.get(peer.id).is_none() {
                     return false;
                 }
                 self.executor.pause(POLL_INTERVAL).await;

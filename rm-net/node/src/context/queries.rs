@@ -76,6 +76,14 @@ impl PendingQueries {
         }
     }
 
+    /// Fails the queries to `peer`, whose session has ended.
+    pub(crate) fn on_session_end(&self, peer: PeerId) {
+        // Drop the senders after unlocking, because that wakes the callers.
+        let is_to_peer = |(to, _): &(PeerId, u64), _: &mut _| *to == peer;
+        let failed: Vec<_> = self.lock().extract_if(is_to_peer).collect();
+        drop(failed);
+    }
+
     fn lock(&self) -> std::sync::MutexGuard<'_, Open> {
         self.open.lock().unpoisoned()
     }

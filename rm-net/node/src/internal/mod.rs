@@ -53,6 +53,7 @@ pub use crate::sys::process_identity::host_name;
 pub use crate::sys::task;
 pub use crate::transport::agent::{default_agent_socket, discover_endpoints, find_agent};
 pub use crate::transport::exit_proof::ExitWatch;
+pub use crate::transport::stagger::first_success;
 pub use crate::transport::unix::{SocketFile, check_directory, place};
 
 /// Returns the counters in a newly started server's status report. Tests check that each counter

@@ -63,16 +63,17 @@ impl PendingConnection {
 
     /// Sends the rejection `packet` and closes the connection, then releases its permit.
     pub(crate) async fn turn_away(self, packet: Packet) {
-        send_and_close(self.stream, packet).await;
+        send_and_close(self.stream, &[packet]).await;
         drop(self.room);
     }
 }
 
-/// Sends a final packet, then briefly reads and discards input. Closing a connection with unread
-/// data resets it, which could prevent the peer from seeing the packet.
-pub(crate) async fn send_and_close(stream: Stream, packet: Packet) {
-    let mut bytes = BytesMut::new();
-    if PacketCodec::new().encode(&packet, &mut bytes).is_ok() {
+/// Sends the final packets, then briefly reads and discards input. Closing a connection with unread
+/// data resets it, which could prevent the peer from seeing the packets.
+pub(crate) async fn send_and_close(stream: Stream, packets: &[Packet]) {
+    let (mut codec, mut bytes) = (PacketCodec::new(), BytesMut::new());
+    let encode = |packet| codec.encode(packet, &mut bytes);
+    if packets.iter().try_for_each(encode).is_ok() {
         let said = async {
             stream.write_all(&bytes).await?;
             stream.finish();

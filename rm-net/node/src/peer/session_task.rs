@@ -420,6 +420,11 @@ impl Peer {
     /// Waits until the final packets are written and the peer has received them. The wait is short,
     /// unless the peer is a creditor that is still processing earlier messages.
     async fn part(&self, writer: &mut AbortOnDrop<()>, connection: &Connection) {
+        // A withdrawal on a new connection follows, because this connection may be stuck.
+        if self.as_debtor(|session| session.may_withdraw()) == Some(true) {
+            return self.write_last();
+        }
+
         let (step, most) = if self.is_creditor() {
             (DISCONNECT_TIMEOUT, 2 * DISCONNECT_TIMEOUT)
         } else if self.state().is_bye_early {

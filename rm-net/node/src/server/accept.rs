@@ -57,7 +57,7 @@ impl NoServer {
         };
         if let Ok(Some(stream)) = tokio::time::timeout(HELLO_TIMEOUT, opened).await {
             refused.note(self.context.now(), &host, &packet.body);
-            send_and_close(stream, packet).await;
+            send_and_close(stream, &[packet]).await;
         }
     }
 }

@@ -150,7 +150,7 @@ impl Server {
                 self.refused_callers
                     .note_handshake(self.context.now(), &from.host(), &why);
                 if let Some(stream) = stream {
-                    send_and_close(stream, self.packet(protocol(why))).await;
+                    send_and_close(stream, &[self.packet(protocol(why))]).await;
                 }
             }
             Err(_) => tracing::debug!(target: LOG_TARGET, %from, "handshake timed out"),

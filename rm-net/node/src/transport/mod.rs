@@ -45,7 +45,7 @@ mod listener;
 mod resolve;
 mod routes;
 pub(crate) mod socket;
-mod stagger;
+pub(crate) mod stagger;
 mod stream;
 #[cfg(feature = "tls")]
 mod tls;

@@ -157,7 +157,8 @@ impl Transport {
         }
     }
 
-    fn route(&self, socket: SocketAddr) -> Self {
+    /// Returns the route that dials only `socket`.
+    pub(crate) fn route(&self, socket: SocketAddr) -> Self {
         let pinned = Some(socket);
         Self {
             pinned,

@@ -38,8 +38,10 @@ use crate::transport::Transport;
 use crate::upstream::supervisor::{ATTEMPT, ClientPhase, RestoredSession, Supervisor};
 
 mod dialing;
+mod evictions;
 mod refusals;
 mod services;
+mod withdrawal;
 
 const LOG_TARGET: &str = "rm_net::cluster_sessions";
 
@@ -229,7 +231,10 @@ impl ClusterSessions {
             () = self.watch_services(has_restored_view) => {}
         }
         // The supervisors disconnect on their own.
-        while tasks.join_next().await.is_some() {}
+        tokio::select! {
+            () = async { while tasks.join_next().await.is_some() {} } => {}
+            () = self.watch_evictions() => {}
+        }
         // Fail the pending requests, which would otherwise wait forever.
         if let Some(domain) = self.context.domain() {
             domain.shut_down();
@@ -380,8 +385,8 @@ impl ClusterSessions {
         self.context.node_state.set_adopted(view.epoch());
     }
 
-    /// Ends the sessions with members that have left, and starts sessions with new members.
-    fn connect(self: &Arc<Self>, view: &View, tasks: &mut TaskSet<()>) {
+    /// Ends the sessions with the members that are not in `view`.
+    fn end_sessions_outside(&self, view: &View) {
         let mut members = self.members.lock().unpoisoned();
         members.retain(|root, left| {
             let stays = view.has(*root);
@@ -391,6 +396,13 @@ impl ClusterSessions {
             }
             stays
         });
+    }
+
+    /// Ends the sessions with members that have left, and starts sessions with new members.
+    fn connect(self: &Arc<Self>, view: &View, tasks: &mut TaskSet<()>) {
+        self.end_sessions_outside(view);
+
+        let mut members = self.members.lock().unpoisoned();
         let is_only = view.members().len() == 1 && !self.endpoints.is_empty();
         for member in view.members() {
             let root = member.id();

@@ -13,9 +13,9 @@
 //!
 //! **Debtors.** A relay lends what it has borrowed. While a debtor may be using credit from a
 //! session, the relay neither ends that session early nor opens the next one, because either would
-//! free the credit. If a session with a member cannot continue, the debtors keep their loans, which
-//! a new root may still confirm. If the relay stops or loses its only creditor, it asks all debtors
-//! to disconnect. A broken connection alone does not affect the debtors.
+//! free the credit. A relay that wants to abandon a session stops lending and recalls idle loans.
+//! Holders keep their loans, because the session may resume or a new root may confirm them. If the
+//! relay stops or loses its only creditor, it asks all debtors to disconnect.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -40,6 +40,7 @@ use crate::peer::connection::PendingConnection;
 use crate::peer::{Peer, WINDOW};
 use crate::server::Server;
 use crate::sys::backoff::Backoff;
+use crate::sys::task::TaskSet;
 use crate::transport::{Stream, Transport};
 use crate::upstream::cluster_sessions::{ClusterSessions, Purpose};
 use crate::upstream::renewal_hold::RenewalHold;
@@ -134,6 +135,8 @@ pub(crate) struct Supervisor {
     /// The cluster member that this supervisor connects to. If `None`, it connects to whichever
     /// endpoint responds.
     member: Option<SupervisedMember>,
+    /// The task that withdraws the prefetches of an abandoned first session.
+    withdrawal: TaskSet<()>,
 }
 
 /// The cluster member that a supervisor connects to.
@@ -162,6 +165,7 @@ impl Supervisor {
             renewals: RenewalHold::new(cluster.context()),
             cluster: Arc::clone(cluster),
             member: None,
+            withdrawal: TaskSet::default(),
         }
     }
 
@@ -251,8 +255,13 @@ impl Supervisor {
             }
             self.pause_after(outcome, &mut backoff).await;
         }
-        self.cluster
-            .forget_refusals(self.member.as_ref().map(|member| member.root));
+        self.finish().await;
+    }
+
+    async fn finish(self) {
+        let root = self.member.as_ref().map(|member| member.root);
+        self.cluster.forget_refusals(root);
+        self.withdrawal.join_all().await;
     }
 
     /// Completes with the index of a responsive endpoint if the very first attempt is slow, so that
@@ -385,11 +394,16 @@ impl Supervisor {
             patience: ATTEMPT,
         };
         let session = DebtorSession::connect(context.now(), config);
-        let session = Session::Debtor(match context.client.get() {
+        let session = match context.client.get() {
             Some(client) => client.prepare(session, context.domain()),
             None if self.server.is_some() => session.for_relay(),
             None => session,
-        });
+        };
+        if session.may_withdraw() {
+            // Only a client's first session has prefetches, so no other session takes this number.
+            context.last_session.fetch_add(1, Ordering::Relaxed);
+        }
+
         let id = context.peers.fresh_id();
         let known = (endpoint.to_owned(), Identity::anonymous());
         Peer::new(
@@ -397,7 +411,7 @@ impl Supervisor {
             id,
             Incarnation::default(),
             known,
-            session,
+            Session::Debtor(session),
         )
     }
 
@@ -435,6 +449,7 @@ impl Supervisor {
         backoff: &mut Backoff,
     ) -> (SessionOutcome, Option<ConnectError>) {
         let (connectivity, left) = (events.connectivity.clone(), events.left.subscribe());
+        let ends = first.as_ref().and_then(|first| first.stream.ends());
         let mut departure = None;
         tokio::select! {
             biased;
@@ -445,6 +460,13 @@ impl Supervisor {
             () = self.watch(peer, connectivity.subscribe(), left, &mut departure) => {}
         }
         self.context.peers.remove(peer.id);
+        self.context.queries.on_session_end(peer.id);
+        if let Some((_, socket)) = ends
+            && let Some(withdrawal) = self.cluster.withdrawal(peer, socket)
+        {
+            self.withdrawal.spawn(withdrawal);
+        }
+
         self.claims_valid_until = peer
             .lease()
             .map_or(Time::ZERO, |it| it.claims_valid_until());

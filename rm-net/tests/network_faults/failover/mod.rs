@@ -10,6 +10,7 @@
 //! lease that exceeds their timeout.
 
 mod changes;
+mod closes;
 mod counters;
 mod crashes;
 mod data_loss;

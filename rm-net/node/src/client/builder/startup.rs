@@ -31,6 +31,8 @@ use crate::upstream::supervisor::ClientPhase;
 
 /// How often to try again to lock a state file that is in use.
 const STATE_FILE_RETRY: Duration = Duration::from_millis(20);
+/// How long a client that could not connect may take to withdraw its prefetches.
+const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl ClientBuilder {
     /// Starts a client that holds locks for others, and that connects in the background.
@@ -84,7 +86,7 @@ impl ClientBuilder {
     }
 
     pub(super) async fn establish(self) -> Result<Client, ConnectError> {
-        let timeout = self.connect_timeout;
+        let (timeout, has_prefetches) = (self.connect_timeout, !self.prefetches.is_empty());
         let client = self.start(None).await?;
         let (executor, mut phase) = (client.context.executor.clone(), client.phase.clone());
         let ready = phase.wait_for(ClientPhase::is_decided);
@@ -94,6 +96,14 @@ impl ClientBuilder {
             None if client.is_inherited() => ClientPhase::Closed,
             None => client.phase.borrow().clone(),
         };
+
+        // The process may exit right after the error, and its prefetches would block others.
+        if has_prefetches && matches!(outcome, ClientPhase::Connecting { .. }) {
+            client.context.stopping.cancel();
+            let ended = client.context.ended.cancelled();
+            executor.within(WITHDRAWAL_TIMEOUT, ended).await;
+        }
+
         match outcome {
             ClientPhase::Connected { .. } => {
                 let cluster = Arc::clone(&client.cluster);
