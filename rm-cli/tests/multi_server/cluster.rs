@@ -1,8 +1,10 @@
 //! Tests of the operator commands on a cluster of three servers with a real etcd.
 
+use std::process::Output;
 use std::time::{Duration, Instant};
 
 use rm_net::testing::Etcd;
+use rm_test_support::cli::agent::Agent;
 use rm_test_support::cli::{Daemon, objects, rmctl};
 use rm_test_support::process::{Running, TIMEOUT, code, finish, stderr, stdout};
 use serde_json::Value;
@@ -112,6 +114,44 @@ fn members_and_status_agree_across_servers_and_doctor_passes() {
             .iter()
             .any(|finding| finding["check"] == "view" && finding["level"] == "ok")
     );
+}
+
+/// Waits until the doctor that `run` starts fails because the server at `address` is lost.
+fn until_doctor_misses(address: &str, run: impl Fn(&[&str]) -> Output) {
+    let start = Instant::now();
+    loop {
+        let output = run(&["doctor", "--watch", "0"]);
+        let report = stdout(&output);
+        let is_loss = |line: &str| line.contains("redundancy") && line.contains(address);
+        if report.lines().any(is_loss) {
+            assert!(report.contains("no further machine may stop"), "{report}");
+            return assert_eq!(code(&output), Some(1));
+        }
+        assert!(start.elapsed() < TIMEOUT, "{report}");
+    }
+}
+
+#[test]
+fn doctor_fails_without_one_of_several_etcd_servers() {
+    let Some(etcd) = Etcd::start() else {
+        return;
+    };
+    let lost = "127.0.0.1:1";
+    let coordinator = format!("etcd={},{lost}", etcd.endpoint());
+    let server = Daemon::start_with(&["--coordinator", &coordinator, "--name", "a"]);
+    until_doctor_misses(lost, |args| server.run(args));
+}
+
+#[test]
+fn doctor_of_an_agent_fails_without_one_of_its_members() {
+    let Some(mut cluster) = Cluster::start() else {
+        return;
+    };
+    let lost = cluster.servers[2].address.clone();
+    let agent = Agent::with(&cluster.servers[0], "3s", &["--creditor", &lost]);
+    drop(cluster.servers.pop());
+    cluster.until_members(&cluster.servers[0], 2);
+    until_doctor_misses(&lost, |args| agent.run(args));
 }
 
 #[test]

@@ -9,7 +9,9 @@ use rm_core::session::lease::{DRIFT_PER_MILLE, LeaseTerms};
 use rm_core::session::packet::WIRE_VERSION;
 use rm_core::timestamp::STAMP_AHEAD_MAX;
 use rm_core::view::View;
-use rm_node::internal::{BROKEN_LINK, CERTIFICATE_EXPIRY, REFUSED, WRONG_CLOCK, for_clients};
+use rm_node::internal::{
+    BROKEN_LINK, CERTIFICATE_EXPIRY, ETCD_SERVER_LOST, REFUSED, WRONG_CLOCK, for_clients,
+};
 
 use super::finding::{Finding, Severity};
 use super::probe::{DoctorProbe, MachineFacts, ProbeError, ServerFacts};
@@ -21,7 +23,7 @@ mod rules;
 mod transactions;
 
 /// The `subject` of a finding that is not about any particular server.
-const ALL: &str = "all";
+pub(super) const ALL: &str = "all";
 const HERE: &str = "this machine";
 /// Wall-clock offset in seconds above which the doctor warns.
 const WALL_OFFSET_MAX: f64 = 1.0;
@@ -235,6 +237,8 @@ fn faults(seen: &[(&str, &ServerFacts)]) -> Vec<Finding> {
     let warnings = seen
         .iter()
         .flat_map(|(_, seen)| &seen.members.coordinator.warnings);
+    // The redundancy check reports a lost etcd server.
+    let warnings = warnings.filter(|warning| !warning.starts_with(ETCD_SERVER_LOST));
     let warnings: BTreeSet<_> = warnings.collect();
     let finding = |warning: &String| {
         let (what, advice) = if warning.starts_with(WRONG_CLOCK) {

@@ -5,6 +5,7 @@
 //! probe         queries the servers and samples their clocks twice
 //! checks        turns the collected facts into findings, without clocks or network access
 //! services      checks that all addresses lead to one lock service
+//! redundancy    checks that no configured server is missing
 //! certificates  checks certificate expiry
 //! names         finds names that are held with several limits or lock types
 //! types         compares the custom types of servers and agents
@@ -29,6 +30,7 @@ mod checks;
 pub(crate) mod finding;
 mod names;
 mod probe;
+mod redundancy;
 pub(super) mod services;
 mod types;
 
@@ -56,6 +58,7 @@ pub(crate) async fn run(
     creditors.retain(|it| probes.iter().all(|probe| probe.address != *it));
     let creditors = probe::ask_all(creditors).await;
     findings.extend(types::check(probes.iter().chain(&creditors)));
+    findings.extend(redundancy::check(&probes, &creditors));
     let mut answered = probes
         .iter()
         .filter_map(|it| Some((it, it.seen.as_ref().ok()?)));

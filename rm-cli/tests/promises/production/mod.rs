@@ -166,6 +166,13 @@ impl SimulatedSite {
         });
     }
 
+    /// Waits until the doctor passes. Members notice an etcd server's return after a few seconds.
+    fn wait_for_doctor(&self) {
+        wait_until("the doctor passes", || {
+            code(&self.attempt(". ~/locks/admin/env; rmctl doctor")) == Some(0)
+        });
+    }
+
     /// Waits until a query of Prometheus returns `value`.
     fn wait_for_metric(&self, query: &str, value: usize) {
         let script = format!("../debian/promtool query instant http://localhost:9090 '{query}'");
@@ -255,7 +262,7 @@ fn the_page_yields_a_monitored_cluster_whose_holders_survive_maintenance() {
     assert_eq!(holder.end().code(), Some(0), "the holder lost a lock");
 
     a_denied_client_cannot_lock(&site);
-    site.run(". ~/locks/admin/env; rmctl doctor");
+    site.wait_for_doctor();
 }
 
 #[test]
@@ -293,7 +300,7 @@ fn a_cluster_of_addresses_replaces_a_lost_machine_and_grows() {
     site.run("rmctl setup cluster ~/other n2.example.org");
     site.fail("~/other/deploy", "this machine is members/");
     site.run("ssh root@web2.example.org rmctl lock -w 120 hello -- true");
-    site.run(". ~/locks/admin/env; rmctl doctor");
+    site.wait_for_doctor();
 }
 
 fn keys_are_private_and_the_group_can_lock(site: &SimulatedSite) {

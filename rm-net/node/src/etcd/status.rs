@@ -14,13 +14,13 @@ use super::config::EtcdConfig;
 use super::driver::EtcdCoordinator;
 use super::health::EndpointHealth;
 use super::state::State;
-use crate::context::operator_state::OperatorState;
+use crate::context::operator_state::{ETCD_SERVER_LOST, OperatorState};
 use crate::error::etcd::CoordinatorError;
 
 const LOG_TARGET: &str = "rm_net::etcd::status";
 
-/// The interval between checks of each endpoint's version and latency.
-const CHECK_EVERY: Duration = Duration::from_secs(60);
+/// The interval between checks of each endpoint. The doctor misses a lost etcd server for this long.
+const CHECK_EVERY: Duration = Duration::from_secs(10);
 
 /// The interval between checks while an endpoint is failing, so that its warning clears soon after
 /// it recovers.
@@ -110,6 +110,8 @@ fn summarize(report: EndpointReport, view: &mut CoordinatorView) {
     view.warnings.clear();
     view.latency = Duration::ZERO;
     let mut versions = Vec::new();
+    let is_available = report.iter().any(|(_, health)| health.is_ok());
+    let prefix = if is_available { ETCD_SERVER_LOST } else { "" };
     for (endpoint, health) in report {
         match health {
             Ok(health) => {
@@ -119,7 +121,7 @@ fn summarize(report: EndpointReport, view: &mut CoordinatorView) {
                     .extend(warnings.map(|warning| format!("{endpoint}: {warning}")));
                 versions.push(health.version);
             }
-            Err(error) => view.warnings.push(format!("{endpoint}: {error}")),
+            Err(error) => view.warnings.push(format!("{prefix}{endpoint}: {error}")),
         }
     }
     versions.sort();
