@@ -1,18 +1,22 @@
 //! Three `rmd` processes and the etcd that coordinates them. All are stopped on drop.
 
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::view::View;
-use rm_net::Client;
 use rm_net::testing::Etcd;
+use rm_net::{Client, ClientBuilder};
 use rm_test_support::built::artifact;
 use rm_test_support::process::Listening;
 
 /// The member that is killed.
 pub const VICTIM: &str = "c";
-const NAMES: [&str; 3] = ["a", "b", VICTIM];
+/// The names of the members.
+pub const NAMES: [&str; 3] = ["a", "b", VICTIM];
+/// The name of the cluster.
+pub const CLUSTER: &str = "bench";
 /// The resource type ID of read-write locks.
 const RW: TypeId = TypeId(1);
 /// Timeout for cluster formation.
@@ -35,8 +39,17 @@ impl Servers {
     ///
     /// Fails if etcd is not installed or `rmd` does not start.
     pub fn start(lease: Duration) -> Result<Self, String> {
+        Self::start_from(&artifact("rmd"), lease)
+    }
+
+    /// Like [`start`](Self::start), with the server program at the path `rmd`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if etcd is not installed or `rmd` does not start.
+    pub fn start_from(rmd: &Path, lease: Duration) -> Result<Self, String> {
         let etcd = Etcd::start().ok_or("this benchmark requires etcd")?;
-        let start = |name| start_member(name, &etcd.endpoint(), lease);
+        let start = |name| start_member(rmd, name, &etcd.endpoint(), lease);
         let members = NAMES.into_iter().map(start).collect::<Result<_, _>>()?;
         Ok(Self { etcd, members })
     }
@@ -52,25 +65,8 @@ impl Servers {
     ///
     /// Fails if the members do not form a cluster in time.
     pub async fn client(&self, name: &str) -> Result<Client, String> {
-        let began = Instant::now();
-        loop {
-            let client = crate::client::builder(self.address());
-            let client = client.name(name).connect().await;
-            if let Ok(client) = &client {
-                while began.elapsed() < TIMEOUT {
-                    let view = client.domain().view();
-                    if view.is_some_and(|view| view.members().len() == NAMES.len()) {
-                        return Ok(client.clone());
-                    }
-                    tokio::time::sleep(POLL_INTERVAL).await;
-                }
-            }
-            if began.elapsed() >= TIMEOUT {
-                let why = client.err().map(|error| error.to_string());
-                return Err(why.unwrap_or_else(|| "the members did not form a cluster".into()));
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
+        let builder = || crate::client::builder(self.address()).name(name);
+        connect_to_all(builder, NAMES.len()).await
     }
 
     /// Kills a member with `SIGKILL`.
@@ -89,14 +85,43 @@ impl Servers {
     }
 }
 
-fn start_member(name: &str, etcd: &str, lease: Duration) -> Result<Listening, String> {
-    let mut command = Command::new(artifact("rmd"));
+/// Connects a client and waits until its view of the cluster has this number of `members`.
+///
+/// # Errors
+///
+/// Fails if the members do not form a cluster in time.
+pub async fn connect_to_all(
+    builder: impl Fn() -> ClientBuilder,
+    members: usize,
+) -> Result<Client, String> {
+    let began = Instant::now();
+    loop {
+        let client = builder().connect().await;
+        if let Ok(client) = &client {
+            while began.elapsed() < TIMEOUT {
+                let view = client.domain().view();
+                if view.is_some_and(|view| view.members().len() == members) {
+                    return Ok(client.clone());
+                }
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        }
+        if began.elapsed() >= TIMEOUT {
+            let why = client.err().map(|error| error.to_string());
+            return Err(why.unwrap_or_else(|| "the members did not form a cluster".into()));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn start_member(rmd: &Path, name: &str, etcd: &str, lease: Duration) -> Result<Listening, String> {
+    let mut command = Command::new(rmd);
     command
         .args(["--json", "--log", "off", "--name", name])
         .args(["--listen", "127.0.0.1:0"])
         .args(["--lease", &format!("{}ms", lease.as_millis())])
         .args(["--coordinator", &format!("etcd={etcd}")])
-        .args(["--cluster", "bench"])
+        .args(["--cluster", CLUSTER])
         .stdin(Stdio::null());
     Listening::start(&mut command)
 }

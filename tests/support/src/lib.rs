@@ -7,12 +7,15 @@
 //! | `cli` | | `rmd`, `rmctl` and `libdlm` as real processes |
 //! | `pki` | `pki` | certificate authorities and certificates |
 //! | `proxy` | `proxy` | a TCP proxy that injects network faults |
+//! | `namespaces` | `namespaces` | hosts in network namespaces, whose links can be cut |
 //! | `net` | `net` | in-process servers and clients, and scripted peers |
 //!
 //! Only `net` links `rm-net`. Functions panic on failure unless they return a `Result`.
 
 pub mod built;
 pub mod cli;
+#[cfg(feature = "namespaces")]
+pub mod namespaces;
 #[cfg(feature = "net")]
 pub mod net;
 #[cfg(feature = "pki")]

@@ -1,5 +1,6 @@
 //! `cargo xtask bench`: runs the benchmarks sequentially in release mode.
 
+use std::ffi::OsStr;
 use std::process::{Command, Stdio};
 
 use clap::ValueEnum;
@@ -36,7 +37,7 @@ pub(crate) enum Part {
     Fairness,
     /// Idle cost and service time for ten thousand clients of one lock
     Crowd,
-    /// Impact of a member failure on clients that hold many locks; needs etcd
+    /// Stalls and lost locks after each kind of single failure; needs etcd, root, ip and strace
     Failover,
     /// Latency and lost locks of a light client while other clients are busy; needs etcd
     Neighbors,
@@ -77,7 +78,7 @@ impl Part {
             Self::Policies => build_with_rmd(workspace, "rm-policies", &[]),
             Self::Fairness => build_with_rmd(workspace, "rm-fairness", &[]),
             Self::Crowd => build_with_rmd(workspace, "rm-crowd", &[]),
-            Self::Failover | Self::Neighbors if !answers("etcd") => {
+            Self::Failover | Self::Neighbors if !has_etcd() => {
                 println!("not measured: failover, as etcd is missing (on Debian: apt-get install etcd-server)");
                 return Ok(());
             }
@@ -148,8 +149,13 @@ fn build_with_rmd(workspace: &Workspace, name: &str, args: &[&str]) -> Result<Ca
     Cargo::program(workspace, &selection, name, args)
 }
 
+/// Returns `true` if the etcd that the benchmarks would start is installed.
+fn has_etcd() -> bool {
+    answers(std::env::var_os("RM_ETCD").unwrap_or_else(|| "etcd".into()))
+}
+
 /// Returns `true` if `program` is installed.
-fn answers(program: &str) -> bool {
+fn answers(program: impl AsRef<OsStr>) -> bool {
     let asked = Command::new(program)
         .arg("--version")
         .stdout(Stdio::null())

@@ -1,129 +1,112 @@
-//! Benchmarks member failover with three daemons, a real etcd, and clients that hold many locks.
+//! Benchmarks failures of real servers.
 //!
 //! ```text
-//! cargo xtask bench failover
+//! cargo xtask bench failover                  builds this program, and runs many-locks and faults
+//! rm-failover faults restart crash-loop       runs only these rows
+//! rm-failover --programs DIR faults           measures the rmd and rmctl in DIR
+//! rm-failover first-use DIR                   compares rmd with the rmd in DIR
 //! ```
 //!
-//! For each lock count, a client holds that many read locks and a member is killed. The benchmark
-//! measures the time until requests for that member's locks are served again.
-//! docs/reference/performance.md has the results. `rmd` must be in the same directory as this
-//! program.
+//! The modules `faults`, `many_locks` and `first_use` describe their methods, and
+//! docs/reference/performance.md has the results. The client library is always the one that this
+//! program was built with.
 
+mod faults;
+mod first_use;
+mod many_locks;
 mod probes;
 
-use std::time::{Duration, Instant};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
 
-use clap::Parser;
-use rm_bench::servers::{self, Servers, VICTIM};
-use rm_bench::table;
-use rm_net::Client;
-use rm_rwlock::OwnedReadGuard;
-use tokio::task::JoinSet;
+use clap::{Parser, Subcommand};
+use rm_test_support::built::artifact;
+use tokio::runtime::Builder;
 
-use crate::probes::{CachedUse, Turns};
-
-/// Number of probe requests of each kind for the locks that the killed member managed.
-const PROBES: usize = 100;
-/// Number of tasks that acquire the initial locks.
-const TAKERS: usize = 64;
-/// How long to measure etcd's load and cached reads before killing the member.
-const CALM: Duration = Duration::from_secs(8);
-
-/// Measure how a member's failure affects the clients of a cluster.
+/// Measure how failures affect the clients of a cluster.
 #[derive(Debug, Parser)]
 struct Options {
-    /// Numbers of locks in use; one run for each
-    #[arg(long, value_delimiter = ',', default_values_t = [1_000, 10_000, 100_000])]
-    locks: Vec<usize>,
-    /// Client lease duration in seconds. The member lease is 4/15 of this value
-    #[arg(long, default_value_t = 15, value_parser = clap::value_parser!(u64).range(3..=3_600))]
-    lease: u64,
+    /// The directory with the rmd and rmctl to measure [default: the directory of this program]
+    #[arg(long, global = true, value_name = "DIR")]
+    programs: Option<PathBuf>,
+    #[command(flatten)]
+    faults: faults::FaultOptions,
+    #[command(flatten)]
+    many_locks: many_locks::ManyLocksOptions,
+    #[command(subcommand)]
+    part: Option<Part>,
 }
 
-fn main() -> Result<(), String> {
-    let options = Options::parse();
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build();
-    let runtime = runtime.map_err(|error| format!("cannot start the runtime: {error}"))?;
-    let lease = Duration::from_secs(options.lease);
-    table::print_header(
-        "| locks in use | lost | cached read before, after | view | claimed | unclaimed | of others | etcd: idle, in use, after |",
-    );
-    for locks in options.locks {
-        println!("{}", runtime.block_on(row(locks, lease))?);
+#[derive(Debug, Subcommand)]
+enum Part {
+    /// Measure the stall and the lost locks after each kind of single failure; needs root
+    Faults {
+        /// Measure only these rows
+        #[arg(value_parser = faults::row_parser(), value_name = "ROW")]
+        rows: Vec<&'static faults::Row>,
+    },
+    /// Kill a member while a client holds many locks
+    ManyLocks,
+    /// Compare the first use of a lock in a cluster with that of another build
+    FirstUse {
+        /// The directory with the other build's rmd
+        baseline: PathBuf,
+    },
+    /// Measure one timing of one row
+    #[command(hide = true)]
+    Trial {
+        #[arg(value_parser = faults::row_parser())]
+        row: &'static faults::Row,
+        number: usize,
+    },
+    /// Hold locks until standard input is closed
+    #[command(hide = true)]
+    Client { endpoints: String, count: usize },
+}
+
+fn main() -> ExitCode {
+    match start(&Options::parse()) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(cause) => {
+            eprintln!("error: {cause}");
+            ExitCode::FAILURE
+        }
     }
-    Ok(())
 }
 
-async fn row(locks: usize, lease: Duration) -> Result<String, String> {
-    let mut servers = Servers::start(lease)?;
-    let holder = servers.client("holder").await?;
-    let prober = servers.client("prober").await?;
-    let untrusted = servers.client("newcomer").await?;
-    let idle = servers.load_while(tokio::time::sleep(CALM)).await;
-    let guards = take(&holder, locks).await?;
-    // Take a sample of the locks that the victim manages. Other clients request half of the sample,
-    // and the holder reads the other half from its cache.
-    let dead = servers::names_of(&holder, VICTIM, "lock", 0..locks);
-    let (asked, used): (Vec<_>, Vec<_>) = sample(dead).partition(|(index, _)| index % 2 == 0);
-    let use_of_cached = CachedUse::start(&holder, used.iter().map(|(_, name)| name));
-    let in_use = servers.load_while(tokio::time::sleep(CALM)).await;
-    let fresh = servers::names_of(&holder, VICTIM, "fresh", 0..);
-    let fresh: Vec<_> = fresh.take(PROBES).collect();
-    let others = servers::names_of(&holder, "a", "other", 0..);
-    let others = others.take(PROBES).collect();
-
-    let calm = use_of_cached.mark();
-    let turns = Turns::start([prober.clone(), untrusted.clone()], others);
-    servers.kill(VICTIM);
-    let killed = Instant::now();
-    let asked = asked.into_iter().map(|(_, name)| name);
-    let mut measured = None;
-    let served = async {
-        measured = Some(tokio::join!(
-            probes::view_without(&holder, VICTIM, killed),
-            probes::reads(&prober, asked, killed),
-            probes::writes(&untrusted, fresh, killed),
-        ));
+fn start(options: &Options) -> Result<(), String> {
+    let programs = options.programs.clone().unwrap_or_else(|| artifact(""));
+    // A trial moves its thread to another network namespace, which only later threads inherit.
+    let mut runtime = match options.part {
+        Some(Part::Trial { .. }) => Builder::new_current_thread(),
+        _ => Builder::new_multi_thread(),
     };
-    let after = servers.load_while(served).await;
-    let (view, claimed, unclaimed) = measured.expect("all probes completed");
-    let (claimed, unclaimed) = (claimed?, unclaimed?);
-    let others = turns.end().await?;
-    let since = use_of_cached.end();
-    let lost = guards.iter().filter(|guard| !guard.is_valid()).count();
-    drop(guards);
-    Ok(format!(
-        "| {locks} | {lost} | {calm}, {since} | {view:.2?} | {claimed} | {unclaimed} | {others} | {idle:.1}, {in_use:.1}, {after:.1} |"
-    ))
+    let runtime = runtime.enable_all().build();
+    let runtime = runtime.map_err(|error| format!("cannot start the runtime: {error}"))?;
+    runtime.block_on(run(&programs, options))
 }
 
-/// Selects an evenly spaced sample of `names` to probe.
-fn sample(names: impl Iterator<Item = String>) -> impl Iterator<Item = (usize, String)> {
-    let names: Vec<_> = names.collect();
-    let step = (names.len() / (2 * PROBES)).max(1);
-    let every = names.into_iter().step_by(step);
-    every.take(2 * PROBES).enumerate()
-}
-
-/// Acquires `locks` read locks and returns their guards.
-async fn take(client: &Client, locks: usize) -> Result<Vec<OwnedReadGuard>, String> {
-    let mut takers = JoinSet::new();
-    for taker in 0..TAKERS {
-        let client = client.clone();
-        takers.spawn(async move {
-            let mut guards = Vec::new();
-            for number in (taker..locks).step_by(TAKERS) {
-                let lock = client.rw_lock(servers::name("lock", number));
-                guards.push(lock.read_owned().await.map_err(|error| error.to_string())?);
+async fn run(programs: &Path, options: &Options) -> Result<(), String> {
+    let rmd = programs.join("rmd");
+    match &options.part {
+        None => {
+            many_locks::run(&rmd, &options.many_locks).await?;
+            println!();
+            if let Err(missing) = faults::check_namespaces().await {
+                println!("not measured: {missing}");
+                return Ok(());
             }
-            Ok::<_, String>(guards)
-        });
+            faults::run(programs, &options.faults, &[]).await
+        }
+        Some(Part::Faults { rows }) => {
+            faults::check_namespaces().await?;
+            faults::run(programs, &options.faults, rows).await
+        }
+        Some(Part::ManyLocks) => many_locks::run(&rmd, &options.many_locks).await,
+        Some(Part::FirstUse { baseline }) => first_use::run(&rmd, &baseline.join("rmd")).await,
+        Some(Part::Trial { row, number }) => {
+            faults::trial::run(programs, &options.faults, row, *number).await
+        }
+        Some(Part::Client { endpoints, count }) => faults::casualty::hold(endpoints, *count).await,
     }
-    let mut guards = Vec::with_capacity(locks);
-    while let Some(taken) = takers.join_next().await {
-        guards.append(&mut taken.map_err(|error| error.to_string())??);
-    }
-    Ok(guards)
 }

@@ -4,22 +4,25 @@
 //! delays traffic on some links. If faults overlap on a link, the link recovers when the last one
 //! ends.
 //!
-//! There are two implementations. [`namespaces`] puts each process in its own network namespace and
+//! There are two implementations. [`Namespaces`] puts each process in its own network namespace and
 //! connects them with a bridge. It can cut any link, but needs the privilege to create namespaces.
 //! [`proxies`] needs no privileges and runs TCP proxies in this process in front of each server.
 
-mod namespaces;
 mod proxies;
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use rm_test_support::namespaces::Namespaces;
 use tokio::process::Command;
 
-use self::namespaces::Namespaces;
 use self::proxies::Proxies;
 use crate::faults::{Abilities, Fault, Kind};
-use crate::participant::{Layout, Participant};
+use crate::participant::{Group, Layout, Participant};
+
+/// The port of every server in a namespace, where each server has its own IP address.
+const SERVER_PORT: u16 = 7_600;
+const ETCD_PORT: u16 = 2_379;
 
 /// The requested network implementation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -55,7 +58,7 @@ pub(crate) struct Network {
 
 #[derive(Debug)]
 enum Backend {
-    Namespaces(Namespaces),
+    Namespaces(Namespaces<Participant>),
     Proxies(Proxies),
 }
 
@@ -63,9 +66,11 @@ impl Network {
     /// Creates the network. Prints a notice if automatic selection falls back to proxies.
     pub(crate) async fn new(wish: NetworkChoice, layout: Layout) -> Result<Self, String> {
         let backend = match wish {
-            NetworkChoice::Netns => Backend::Namespaces(Namespaces::new(&layout).await?),
+            NetworkChoice::Netns => {
+                Backend::Namespaces(Namespaces::new(layout.participants()).await?)
+            }
             NetworkChoice::Proxy => Backend::Proxies(Proxies::new(&layout).await?),
-            NetworkChoice::Auto => match Namespaces::new(&layout).await {
+            NetworkChoice::Auto => match Namespaces::new(layout.participants()).await {
                 Ok(namespaces) => Backend::Namespaces(namespaces),
                 Err(why) => {
                     println!("using proxies, because network namespaces are unavailable: {why}");
@@ -122,7 +127,7 @@ impl Network {
     /// Returns the address on which a server or etcd should listen. Port 0 lets the system choose.
     pub(crate) fn listen_address(&self, participant: Participant) -> Result<String, String> {
         match &self.backend {
-            Backend::Namespaces(namespaces) => Ok(namespaces.address(participant)),
+            Backend::Namespaces(namespaces) => Ok(address_in(namespaces, participant)),
             Backend::Proxies(proxies) => proxies.listen_address(participant),
         }
     }
@@ -130,7 +135,7 @@ impl Network {
     /// Returns the address at which `from` reaches `to`.
     pub(crate) fn address(&self, from: Participant, to: Participant) -> String {
         match &self.backend {
-            Backend::Namespaces(namespaces) => namespaces.address(to),
+            Backend::Namespaces(namespaces) => address_in(namespaces, to),
             Backend::Proxies(proxies) => proxies.address(from, to),
         }
     }
@@ -183,11 +188,31 @@ impl Network {
             Some((0, 0)) | None => Condition::Good,
         };
         match &mut self.backend {
-            Backend::Namespaces(namespaces) => namespaces.set(links, condition).await,
+            Backend::Namespaces(namespaces) => {
+                // Namespaces cannot delay packets, so a slow link counts as good.
+                let used = links.iter().copied().filter(|&link| carries_traffic(link));
+                namespaces
+                    .set(used, |link| condition(link) == Condition::Cut)
+                    .await
+            }
             Backend::Proxies(proxies) => {
                 proxies.set(condition);
                 Ok(())
             }
         }
     }
+}
+
+fn address_in(namespaces: &Namespaces<Participant>, participant: Participant) -> String {
+    let port = match participant.group() {
+        Group::Etcd => ETCD_PORT,
+        Group::Server | Group::Agent | Group::Client => SERVER_PORT,
+    };
+    format!("{}:{port}", namespaces.ip_address(participant))
+}
+
+/// Returns `true` if packets use `link`. Cutting the other links would only cost time.
+fn carries_traffic((from, to): Link) -> bool {
+    let has_server = from.group() == Group::Server || to.group() == Group::Server;
+    has_server && !from.uses_agent() && !to.uses_agent()
 }

@@ -1,5 +1,5 @@
-//! A network in which each process has its own namespace, as if it ran on its own machine. A bridge
-//! in a separate namespace connects them.
+//! A network in which each host is a network namespace. A bridge in a separate namespace connects
+//! them. Creating the network needs root and the `ip` tool.
 //!
 //! ```text
 //! rmc<pid>-sw         the switch: a bridge with one end of each veth pair
@@ -16,40 +16,35 @@
 //! names include the creator's PID, so that the next run can remove the leftovers of a killed run.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
-use std::path::Path;
+use std::ffi::OsStr;
+use std::fmt::{Display, Write as _};
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 use tokio::task::JoinSet;
 
-use super::{Condition, Link};
-use crate::participant::{Group, Layout, Participant};
-
 /// A locally administered MAC address that no interface here uses.
 const UNUSED_MAC: &str = "02:00:00:00:00:ff";
-/// The port of every server. Each has its own IP address, so they can share the port number.
-const SERVER_PORT: u16 = 7_600;
-const ETCD_PORT: u16 = 2_379;
 
+/// The namespaces of hosts that are identified by values of type `H`. They are removed on drop.
 #[derive(Debug)]
-pub(super) struct Namespaces {
+pub struct Namespaces<H: Copy + Display + Ord> {
     prefix: String,
-    /// The last byte of each participant's IP address.
-    hosts: BTreeMap<Participant, usize>,
-    /// Links that are cut at the moment.
-    cut: Vec<Link>,
+    /// The last byte of each host's IP address.
+    hosts: BTreeMap<H, usize>,
+    /// Links that are cut at the moment, as pairs of source and destination.
+    cut: Vec<(H, H)>,
 }
 
-impl Namespaces {
-    /// Creates all namespaces. Fails if that is not permitted.
-    pub(super) async fn new(layout: &Layout) -> Result<Self, String> {
+impl<H: Copy + Display + Ord> Namespaces<H> {
+    /// Creates all namespaces. Fails if that is not permitted. A process can have one network.
+    pub async fn new(hosts: impl IntoIterator<Item = H>) -> Result<Self, String> {
         remove_leftovers().await;
-        let hosts: BTreeMap<Participant, usize> =
-            layout.participants().into_iter().zip(1..).collect();
+        let hosts: BTreeMap<H, usize> = hosts.into_iter().zip(1..).collect();
         if hosts.len() > 250 {
-            return Err("more than 250 processes do not fit into one network".into());
+            return Err("more than 250 hosts do not fit into one network".into());
         }
         let this = Self {
             prefix: format!("rmc{}", std::process::id()),
@@ -59,67 +54,68 @@ impl Namespaces {
         let switch = this.switch();
         ip(None, &format!("netns add {switch}\n")).await?;
         ip(Some(&switch), "link add br0 type bridge\nlink set br0 up\n").await?;
-        for (&participant, &host) in &this.hosts {
-            let name = this.name(participant);
+        for (&host, &port) in &this.hosts {
+            let name = this.name(host);
             let cable = format!(
                 "netns add {name}\n\
-                 link add port{host} netns {switch} type veth peer name eth0 netns {name}\n"
+                 link add port{port} netns {switch} type veth peer name eth0 netns {name}\n"
             );
             ip(None, &cable).await?;
-            let address = this.host_address(participant);
+            let address = this.ip_address(host);
             let up = format!("link set lo up\naddr add {address}/24 dev eth0\nlink set eth0 up\n");
             ip(Some(&name), &up).await?;
         }
         let mut ports = String::new();
-        for host in this.hosts.values() {
-            let _ = writeln!(ports, "link set port{host} master br0 up");
+        for port in this.hosts.values() {
+            let _ = writeln!(ports, "link set port{port} master br0 up");
         }
         ip(Some(&switch), &ports).await?;
         Ok(this)
     }
 
-    /// Builds a command that runs `program` in the namespace of `participant`, without an
-    /// intermediate process.
-    pub(super) fn enter(&self, participant: Participant, program: &Path) -> Command {
+    /// Builds a command that runs `program` on `host`, without an intermediate process.
+    pub fn enter(&self, host: H, program: impl AsRef<OsStr>) -> Command {
         let mut command = Command::new("ip");
         command
-            .args(["netns", "exec", &self.name(participant)])
+            .args(["netns", "exec", &self.name(host)])
             .arg(program);
         command
     }
 
-    pub(super) fn address(&self, participant: Participant) -> String {
-        let port = match participant.group() {
-            Group::Etcd => ETCD_PORT,
-            Group::Server | Group::Agent | Group::Client => SERVER_PORT,
-        };
-        format!("{}:{port}", self.host_address(participant))
+    /// Returns the file through which a thread can enter the namespace of `host`.
+    pub fn path(&self, host: H) -> PathBuf {
+        Path::new("/var/run/netns").join(self.name(host))
     }
 
-    /// Applies `condition` to each of `links`. Slow links are not supported and count as good.
-    pub(super) async fn set(
+    /// Returns the IP address of `host`.
+    pub fn ip_address(&self, host: H) -> String {
+        format!("10.77.0.{}", self.hosts[&host])
+    }
+
+    /// Cuts or restores each of `links`, which are pairs of source and destination.
+    pub async fn set(
         &mut self,
-        links: &[Link],
-        condition: impl Fn(Link) -> Condition,
+        links: impl IntoIterator<Item = (H, H)>,
+        must_be_cut: impl Fn((H, H)) -> bool,
     ) -> Result<(), String> {
-        let mut changes: BTreeMap<Participant, String> = BTreeMap::new();
-        for &(from, to) in links.iter().filter(|&&link| carries_traffic(link)) {
-            let address = self.host_address(to);
+        let mut changes: BTreeMap<H, String> = BTreeMap::new();
+        for (from, to) in links {
+            let address = self.ip_address(to);
             let is_cut = self.cut.contains(&(from, to));
             let lines = changes.entry(from).or_default();
-            match (condition((from, to)), is_cut) {
-                (Condition::Cut, false) => {
+            match (must_be_cut((from, to)), is_cut) {
+                (true, false) => {
                     let _ = writeln!(
                         lines,
                         "neigh replace {address} lladdr {UNUSED_MAC} dev eth0 nud permanent"
                     );
                     self.cut.push((from, to));
                 }
-                (Condition::Good | Condition::Slow, true) => {
+                (false, true) => {
                     let _ = writeln!(lines, "neigh del {address} dev eth0");
                     self.cut.retain(|&link| link != (from, to));
                 }
-                (Condition::Cut, true) | (Condition::Good | Condition::Slow, false) => {}
+                (true, true) | (false, false) => {}
             }
         }
         let mut commands = JoinSet::new();
@@ -134,18 +130,14 @@ impl Namespaces {
         format!("{}-sw", self.prefix)
     }
 
-    fn name(&self, participant: Participant) -> String {
-        format!("{}-{participant}", self.prefix)
-    }
-
-    fn host_address(&self, participant: Participant) -> String {
-        format!("10.77.0.{}", self.hosts[&participant])
+    fn name(&self, host: H) -> String {
+        format!("{}-{host}", self.prefix)
     }
 }
 
-impl Drop for Namespaces {
+impl<H: Copy + Display + Ord> Drop for Namespaces<H> {
     fn drop(&mut self) {
-        let names = self.hosts.keys().map(|&participant| self.name(participant));
+        let names = self.hosts.keys().map(|&host| self.name(host));
         for name in names.chain([self.switch()]) {
             // Ignore errors, because removal fails only for a namespace that was never created.
             let mut remove = std::process::Command::new("ip");
@@ -155,19 +147,12 @@ impl Drop for Namespaces {
     }
 }
 
-/// Returns `true` if packets use `link`. Cutting the other links would only cost time.
-fn carries_traffic((from, to): Link) -> bool {
-    let has_server = from.group() == Group::Server || to.group() == Group::Server;
-    has_server && !from.uses_agent() && !to.uses_agent()
-}
-
 /// Runs a batch of `ip` commands in one process, inside `namespace` if given.
 async fn ip(namespace: Option<&str>, lines: &str) -> Result<(), String> {
     if lines.is_empty() {
         return Ok(());
     }
-    let failed =
-        |what: &dyn std::fmt::Display| format!("`ip` failed at `{}`: {what}", lines.trim());
+    let failed = |what: &dyn Display| format!("`ip` failed at `{}`: {what}", lines.trim());
     let mut command = Command::new("ip");
     if let Some(namespace) = namespace {
         command.args(["-netns", namespace]);
