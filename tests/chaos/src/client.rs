@@ -76,6 +76,9 @@ pub(crate) struct ClientArgs {
     /// The servers' lease in milliseconds
     #[arg(long)]
     lease_ms: u64,
+    /// Ask for two thirds of the servers' lease
+    #[arg(long)]
+    short_lease: bool,
     #[arg(long)]
     seed: u64,
     /// The kind of client
@@ -271,10 +274,12 @@ fn with_crash_options(mut builder: ClientBuilder, args: &ClientArgs) -> ClientBu
     if random.bool() {
         builder = builder.state_file(args.dir.join(format!("{}.state", args.name)));
     }
+    if args.short_lease {
+        builder = builder.lease((lease * 2 / 3).max(LEASE_MIN));
+    }
     match random.u32(0..6) {
         0 => builder.cache_for(Duration::ZERO),
         1 => builder.cache_for(lease / 4),
-        2 => builder.lease((lease * 2 / 3).max(LEASE_MIN)),
         _ => builder,
     }
 }

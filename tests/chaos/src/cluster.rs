@@ -23,6 +23,7 @@ use crate::locks::watched_by;
 use crate::network::Network;
 use crate::participant::{Coordinator, Group, Layout, Participant};
 use crate::process::Process;
+use crate::starvation::{Sample, Sampler};
 
 mod hosts;
 
@@ -62,6 +63,7 @@ pub(crate) struct Cluster {
     network: Network,
     disks: Disks,
     hosts: Hosts,
+    sampler: Sampler,
     /// Servers whose disk has had a fault since their current process started.
     had_disk_fault: BTreeSet<Participant>,
     /// Servers that exited because of a disk fault and have not been started again.
@@ -78,12 +80,14 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Starts everything, and waits until the servers are ready.
+    /// Starts everything except the workers and shells, and waits until the servers are ready.
     pub(crate) async fn start(settings: Settings, network: Network) -> Result<Self, String> {
-        let participants = settings.layout.participants();
+        let mut participants = settings.layout.participants();
+        participants.retain(|participant| !participant.causes_load());
         let mut cluster = Self {
             disks: Disks::new(&settings.dir).await?,
             hosts: Hosts::new(&settings.dir).await?,
+            sampler: Sampler::start(&settings.dir)?,
             had_disk_fault: BTreeSet::new(),
             awaiting_disk: BTreeSet::new(),
             settings,
@@ -109,6 +113,16 @@ impl Cluster {
             }
         }
         Ok(cluster)
+    }
+
+    /// Starts the workers and shells.
+    pub(crate) fn start_load(&mut self) -> Result<(), String> {
+        for client in self.settings.layout.of(Group::Client) {
+            if client.causes_load() {
+                self.start_one(client)?;
+            }
+        }
+        Ok(())
     }
 
     /// Allows servers that use member promises to create the cluster.
@@ -211,8 +225,9 @@ impl Cluster {
         status.code() == Some(EXIT_DATA_DIR) && self.had_disk_fault.contains(&participant)
     }
 
-    /// Stops the clients and then the servers. Returns all process-related violations.
-    pub(crate) async fn stop(mut self) -> Vec<String> {
+    /// Stops the clients and then the servers. Returns all process-related violations, and the
+    /// delays that the machine has caused.
+    pub(crate) async fn stop(mut self) -> (Vec<String>, Vec<Sample>) {
         for group in [Group::Client, Group::Agent, Group::Server, Group::Etcd] {
             let participants = self.settings.layout.of(group);
             for &participant in &participants {
@@ -222,7 +237,7 @@ impl Cluster {
                 self.wait_for_end(participant, TIMEOUT).await;
             }
         }
-        self.violations
+        (self.violations, self.sampler.finish())
     }
 
     fn start_one(&mut self, participant: Participant) -> Result<(), String> {
@@ -263,6 +278,9 @@ impl Cluster {
             }
         }
         let process = Process::start(command, &self.log(participant), ready)?;
+        if let Some(id) = process.id() {
+            self.sampler.follow(participant, id);
+        }
         self.processes.insert(participant, process);
         self.ending.remove(&participant);
         if participant.group() != Group::Client {
@@ -398,6 +416,9 @@ impl Cluster {
         }
         for lock in watched_by(participant, layout) {
             words.extend(["--watched".into(), lock.to_string()]);
+        }
+        if participant.has_short_lease() {
+            words.push("--short-lease".into());
         }
         if *ignore_loss {
             words.push("--ignore-loss".into());

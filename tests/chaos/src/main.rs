@@ -13,7 +13,7 @@
 //! | Module | Contents |
 //! |---|---|
 //! | `run` | a whole run, from setup to the report |
-//! | `faults`, `schedule` | the kinds of fault, and the schedule derived from the seed |
+//! | `faults`, `single_faults`, `schedule` | the kinds of fault, and the schedules derived from the seed |
 //! | `cluster`, `process`, `etcd` | process management |
 //! | `network` | namespaces or proxies, and link faults |
 //! | `disk` | disk faults |
@@ -21,12 +21,14 @@
 //! | `record`, `heartbeat`, `register` | the files that clients write |
 //! | `history`, `register_checks` | the invariants over all records and registers |
 //! | `notifications` | the rules for notifications and exit codes |
+//! | `survival`, `starvation` | the rule that a single fault costs no healthy holder its lock |
 //! | `report` | the report |
 //!
-//! **A run** has a fault phase followed by a healed phase. The lock guarantees must hold in both,
-//! and in the healed phase every client must acquire locks again. The seed determines the fault
-//! schedule and the clients' requests, but not how processes and packets interleave. Reproducing a
-//! failure may therefore take several runs. All records of a failed run are kept.
+//! **A run** has a phase of single faults, a phase of overlapping faults, and a healed phase. The
+//! lock guarantees must hold in all three, and in the healed phase every client must acquire locks
+//! again. The seed determines the fault schedule and the clients' requests, but not how processes
+//! and packets interleave. Reproducing a failure may therefore take several runs. All records of a
+//! failed run are kept.
 //!
 //! # Clients
 //!
@@ -67,6 +69,9 @@ mod register_checks;
 mod report;
 mod run;
 mod schedule;
+mod single_faults;
+mod starvation;
+mod survival;
 
 use std::ffi::OsString;
 use std::path::PathBuf;

@@ -16,6 +16,8 @@ const LISTENERS_AND_SHELLS: [Participant; 4] = [
 ];
 /// Every fifth worker uses the agent.
 const WORKERS_PER_AGENT_USER: usize = 5;
+/// Every seventh worker asks for a short lease, starting with the third.
+const WORKERS_PER_SHORT_LEASE: usize = 7;
 
 /// One process of the run, and its position in the network. Numbers start at 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -53,6 +55,16 @@ impl Participant {
             Self::Listener(number) | Self::Shell(number) => number > 1,
             Self::Server(_) | Self::Agent | Self::Etcd => false,
         }
+    }
+
+    /// Returns `true` for the workers and shells, which keep the CPUs busy.
+    pub(crate) const fn causes_load(self) -> bool {
+        matches!(self, Self::Client(_) | Self::Shell(_))
+    }
+
+    /// Returns `true` for a worker that asks for a shorter lease than the servers offer.
+    pub(crate) const fn has_short_lease(self) -> bool {
+        matches!(self, Self::Client(number) if number % WORKERS_PER_SHORT_LEASE == 3)
     }
 
     /// Returns `true` for a server with a data directory.

@@ -75,6 +75,11 @@ impl Process {
         }
     }
 
+    /// Returns the process ID, or `None` once the process has been reaped.
+    pub(crate) fn id(&self) -> Option<u32> {
+        self.child.id()
+    }
+
     /// Returns a receiver for the readiness line.
     pub(crate) fn watch_ready(&self) -> watch::Receiver<Option<String>> {
         self.ready.clone()

@@ -1,8 +1,9 @@
 //! Drives a whole run, from network setup to the report.
 //!
 //! ```text
-//! start     start the servers, then the clients, and wait one lease without faults
-//! faults    inject the scheduled faults, printing each with its time
+//! start     start the servers and the listeners, and wait one lease without faults
+//! single    inject faults one at a time, printing each with its time
+//! faults    start the workers and the shells, and inject overlapping faults
 //! healing   end all active faults; every client must then be served
 //! checks    check the records, registers, processes and logs
 //! ```
@@ -30,6 +31,8 @@ use crate::record::{self, now};
 use crate::register::Register;
 use crate::report::{Judgment, Report};
 use crate::schedule::Schedule;
+use crate::single_faults::SingleFaults;
+use crate::survival::{Injected, Survival};
 use crate::{disk, notifications, register_checks};
 
 /// Interval between process status checks.
@@ -113,7 +116,7 @@ impl RunArgs {
         Duration::from_millis(self.lease_ms)
     }
 
-    /// Returns the length of the fault phase.
+    /// Returns the total length of the two fault phases.
     fn faulty(&self) -> Result<Duration, String> {
         let all = Duration::try_from_secs_f64(self.minutes * 60.0);
         let all = all.map_err(|error| format!("--minutes {}: {error}", self.minutes))?;
@@ -161,6 +164,8 @@ pub(crate) async fn run(args: RunArgs) -> Result<ExitCode, String> {
     let keep = Keep::new(args.dir.as_deref())?;
     let network = Network::new(args.network, layout).await?;
     let name = network.name();
+    let single = SingleFaults::plan(seed, &layout, network.abilities(), args.lease(), duration);
+    let duration = duration - single.length;
     let schedule = Schedule::plan(seed, &layout, network.abilities(), args.lease(), duration);
     let again = args.again(seed, &layout, name);
     println!("$ {again}");
@@ -176,7 +181,7 @@ pub(crate) async fn run(args: RunArgs) -> Result<ExitCode, String> {
         ignore_loss: args.ignore_loss,
     };
     let done = tokio::select! {
-        done = run_and_check(settings, network, &schedule.faults, duration) => done,
+        done = run_and_check(settings, network, &single, &schedule.faults, duration) => done,
         _ = ctrl_c() => Err("interrupted".into()),
     };
     let is_good = done.map(|(turns, phases, judgment)| {
@@ -198,60 +203,86 @@ pub(crate) async fn run(args: RunArgs) -> Result<ExitCode, String> {
 async fn run_and_check(
     settings: Settings,
     network: Network,
+    single: &SingleFaults,
     faults: &[Fault],
     duration: Duration,
 ) -> Result<(Vec<Turn>, Phases, Judgment), String> {
     let Settings { layout, lease, .. } = settings;
     let dir = settings.dir.clone();
     let mut cluster = Cluster::start(settings, network).await?;
-    let phases = live(&mut cluster, faults, lease, duration).await?;
-    let of_processes = cluster.stop().await;
+    watch(&mut cluster, Instant::now() + lease).await?;
+
+    let broken = now();
+    println!("single faults:");
+    let mut injected = inject(&mut cluster, &single.faults, single.length).await?;
+    println!("overlapping faults:");
+    cluster.start_load()?;
+    injected.extend(inject(&mut cluster, faults, duration).await?);
+
+    let healed = now();
+    println!("healed after {:.2?}", Duration::from_nanos(healed - broken));
+    watch(&mut cluster, Instant::now() + lease * HEALED_LEASES).await?;
+    let ended = now();
+    let phases = Phases {
+        broken,
+        healed,
+        ended,
+    };
+    let (of_processes, samples) = cluster.stop().await;
+
     let (turns, heartbeats) = read_records(&dir)?;
     let mut judgment = judge(&turns, &heartbeats, &layout, phases, lease, &dir)?;
     judgment.violations.splice(..0, of_processes);
+    let survival = Survival {
+        layout,
+        lease,
+        faults: &injected,
+        samples: &samples,
+        ended,
+        has_single_fault_phase: !single.faults.is_empty(),
+    };
+    survival.judge(&turns, &mut judgment);
     Ok((turns, phases, judgment))
 }
 
-/// Injects the scheduled faults, and then runs the healed phase, which has no faults.
-async fn live(
+/// Runs a fault phase of the given `duration`. Returns the faults with their real times.
+async fn inject(
     cluster: &mut Cluster,
     faults: &[Fault],
-    lease: Duration,
     duration: Duration,
-) -> Result<Phases, String> {
-    watch(cluster, Instant::now() + lease).await?;
-    let broken = now();
+) -> Result<Vec<Injected>, String> {
     let began = Instant::now();
     let mut delay = Duration::ZERO;
-    let mut steps: Vec<(Duration, bool, &Fault)> = Vec::new();
-    for fault in faults {
-        steps.push((fault.at, false, fault));
+    let mut steps: Vec<(Duration, bool, usize)> = Vec::new();
+    for (index, fault) in faults.iter().enumerate() {
+        steps.push((fault.at, false, index));
         // Faults that are still active end with the phase.
         let end = fault.end().min(duration);
-        steps.push((end, true, fault));
+        steps.push((end, true, index));
     }
     steps.sort_by_key(|(at, is_end, _)| (*at, *is_end));
-    for (at, is_end, fault) in steps {
+
+    let (mut start_times, mut injected) = (vec![0; faults.len()], Vec::new());
+    for (at, is_end, index) in steps {
+        let fault = &faults[index];
         watch(cluster, began + delay + at).await?;
         // A slow step postpones the later ones. Otherwise their faults would end immediately.
         delay = delay.max(began.elapsed().saturating_sub(at + LATENESS_MAX));
         if is_end {
             cluster.end(fault).await?;
+            injected.push(Injected {
+                fault: *fault,
+                began: start_times[index],
+                ended: now(),
+            });
         } else {
             println!("{fault}");
+            start_times[index] = now();
             cluster.begin(fault).await?;
         }
     }
     watch(cluster, began + delay + duration).await?;
-    let healed = now();
-    println!("healed after {:.2} s", began.elapsed().as_secs_f64());
-    watch(cluster, Instant::now() + lease * HEALED_LEASES).await?;
-    let ended = now();
-    Ok(Phases {
-        broken,
-        healed,
-        ended,
-    })
+    Ok(injected)
 }
 
 /// Monitors the processes until the deadline.

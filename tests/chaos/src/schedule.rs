@@ -1,4 +1,4 @@
-//! The fault schedule, which is derived from the seed and the layout.
+//! The schedule of overlapping faults, which is derived from the seed and the layout.
 //!
 //! The scenarios that the layout allows are dealt from a shuffled deck. Most are a single fault,
 //! which lasts either a fraction of a lease period or more than a whole one. The others combine
@@ -35,7 +35,7 @@ const JUMP_EVERY: u32 = 3_000;
 const JUMP: Range<u32> = 100..JUMP_EVERY - RECOVERY;
 /// Scale factors for [`GAP`], in percent. They are tried in this order until every scenario fits
 /// into the run.
-const PACES: [u32; 8] = [100, 90, 80, 70, 60, 50, 40, 30];
+const PACES: [u32; 10] = [100, 90, 80, 70, 60, 50, 40, 30, 20, 10];
 
 /// A single fault, or a fixed combination of faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -377,6 +377,7 @@ impl Display for Scenario {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::single_faults::SingleFaults;
 
     const LEASE: Duration = Duration::from_secs(3);
     const ALL: Abilities = Abilities {
@@ -408,7 +409,9 @@ mod tests {
     fn ci_length_runs_include_every_scenario() {
         for seed in 0..2_000 {
             for (layout, leases) in [(CLUSTER, 32), (STANDALONE, 23)] {
-                let schedule = Schedule::plan(seed, &layout, ALL, LEASE, LEASE * leases);
+                let single = SingleFaults::plan(seed, &layout, ALL, LEASE, LEASE * leases);
+                let rest = LEASE * leases - single.length;
+                let schedule = Schedule::plan(seed, &layout, ALL, LEASE, rest);
                 assert!(schedule.is_complete(), "seed {seed}: {:?}", schedule.counts);
             }
         }
