@@ -13,7 +13,7 @@ use crate::workspace::Workspace;
 const LONG: &str = "RM_EXPLORE";
 
 /// Build arguments shared by the exploration and the simulations. They exclude the network layer.
-const BUILD: [&str; 14] = [
+const BUILD: [&str; 12] = [
     "test",
     "--profile",
     "explore",
@@ -23,12 +23,13 @@ const BUILD: [&str; 14] = [
     "rm-tests",
     "--package",
     "rm-types",
-    "--package",
-    "rm-txn",
     "--no-default-features",
     "--features",
     "rm-core/testing",
 ];
+
+/// The package whose search covers object transactions.
+const TRANSACTIONS: &str = "rm-txn";
 
 /// The tests that simulate clusters, sessions and leases.
 const SIMULATIONS: [&str; 10] = [
@@ -54,10 +55,13 @@ pub(crate) struct Options {
     filter: Option<String>,
 }
 
-/// Returns `true` if the step `explore` or `simulations` runs the test target `name` of `package`.
+/// Returns `true` if a search or the step `simulations` runs the test target `name` of `package`.
 #[cfg(test)]
 pub(crate) fn runs(package: &str, name: &str) -> bool {
-    BUILD.contains(&package) && (name == "explore" || SIMULATIONS.contains(&name))
+    match name {
+        "explore" => BUILD.contains(&package) || package == TRANSACTIONS,
+        _ => BUILD.contains(&package) && SIMULATIONS.contains(&name),
+    }
 }
 
 /// Returns the command that builds the searches and simulations without running them.
@@ -72,12 +76,23 @@ pub(crate) fn run(
     options: &Options,
     report: &mut Report,
 ) -> Result<(), String> {
-    searches(workspace, options).run_tests(report)
+    let all = [&BUILD[..], &["--package", TRANSACTIONS]].concat();
+    search(workspace, &all, options).run_tests(report)
 }
 
-/// Returns the command that runs the searches.
-pub(crate) fn searches(workspace: &Workspace, options: &Options) -> Cargo {
-    let mut args = [&BUILD[..], &["--test", "explore", "--no-fail-fast"]].concat();
+/// Returns the command that runs the searches of the lending protocol.
+pub(crate) fn searches(workspace: &Workspace) -> Cargo {
+    search(workspace, &BUILD, &Options::default())
+}
+
+/// Returns the command that runs the searches of object transactions.
+pub(crate) fn transactions(workspace: &Workspace) -> Cargo {
+    let build = ["test", "--profile", "explore", "--package", TRANSACTIONS];
+    search(workspace, &build, &Options::default())
+}
+
+fn search(workspace: &Workspace, build: &[&str], options: &Options) -> Cargo {
+    let mut args = [build, &["--test", "explore", "--no-fail-fast"]].concat();
     args.extend(options.filter.as_deref());
     args.extend(["--", "--show-output"]);
     let cargo = Cargo::new(workspace, args);

@@ -10,6 +10,8 @@ use crate::workspace::Workspace;
 /// A group of `cargo xtask long`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub(crate) enum Group {
+    /// The type verifier, the models of complete programs, and object transactions
+    Models,
     /// Rare races, and the instruction limits of the fast path
     Concurrency,
     /// Crashes, overload, long outages and fuzzing
@@ -28,7 +30,21 @@ pub(crate) enum Group {
 const SHARED: [&str; 5] = ["Cargo.toml", "Cargo.lock", ".cargo", ".ci", "xtask/src"];
 
 /// The groups that a change can need, each with its files as git pathspecs.
-const AREAS: [(Group, &[&str]); 5] = [
+const AREAS: [(Group, &[&str]); 6] = [
+    (
+        Group::Models,
+        &[
+            "loom-tests/src",
+            "rm-core/src/owner",
+            "rm-core/src/testing",
+            "rm-core/tests/verify",
+            "rm-net/examples",
+            "rm-txn",
+            "rm-types/src",
+            "tests/integrations/examples",
+            "tests/tests/applications",
+        ],
+    ),
     (
         Group::Concurrency,
         &[

@@ -50,10 +50,6 @@ pub(crate) enum Step {
     Faults,
     /// Lock guarantees hold for a cluster of real processes under faults; needs etcd
     Chaos,
-    /// The resource type verifier accepts sound types and rejects each unsound one
-    Types,
-    /// The models of the manual's complete programs find each seeded bug
-    Applications,
     /// The generated wire types match the message schema
     Proto,
     /// Every seeded mutant still applies and names an existing test
@@ -64,6 +60,13 @@ pub(crate) enum Step {
     Simulations,
     /// The loom models pass with up to two preemptions
     Loom,
+
+    /// The resource type verifier accepts sound types and rejects each unsound one
+    Types,
+    /// The models of the manual's complete programs find each seeded bug
+    Applications,
+    /// The exhaustive exploration of object transactions finds no violation
+    Transactions,
 
     /// Cached reads and writes stay within their instruction limits; needs valgrind
     Instructions,
@@ -150,13 +153,12 @@ impl Step {
             | Self::Servers
             | Self::Faults
             | Self::Chaos
-            | Self::Types
-            | Self::Applications
             | Self::Proto
             | Self::Mutants
             | Self::Explore
             | Self::Simulations
             | Self::Loom => Tier::Verify,
+            Self::Types | Self::Applications | Self::Transactions => Tier::Long(Group::Models),
             Self::Instructions | Self::Shuttle | Self::DeepLoom => Tier::Long(Group::Concurrency),
             Self::Crashes | Self::Stress | Self::StandaloneChaos | Self::Fuzz => {
                 Tier::Long(Group::Load)
@@ -206,7 +208,12 @@ impl Step {
             Self::Doc => Cargo::new(workspace, ["doc", "--workspace", "--no-deps"])
                 .env("RUSTDOCFLAGS", "-D warnings")
                 .run(report),
-            Self::Explore | Self::Simulations | Self::Loom | Self::Shuttle | Self::DeepLoom => {
+            Self::Explore
+            | Self::Transactions
+            | Self::Simulations
+            | Self::Loom
+            | Self::Shuttle
+            | Self::DeepLoom => {
                 let search = self.search(workspace).expect("these steps are searches");
                 search.run_tests(report)
             }
@@ -251,7 +258,8 @@ impl Step {
     /// depend on timing.
     fn search(self, workspace: &Workspace) -> Option<Cargo> {
         Some(match self {
-            Self::Explore => explore::searches(workspace, &explore::Options::default()),
+            Self::Explore => explore::searches(workspace),
+            Self::Transactions => explore::transactions(workspace),
             Self::Simulations => explore::simulations(workspace),
             Self::Loom => loom::interleavings(workspace, &loom::Options::SHALLOW),
             Self::DeepLoom => loom::interleavings(workspace, &loom::Options::DEEP),
