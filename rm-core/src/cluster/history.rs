@@ -19,6 +19,8 @@
 //! * If several reports cover one resource, the report with the highest view applies. No report
 //!   applies if the resource was later assigned to a member that has since left, because that
 //!   member may have lent it.
+//! * A debtor's last claim in a later view says nothing about the resources that have moved away.
+//!   The loans that are reported for a view therefore stop shrinking when the next view is adopted.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,6 +29,8 @@ use std::sync::Arc;
 use super::lender::MissingValues;
 use super::pseudo_debtors::PseudoDebtors;
 use super::report::{DOUBTED_TYPES_MAX, ReportedPast};
+use super::summary::NameSummary;
+use super::unclaimed::UnclaimedLoans;
 use crate::id::{PeerId, ResourceKey, TypeId};
 use crate::ledger::LoanHolder;
 use crate::session::lease::LeaseTerms;
@@ -80,6 +84,10 @@ struct Activation {
     lost: MissingLedger,
     /// Whether some resources may not be covered by any member's handover report.
     may_be_lost: bool,
+    /// The loans without a ledger, for the resources whose root this member still is.
+    unclaimed: UnclaimedLoans,
+    /// The loans without a ledger, for the resources that have moved to another member since.
+    unclaimed_elsewhere: UnclaimedLoans,
     /// The history reported by each member, including this one.
     told: Vec<MemberHistory>,
     /// The resource types that may have lost values. If a resource of such a type has no ledger,
@@ -140,6 +148,8 @@ impl History {
             view: Arc::clone(&view),
             lost,
             may_be_lost: true,
+            unclaimed: UnclaimedLoans::default(),
+            unclaimed_elsewhere: UnclaimedLoans::default(),
             told: Vec::new(),
             doubted_types,
         };
@@ -158,7 +168,7 @@ impl History {
         let last = self.past.iter().rfind(|it| roots(&it.view).count() > 0)?;
         let activation = last.activation.as_ref()?;
         roots(&last.view).eq([self.me]).then(|| {
-            if !activation.remaining(now).is_zero() {
+            if !activation.unclaimed_elsewhere.remaining(now).is_zero() {
                 MissingValues::MayBeLent
             } else if activation.has_doubts() {
                 MissingValues::AllDoubted
@@ -174,10 +184,10 @@ impl History {
         present.is_some_and(|past| past.activation.is_some())
     }
 
-    /// Returns `true` if this member has activated a view whose grace period has ended.
+    /// Returns `true` if this member has activated a view in which it may lend some resources.
     pub(crate) fn has_recovered(&self, now: Time) -> bool {
         let mut activations = self.past.iter().filter_map(|past| past.activation.as_ref());
-        activations.any(|activation| activation.remaining(now).is_zero())
+        activations.any(|activation| !activation.unclaimed.covers_everything(now))
     }
 
     /// Activates the current view once every other member has reported its history. A resource that
@@ -202,19 +212,33 @@ impl History {
         for (_, _, past) in &mut told {
             past.retain(|past| past.view.epoch() < view.epoch());
         }
+        let mut unclaimed = UnclaimedLoans::default();
+        let mut lent_until = |until, names| {
+            let pseudo_debtor = pseudo_debtors.add(LoanHolder::Unknown, until);
+            unclaimed.insert(pseudo_debtor, until, names);
+            MissingLedger::Unknown(pseudo_debtor, until)
+        };
         let told: Vec<_> = (told.into_iter())
-            .map(|(by, arrived, past)| MemberHistory::new(by, arrived, past, pseudo_debtors))
+            .map(|(by, arrived, past)| MemberHistory::new(by, arrived, past, &mut lent_until))
             .collect();
         let lease = view.lease().length().max(former_lease);
         let until = now.after(LeaseTerms::wait(lease));
         let since = known_since(&told, &view);
+        let lost = match since {
+            Some(HistoryStart::Founding) => MissingLedger::Free,
+            Some(HistoryStart::Opened) => {
+                // The reports cover every resource, so these loans do not count as a grace period.
+                let pseudo_debtor = pseudo_debtors.add(LoanHolder::Unknown, until);
+                unclaimed.insert(pseudo_debtor, Time::ZERO, NameSummary::everything());
+                MissingLedger::Unknown(pseudo_debtor, until)
+            }
+            None => lent_until(until, NameSummary::everything()),
+        };
         let activation = Activation {
             may_be_lost: since.is_none(),
-            lost: if since == Some(HistoryStart::Founding) {
-                MissingLedger::Free
-            } else {
-                MissingLedger::Unknown(pseudo_debtors.add(LoanHolder::Unknown, until), until)
-            },
+            lost,
+            unclaimed_elsewhere: unclaimed.clone(),
+            unclaimed,
             doubted_types: told
                 .iter()
                 .flat_map(|it| &it.doubted_types)
@@ -226,17 +250,21 @@ impl History {
         present.activation = Some(Arc::new(activation));
     }
 
-    /// Stops waiting for the loans that no member had reported when view `epoch` was activated,
-    /// because those loans have ended. Returns the ID of the placeholder debtor that represented
-    /// them.
-    pub(crate) fn end_lost(&mut self, now: Time, epoch: u32) -> Option<PeerId> {
+    /// Records that `names` covers the loans that no member had reported when view `epoch` was
+    /// activated. Returns the ID of the placeholder debtor that represents those loans.
+    pub(crate) fn narrow_lost(&mut self, epoch: u32, names: &NameSummary) -> Option<PeerId> {
+        let is_current = self.view()?.epoch() == epoch;
         let mut past = self.past.iter_mut();
         let past = past.find(|past| past.view.epoch() == epoch)?;
         let activation = Arc::make_mut(past.activation.as_mut()?);
-        let MissingLedger::Unknown(peer, until) = activation.lost else {
+        let MissingLedger::Unknown(peer, _) = activation.lost else {
             return None;
         };
-        activation.lost = MissingLedger::Unknown(peer, until.min(now));
+
+        activation.unclaimed.narrow(peer, names);
+        if is_current {
+            activation.unclaimed_elsewhere.narrow(peer, names);
+        }
         Some(peer)
     }
 
@@ -327,9 +355,11 @@ impl History {
         let reported = self.past.iter().map(|past| {
             let activation = past.activation.as_ref();
             let (remaining, types) = activation.map(|it| it.reported(now, doubted)).unzip();
+            let names = activation.map(|activation| activation.unclaimed_elsewhere.names(now));
             ReportedPast {
                 view: Arc::clone(&past.view),
                 remaining,
+                unclaimed: names.unwrap_or_default(),
                 doubted_types: types.unwrap_or_default(),
             }
         });
@@ -341,7 +371,8 @@ impl History {
     pub(crate) fn grace(&self, now: Time) -> Duration {
         self.past.last().map_or(Duration::ZERO, |past| {
             let opened = past.activation.as_ref();
-            opened.map_or(past.view.lease().length(), |opened| opened.remaining(now))
+            let remaining = opened.map(|opened| opened.unclaimed.remaining(now));
+            remaining.unwrap_or(past.view.lease().length())
         })
     }
 
@@ -359,9 +390,17 @@ impl Activation {
     /// Returns the known state of a resource that has no ledger.
     fn absent(&self, type_id: TypeId, key: &ResourceKey) -> MissingLedger {
         let words = self.told.iter().filter_map(|told| told.word(type_id, key));
-        match words.max_by_key(|word| word.version) {
+        let absent = match words.max_by_key(|word| word.version) {
             Some(word) if word.given.iter().all(|&id| self.view.has(id)) => word.absent,
             Some(_) | None => self.lost,
+        };
+
+        // A resource outside the summaries is not lent, but its value was lost with its root.
+        match absent {
+            MissingLedger::Unknown(peer, _) if !self.unclaimed.covers(peer, key) => {
+                MissingLedger::Doubtful
+            }
+            absent => absent,
         }
     }
 
@@ -370,7 +409,8 @@ impl Activation {
     fn reported(&self, now: Time, doubted: &BTreeSet<TypeId>) -> (Duration, BTreeSet<TypeId>) {
         let types = &self.doubted_types | doubted;
         if self.has_doubts() || types.len() > DOUBTED_TYPES_MAX {
-            (self.remaining(now).max(DOUBT), BTreeSet::new())
+            let remaining = self.unclaimed_elsewhere.remaining(now);
+            (remaining.max(DOUBT), BTreeSet::new())
         } else if types.is_empty() {
             (Duration::ZERO, types)
         } else {
@@ -386,20 +426,6 @@ impl Activation {
         let is_doubt = |absent| absent != MissingLedger::Free;
         told.any(is_doubt) || (self.may_be_lost && is_doubt(self.lost))
     }
-
-    /// Returns how long loans that are not recorded in any ledger may remain valid, in real time,
-    /// rounded up.
-    fn remaining(&self, now: Time) -> Duration {
-        let told = self.told.iter().flat_map(|told| &told.past);
-        let told = told.filter_map(|(_, absent)| *absent);
-        let until = told.chain(self.may_be_lost.then_some(self.lost));
-        let until = until.map(|absent| match absent {
-            MissingLedger::Free | MissingLedger::Doubtful => Time::ZERO,
-            MissingLedger::Unknown(_, until) => until,
-        });
-        let until = until.max().unwrap_or(Time::ZERO);
-        LeaseTerms::remaining(until.since(now))
-    }
 }
 
 impl MemberHistory {
@@ -407,7 +433,7 @@ impl MemberHistory {
         by: RootId,
         arrived: Time,
         past: Vec<ReportedPast>,
-        pseudo_debtors: &mut PseudoDebtors,
+        lent_until: &mut impl FnMut(Time, NameSummary) -> MissingLedger,
     ) -> Self {
         let doubted_types = past.iter().flat_map(|past| &past.doubted_types);
         let doubted_types = doubted_types.copied().collect();
@@ -417,8 +443,7 @@ impl MemberHistory {
                 if remaining.is_zero() || (is_by_type && remaining == DOUBT) {
                     return MissingLedger::Free;
                 }
-                let until = arrived.after(LeaseTerms::wait(remaining));
-                MissingLedger::Unknown(pseudo_debtors.add(LoanHolder::Unknown, until), until)
+                lent_until(arrived.after(LeaseTerms::wait(remaining)), past.unclaimed)
             });
             (past.view, absent)
         });

@@ -39,10 +39,12 @@ use std::sync::Arc;
 use self::activation::PendingActivation;
 use self::succession::InheritedLoans;
 pub use self::succession::{MissingValues, SavedLedgers};
+use self::waiting::ClaimWait;
 use super::closed::ClosedLog;
 use super::detours::Detours;
 use super::history::History;
-use super::lists::Lists;
+use super::lists::ListCopies;
+use super::own_list::OwnList;
 use super::pseudo_debtors::PseudoDebtors;
 use super::report::{Report, ReportedLedger};
 use super::reporting::{Arrival, Reporting};
@@ -52,11 +54,13 @@ use crate::ledger::Ledger;
 use crate::runtime::{Domain, WeakDomain};
 use crate::session::lease::LeaseTerms;
 use crate::session::packet::Body;
+use crate::sync::Mutex;
 use crate::time::Time;
 use crate::view::{RootId, View};
 
 mod activation;
 mod handover;
+mod listing;
 mod messages;
 mod succession;
 mod waiting;
@@ -135,13 +139,15 @@ pub struct Lender {
     /// The processes that may still hold credit that was lent before this lender's first view.
     /// `None` unless all of them are known.
     first_borrowers: Option<BTreeSet<Incarnation>>,
-    /// The process incarnations that may still have credit from a departed member. The key is the
-    /// epoch in which this lender began to wait for their claims.
-    waits: BTreeMap<u32, BTreeSet<Incarnation>>,
+    /// The waits for processes that may still have credit from a departed member. The key is the
+    /// epoch in which a wait began.
+    waits: BTreeMap<u32, ClaimWait>,
     /// The process incarnations that have claimed all their loans in the current view. Tracked only
     /// until the view is active.
     claimed: BTreeSet<Incarnation>,
-    lists: Lists,
+    /// This member's borrower list, which the domain updates with each loan.
+    own_list: Arc<Mutex<OwnList>>,
+    lists: ListCopies,
     closed: ClosedLog,
     /// This member's own process, if it never takes locks.
     non_borrower: Option<Incarnation>,
@@ -165,6 +171,16 @@ impl Lender {
     /// Creates a lender with the member ID `me` that lends the resources of `domain`.
     #[must_use]
     pub fn new(me: RootId, domain: &Domain) -> Self {
+        Self {
+            own_list: domain.list_borrowers(),
+            ..Self::standalone(me, domain)
+        }
+    }
+
+    /// Creates a lender whose views never have another member. Such a lender saves the cost of
+    /// summarizing its loans.
+    #[must_use]
+    pub fn standalone(me: RootId, domain: &Domain) -> Self {
         let history = History::new(me);
         domain.set_term(&history);
         Self {
@@ -181,7 +197,8 @@ impl Lender {
             first_borrowers: None,
             waits: BTreeMap::new(),
             claimed: BTreeSet::new(),
-            lists: Lists::default(),
+            own_list: Arc::default(),
+            lists: ListCopies::default(),
             closed: ClosedLog::default(),
             non_borrower: None,
             detours: Detours::default(),
@@ -268,8 +285,9 @@ impl Lender {
             return Adopted::Known;
         };
         self.resume(now, view);
-        // Finish restoring the current view's ledgers before moving to the next view.
+        // Finish the current view's work, so that the report is up to date.
         self.go_on(now, &domain, usize::MAX);
+        self.settle(Time::MAX, &domain);
         for copies in self.copies.values_mut() {
             copies.retain(|copy| copy.is_own);
         }
@@ -287,6 +305,8 @@ impl Lender {
         self.give_up(&domain, &is_mine, former, frozen);
         self.give(view);
         self.report(now, &domain, view);
+        let unblocked = (self.own_list.lock()).adopt(domain.host(), view.lease().length());
+        domain.flush(unblocked);
         self.activate(now);
         Adopted::Present
     }
@@ -362,14 +382,6 @@ impl Lender {
         self.copies.entry(key).or_default().push(copy);
     }
 
-    /// Records that member `from` has received all changes to this member's borrower list with
-    /// sequence numbers below `next`.
-    pub fn on_borrowers_ack(&mut self, from: RootId, epoch: u32, next: u64) {
-        if self.view().is_some_and(|view| view.epoch() == epoch) {
-            self.lists.on_ack(from, next);
-        }
-    }
-
     /// Records that member `from` has received a part of this member's report.
     pub fn on_report_ack(&mut self, from: RootId, epoch: u32, part: u32, is_active: bool) {
         if self.reporting.on_ack(from, epoch, part, is_active) {
@@ -401,58 +413,6 @@ impl Lender {
         self.good_until
     }
 
-    /// Handles a session request from `incarnation`. Returns `true` if the session may start now.
-    ///
-    /// A new borrower's session may start only after another member has learned of the borrower. If
-    /// this returns `false`, check [`is_listed`](Self::is_listed) after each acknowledgment and
-    /// each view change.
-    pub fn on_borrower(&mut self, now: Time, incarnation: Incarnation) -> bool {
-        self.lists.enter(now, incarnation)
-    }
-
-    /// Returns `true` if `incarnation`, which has requested a session, may start it.
-    #[must_use]
-    pub fn is_listed(&self, incarnation: Incarnation) -> bool {
-        self.lists.is_listed(incarnation)
-    }
-
-    /// Records that `incarnation` has opened a session.
-    pub fn on_session(&mut self, incarnation: Incarnation) {
-        self.lists.open(incarnation);
-    }
-
-    /// Records that a session of `incarnation` has ended and its loans have been reclaimed.
-    pub fn on_session_over(&mut self, incarnation: Incarnation) {
-        self.lists.close(incarnation);
-    }
-
-    /// Records that `incarnation` requested a session but did not get one.
-    pub fn on_borrower_refused(&mut self, incarnation: Incarnation) {
-        self.lists.leave(incarnation);
-    }
-
-    /// Returns `true` if new borrowers have been waiting longer than `timeout` for a session. A
-    /// session cannot start until another member acknowledges that the borrower was added to this
-    /// member's list.
-    #[must_use]
-    pub fn keeps_borrowers_waiting(&self, now: Time, timeout: Duration) -> bool {
-        self.lists.is_stuck(now, timeout)
-    }
-
-    /// Returns `true` if a new view with the same members is needed to unblock new borrowers. They
-    /// are blocked when no other member acknowledges their addition to the borrower list. A new
-    /// view unblocks them because it starts without a replicated list.
-    ///
-    /// New borrowers count as blocked after half a lease, which is long enough for a dead member to
-    /// be removed from the view. A shorter timeout could insert an extra view just before that
-    /// removal. The members that take over would then lack the dead member's borrower list, because
-    /// they use only the list from the last view that contained it.
-    #[must_use]
-    pub fn needs_epoch(&self, now: Time) -> bool {
-        let lease = self.view().map(|view| view.lease().length());
-        lease.is_some_and(|lease| self.keeps_borrowers_waiting(now, lease / 2))
-    }
-
     /// Returns how many times this lender was able to stop waiting early for a previous root's
     /// leases to expire, because all borrowers had claimed their loans.
     #[must_use]
@@ -466,6 +426,7 @@ impl Lender {
             return;
         };
         self.closed.prune(now);
+        self.review_list(now, &domain);
         // Until all ledgers are restored, more loans may still be assigned to any placeholder
         // debtor.
         if self.pending.is_none() {
@@ -478,15 +439,13 @@ impl Lender {
     #[must_use]
     pub fn next_tick(&self) -> Option<Time> {
         let pending = self.pending.as_ref().map(|pending| pending.due);
-        let lists = self
-            .lists
-            .next_send_time(self.reporting.again(), |to| self.reporting.has_all(to));
         let reports = self.reporting.next_send_time();
         let closed = self.closed.next_send_time();
         let times = [
             self.pseudo_debtors.next_end(),
             reports,
-            lists,
+            self.next_list_time(),
+            self.next_narrowing(),
             closed,
             pending,
         ];
@@ -501,7 +460,7 @@ impl Lender {
     }
 
     /// Returns `true` if this member can grant at least part of its share of the resources. During
-    /// a view change and a grace period, it keeps granting the resources that it had before.
+    /// a view change, it keeps granting the resources that it had before.
     #[must_use]
     pub fn is_granting(&self, now: Time) -> bool {
         !self.is_over && now < self.good_until && self.history.has_recovered(now)

@@ -15,10 +15,14 @@ mod closed;
 mod detours;
 mod history;
 mod lender;
+mod list_log;
 mod lists;
+mod own_list;
 mod pseudo_debtors;
 mod report;
 mod reporting;
+mod summary;
+mod unclaimed;
 
 #[doc(hidden)]
 pub use self::LEDGER_LOANS_MAX as BOOK_LOANS_MAX;
@@ -32,7 +36,8 @@ pub use detours::Route;
 pub use history::PAST_MAX;
 pub(crate) use history::{History, MissingLedger, RootStatus};
 pub use lender::{Adopted, Frozen, Lender, MissingValues, SavedLedgers};
-pub use lists::{BorrowerChange, BorrowerChanges, KeptBorrowers, RUNS_MAX};
+pub use lists::{BorrowerChange, BorrowerChanges, BorrowerEntry, KeptBorrowers, RUNS_MAX};
+pub(crate) use own_list::OwnList;
 pub use pseudo_debtors::is_pseudo_debtor;
 #[doc(hidden)]
 pub use pseudo_debtors::is_pseudo_debtor as is_ghost;
@@ -41,3 +46,4 @@ pub use report::{
     ReportedLedger, ReportedPast,
 };
 pub use reporting::AGAIN;
+pub use summary::{NamePattern, NameSummary, PATTERNS_MAX};

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::lists::{BorrowerChanges, KeptBorrowers};
+use super::summary::NameSummary;
 use crate::coordination::PromiseMessage;
 use crate::credit::Opaque;
 use crate::id::{Incarnation, ResourceKey, TypeId};
@@ -102,6 +103,8 @@ pub struct ReportedPast {
     /// Zero means that there are no such loans and no resource lost its value. `None` if the sender
     /// never served resources in this view.
     pub remaining: Option<Duration>,
+    /// The resources that such loans may belong to.
+    pub unclaimed: NameSummary,
     /// The resource types whose values may have been lost. If this set is not empty, all unreported
     /// loans have expired and no other type has lost a value.
     ///

@@ -15,7 +15,7 @@
 use core::time::Duration;
 use std::collections::BTreeMap;
 
-use super::lists::{KeptBorrowers, RUNS_MAX};
+use super::lists::{KeptBorrowers, batch_len};
 use super::report::{PART_BYTES, PART_LEDGERS_MAX, Report, ReportedLedger, ReportedPast};
 use crate::id::Incarnation;
 use crate::session::lease::LeaseTerms;
@@ -270,17 +270,21 @@ pub(crate) fn parts(
     let mut parts = vec![first.clone()];
     for list in kept {
         // Even an empty borrower list takes up one part of the report.
-        let count = list.parties.len().div_ceil(RUNS_MAX).max(1);
-        for piece in 0..count {
-            let runs = list.parties.iter().skip(piece * RUNS_MAX).take(RUNS_MAX);
+        let mut rest = &list.parties[..];
+        loop {
+            let count = batch_len(rest.iter().map(|(_, entry)| Some(entry)));
             let kept = vec![KeptBorrowers {
-                parties: runs.copied().collect(),
+                parties: rest[..count].to_vec(),
                 ..*list
             }];
             parts.push(Report {
                 kept,
                 ..part(parts.len())
             });
+            rest = &rest[count..];
+            if rest.is_empty() {
+                break;
+            }
         }
     }
     let mut bytes = 0;

@@ -85,6 +85,10 @@ pub trait Host: Send + Sync + 'static {
         let _ = (creditor, epoch);
     }
 
+    /// Called when a grant starts to wait for another member. The host must send its
+    /// [`Lender`](crate::cluster::Lender)'s messages soon. Called under a resource's lock.
+    fn on_borrowers_changed(&self) {}
+
     /// Called when this relay has lost credit that it had lent to `debtor`. The host must never
     /// renew that debtor's lease again. Called under a resource's lock.
     fn on_debtor_stranded(&self, debtor: PeerId) {

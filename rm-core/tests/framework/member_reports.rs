@@ -6,32 +6,46 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rm_core::cluster::{Adopted, Lender, Route};
-use rm_core::id::{Boot, Incarnation, NodeId};
+use rm_core::fake::FakeHost;
 use rm_core::runtime::Domain;
 use rm_core::session::packet::Body;
 use rm_core::time::Time;
 use rm_core::view::{Member, MemberState, RootId, View};
 
+use self::cluster::{names_at, want};
 use crate::single_node;
 
 mod closed_borrowers;
+mod cluster;
 mod other_types;
+mod relay;
+mod summaries;
 
 const LEASE: Duration = Duration::from_secs(15);
 const NOW: Time = Time::ZERO;
-const CLIENT: Incarnation = Incarnation {
-    node: NodeId(7),
-    boot: Boot(7),
-};
 
 /// A member and its undelivered outgoing messages.
 struct Side {
     lender: Lender,
     said: Vec<Body>,
-    _domain: Domain,
+    domain: Domain,
+    fake_host: Arc<FakeHost>,
 }
 
 impl Side {
+    /// Lets a new client request a lock.
+    fn request(&self) {
+        let view = self.lender.view().expect("a view");
+        let key = names_at(view, self.lender.id(), "lock/").next();
+        let item = want(key.expect("a name"));
+        let delivered = self.domain.deliver(single_node::DEBTOR, item);
+        delivered.expect("a valid want");
+    }
+
+    fn has_granted(&self) -> bool {
+        self.fake_host.next_said().is_some()
+    }
+
     /// Queues the messages that are due for the other member.
     fn speak(&mut self, to: RootId) {
         let due = std::iter::from_fn(|| self.lender.say(NOW, to));
@@ -68,14 +82,15 @@ fn founders() -> [Side; 2] {
     let view = View::new(1, LEASE, members.to_vec()).expect("two members");
     let view = Arc::new(view.founded_in(1));
     members.map(|member| {
-        let (domain, _) = single_node::domain(single_node::ROOT);
+        let (domain, fake_host) = single_node::domain(single_node::ROOT);
         let mut lender = Lender::new(member.id(), &domain);
         lender.on_good_until(NOW, NOW.after(LEASE));
         assert_eq!(lender.adopt(NOW, &view, &|_| None), Adopted::Present);
         Side {
             lender,
             said: Vec::new(),
-            _domain: domain,
+            domain,
+            fake_host,
         }
     })
 }
@@ -90,12 +105,13 @@ fn converse(one: &mut Side, two: &mut Side) {
     assert_eq!(one.said, []);
 }
 
-/// Creates two members. The first has announced a new client and is waiting for the second to
-/// acknowledge it.
+/// Creates two members. The first holds back a new client's grant until the second has recorded
+/// the loan.
 fn with_new_client() -> [Side; 2] {
     let [mut one, mut two] = founders();
     converse(&mut one, &mut two);
-    assert!(!one.lender.on_borrower(NOW, CLIENT));
+    one.request();
+    assert!(!one.has_granted());
     [one, two]
 }
 
@@ -106,8 +122,16 @@ fn member_announces_its_borrowers_if_its_report_arrived_before_it_could_be_answe
     two.reconnect(&one);
     converse(&mut one, &mut two);
     assert!(one.lender.is_active());
-    let is_lent_to_unannounced = one.lender.on_borrower(NOW, CLIENT);
-    assert!(!is_lent_to_unannounced);
+    one.request();
+    assert!(!one.has_granted());
+}
+
+#[test]
+fn grant_does_not_wait_for_a_member_that_has_never_answered() {
+    let [mut one, mut two] = founders();
+    two.tell(&mut one);
+    one.request();
+    assert!(one.has_granted());
 }
 
 #[test]
@@ -115,7 +139,7 @@ fn lost_borrower_list_update_is_resent_on_the_next_connection() {
     let [mut one, mut two] = with_new_client();
     one.reconnect(&two);
     converse(&mut one, &mut two);
-    assert!(one.lender.is_listed(CLIENT));
+    assert!(one.has_granted());
 }
 
 #[test]
@@ -124,7 +148,7 @@ fn lost_acknowledgment_of_a_borrower_list_update_is_resent_on_the_next_connectio
     one.tell(&mut two);
     two.reconnect(&one);
     converse(&mut one, &mut two);
-    assert!(one.lender.is_listed(CLIENT));
+    assert!(one.has_granted());
 }
 
 #[test]
@@ -134,7 +158,7 @@ fn new_connection_does_not_acknowledge_an_undelivered_update() {
     one.said.clear();
     two.reconnect(&one);
     two.tell(&mut one);
-    assert!(!one.lender.is_listed(CLIENT));
+    assert!(!one.has_granted());
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rm_core::cluster::{Adopted, Lender, Report, ReportedPast};
+use rm_core::cluster::{Adopted, Lender, NameSummary, Report, ReportedPast};
 use rm_core::credit::Units;
 use rm_core::resource::ResourceType as _;
 use rm_core::runtime::{Acquire, Ask, Domain};
@@ -190,6 +190,7 @@ fn read_after_handover(change: impl FnOnce(&mut Report)) -> Result<u128, Counter
         past: vec![ReportedPast {
             view: view(9, vec![old.clone()]),
             remaining: Some(Duration::ZERO),
+            unclaimed: NameSummary::default(),
             doubted_types: BTreeSet::new(),
         }],
         books: Vec::new(),

@@ -94,6 +94,8 @@ pub(crate) struct NodeContext {
     pub(crate) first_loans: OnceLock<FirstLoans>,
     /// Notified when a relay should review its leases.
     pub(crate) lease_review: Notify,
+    /// Notified when a server's lender has work to do.
+    pub(crate) lender_changed: Notify,
     /// Notified when the earliest deadline moves closer or the domain is dropped.
     pub(crate) timer: Notify,
     /// Whether another server will replace this one. If so, client requests are left for the
@@ -186,6 +188,7 @@ impl NodeContext {
             client: OnceLock::new(),
             first_loans: OnceLock::new(),
             lease_review: Notify::new(),
+            lender_changed: Notify::new(),
             timer: Notify::new(),
             has_successor: AtomicBool::new(false),
             keeper: Mutex::default(),

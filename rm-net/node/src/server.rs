@@ -13,7 +13,7 @@ use rm_core::session::{CreditorConfig, CreditorSession, CreditorSessions, Sessio
 use rm_core::time::Time;
 use rm_core::view::View;
 use rm_process::Unpoisoned as _;
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Semaphore;
 
 use self::clock_skew::WrongClocks;
 use self::events::ServerHandler;
@@ -109,12 +109,6 @@ pub(crate) struct Server {
     /// the lender's lock.
     adopted: Mutex<Option<Arc<View>>>,
     links: MemberLinks,
-    /// Notified when the lender has work to do.
-    lender_changed: Notify,
-    /// Notified when another member acknowledges this member's list of borrowers, or when the view
-    /// changes.
-    listed: Notify,
-    idle: Option<Incarnation>,
     hello_timeout: Duration,
     /// Maximum number of waiting wants (requests for credit) across all sessions. Further wants are
     /// refused.
@@ -210,9 +204,6 @@ impl Server {
             lender: lender.map(|lender| Mutex::new(*lender)),
             adopted: Mutex::default(),
             links: MemberLinks::default(),
-            lender_changed: Notify::new(),
-            listed: Notify::new(),
-            idle: limits.idle,
             hello_timeout: limits.hello_timeout.unwrap_or(HELLO_TIMEOUT),
             wants_max: limits.wants_max.unwrap_or(wants::WANTS_MAX),
             refused_callers: RefusedCallers::default(),

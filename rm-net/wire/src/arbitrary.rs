@@ -7,9 +7,7 @@ use std::sync::Arc;
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
-use rm_core::cluster::{
-    BorrowerChange, BorrowerChanges, KeptBorrowers, Report, ReportedLedger, ReportedPast,
-};
+use rm_core::cluster::{Report, ReportedLedger, ReportedPast};
 use rm_core::credit::{Classes, Opaque};
 use rm_core::deadlock::{Link, Probe};
 use rm_core::id::{
@@ -31,6 +29,7 @@ use rm_core::trace::TraceContext;
 use rm_core::value::{Value, ValueState};
 use rm_core::view::{Member, MemberState, RootId, View, WEIGHT_MAX};
 
+mod borrowers;
 mod notes;
 mod operators;
 mod queries;
@@ -168,14 +167,20 @@ fn report() -> impl Strategy<Value = Report> {
         members(),
         option::of(duration(DURATION_MAX)),
         vec(any::<u32>(), 0..3),
+        borrowers::names(),
     );
-    let past = past.prop_map(|(view, remaining, types)| ReportedPast {
+    let past = past.prop_map(|(view, remaining, types, unclaimed)| ReportedPast {
         view,
         remaining,
+        unclaimed,
         doubted_types: types.into_iter().map(TypeId).collect(),
     });
     let numbers = any::<(u32, u64, u32, bool)>();
-    let lists = (any::<bool>(), vec(kept(), 0..3), option::of(changes()));
+    let lists = (
+        any::<bool>(),
+        vec(borrowers::kept(), 0..3),
+        option::of(borrowers::changes()),
+    );
     (
         numbers,
         vec(past, 0..3),
@@ -202,35 +207,6 @@ fn report() -> impl Strategy<Value = Report> {
                 }
             },
         )
-}
-
-fn kept() -> impl Strategy<Value = KeptBorrowers> {
-    let root = any::<(u64, u64)>();
-    (root, any::<bool>(), vec(incarnation(), 0..4)).prop_map(
-        |((node, reg), is_complete, incarnations)| KeptBorrowers {
-            of: RootId {
-                node: NodeId(node),
-                reg,
-            },
-            is_complete,
-            parties: incarnations,
-        },
-    )
-}
-
-fn changes() -> impl Strategy<Value = BorrowerChanges> {
-    let change = (incarnation(), any::<bool>());
-    let change = change.prop_map(|(incarnation, is_gone)| BorrowerChange {
-        party: incarnation,
-        is_gone,
-    });
-    (any::<u32>(), any::<u64>(), vec(change, 0..4)).prop_map(|(first, initial, changes)| {
-        BorrowerChanges {
-            first: first.into(),
-            initial,
-            changes,
-        }
-    })
 }
 
 fn reported_ledger() -> impl Strategy<Value = ReportedLedger> {

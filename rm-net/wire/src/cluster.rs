@@ -5,10 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message as _;
-use rm_core::cluster::{
-    BorrowerChange, BorrowerChanges, DOUBTED_TYPES_MAX, KeptBorrowers, MemberNote, Report,
-    ReportedLedger, ReportedPast,
-};
+use rm_core::cluster::{DOUBTED_TYPES_MAX, MemberNote, Report, ReportedLedger, ReportedPast};
 use rm_core::coordination::PromiseMessage;
 use rm_core::credit::{Classes, Opaque};
 use rm_core::id::{Boot, Incarnation, NodeId, TypeId};
@@ -16,6 +13,9 @@ use rm_core::ledger::{Ledger, LedgerLoan, LoanHolder};
 use rm_core::time::Time;
 use rm_core::view::{Member, MemberState, Origin, RootId, View};
 
+use super::borrowers::{
+    changes_in, changes_out, kept_in, kept_out, names_in, names_out, run_in, run_out,
+};
 use super::limits::{self, CREDIT_BYTES_MAX};
 use super::{WireError, generated as pb, message_in, message_out};
 
@@ -69,19 +69,26 @@ pub(super) fn view_in(view: pb::View) -> Result<Arc<View>, WireError> {
 pub(super) fn report_out(report: &Report) -> Result<pb::Report, WireError> {
     limits::count("Report.past", report.past.len(), limits::PAST_MAX)?;
     limits::count("Report.books", report.books.len(), limits::PART_LEDGERS_MAX)?;
-    let past = |past: &ReportedPast| pb::Past {
-        view: Some(view_out(&past.view)),
-        remaining_nanos: past.remaining.map(message_out::nanos),
-        doubted_types: (past.doubted_types.iter())
-            .flat_map(|id| id.0.to_le_bytes())
-            .collect(),
+    let past = |past: &ReportedPast| {
+        Ok(pb::Past {
+            view: Some(view_out(&past.view)),
+            remaining_nanos: past.remaining.map(message_out::nanos),
+            doubted_types: (past.doubted_types.iter())
+                .flat_map(|id| id.0.to_le_bytes())
+                .collect(),
+            unclaimed: names_out(&past.unclaimed)?,
+        })
     };
     Ok(pb::Report {
         epoch: report.epoch,
         reg: report.reg,
         part: report.part,
         is_last: report.is_last,
-        past: report.past.iter().map(past).collect(),
+        past: report
+            .past
+            .iter()
+            .map(past)
+            .collect::<Result<_, WireError>>()?,
         books: report
             .books
             .iter()
@@ -132,81 +139,6 @@ fn note_in(note: pb::report::Note) -> MemberNote {
     }
 }
 
-const fn run_out(incarnation: Incarnation) -> pb::Run {
-    pb::Run {
-        node: incarnation.node.0,
-        boot: incarnation.boot.0,
-    }
-}
-
-const fn run_in(run: pb::Run) -> Incarnation {
-    Incarnation {
-        node: NodeId(run.node),
-        boot: Boot(run.boot),
-    }
-}
-
-fn kept_out(kept: &KeptBorrowers) -> Result<pb::KeptBorrowers, WireError> {
-    limits::count("KeptBorrowers.runs", kept.parties.len(), limits::RUNS_MAX)?;
-    Ok(pb::KeptBorrowers {
-        of: Some(pb::Root {
-            node: kept.of.node.0,
-            reg: kept.of.reg,
-        }),
-        complete: kept.is_complete,
-        runs: kept.parties.iter().copied().map(run_out).collect(),
-    })
-}
-
-fn kept_in(kept: pb::KeptBorrowers) -> Result<KeptBorrowers, WireError> {
-    let of = message_in::required("KeptBorrowers.of", kept.of)?;
-    Ok(KeptBorrowers {
-        of: RootId {
-            node: NodeId(of.node),
-            reg: of.reg,
-        },
-        is_complete: kept.complete,
-        parties: kept.runs.into_iter().map(run_in).collect(),
-    })
-}
-
-fn changes_out(told: &BorrowerChanges) -> Result<pb::BorrowerChanges, WireError> {
-    limits::count(
-        "BorrowerChanges.changes",
-        told.changes.len(),
-        limits::RUNS_MAX,
-    )?;
-    limits::sequence(told.first.saturating_add(1), told.changes.len())?;
-    let change = |change: &BorrowerChange| pb::BorrowerChange {
-        run: Some(run_out(change.party)),
-        gone: change.is_gone,
-    };
-    Ok(pb::BorrowerChanges {
-        first: told.first,
-        initial: told.initial,
-        changes: told.changes.iter().map(change).collect(),
-    })
-}
-
-fn changes_in(told: pb::BorrowerChanges) -> Result<BorrowerChanges, WireError> {
-    limits::sequence(told.first.saturating_add(1), told.changes.len())?;
-    let change = |change: pb::BorrowerChange| {
-        Ok(BorrowerChange {
-            party: run_in(message_in::required("BorrowerChange.run", change.run)?),
-            is_gone: change.gone,
-        })
-    };
-    Ok(BorrowerChanges {
-        first: told.first,
-        initial: told.initial,
-        changes: told
-            .changes
-            .into_iter()
-            .map(change)
-            .collect::<Result<_, _>>()?,
-    })
-}
-
 pub(super) fn report_in(report: pb::Report) -> Result<Report, WireError> {
     let past = |past: pb::Past| {
         let (types, rest) = past.doubted_types.as_chunks();
@@ -216,6 +148,7 @@ pub(super) fn report_in(report: pb::Report) -> Result<Report, WireError> {
             doubted_types: (types.iter())
                 .map(|&id| TypeId(u32::from_le_bytes(id)))
                 .collect(),
+            unclaimed: names_in(past.unclaimed)?,
             view: view_in(message_in::required("Past.view", past.view)?)?,
             remaining: past
                 .remaining_nanos

@@ -240,8 +240,8 @@ pub struct Report {
     /// The ledgers that are handed over. At most 256, totaling up to about 256 KiB.
     #[prost(message, repeated, tag = "6")]
     pub books: ::prost::alloc::vec::Vec<Book>,
-    /// Whether the reporter keeps borrower lists. A member's borrower list names the nodes that have a
-    /// session with it. The member's successors must wait for those nodes.
+    /// Whether the reporter keeps borrower lists. A member's borrower list names the nodes that may
+    /// have credit from it. The member's successors must wait for those nodes.
     #[prost(bool, tag = "7")]
     pub keeps_borrowers: bool,
     /// The reporter's copies of the borrower lists of departed members. At most 64.
@@ -318,6 +318,30 @@ pub struct KeptBorrowers {
     /// The borrowers, at most 4,096. The rest follow in other parts.
     #[prost(message, repeated, tag = "3")]
     pub runs: ::prost::alloc::vec::Vec<Run>,
+    /// The entry of each borrower, in the same order. Empty if the reporter keeps no entries.
+    #[prost(message, repeated, tag = "4")]
+    pub entries: ::prost::alloc::vec::Vec<BorrowerEntry>,
+}
+/// What a borrower list records about one process. Without an entry, the process may have credit of
+/// any resource.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BorrowerEntry {
+    /// The node's name, for diagnostics. At most 1,024 bytes.
+    #[prost(string, tag = "1")]
+    pub node_name: ::prost::alloc::string::String,
+    /// The resources for which the process may have credit.
+    #[prost(message, optional, tag = "2")]
+    pub names: ::core::option::Option<NameSummary>,
+}
+/// A set of resource names. It has at most 32 names and prefixes in total, of up to 255 bytes each.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NameSummary {
+    /// Exact names.
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub names: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// Prefixes of names. The empty prefix covers every name.
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    pub prefixes: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
 }
 /// One process incarnation of a node.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -343,8 +367,8 @@ pub struct BorrowerChanges {
     #[prost(message, repeated, tag = "3")]
     pub changes: ::prost::alloc::vec::Vec<BorrowerChange>,
 }
-/// The addition of a process incarnation to a borrower list, or its removal.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+/// The new entry of a process incarnation in a borrower list, or its removal.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BorrowerChange {
     /// The process incarnation.
     #[prost(message, optional, tag = "1")]
@@ -352,6 +376,9 @@ pub struct BorrowerChange {
     /// Whether the incarnation is removed because it no longer has any credit.
     #[prost(bool, tag = "2")]
     pub gone: bool,
+    /// The entry, which replaces any earlier one. Absent if `gone` is set.
+    #[prost(message, optional, tag = "3")]
+    pub entry: ::core::option::Option<BorrowerEntry>,
 }
 /// A view that the reporter has adopted.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -366,6 +393,9 @@ pub struct Past {
     /// If not empty, only values of these resource types may be lost: at most 256 little-endian 32-bit numbers.
     #[prost(bytes = "bytes", tag = "3")]
     pub doubted_types: ::prost::bytes::Bytes,
+    /// The resources that the credit without a ledger may belong to. Absent means all resources.
+    #[prost(message, optional, tag = "4")]
+    pub unclaimed: ::core::option::Option<NameSummary>,
 }
 /// A root's ledger for one resource.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -63,6 +63,7 @@ use smallvec::{SmallVec, smallvec};
 
 #[cfg(test)]
 pub(crate) mod arbitrary;
+mod borrowers;
 mod cluster;
 mod command;
 mod error;

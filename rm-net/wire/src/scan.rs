@@ -1,6 +1,7 @@
 //! The size limit for each repeated field in `proto/rm.proto`. [`list_scan`](crate::list_scan)
 //! checks these limits before decoding.
 
+use rm_core::cluster::PATTERNS_MAX;
 use rm_core::command::RELEASED_MAX;
 use rm_core::deadlock::PATH_MAX;
 use rm_core::inspect::WARNINGS_MAX;
@@ -41,9 +42,21 @@ const REPORT: &[Field] = &[
     Field::new("Report.closed", 11, 1, CLOSED),
 ];
 const CLOSED: &[Field] = &[Field::new("ClosedRuns.runs", 2, RUNS_MAX, &[])];
-const KEPT: &[Field] = &[Field::new("KeptBorrowers.runs", 3, RUNS_MAX, &[])];
-const CHANGES: &[Field] = &[Field::new("BorrowerChanges.changes", 3, RUNS_MAX, &[])];
-const PAST: &[Field] = &[Field::new("Past.view", 1, 1, MEMBERS)];
+const KEPT: &[Field] = &[
+    Field::new("KeptBorrowers.runs", 3, RUNS_MAX, &[]),
+    Field::new("KeptBorrowers.entries", 4, RUNS_MAX, BORROWER),
+];
+const CHANGES: &[Field] = &[Field::new("BorrowerChanges.changes", 3, RUNS_MAX, CHANGE)];
+const CHANGE: &[Field] = &[Field::new("BorrowerChange.entry", 3, 1, BORROWER)];
+const BORROWER: &[Field] = &[Field::new("BorrowerEntry.names", 2, 1, NAMES)];
+const NAMES: &[Field] = &[
+    Field::new("NameSummary.names", 1, PATTERNS_MAX, &[]),
+    Field::new("NameSummary.prefixes", 2, PATTERNS_MAX, &[]),
+];
+const PAST: &[Field] = &[
+    Field::new("Past.view", 1, 1, MEMBERS),
+    Field::new("Past.unclaimed", 4, 1, NAMES),
+];
 const LEDGER: &[Field] = &[
     Field::new("Book.given", 4, MEMBERS_MAX, &[]),
     Field::new("Book.loans", 5, LEDGER_LOANS_MAX, &[]),

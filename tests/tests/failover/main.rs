@@ -6,7 +6,7 @@
 //! # Faults
 //!
 //! A cluster has two clients and either one standalone server or three to four members. It serves
-//! two or three resources, each with a few shares and a value.
+//! two to nine resources, each with a few shares and a value.
 //!
 //! Domains, lenders, sessions, leases and coordination are the production code. The driver, clocks,
 //! connections, cluster coordinator, disks and callers are simulated. Clock rates vary within 1 ±
@@ -23,6 +23,7 @@
 //! * Members join late, drain, lose their membership record and rejoin.
 //! * The lease duration changes between restarts, and send windows are small.
 //! * Another lock service answers at the address of a stopped member.
+//! * One member ignores the summaries in borrower lists, as earlier releases do.
 //! * Operators release locks by force.
 //!
 //! # Invariants
@@ -187,6 +188,24 @@ fn detours_and_final_closes_preserve_exclusion_under_all_faults() {
     let extras = [Extra::BrokenLinks, Extra::ClosingClients];
     let sum = run_all_with(Kind::Everything, &extras, 20, "detours_and_final");
     assert!(sum.granted > 200 && sum.claimed > 20);
+}
+
+#[test]
+fn summaries_cover_unclaimed_loans_through_repeated_failovers() {
+    let sum = run_all_with(
+        Kind::Moves,
+        &[Extra::RepeatedFailovers],
+        30,
+        "summaries_cover",
+    );
+    assert!(sum.summarized > 100 && sum.lost > 5);
+}
+
+#[test]
+fn summaries_are_safe_beside_a_member_that_ignores_them() {
+    let extras = [Extra::RepeatedFailovers, Extra::ReleasedMember];
+    let sum = run_all_with(Kind::Moves, &extras, 15, "summaries_are_safe");
+    assert!(sum.settled > 5 && sum.lost > 0);
 }
 
 #[test]

@@ -205,6 +205,7 @@ fn unopened(views: &[&Arc<View>]) -> Vec<ReportedPast> {
     let told = views.iter().map(|&view| ReportedPast {
         view: Arc::clone(view),
         remaining: None,
+        unclaimed: NameSummary::default(),
         doubted_types: BTreeSet::new(),
     });
     told.collect()

@@ -1,14 +1,14 @@
 //! Activation of a new view: the lender restores its ledgers in batches and resumes lending.
 
 use core::time::Duration;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use super::{Copy, Key, LEDGERS_MAX, Lender};
-use crate::cluster::lists::union;
+use crate::cluster::lists::{BorrowerEntries, BorrowerEntry, union};
 use crate::cluster::pseudo_debtors::{PseudoDebtors, together};
 use crate::cluster::report::ReportedPast;
 use crate::credit::Opaque;
-use crate::id::{Incarnation, PeerId, TypeId};
+use crate::id::{PeerId, TypeId};
 use crate::ledger::{LedgerLoan, LoanHolder};
 use crate::runtime::Domain;
 use crate::session::lease::LeaseTerms;
@@ -82,46 +82,14 @@ impl Lender {
         }
     }
 
-    /// Starts announcing the borrower list to other members, if the list includes every node that
-    /// may have credit from this member.
-    pub(super) fn begin_list(&mut self) {
-        let is_all = self.is_active()
-            && self
-                .pseudo_debtors
-                .peers()
-                .all(|it| self.history.is_idle(it));
-        // The borrower list is sent over sessions between members. Until such a session exists, new
-        // debtors must not be made to wait for another member to acknowledge the list.
-        let mut keepers = self.reporting.keepers();
-        if is_all && keepers.any(|id| self.reporting.has_all(id)) {
-            self.lists.begin(self.reporting.keepers());
-        }
-    }
-
-    /// Stops waiting for unreported loans once all their possible borrowers have sent their claims.
-    fn settle(&mut self, now: Time, domain: &Domain) {
-        while let Some((&epoch, _)) = self.waits.iter().find(|(_, left)| left.is_empty()) {
-            self.waits.remove(&epoch);
-            if let Some(unknown) = self.history.end_lost(now, epoch) {
-                self.settled += 1;
-                self.pseudo_debtors.remove(unknown);
-                // Update the domain's view history first, so that newly created resources start
-                // with no loans. Then reclaim the credit that no debtor claimed.
-                domain.set_term(&self.history);
-                domain.on_debtors_down(vec![unknown]);
-            }
-            self.end_inherited_loans(domain);
-        }
-    }
-
-    /// Returns the process incarnations that may have unreported loans, or `None` if they are
-    /// unknown.
+    /// Returns the processes that may have unreported loans, or `None` if they are unknown.
     fn lost_borrowers(
         &mut self,
         pasts: &[(RootId, Time, Vec<ReportedPast>)],
-    ) -> Option<BTreeSet<Incarnation>> {
+    ) -> Option<BorrowerEntries> {
         if let Some(first) = self.first_borrowers.take() {
-            return Some(first);
+            let unsummarized = |party| (party, BorrowerEntry::default());
+            return Some(first.into_iter().map(unsummarized).collect());
         }
         let gone = self.history.only_gone(pasts)?;
         let view = self.history.view()?;
@@ -136,13 +104,13 @@ impl Lender {
         self.closed.share(now, self.me, &view);
         self.close_non_borrowers(now);
         let pasts = self.reporting.pasts();
-        if let Some(mut left) = self.lost_borrowers(&pasts) {
-            left.retain(|&incarnation| self.may_claim(incarnation));
-            self.waits.insert(view.epoch(), left);
-        }
+        let borrowers = self.lost_borrowers(&pasts);
         let wait = self.former_lease.max(self.not_before.since(now));
         self.history
             .activate(now, pasts, wait, &mut self.pseudo_debtors);
+        if let Some(borrowers) = borrowers {
+            self.begin_wait(now, view.epoch(), borrowers);
+        }
         let mine = (self.copies.keys())
             .filter(|(type_id, key)| view.root_id(*type_id, key) == Some(self.me))
             .cloned();

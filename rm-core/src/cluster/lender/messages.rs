@@ -62,7 +62,7 @@ impl Lender {
             MemberNote::Pong => {
                 if self.detours.on_pong(now, from, self.reporting.again()) {
                     self.reporting.resend(from);
-                    self.lists.on_connected(from);
+                    self.resend_list(from);
                     self.closed.resend(from);
                 }
             }
@@ -79,7 +79,7 @@ impl Lender {
     /// that the member may have missed become due immediately.
     pub fn on_connected(&mut self, to: RootId) {
         self.reporting.on_connected(to);
-        self.lists.on_connected(to);
+        self.resend_list(to);
         self.closed.resend(to);
         self.detours.on_response(to, Route::Direct);
     }
@@ -93,7 +93,8 @@ impl Lender {
         }
         let report = self.reporting.next_to_send(now, to).or_else(|| {
             let mut report = self.reporting.last_part(to)?;
-            report.borrowers = Some(self.lists.next_to_send(now, to, self.reporting.again())?);
+            let again = self.reporting.again();
+            report.borrowers = Some(self.own_list.lock().log()?.next_to_send(now, to, again)?);
             Some(report)
         });
         report.map(Body::Report).or_else(|| {

@@ -1,11 +1,46 @@
-//! The events that end a new root's wait for a process that may have credit from a former root.
+//! A new root's wait for the processes that may have credit from a former root.
 //!
-//! The root stops waiting when the process has claimed all its loans or has closed. The end of a
-//! session proves neither, because the process may still use credit from other sessions.
+//! The root withholds the resources that the summaries of those processes cover. It stops waiting
+//! for a process that has claimed all its loans or has closed. The end of a session proves neither,
+//! because the process may still use credit from other sessions.
+
+use core::time::Duration;
 
 use super::Lender;
+use crate::cluster::lists::{BorrowerEntries, BorrowerEntry};
+use crate::cluster::summary::NameSummary;
 use crate::id::Incarnation;
+use crate::runtime::Domain;
 use crate::time::Time;
+
+/// The shortest delay between the last claim of a process and the release of its other names,
+/// while the root still waits for other processes.
+const NARROWING_DELAY_MIN: Duration = Duration::from_millis(10);
+
+/// The wait for the borrowers of one departed member.
+#[derive(Debug)]
+pub(super) struct ClaimWait {
+    /// The processes that have neither finished claiming nor closed.
+    borrowers: BorrowerEntries,
+    since: Time,
+    /// The time at which to release the names of the processes that were removed from `borrowers`.
+    narrow_at: Option<Time>,
+}
+
+impl ClaimWait {
+    fn names(&self) -> NameSummary {
+        NameSummary::union(self.borrowers.values().map(|entry| &entry.names))
+    }
+
+    fn remove(&mut self, now: Time, incarnation: Incarnation) {
+        // Each narrowing visits all withheld resources. A delay that grows with the wait bounds the
+        // number of visits, however many processes there are.
+        if self.borrowers.remove(&incarnation).is_some() {
+            let delay = NARROWING_DELAY_MIN.max(now.since(self.since) / 4);
+            self.narrow_at.get_or_insert(now.after(delay));
+        }
+    }
+}
 
 impl Lender {
     /// Declares that this member's own process, `incarnation`, never takes locks. Other members
@@ -23,7 +58,7 @@ impl Lender {
             if !self.is_active() {
                 self.claimed.insert(incarnation);
             }
-            self.stop_waiting_for(incarnation);
+            self.stop_waiting_for(now, incarnation);
             self.activate(now);
         }
         is_recent
@@ -35,14 +70,15 @@ impl Lender {
         for incarnation in incarnations {
             if !self.closed.contains(incarnation) {
                 self.closed.insert(now, incarnation);
-                self.stop_waiting_for(incarnation);
+                self.stop_waiting_for(now, incarnation);
             }
         }
         self.activate(now);
     }
 
-    /// Records the members' processes that never take locks as closed. Such a process cannot send
-    /// claims over a broken link, and it stays on the borrower lists for a lease after it crashes.
+    /// Records the members' processes that never take locks as closed. A release without summaries
+    /// lists such a process, although the process cannot send claims over a broken link or after
+    /// a crash.
     pub(super) fn close_non_borrowers(&mut self, now: Time) {
         for incarnation in self.reporting.non_borrowers() {
             self.closed.insert(now, incarnation);
@@ -54,10 +90,83 @@ impl Lender {
         !self.claimed.contains(&incarnation) && !self.closed.contains(incarnation)
     }
 
-    fn stop_waiting_for(&mut self, incarnation: Incarnation) {
-        for left in self.waits.values_mut() {
-            left.remove(&incarnation);
+    fn stop_waiting_for(&mut self, now: Time, incarnation: Incarnation) {
+        for wait in self.waits.values_mut() {
+            wait.remove(now, incarnation);
         }
         self.pseudo_debtors.expire(incarnation);
+    }
+
+    /// Limits the unreported loans of view `epoch` to the summaries of `borrowers`. Call this before
+    /// any resource of that view is opened.
+    pub(super) fn begin_wait(&mut self, now: Time, epoch: u32, mut borrowers: BorrowerEntries) {
+        borrowers.retain(|&incarnation, _| self.may_claim(incarnation));
+        let wait = ClaimWait {
+            borrowers,
+            since: now,
+            narrow_at: None,
+        };
+        self.history.narrow_lost(epoch, &wait.names());
+        self.waits.insert(epoch, wait);
+    }
+
+    /// Releases the resources that no awaited process may have, for each wait that has ended or
+    /// whose narrowing is due by `now`.
+    pub(super) fn settle(&mut self, now: Time, domain: &Domain) {
+        // The domain must not learn of an activation before all ledgers are restored.
+        if !self.is_active() {
+            return;
+        }
+
+        for (epoch, mut wait) in core::mem::take(&mut self.waits) {
+            let has_ended = wait.borrowers.is_empty();
+            if has_ended || wait.narrow_at.take_if(|at| *at <= now).is_some() {
+                self.narrow(epoch, wait.names(), domain);
+            }
+            if has_ended {
+                self.end_inherited_loans(domain);
+            } else {
+                self.waits.insert(epoch, wait);
+            }
+        }
+    }
+
+    /// Reclaims the unreported loans of view `epoch` that are outside `names`.
+    fn narrow(&mut self, epoch: u32, names: NameSummary, domain: &Domain) {
+        let Some(unknown) = self.history.narrow_lost(epoch, &names) else {
+            return;
+        };
+
+        // Update the domain's view history first, so that no resource is created with such a loan
+        // after the others have been visited.
+        domain.set_term(&self.history);
+        if names.is_empty() {
+            self.settled += 1;
+            self.pseudo_debtors.remove(unknown);
+            domain.on_debtors_down(vec![unknown]);
+        } else {
+            domain.reclaim_outside(unknown, names);
+        }
+    }
+
+    /// Returns the next time at which withheld resources can be released.
+    pub(super) fn next_narrowing(&self) -> Option<Time> {
+        if !self.is_active() {
+            return None;
+        }
+        self.waits.values().filter_map(|wait| wait.narrow_at).min()
+    }
+
+    /// Returns the processes for whose claims this lender has withheld resources for at least
+    /// `duration`.
+    pub fn awaited(
+        &self,
+        now: Time,
+        duration: Duration,
+    ) -> impl Iterator<Item = (&Incarnation, &BorrowerEntry)> {
+        let is_withholding = self.is_active() && !self.grace(now).is_zero();
+        let waits = self.waits.values();
+        let long = waits.filter(move |wait| is_withholding && now.since(wait.since) >= duration);
+        long.flat_map(|wait| &wait.borrowers)
     }
 }

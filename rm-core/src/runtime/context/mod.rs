@@ -15,7 +15,7 @@ pub(super) mod transaction_state;
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use rm_process::Process;
 use smallvec::{SmallVec, smallvec};
@@ -33,7 +33,7 @@ use super::stats::hot_keys::HotKeys;
 use super::stats::observer::Observer;
 use super::stats::totals::DomainCounters;
 use crate::access::Forbidden;
-use crate::cluster::History;
+use crate::cluster::{History, OwnList};
 use crate::deadlock::schedule::ProbeSchedule;
 use crate::effect::{Borrower, Effects};
 use crate::id::{Class, Note, Order, PeerId, ResourceKey, Stamp, TypeId};
@@ -75,6 +75,8 @@ pub(super) struct DomainContext {
     /// The view history of a cluster member, which determines the resources for which this node is
     /// the root.
     pub(super) term: Mutex<Option<Arc<History>>>,
+    /// The borrower list of a cluster member.
+    pub(super) own_list: OnceLock<Arc<Mutex<OwnList>>>,
     /// On a cluster member, the time until which this node may lend, in nanoseconds.
     pub(super) good_until: AtomicU64,
     /// Whether any request has had to wait because this node's cluster membership (`good_until`)
@@ -190,6 +192,18 @@ impl DomainContext {
         note
     }
 
+    /// Appends a message to a peer's send queue, unless the message must wait for the borrower list.
+    #[inline]
+    pub(super) fn queue(&self, to: PeerId, item: Item) {
+        let Some(list) = self.own_list.get() else {
+            return self.host.queue(to, item);
+        };
+        let admitted = list.lock().admit(&*self.host, to, item);
+        if let Some(item) = admitted {
+            self.host.queue(to, item);
+        }
+    }
+
     /// Rejects a message for a resource that this node cannot create. Requests for credit and
     /// claims are refused. Granted credit is sent back, because no ledger here would record it.
     /// Returns `true` if a reply was sent.
@@ -220,7 +234,7 @@ impl DomainContext {
             capital: None,
             ..item
         };
-        self.host.queue(from, answer);
+        self.queue(from, answer);
         self.host.flush(from);
         true
     }
@@ -246,7 +260,7 @@ impl DomainContext {
             capital: None,
             ..item
         };
-        self.host.queue(from, answer);
+        self.queue(from, answer);
         self.host.flush(from);
     }
 

@@ -11,18 +11,22 @@ use std::sync::Arc;
 
 use super::Domain;
 use super::batches::ByShard;
-use crate::cluster::{History, LEDGER_LOANS_MAX, MissingLedger, PART_BYTES, RootStatus};
+use crate::cluster::{
+    History, LEDGER_LOANS_MAX, MissingLedger, NameSummary, OwnList, PART_BYTES, RootStatus,
+};
 use crate::credit::{Credit, Opaque};
 use crate::id::{PeerId, ResourceKey, TypeId};
 use crate::ledger::{Ledger, LedgerLoan, LoanHolder, Opening};
 use crate::message::CREDIT_BYTES_MAX;
 use crate::resource::{FIRST_CUSTOM_ID, ResourceType};
+use crate::runtime::Host;
 use crate::runtime::resource::Resource;
+use crate::runtime::resource::debtor_index::DebtorRelation;
 use crate::runtime::table::Table;
 use crate::runtime::table::erased::{
     AnyTable, IsAssignedHere, LenderTable, LoanHolders, RemovedLedger,
 };
-use crate::sync::Ordering;
+use crate::sync::{Mutex, Ordering};
 use crate::time::Time;
 use crate::value::Value;
 
@@ -30,6 +34,33 @@ impl Domain {
     /// Approximate number of resources that a job processes per batch.
     pub(crate) fn batch(&self) -> usize {
         self.context().batch
+    }
+
+    pub(crate) fn host(&self) -> &dyn Host {
+        &*self.context().host
+    }
+
+    /// Sends the messages that are queued for `peers`.
+    pub(crate) fn flush(&self, peers: impl IntoIterator<Item = PeerId>) {
+        peers.into_iter().for_each(|peer| self.host().flush(peer));
+    }
+
+    /// Returns the borrower list, which all messages to debtors pass from now on.
+    pub(crate) fn list_borrowers(&self) -> Arc<Mutex<OwnList>> {
+        Arc::clone(self.context().own_list.get_or_init(Arc::default))
+    }
+
+    /// Returns the resources that `debtor` has borrowed or requested, or `None` if there are more
+    /// than `most`.
+    pub(crate) fn names_used_by(&self, debtor: PeerId, most: usize) -> Option<Vec<ResourceKey>> {
+        let mut keys = Vec::new();
+        for (type_id, shard) in self.shards() {
+            self.table(type_id)?.list_used(shard, debtor, &mut keys);
+            if keys.len() > most {
+                return None;
+            }
+        }
+        Some(keys)
     }
 
     /// Stores the view history, which determines the resources for which this node is the root. The
@@ -69,6 +100,13 @@ impl Domain {
             counts.sum()
         };
         self.run_job_soon(Arc::new(ByShard::new(self, take_back)));
+    }
+
+    /// Schedules a batch job that reclaims the loans of `pseudo_debtor` that are outside `kept`.
+    pub(crate) fn reclaim_outside(&self, pseudo_debtor: PeerId, kept: NameSummary) {
+        let reclaim =
+            move |table: &dyn AnyTable, shard| table.reclaim_outside(shard, pseudo_debtor, &kept);
+        self.run_job_soon(Arc::new(ByShard::new(self, reclaim)));
     }
 
     /// Removes all resources that now belong to another root and returns their current ledgers.
@@ -210,6 +248,24 @@ impl<T: ResourceType> LenderTable for Table<T> {
             }
         }
         live.len()
+    }
+
+    fn reclaim_outside(&self, shard: usize, pseudo_debtor: PeerId, kept: &NameSummary) -> usize {
+        let mut lent = Vec::new();
+        self.list_used(shard, pseudo_debtor, &mut lent);
+        let outside = lent.iter().filter(|key| !kept.covers(key));
+        for resource in outside.filter_map(|key| self.find(key)) {
+            resource.on_debtor_down(pseudo_debtor);
+        }
+        lent.len()
+    }
+
+    fn list_used(&self, shard: usize, debtor: PeerId, names: &mut Vec<ResourceKey>) {
+        self.shards[shard].lock().each_known_to(debtor, |place| {
+            if place.concerns(debtor, DebtorRelation::Known) {
+                names.push(place.key().clone());
+            }
+        });
     }
 
     fn resume(&self, shard: usize) -> usize {

@@ -23,7 +23,7 @@ pub(super) mod shutdown;
 use core::fmt;
 use core::ops::Deref;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use rm_process::Process;
 
@@ -215,6 +215,7 @@ impl Domain {
             role: Mutex::new(role),
             routes: Mutex::new(Routes::default()),
             term: Mutex::new(None),
+            own_list: OnceLock::new(),
             good_until: AtomicU64::new(u64::MAX),
             has_suspended: AtomicBool::new(false),
             ended: Arc::new(EndedSessions::new()),

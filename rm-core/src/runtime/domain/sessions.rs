@@ -196,6 +196,11 @@ impl Domain {
                 .map(|shard| table.on_debtor_down(shard, peer))
                 .sum::<usize>();
         });
+
+        // Only now is it certain that the debtor gets no further loan.
+        if let Some(list) = self.context().own_list.get() {
+            list.lock().remove(peer);
+        }
         count
     }
 
@@ -214,6 +219,9 @@ impl Domain {
     pub fn on_debtor_unresponsive(&self, peer: PeerId) {
         if self.context().unresponsive.add(peer) {
             self.tell(NodeEvent::DebtorSilent(peer));
+            if let Some(list) = self.context().own_list.get() {
+                list.lock().on_unresponsive(peer);
+            }
         }
     }
 

@@ -228,7 +228,7 @@ impl<T: ResourceType> Resource<T> {
                         after.add(slots.depart());
                     }
                     let item = self.item_of(message, released_by.as_ref());
-                    Self::in_fragments(item, |item| self.context.host.queue(to, item));
+                    Self::in_fragments(item, |item| self.context.queue(to, item));
                     if after.flush.last() != Some(&to) {
                         after.flush.push(to);
                     }

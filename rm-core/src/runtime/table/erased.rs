@@ -6,7 +6,7 @@ use core::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 
-use crate::cluster::History;
+use crate::cluster::{History, NameSummary};
 use crate::command::Force;
 use crate::credit::Opaque;
 use crate::deadlock::follow::{Older, ProbeBlockers, Wait};
@@ -232,6 +232,11 @@ pub(in crate::runtime) trait LenderTable {
     /// Resumes lending for the resources in one shard whose previous root sent no ledger. Returns
     /// the number of resources examined.
     fn open_recovering(&self, now: Time, term: &History, shard: usize) -> usize;
+    /// Reclaims the loans of `pseudo_debtor` in one shard that are outside `kept`. Returns the number
+    /// of resources examined.
+    fn reclaim_outside(&self, shard: usize, pseudo_debtor: PeerId, kept: &NameSummary) -> usize;
+    /// Appends the names of the resources in one shard that `debtor` has borrowed or requested.
+    fn list_used(&self, shard: usize, debtor: PeerId, names: &mut Vec<ResourceKey>);
     /// Resumes lending for the resources of one shard. Returns the number of resources visited.
     fn resume(&self, shard: usize) -> usize;
     fn resume_one(&self, key: &ResourceKey);

@@ -67,7 +67,7 @@ impl<T: ResourceType> Table<T> {
             let_go: None,
             capital: None,
         };
-        context.host.queue(from, grant);
+        context.queue(from, grant);
         drop(locked);
         context.host.flush(from);
         self.on_insert_compact(shard);
@@ -110,7 +110,7 @@ impl<T: ResourceType> Table<T> {
             let_go: None,
             capital: None,
         };
-        context.host.queue(from, answer);
+        context.queue(from, answer);
         drop(shard);
         context.host.flush(from);
         true

@@ -249,7 +249,11 @@ impl<T: ResourceType> Shard<T> {
     }
 
     /// Calls `f` for each entry that may refer to `debtor`.
-    pub(super) fn each_known_to(&mut self, debtor: PeerId, mut f: impl FnMut(&ShardEntry<T>)) {
+    pub(in crate::runtime) fn each_known_to(
+        &mut self,
+        debtor: PeerId,
+        mut f: impl FnMut(&ShardEntry<T>),
+    ) {
         let places = &self.places;
         self.debtors.list(debtor, DebtorRelation::Known, |name| {
             named(places, name).for_each(&mut f);

@@ -4,7 +4,9 @@ use core::time::Duration;
 
 use super::driver::Fault;
 use super::world::World;
+use crate::cluster::{BorrowerEntry, NameSummary};
 use crate::resource::ResourceType;
+use crate::session::packet::Body;
 use crate::time::Time;
 
 /// Maximum time for all members to activate a view, if broken links are the only network fault.
@@ -23,6 +25,39 @@ pub enum Extra {
     ClosingClients,
     /// Another lock service answers at the address of each member that is not running.
     ReusedAddresses,
+    /// Replaces the scenario's faults. A client becomes unreachable, a member crashes, and another
+    /// member often crashes soon afterward.
+    RepeatedFailovers,
+    /// One member runs a release whose borrower lists have no summaries.
+    ReleasedMember,
+}
+
+/// The release that a simulated member runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Release {
+    Current,
+    WithoutSummaries,
+}
+
+impl Release {
+    /// Returns what remains of a message that a member of this release sends or receives.
+    pub(super) fn filter(self, mut body: Body) -> Body {
+        if let (Self::WithoutSummaries, Body::Report(report)) = (self, &mut body) {
+            let changes = report
+                .borrowers
+                .iter_mut()
+                .flat_map(|batch| &mut batch.changes);
+            let changed = changes.filter_map(|change| change.entry.as_mut());
+            let kept = report.kept.iter_mut().flat_map(|list| &mut list.parties);
+            for entry in changed.chain(kept.map(|(_, entry)| entry)) {
+                *entry = BorrowerEntry::default();
+            }
+            for past in &mut report.past {
+                past.unclaimed = NameSummary::everything();
+            }
+        }
+        body
+    }
 }
 
 impl<T: ResourceType> World<T> {

@@ -77,6 +77,8 @@ const STANDALONE: [FaultKind; 7] = [
 enum FollowUp {
     /// Breaks all connections of a process.
     Break(usize),
+    /// Crashes a member, and restarts it within a lease.
+    Crash(usize),
     /// Makes a client close.
     Close(usize),
     /// Blocks traffic from the first process to the second until the given time.
@@ -129,11 +131,18 @@ impl Faults {
         let due = self.follow_ups.iter().position(|(at, _)| *at <= world.now);
         if let Some(due) = due {
             let (_, cure) = self.follow_ups.swap_remove(due);
-            return run_follow_up(world, cure);
+            return match cure {
+                FollowUp::Crash(member) => self.kill(world, member, LEASE),
+                cure => run_follow_up(world, cure),
+            };
         }
         self.add_extras(world);
         if world.plan.stops_cleanly && world.plan.members > 1 && self.random.one_in(3) {
             self.stop_all(world);
+            return Ok(());
+        }
+        if world.plan.repeats_failovers {
+            self.fail_over_repeatedly(world);
             return Ok(());
         }
         match world.plan.kind {
@@ -309,6 +318,34 @@ impl Faults {
                 self.follow_ups.push((until, FollowUp::Repair(from)));
             }
         }
+    }
+
+    /// Crashes a member, and cuts a client off from the others. The client keeps using credit that
+    /// it cannot claim. In half of the cases, a second member crashes during the recovery.
+    fn fail_over_repeatedly<T: ResourceType>(&mut self, world: &mut World<T>) {
+        let (now, members, random) = (world.now, world.plan.members, &mut self.random);
+        let (first, second) = (random.index(members), random.index(members));
+        let client = members + random.index(world.plan.clients);
+        let crashes = now.after(part(random, LEASE / 2));
+        let until = crashes.after(LEASE / 3 + part(random, LEASE));
+
+        // The members' copies of the list differ if one link is slow before the crash.
+        if random.percent(50) {
+            world.network.cut(first, random.index(members), crashes);
+        }
+        for member in (0..members).filter(|&member| member != first) {
+            self.follow_ups
+                .push((crashes, FollowUp::Cut(member, client, until)));
+            self.follow_ups
+                .push((crashes, FollowUp::Cut(client, member, until)));
+        }
+
+        self.follow_ups.push((crashes, FollowUp::Crash(first)));
+        if random.percent(50) {
+            let later = crashes.after(part(random, LEASE));
+            self.follow_ups.push((later, FollowUp::Crash(second)));
+        }
+        self.next = until.after(LEASE + part(random, LEASE));
     }
 
     /// Starts a client just after a member has died, while another member is briefly paused.
@@ -509,6 +546,8 @@ fn run_follow_up<T: ResourceType>(world: &mut World<T>, cure: FollowUp) -> Resul
     match cure {
         FollowUp::Cut(from, to, until) => world.network.cut(from, to, until),
         FollowUp::Break(index) => world.network.break_all(world.now, index),
+        // A crash that is still scheduled when the faults end does not happen.
+        FollowUp::Crash(_) => {}
         FollowUp::Close(index) => world.close_client(index)?,
         FollowUp::Drain(index) => drain(world, index),
         FollowUp::EndOutage => world.coordinator.end_outage(),

@@ -17,7 +17,7 @@ use crate::resource::ResourceType;
 use crate::session::packet::Body;
 use crate::view::View;
 
-/// Maximum time for other members to acknowledge that they have recorded a new debtor, if no fault
+/// Maximum time for other members to acknowledge that they have recorded a wider summary, if no fault
 /// is injected.
 const LIST_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -41,7 +41,19 @@ impl<T: ResourceType> World<T> {
             });
             self.oracle.check_valid_credit(resource, trusted)?;
         }
+        self.count_summarized_waits();
         self.check_members()
+    }
+
+    fn count_summarized_waits(&mut self) {
+        for process in &self.processes {
+            let local = process.clock.read(self.now);
+            let lendings = process.live.iter().flat_map(|live| &live.lending);
+            let mut awaited =
+                lendings.flat_map(|lending| lending.lender.awaited(local, CLAIMS_TIMEOUT));
+            let is_summarized = awaited.any(|(_, entry)| !entry.names.is_everything());
+            self.out.counts.summarized += u64::from(is_summarized);
+        }
     }
 
     /// Checks that no two currently valid holds on the same resource conflict.
@@ -137,10 +149,10 @@ impl<T: ResourceType> World<T> {
             self.check_successors()?;
             self.check_activation()?;
         }
-        // Check that new borrowers get a session promptly, but only if no fault was injected. A
+        // Check that grants are recorded promptly, but only if no fault was injected. A
         // fault can delay the acknowledgment that they wait for.
         if self.plan.keeps_holds && self.out.counts.faults.is_empty() {
-            self.check_sessions_are_admitted()?;
+            self.check_grants_are_recorded()?;
         }
         Ok(())
     }
@@ -164,9 +176,8 @@ impl<T: ResourceType> World<T> {
         Ok(())
     }
 
-    /// Checks that no new borrower is stuck waiting for a session because its creditor cannot
-    /// announce it to another member.
-    fn check_sessions_are_admitted(&self) -> Result<(), Fault> {
+    /// Checks that no grant is stuck because its root cannot announce it to another member.
+    fn check_grants_are_recorded(&self) -> Result<(), Fault> {
         for process in &self.processes {
             let lending = process.live.as_ref().and_then(|live| live.lending.as_ref());
             let local = process.clock.read(self.now);

@@ -198,7 +198,12 @@ impl<T: ResourceType> Schedule<'_, T> {
             breaks_links: extras.contains(&Extra::BrokenLinks),
             closes_clients: extras.contains(&Extra::ClosingClients),
             reuses_addresses: extras.contains(&Extra::ReusedAddresses),
+            has_released_member: extras.contains(&Extra::ReleasedMember),
             ..plan
+        };
+        let plan = match extras.contains(&Extra::RepeatedFailovers) {
+            true => plan.with_repeated_failovers(),
+            false => plan,
         };
         let mut world = World::new(plan, random, is_traced);
         let done = catch_unwind(AssertUnwindSafe(|| world.run()));

@@ -72,6 +72,10 @@ pub(super) struct Plan<T: ResourceType> {
     pub(super) closes_clients: bool,
     /// Whether another lock service answers at the addresses of stopped members.
     pub(super) reuses_addresses: bool,
+    /// Whether the only faults are failovers in quick succession while a client is unreachable.
+    pub(super) repeats_failovers: bool,
+    /// Whether one member ignores the summaries in borrower lists.
+    pub(super) has_released_member: bool,
 }
 
 const MS: Duration = Duration::from_millis(1);
@@ -150,6 +154,8 @@ impl<T: ResourceType> Plan<T> {
             breaks_links: false,
             closes_clients: false,
             reuses_addresses: false,
+            repeats_failovers: false,
+            has_released_member: false,
             changes_lease: kind == Kind::Standalone && random.percent(50),
             // Draw the batch size from a clone of the generator, so that later random values are
             // unaffected.
@@ -158,6 +164,20 @@ impl<T: ResourceType> Plan<T> {
             } else {
                 1 << 12
             },
+        }
+    }
+
+    /// Adapts the workload to failovers that an unreachable client's summary must survive.
+    pub(super) fn with_repeated_failovers(self) -> Self {
+        Self {
+            repeats_failovers: true,
+            // A client uses only some of the resources, and often holds one throughout a failover.
+            resources: 3 * self.resources,
+            hold: TimeRange {
+                rare_percent: 50,
+                ..self.hold
+            },
+            ..self
         }
     }
 }

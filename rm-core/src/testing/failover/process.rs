@@ -8,6 +8,7 @@ use std::sync::Arc;
 use super::Kind;
 use super::callers::{Caller, Stage};
 use super::driver::{Borrower, Fault, Lending, Outbox};
+use super::extras::Release;
 use super::fake_host::{Clock, DriftingHost};
 use super::incarnation::{Live, RegistrationSource, Ticket};
 use super::network::Arrival;
@@ -225,7 +226,10 @@ impl<T: ResourceType> Process<T> {
         if let Some(live) = &mut self.live {
             let mut lending = lending;
             if live.callers.is_empty() {
-                lending.use_nothing(live.borrower.party);
+                lending.lender.never_borrow(live.borrower.party);
+            }
+            if plan.has_released_member && self.index == 1 {
+                lending.release = Release::WithoutSummaries;
             }
             live.lending = Some(lending);
         }

@@ -45,6 +45,8 @@ pub struct Counts {
     /// Number of times that a new root stopped waiting for old leases to expire because all
     /// borrowers had claimed their credit.
     pub settled: u64,
+    /// Number of events after which a new root withheld only the names in its borrowers' summaries.
+    pub summarized: u64,
     /// Number of holds that survived a change of root.
     pub carried: u64,
     /// Number of sessions opened.
@@ -104,6 +106,7 @@ impl Counts {
             refused,
             again,
             settled,
+            summarized,
             carried,
             sessions,
             reconnections,
@@ -132,6 +135,7 @@ impl Counts {
         self.refused += refused;
         self.again += again;
         self.settled += settled;
+        self.summarized += summarized;
         self.carried += carried;
         self.sessions += sessions;
         self.reconnections += reconnections;

@@ -114,6 +114,10 @@ impl Host for NodeContext {
         }
     }
 
+    fn on_borrowers_changed(&self) {
+        self.lender_changed.notify_one();
+    }
+
     fn on_debtor_stranded(&self, debtor: PeerId) {
         if let Some(peer) = self.peers.get(debtor) {
             peer.dismiss();

@@ -1,10 +1,10 @@
 //! The table of a node's peers, indexed by ID.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, RwLock};
 
-use rm_core::id::{Incarnation, PeerId};
+use rm_core::id::{Incarnation, NodeId, PeerId};
 use rm_process::Unpoisoned as _;
 
 use crate::peer::Peer;
@@ -15,6 +15,8 @@ pub(crate) struct PeerTable {
     /// The peers by ID. There are few peers, or their IDs are consecutive, so a tree is faster than
     /// a hash map with a DoS-resistant hasher.
     peers: RwLock<BTreeMap<PeerId, Arc<Peer>>>,
+    /// The IDs of each node's sessions.
+    by_node: RwLock<BTreeSet<(NodeId, PeerId)>>,
     /// The most recently assigned ID. 0 is never assigned.
     last: AtomicU64,
 }
@@ -33,6 +35,8 @@ impl PeerTable {
     }
 
     pub(crate) fn add(&self, peer: &Arc<Peer>) {
+        let indexed = (peer.incarnation.node, peer.id);
+        self.by_node.write().unpoisoned().insert(indexed);
         let mut peers = self.peers.write().unpoisoned();
         peers.insert(peer.id, Arc::clone(peer));
     }
@@ -41,7 +45,10 @@ impl PeerTable {
         let mut peers = self.peers.write().unpoisoned();
         let removed = peers.remove(&id);
         drop(peers);
-        drop(removed);
+        if let Some(peer) = removed {
+            let indexed = (peer.incarnation.node, id);
+            self.by_node.write().unpoisoned().remove(&indexed);
+        }
     }
 
     pub(crate) fn get(&self, id: PeerId) -> Option<Arc<Peer>> {
@@ -54,6 +61,13 @@ impl PeerTable {
     pub(crate) fn party(&self, id: PeerId) -> Option<Incarnation> {
         let peers = self.peers.read().unpoisoned();
         peers.get(&id).map(|peer| peer.incarnation)
+    }
+
+    /// Returns the sessions with `node`, without visiting the others.
+    pub(crate) fn of_node(&self, node: NodeId) -> Vec<Arc<Peer>> {
+        let by_node = self.by_node.read().unpoisoned();
+        let sessions = by_node.range((node, PeerId(0))..=(node, PeerId(u64::MAX)));
+        sessions.filter_map(|&(_, id)| self.get(id)).collect()
     }
 
     pub(crate) fn all(&self) -> Vec<Arc<Peer>> {

@@ -40,6 +40,7 @@ pub use crate::context::operator_state::{
 };
 pub use crate::server::clock_skew::WARNING as WRONG_CLOCK;
 pub use crate::server::fd_budget::{for_clients, is_short};
+pub use crate::server::lending::awaited::AWAITED;
 pub use crate::server::lending::links::BROKEN_LINK;
 pub use crate::server::queries::via::relays;
 pub use crate::server::refusals::REFUSED;

@@ -221,23 +221,8 @@ impl Server {
             node: NodeId::of_name(&hello.name),
             boot: hello.boot,
         };
-        // Do not list operators as borrowers. They borrow nothing, so a server that takes over from
-        // this one would wait in vain for them to report their credit.
-        let borrows = !is_operator(&hello.name);
-        if borrows && !self.announce(incarnation).await {
-            self.on_no_session(incarnation);
-            return Err(stopping(
-                "this server cannot reach any other member of its cluster: try another server, or \
-                 try again later",
-            ));
-        }
         let id = self.context.peers.fresh_id();
         let (hello, admission) = self.register(hello, identity, (incarnation, id)).await?;
-        match &admission {
-            _ if !borrows => {}
-            Ok(Admission::New | Admission::Succeeds { .. }) => self.on_session(incarnation),
-            _ => self.on_no_session(incarnation),
-        }
         match admission {
             Err(error) => {
                 tracing::error!(target: LOG_TARGET, %error, "cannot write to the data directory");

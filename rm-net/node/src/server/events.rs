@@ -132,7 +132,8 @@ impl Server {
                 self.sessions().remove(peer.incarnation, peer.id);
                 if !is_operator(peer.name.as_bytes()) {
                     let incarnation = peer.incarnation;
-                    self.on_session_over(incarnation);
+                    // The other members must learn that the debtor has left the borrower list.
+                    self.context.lender_changed.notify_one();
                     if let TerminationReason::Bye { is_final: true, .. }
                     | TerminationReason::Exited = why
                     {
@@ -156,7 +157,7 @@ impl Server {
     pub(super) fn on_final_close(self: &Arc<Self>, incarnation: Incarnation) {
         if let Some(mut lender) = self.lender() {
             lender.on_closed(self.context.now(), [incarnation]);
-            self.lender_changed.notify_one();
+            self.context.lender_changed.notify_one();
         }
         self.note(move |notes| notes.on_claims_said(incarnation));
     }
@@ -168,7 +169,7 @@ impl Server {
         let is_recent = (self.lender())
             .is_some_and(|mut lender| lender.on_claims_said(now, incarnation, epoch));
         if is_recent {
-            self.lender_changed.notify_one();
+            self.context.lender_changed.notify_one();
             self.note(move |notes| notes.on_claims_said(incarnation));
         }
     }

@@ -14,7 +14,7 @@ use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use rm_core::cluster::{Adopted, Frozen, Lender, Route, SavedLedgers};
-use rm_core::id::{Incarnation, PeerId};
+use rm_core::id::PeerId;
 use rm_core::runtime::Host as _;
 use rm_core::time::Time;
 use rm_core::view::View;
@@ -22,12 +22,8 @@ use rm_process::Unpoisoned as _;
 
 use super::Server;
 
+pub(crate) mod awaited;
 pub(crate) mod links;
-
-/// How long a new session waits for another member to acknowledge the new borrower. By then, a
-/// member that responds to none of its peers has either been removed from the view or has a newer
-/// view.
-const LIST_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Maximum interval between checks of the lender's deadline, because timers may stop while the
 /// machine is suspended.
@@ -60,11 +56,10 @@ impl Server {
         self.context.operators.count_view();
         self.context.node_state.set_adopted(view.epoch());
         self.deliver_early_reports();
-        self.listed.notify_waiters();
         for peer in self.context.peers.all() {
             peer.flush();
         }
-        self.lender_changed.notify_one();
+        self.context.lender_changed.notify_one();
         adopted
     }
 
@@ -124,71 +119,10 @@ impl Server {
         if let Some(mut lender) = self.lender() {
             lender.on_good_until(self.context.now(), until);
         }
-        self.lender_changed.notify_one();
+        self.context.lender_changed.notify_one();
     }
 
-    /// Returns `true` if `incarnation` must be listed as a borrower for the members that may take
-    /// over from this one. This process is not listed if it takes no locks. It exits together with
-    /// the member, so the other members would wait in vain for it to report its credit.
-    fn is_counted(&self, incarnation: Incarnation) -> bool {
-        self.idle != Some(incarnation)
-    }
-
-    /// Adds a process that is requesting a session to the list of borrowers, and waits until
-    /// another member has received the update. Members that later take over from this one can then
-    /// rely on the list. Returns `false` on timeout.
-    pub(super) async fn announce(&self, incarnation: Incarnation) -> bool {
-        if !self.is_counted(incarnation) {
-            return true;
-        }
-        let now = self.context.now();
-        if self
-            .lender()
-            .is_none_or(|mut lender| lender.on_borrower(now, incarnation))
-        {
-            return true;
-        }
-        self.lender_changed.notify_one();
-        let is_listed = async {
-            loop {
-                let changed = self.listed.notified();
-                if self
-                    .lender()
-                    .is_none_or(|lender| lender.is_listed(incarnation))
-                {
-                    return;
-                }
-                changed.await;
-            }
-        };
-        tokio::time::timeout(LIST_TIMEOUT, is_listed).await.is_ok()
-    }
-
-    /// Records that a process passed to `announce` was given a session.
-    pub(super) fn on_session(&self, incarnation: Incarnation) {
-        if let Some(mut lender) = self.lender().filter(|_| self.is_counted(incarnation)) {
-            lender.on_session(incarnation);
-        }
-    }
-
-    /// Records that one session of a process incarnation has ended and that its loans have been
-    /// reclaimed.
-    pub(super) fn on_session_over(&self, incarnation: Incarnation) {
-        if let Some(mut lender) = self.lender().filter(|_| self.is_counted(incarnation)) {
-            lender.on_session_over(incarnation);
-            self.lender_changed.notify_one();
-        }
-    }
-
-    /// Records that a process passed to `announce` was refused a session.
-    pub(super) fn on_no_session(&self, incarnation: Incarnation) {
-        if let Some(mut lender) = self.lender().filter(|_| self.is_counted(incarnation)) {
-            lender.on_borrower_refused(incarnation);
-            self.lender_changed.notify_one();
-        }
-    }
-
-    /// Returns `true` if a new view would unblock callers that are waiting for a session.
+    /// Returns `true` if a new view would release grants that no other member records.
     #[cfg(feature = "etcd")]
     pub(crate) fn needs_epoch(&self) -> bool {
         let now = self.context.now();
@@ -197,6 +131,7 @@ impl Server {
 
     /// Runs the lender's timers and sends its reports to other members until the server ends.
     pub(crate) async fn run_lender(self: Arc<Self>) {
+        let mut awaited_log = awaited::AwaitedLog::default();
         loop {
             let now = self.context.now();
             let (due, reports) = {
@@ -204,6 +139,7 @@ impl Server {
                     return;
                 };
                 lender.on_tick(now);
+                awaited_log.update(&self, &lender, now);
                 let view = lender.view().cloned();
                 let members = view.iter().flat_map(|view| view.members());
                 let mut reports = Vec::new();
@@ -224,7 +160,7 @@ impl Server {
                 .min(NAP);
             tokio::select! {
                 () = tokio::time::sleep(left) => {}
-                () = self.lender_changed.notified() => {}
+                () = self.context.lender_changed.notified() => {}
                 () = self.context.ended.cancelled() => return,
             }
         }

@@ -39,6 +39,11 @@ impl Server {
         let lender = self.lender();
         let warnings = &mut members.coordinator.warnings;
         warnings.extend(lender.iter().flat_map(|it| self.broken_links(it, now)));
+        warnings.extend(
+            lender
+                .iter()
+                .filter_map(|lender| self.awaited_warning(lender, now)),
+        );
         warnings.extend(self.wrong_clocks.warnings(now));
         #[cfg(feature = "tls")]
         warnings.extend(self.context.operators.expiry_warnings(&self.context.name));

@@ -5,13 +5,14 @@ use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::super::extras::Release;
 use super::super::fake_host::DriftingHost;
 use super::super::network::{ConnectionId, Side};
 use super::{Fault, Line, Out, Outbox, PacketHeader, Windows};
 use crate::cluster::{Adopted, Borrowers, Frozen, Lender, Route, SavedLedgers};
 use crate::id::{Boot, Incarnation, NodeId, PeerId};
 use crate::runtime::{Domain, Host as _};
-use crate::session::packet::{Body, Hello, Packet};
+use crate::session::packet::{Body, Packet};
 use crate::session::{
     ClockCheck, CreditorConfig, CreditorSession, CreditorSessions, EndReason, JumpWatch,
     LeaseTerms, Membership, SessionEffect, SessionEffects,
@@ -59,14 +60,11 @@ pub(in crate::testing::failover) struct Lending {
     downward: BTreeMap<PeerId, Downward>,
     /// Connections that have no session yet.
     pending: BTreeMap<ConnectionId, Line>,
-    /// The `Hello` packets of debtors that are waiting for a session. A session opens only after
-    /// the debtor's addition to the list of borrowers has been acknowledged.
-    hellos: BTreeMap<ConnectionId, Hello>,
     /// The members whose handover report is unacknowledged because there was no connection to them,
     /// each with the report's epoch.
     unanswered: BTreeMap<RootId, u32>,
-    /// Whether this process borrows nothing itself.
-    uses_nothing: bool,
+    /// The release that this member runs.
+    pub(in crate::testing::failover) release: Release,
     jump: JumpWatch,
     peers: u64,
     /// The list of process incarnations that may have valid loans. A standalone server keeps this
@@ -107,9 +105,8 @@ impl Lending {
             sessions: CreditorSessions::new(reg, SESSIONS_MAX),
             downward: BTreeMap::new(),
             pending: BTreeMap::new(),
-            hellos: BTreeMap::new(),
             unanswered: BTreeMap::new(),
-            uses_nothing: false,
+            release: Release::Current,
             jump: JumpWatch::new(now, terms),
             peers: 0,
             borrowers: Borrowers::after(None),
@@ -127,13 +124,6 @@ impl Lending {
         if let Some(borrowers) = borrowers {
             self.lender.know_borrowers(borrowers);
         }
-    }
-
-    /// Declares that this process borrows nothing, so other nodes need not wait for its claims
-    /// after it exits.
-    pub(in crate::testing::failover) const fn use_nothing(&mut self, own: Incarnation) {
-        self.lender.never_borrow(own);
-        self.uses_nothing = true;
     }
 
     /// Returns `true` if `incarnation` identifies the lender's own process, whose holds cannot
@@ -239,6 +229,7 @@ impl Lending {
         body: Body,
         out: &mut Outbox,
     ) -> Result<(), Fault> {
+        let body = self.release.filter(body);
         let answer = self.lender.on_message(now, from, route, body);
         self.hand_over(out)?;
         match (answer, route) {
@@ -322,7 +313,6 @@ impl Lending {
         self.lender.on_tick(now);
         self.domain.on_deadline(now);
         self.hand_over(out)?;
-        self.admit_listed(now, out)?;
         let peers: Vec<_> = self.downward.keys().copied().collect();
         for peer in peers {
             let mut fx = SessionEffects::new();
@@ -373,9 +363,6 @@ impl Lending {
                         if !self.is_own(incarnation) {
                             self.borrowers.remove(incarnation);
                         }
-                        if !self.is_listed_always(incarnation) {
-                            self.lender.on_session_over(incarnation);
-                        }
                     }
                 }
                 SessionEffect::Established(_)
@@ -413,6 +400,7 @@ impl Lending {
         let view = self.lender.view().cloned();
         for member in view.iter().flat_map(|view| view.members()) {
             while let Some(report) = self.lender.say(now, member.id()) {
+                let report = self.release.filter(report);
                 self.tell(member.id(), &report, out);
                 if let Some(body) = self.lender.detour(now, member.id(), &report) {
                     self.detour(member.id(), body, out);
@@ -471,12 +459,5 @@ impl Lending {
     /// Returns the lender's current view.
     pub(in crate::testing::failover) fn view(&self) -> Option<&Arc<View>> {
         self.lender.view()
-    }
-}
-
-fn incarnation_of(hello: &Hello) -> Incarnation {
-    Incarnation {
-        node: NodeId::of_name(&hello.name),
-        boot: hello.boot,
     }
 }

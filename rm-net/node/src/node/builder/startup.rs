@@ -178,7 +178,7 @@ impl NodeBuilder {
             claimed: trusted.unwrap_or_default().max(terms.length()),
             ..self.creditor_config(&context, terms, me.reg)
         };
-        let lender = Lender::new(me, &domain).after_lease(trusted.unwrap_or_default());
+        let lender = Lender::standalone(me, &domain).after_lease(trusted.unwrap_or_default());
         let mut lender = Box::new(lender.not_before(not_before));
         if let Some(borrowers) = store.former_borrowers() {
             lender.know_borrowers(borrowers.clone());

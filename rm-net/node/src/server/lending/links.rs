@@ -74,11 +74,10 @@ impl Server {
             let member = member.name.escape_ascii();
             tracing::warn!(target: LOG_TARGET, %member, "the member does not respond directly: sending its messages through etcd");
         }
-        match answer {
-            Some(answer) => self.send_to_member(from, route, answer),
-            None => self.listed.notify_waiters(),
+        if let Some(answer) = answer {
+            self.send_to_member(from, route, answer);
         }
-        self.lender_changed.notify_one();
+        self.context.lender_changed.notify_one();
     }
 
     /// Handles the reports that were waiting for a view.
@@ -104,8 +103,7 @@ impl Server {
     /// the packet on the next connection. If the queue is full, the lender resends it after a
     /// delay.
     fn send_on_session(&self, to: RootId, body: &Body) {
-        let peers = self.context.peers.all();
-        for peer in peers.iter().filter(|peer| peer.incarnation.node == to.node) {
+        for peer in &self.context.peers.of_node(to.node) {
             if self.check_member(peer).is_err() {
                 continue;
             }
@@ -124,7 +122,7 @@ impl Server {
         let member = member.filter(|_| self.check_member(peer).is_ok());
         if let (Some(member), Some(mut lender)) = (member, self.lender()) {
             lender.on_connected(member);
-            self.lender_changed.notify_one();
+            self.context.lender_changed.notify_one();
         }
     }
 

@@ -1,9 +1,9 @@
 //! Admission of a debtor's connection to a new or an existing session.
 
 use super::super::{Fault, Line, Outbox, PacketHeader};
-use super::{Downward, Lending, incarnation_of};
+use super::{Downward, Lending};
 use crate::access::Identity;
-use crate::id::{Incarnation, PeerId};
+use crate::id::PeerId;
 use crate::session::packet::{Body, Hello};
 use crate::session::{Admission, CreditorSession, SessionEffects};
 use crate::testing::failover::network::ConnectionId;
@@ -11,42 +11,6 @@ use crate::time::Time;
 
 impl Lending {
     pub(super) fn on_hello(
-        &mut self,
-        now: Time,
-        line: Line,
-        hello: &Hello,
-        out: &mut Outbox,
-    ) -> Result<(), Fault> {
-        let incarnation = incarnation_of(hello);
-        if !self.is_listed_always(incarnation) && !self.lender.on_borrower(now, incarnation) {
-            self.hellos.insert(line.id, hello.clone());
-            self.pending.insert(line.id, line);
-            return Ok(());
-        }
-        self.admit(now, line, hello, out)
-    }
-
-    /// Returns `true` if `incarnation` need not be added to the list of borrowers, because it is
-    /// the lender's own process and borrows nothing.
-    pub(super) fn is_listed_always(&self, incarnation: Incarnation) -> bool {
-        self.uses_nothing && self.is_own(incarnation)
-    }
-
-    /// Opens a session for each waiting debtor once its addition to the list of borrowers has been
-    /// acknowledged.
-    pub(super) fn admit_listed(&mut self, now: Time, out: &mut Outbox) -> Result<(), Fault> {
-        let is_listed = |hello: &Hello| self.lender.is_listed(incarnation_of(hello));
-        let listed = self.hellos.iter().filter(|(_, hello)| is_listed(hello));
-        let listed: Vec<_> = listed.map(|(&id, _)| id).collect();
-        for id in listed {
-            if let (Some(hello), Some(line)) = (self.hellos.remove(&id), self.pending.remove(&id)) {
-                self.admit(now, line, &hello, out)?;
-            }
-        }
-        Ok(())
-    }
-
-    fn admit(
         &mut self,
         now: Time,
         mut line: Line,
@@ -66,15 +30,11 @@ impl Lending {
                 self.work_off(ends, fx, out)?;
                 None
             }
-            Admission::Resumes { peer } => {
-                self.lender.on_borrower_refused(incarnation_of(hello));
-                return self.resume(now, (peer, line), hello, out);
-            }
+            Admission::Resumes { peer } => return self.resume(now, (peer, line), hello, out),
             Admission::Gone { reason } => Some(Body::Gone { reason }),
             Admission::Refused(refusal) => return Err(Fault(format!("refused: {refusal}"))),
         };
         if let Some(body) = refusal {
-            self.lender.on_borrower_refused(incarnation_of(hello));
             let view = self.lender.view();
             line.say(PacketHeader { view, stamp }, body, out);
             line.close(out);
@@ -84,9 +44,6 @@ impl Lending {
         let incarnation = session.party();
         if !self.is_own(incarnation) {
             self.borrowers.add(incarnation);
-        }
-        if !self.is_listed_always(incarnation) {
-            self.lender.on_session(incarnation);
         }
         self.fake_host.introduce(peer, incarnation);
         let line = Some(line);
@@ -132,9 +89,6 @@ impl Lending {
         out: &mut Outbox,
     ) -> Result<(), Fault> {
         self.pending.remove(&id);
-        if let Some(hello) = self.hellos.remove(&id) {
-            self.lender.on_borrower_refused(incarnation_of(&hello));
-        }
         let Some(peer) = self.whose(id) else {
             return Ok(());
         };

@@ -1,0 +1,74 @@
+//! Names the clients for whose claims a new root withholds locks.
+
+use std::time::Duration;
+
+use rm_core::cluster::{BorrowerEntry, Lender};
+use rm_core::id::Incarnation;
+use rm_core::time::Time;
+
+use crate::server::Server;
+
+const LOG_TARGET: &str = "rm_net::server::recovery";
+
+/// The prefix of the warning that names the awaited clients.
+pub const AWAITED: &str = "waiting for clients that have not claimed their locks from ";
+
+/// How long a client may take to claim its locks before it is named. A live client is faster.
+const NAMED_AFTER: Duration = Duration::from_secs(1);
+
+/// Maximum number of clients that one warning or one wait's log entries name.
+const NAMED_MAX: usize = 16;
+
+/// Whether the clients of the current wait have been logged.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum AwaitedLog {
+    #[default]
+    Pending,
+    Written,
+}
+
+impl AwaitedLog {
+    /// Logs the awaited clients once per wait, with the locks that are withheld for each.
+    pub(super) fn update(&mut self, server: &Server, lender: &Lender, now: Time) {
+        let mut awaited = lender.awaited(now, NAMED_AFTER).peekable();
+        if awaited.peek().is_none() {
+            *self = Self::Pending;
+        } else if std::mem::replace(self, Self::Written) == Self::Pending {
+            let for_at_most = lender.grace(now);
+            for (&party, entry) in awaited.take(NAMED_MAX) {
+                let (client, locks) = (server.name_of_borrower(party, entry), &entry.names);
+                tracing::warn!(target: LOG_TARGET, client, %locks, ?for_at_most, "a client of the previous server has not claimed its locks: withholding them until its lease expires");
+            }
+        }
+    }
+}
+
+impl Server {
+    /// Returns a warning that names the awaited clients, if there are any.
+    ///
+    /// The warning omits the locks, because the access rules may hide their names from the caller.
+    pub(in crate::server) fn awaited_warning(&self, lender: &Lender, now: Time) -> Option<String> {
+        let mut awaited = lender.awaited(now, NAMED_AFTER);
+        let named = awaited.by_ref().take(NAMED_MAX);
+        let names = named.map(|(&party, entry)| self.name_of_borrower(party, entry));
+        let mut list = names.reduce(|list, name| format!("{list}, {name}"))?;
+        if let others @ 1.. = awaited.count() {
+            list = format!("{list} and {others} more");
+        }
+        Some(format!("{AWAITED}{}: {list}", self.context.name))
+    }
+
+    /// Returns the name of a listed process. The lists of earlier releases and of standalone servers
+    /// have no names, but the process may still have a session with this server.
+    fn name_of_borrower(&self, party: Incarnation, entry: &BorrowerEntry) -> String {
+        if !entry.node_name.is_empty() {
+            return entry.node_name.to_string();
+        }
+        let peers = self.context.peers.of_node(party.node);
+        let peer = peers.first();
+        peer.map_or_else(
+            || format!("process {:016x}", party.boot.0),
+            |peer| peer.name.clone(),
+        )
+    }
+}

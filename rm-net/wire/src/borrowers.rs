@@ -1,0 +1,206 @@
+//! Encoding and decoding of borrower lists.
+//!
+//! An absent entry or summary covers every name, which is what earlier releases mean. Such values
+//! are omitted when they are sent.
+
+use bytes::Bytes;
+use rm_core::cluster::{
+    BorrowerChange, BorrowerChanges, BorrowerEntry, KeptBorrowers, NamePattern, NameSummary,
+    PATTERNS_MAX,
+};
+use rm_core::id::{Boot, Incarnation, NodeId};
+use rm_core::view::RootId;
+
+use super::limits::{self, NAME_BYTES_MAX, TEXT_BYTES_MAX};
+use super::{WireError, generated as pb, message_in};
+
+pub(super) const fn run_out(incarnation: Incarnation) -> pb::Run {
+    pb::Run {
+        node: incarnation.node.0,
+        boot: incarnation.boot.0,
+    }
+}
+
+pub(super) const fn run_in(run: pb::Run) -> Incarnation {
+    Incarnation {
+        node: NodeId(run.node),
+        boot: Boot(run.boot),
+    }
+}
+
+pub(super) fn kept_out(kept: &KeptBorrowers) -> Result<pb::KeptBorrowers, WireError> {
+    limits::count("KeptBorrowers.runs", kept.parties.len(), limits::RUNS_MAX)?;
+    let entries = kept.parties.iter().map(|(_, entry)| entry);
+    let has_entries = entries
+        .clone()
+        .any(|entry| *entry != BorrowerEntry::default());
+    let entries = if has_entries {
+        entries.map(entry_out).collect::<Result<_, _>>()?
+    } else {
+        Vec::new()
+    };
+    Ok(pb::KeptBorrowers {
+        of: Some(pb::Root {
+            node: kept.of.node.0,
+            reg: kept.of.reg,
+        }),
+        complete: kept.is_complete,
+        runs: kept
+            .parties
+            .iter()
+            .map(|&(party, _)| run_out(party))
+            .collect(),
+        entries,
+    })
+}
+
+pub(super) fn kept_in(kept: pb::KeptBorrowers) -> Result<KeptBorrowers, WireError> {
+    let of = message_in::required("KeptBorrowers.of", kept.of)?;
+    let mut entries = kept.entries.into_iter();
+    let party = |run| Ok((run_in(run), entry_in(entries.next().unwrap_or_default())?));
+    Ok(KeptBorrowers {
+        of: RootId {
+            node: NodeId(of.node),
+            reg: of.reg,
+        },
+        is_complete: kept.complete,
+        parties: kept
+            .runs
+            .into_iter()
+            .map(party)
+            .collect::<Result<_, WireError>>()?,
+    })
+}
+
+pub(super) fn changes_out(told: &BorrowerChanges) -> Result<pb::BorrowerChanges, WireError> {
+    limits::count(
+        "BorrowerChanges.changes",
+        told.changes.len(),
+        limits::RUNS_MAX,
+    )?;
+    limits::sequence(told.first.saturating_add(1), told.changes.len())?;
+    let change = |change: &BorrowerChange| {
+        let entry = change.entry.as_ref().map(entry_out).transpose()?;
+        Ok(pb::BorrowerChange {
+            run: Some(run_out(change.party)),
+            gone: entry.is_none(),
+            entry: entry.filter(|entry| *entry != pb::BorrowerEntry::default()),
+        })
+    };
+    Ok(pb::BorrowerChanges {
+        first: told.first,
+        initial: told.initial,
+        changes: told
+            .changes
+            .iter()
+            .map(change)
+            .collect::<Result<_, WireError>>()?,
+    })
+}
+
+pub(super) fn changes_in(told: pb::BorrowerChanges) -> Result<BorrowerChanges, WireError> {
+    limits::sequence(told.first.saturating_add(1), told.changes.len())?;
+    let change = |change: pb::BorrowerChange| {
+        let entry = entry_in(change.entry.unwrap_or_default())?;
+        Ok(BorrowerChange {
+            party: run_in(message_in::required("BorrowerChange.run", change.run)?),
+            entry: (!change.gone).then_some(entry),
+        })
+    };
+    Ok(BorrowerChanges {
+        first: told.first,
+        initial: told.initial,
+        changes: told
+            .changes
+            .into_iter()
+            .map(change)
+            .collect::<Result<_, _>>()?,
+    })
+}
+
+fn entry_out(entry: &BorrowerEntry) -> Result<pb::BorrowerEntry, WireError> {
+    limits::length(
+        "BorrowerEntry.node_name",
+        entry.node_name.len(),
+        0,
+        TEXT_BYTES_MAX,
+    )?;
+    Ok(pb::BorrowerEntry {
+        node_name: entry.node_name.to_string(),
+        names: names_out(&entry.names)?,
+    })
+}
+
+fn entry_in(entry: pb::BorrowerEntry) -> Result<BorrowerEntry, WireError> {
+    limits::length(
+        "BorrowerEntry.node_name",
+        entry.node_name.len(),
+        0,
+        TEXT_BYTES_MAX,
+    )?;
+    Ok(BorrowerEntry {
+        node_name: entry.node_name.into(),
+        names: names_in(entry.names)?,
+    })
+}
+
+pub(super) fn names_out(summary: &NameSummary) -> Result<Option<pb::NameSummary>, WireError> {
+    if summary.is_everything() {
+        return Ok(None);
+    }
+    let mut encoded = pb::NameSummary::default();
+    for pattern in summary.patterns() {
+        match pattern {
+            NamePattern::Name(name) => encoded.names.push(Bytes::copy_from_slice(name)),
+            NamePattern::Prefix(prefix) => encoded.prefixes.push(Bytes::copy_from_slice(prefix)),
+        }
+    }
+    check_names(&encoded)?;
+    Ok(Some(encoded))
+}
+
+pub(super) fn names_in(summary: Option<pb::NameSummary>) -> Result<NameSummary, WireError> {
+    let Some(summary) = summary else {
+        return Ok(NameSummary::everything());
+    };
+    check_names(&summary)?;
+    let names = (summary.names.iter()).map(|name| NamePattern::Name(name[..].into()));
+    let prefixes = (summary.prefixes.iter()).map(|prefix| NamePattern::Prefix(prefix[..].into()));
+    Ok(names.chain(prefixes).collect())
+}
+
+fn check_names(summary: &pb::NameSummary) -> Result<(), WireError> {
+    let count = summary.names.len() + summary.prefixes.len();
+    limits::count("NameSummary.names", count, PATTERNS_MAX)?;
+    let mut patterns = summary.names.iter().chain(&summary.prefixes);
+    patterns
+        .try_for_each(|bytes| limits::length("NameSummary.names", bytes.len(), 0, NAME_BYTES_MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn borrowers_of_a_release_without_summaries_may_have_any_name() {
+        let (run, unknown) = (pb::Run::default(), BorrowerEntry::default());
+        assert!(unknown.names.is_everything());
+
+        let kept = kept_in(pb::KeptBorrowers {
+            of: Some(pb::Root::default()),
+            runs: vec![run],
+            ..pb::KeptBorrowers::default()
+        });
+        assert_eq!(kept.unwrap().parties, [(run_in(run), unknown.clone())]);
+
+        let added = pb::BorrowerChange {
+            run: Some(run),
+            ..pb::BorrowerChange::default()
+        };
+        let batch = changes_in(pb::BorrowerChanges {
+            changes: vec![added],
+            ..pb::BorrowerChanges::default()
+        });
+        assert_eq!(batch.unwrap().changes[0].entry, Some(unknown));
+    }
+}
