@@ -6,6 +6,7 @@ use crate::io::exit::{Exit, Failure};
 use crate::io::output::Output;
 use crate::remote::contact;
 use crate::remote::endpoints::addresses;
+use crate::report::members::awaited_clients;
 use crate::report::status::{StatusLine, describe};
 
 /// Queries every endpoint. An unreachable server is reported as an error and sets the exit code
@@ -16,7 +17,7 @@ pub(crate) async fn run(endpoints: &[String], output: Output) -> Result<Exit, Fa
     let mut is_first = true;
     for address in &addresses {
         match ask(address).await {
-            Ok(status) => {
+            Ok((status, awaited)) => {
                 let gap = if std::mem::take(&mut is_first) {
                     ""
                 } else {
@@ -24,6 +25,9 @@ pub(crate) async fn run(endpoints: &[String], output: Output) -> Result<Exit, Fa
                 };
                 let line = StatusLine::new(address, &status);
                 output.print(&line, || format!("{gap}{}", describe(&status)))?;
+                if let Some(awaited) = awaited {
+                    output.notice("rmctl", &awaited);
+                }
             }
             Err(failure) if addresses.len() == 1 => return Err(failure),
             Err(failure) => {
@@ -35,12 +39,22 @@ pub(crate) async fn run(endpoints: &[String], output: Output) -> Result<Exit, Fa
     Ok(failed.unwrap_or(Exit::OK))
 }
 
-async fn ask(address: &str) -> Result<StatusView, Failure> {
+/// Returns a server's status, and the clients that its grace period waits for.
+async fn ask(address: &str) -> Result<(StatusView, Option<String>), Failure> {
     let mut operator = contact::open(address).await?;
     let answer = operator.ask(Query::Status).await;
+
+    // The status is useful without the names, so a failure of this query is ignored.
+    let mut awaited = None;
+    if matches!(&answer, Ok(Answer::Status(status)) if !status.grace.is_zero())
+        && let Ok(members) = contact::members(&mut operator).await
+    {
+        awaited = awaited_clients(&members);
+    }
+
     operator.close().await;
     match answer? {
-        Answer::Status(status) => Ok(status),
+        Answer::Status(status) => Ok((status, awaited)),
         _ => Err(contact::not_understood()),
     }
 }

@@ -7,6 +7,7 @@ use rm_net::testing::Etcd;
 use rm_test_support::cli::agent::Agent;
 use rm_test_support::cli::{Daemon, objects, rmctl};
 use rm_test_support::process::{Running, TIMEOUT, code, finish, stderr, stdout};
+use rustix::process::Signal;
 use serde_json::Value;
 
 /// A cluster of three servers, each of which has all three in its membership view.
@@ -114,6 +115,39 @@ fn members_and_status_agree_across_servers_and_doctor_passes() {
             .iter()
             .any(|finding| finding["check"] == "view" && finding["level"] == "ok")
     );
+}
+
+#[test]
+fn failover_withholds_only_the_locks_of_a_killed_client_and_names_that_client() {
+    let Some(mut cluster) = Cluster::start_with_lease("15s") else {
+        return;
+    };
+    let names = |directory| (0..12).map(move |number| format!("{directory}/{number}"));
+    let (held, unused): (Vec<_>, Vec<_>) = names("held").zip(names("unused")).unzip();
+    let holder =
+        cluster.servers[0].hold(&held.iter().map(String::as_str).collect::<Vec<_>>(), "cat");
+    let holder_name = format!("/{}", holder.child.id());
+    holder.signal(Signal::KILL);
+    drop(cluster.servers.pop());
+
+    let survivor = &cluster.servers[0];
+    cluster.until_members(survivor, 2);
+    let mut args = vec!["lock"];
+    args.extend(unused.iter().map(String::as_str).chain(["--", "true"]));
+    assert_eq!(code(&survivor.run(&args)), Some(0));
+
+    // The server is still waiting for the holder, so the unused locks did not wait for its lease.
+    for command in [&["status"][..], &["members"], &["why", "held/0"]] {
+        let start = Instant::now();
+        loop {
+            let output = survivor.run(command);
+            let text = stdout(&output) + &stderr(&output);
+            if text.contains("not claimed their locks") && text.contains(&holder_name) {
+                break;
+            }
+            assert!(start.elapsed() < TIMEOUT, "{command:?}: {text}");
+        }
+    }
 }
 
 /// Waits until the doctor that `run` starts fails because the server at `address` is lost.

@@ -10,7 +10,7 @@ use rm_core::session::packet::WIRE_VERSION;
 use rm_core::timestamp::STAMP_AHEAD_MAX;
 use rm_core::view::View;
 use rm_node::internal::{
-    BROKEN_LINK, CERTIFICATE_EXPIRY, ETCD_SERVER_LOST, REFUSED, WRONG_CLOCK, for_clients,
+    AWAITED, BROKEN_LINK, CERTIFICATE_EXPIRY, ETCD_SERVER_LOST, REFUSED, WRONG_CLOCK, for_clients,
 };
 
 use super::finding::{Finding, Severity};
@@ -249,6 +249,11 @@ fn faults(seen: &[(&str, &ServerFacts)]) -> Vec<Finding> {
             (
                 "refusal",
                 "remove the cause; the caller keeps trying, but loses its locks when its lease expires",
+            )
+        } else if warning.starts_with(AWAITED) {
+            (
+                "claims",
+                "check those clients; only locks that they may hold wait for their leases",
             )
         } else if warning.starts_with(BROKEN_LINK) {
             (

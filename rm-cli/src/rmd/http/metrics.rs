@@ -15,7 +15,7 @@ use rm_core::inspect::{HealthView, MembersView, NodeState, StatusView};
 use rm_core::policy::Decision;
 use rm_core::wait_histogram::Waits;
 use rm_node::internal::{
-    CERTIFICATE_EXPIRY, KEEPS_OBJECTS, OBJECTS_SUSPENDED, REFUSED, for_clients,
+    AWAITED, CERTIFICATE_EXPIRY, KEEPS_OBJECTS, OBJECTS_SUSPENDED, REFUSED, for_clients,
 };
 use rm_node::telemetry;
 
@@ -436,8 +436,9 @@ fn of_cluster(members: &MembersView, is_ready: bool) {
     let coordinator = &members.coordinator;
     set_switch("rmd_coordinator_connected", coordinator.is_connected);
     set_seconds("rmd_coordinator_latency_seconds", coordinator.latency);
-    // Certificates have their own metric.
-    let is_counted = |it: &&String| !it.starts_with(CERTIFICATE_EXPIRY) && !it.starts_with(REFUSED);
+    // Certificates and the grace period have their own metrics.
+    let uncounted = [AWAITED, CERTIFICATE_EXPIRY, REFUSED];
+    let is_counted = |text: &&String| !uncounted.iter().any(|prefix| text.starts_with(prefix));
     let warnings = coordinator.warnings.iter().filter(is_counted);
     set("rmd_coordinator_warnings", warnings.count() as u64);
 }
