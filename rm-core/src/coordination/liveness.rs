@@ -7,13 +7,13 @@
 //!   membership lease (plus a margin for clock drift) has elapsed here.
 //! * A member whose record is gone is timed in the same way. The cluster coordinator's garbage
 //!   collection deleted the record, and the member may not know that.
-//! * All timers restart after an outage. No heartbeat could be observed during the outage, so it
-//!   must not count against any member.
+//! * No heartbeat can be observed during an outage, so every node gets time to send one afterward.
+//!   A timer only ever moves to a later time.
 
 use core::time::Duration;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use crate::time::Time;
+use crate::time::{Time, saturating_nanos};
 use crate::view::View;
 
 use super::store::{Record, RecordKey, Snapshot};
@@ -30,8 +30,12 @@ pub(super) struct LastHeartbeat {
     pub(super) is_confirmed: bool,
     /// Whether this node has seen the record change, so that it cannot come from a backup.
     pub(super) has_changed: bool,
-    /// The time at which the last heartbeat was observed.
+    /// The time at which the last heartbeat was observed, or a later time after an outage.
     pub(super) since: Time,
+    /// The time at which the registration was first observed.
+    first_seen: Time,
+    /// The time from `first_seen` until the last heartbeat was observed.
+    pub(super) alive_for: Duration,
 }
 
 /// The liveness of all registered nodes.
@@ -56,6 +60,7 @@ impl Liveness {
             if known.is_some_and(|entry| entry.modified == stored.modified) {
                 continue;
             }
+            let first_seen = known.map_or(now, |entry| entry.first_seen);
             let entry = LastHeartbeat {
                 key: key.clone(),
                 record: stored.value.clone(),
@@ -63,6 +68,8 @@ impl Liveness {
                 is_confirmed: stored.modified > stored.created,
                 has_changed: known.is_some(),
                 since: now,
+                first_seen,
+                alive_for: now.since(first_seen),
             };
             self.entries.insert(stored.created, entry);
         }
@@ -76,14 +83,24 @@ impl Liveness {
         }
     }
 
-    /// Restarts all timers after an outage, during which no heartbeat could be observed.
-    pub(super) fn restart(&mut self, now: Time) {
-        for entry in self.entries.values_mut() {
-            entry.since = now;
+    /// Sets back all timers, so that no node has been unresponsive for more than `silence`.
+    pub(super) fn limit_silence(&mut self, now: Time, silence: Duration) {
+        let earliest = Time::from_nanos(now.as_nanos().saturating_sub(saturating_nanos(silence)));
+        let timers = self.entries.values_mut().map(|entry| &mut entry.since);
+        for since in timers.chain(self.gone.values_mut()) {
+            *since = earliest.max(*since);
         }
-        for since in self.gone.values_mut() {
-            *since = now;
-        }
+    }
+
+    /// Returns the registrations whose process a successor has proved dead.
+    pub(super) fn succeeded(&self) -> Vec<u64> {
+        let proofs: BTreeSet<_> = (self.entries.values())
+            .filter_map(|entry| Some((&entry.key.name, entry.record.succeeds?)))
+            .collect();
+        self.iter()
+            .filter(|(_, entry)| proofs.contains(&(&entry.key.name, entry.key.run)))
+            .map(|(reg, _)| reg)
+            .collect()
     }
 
     /// Returns the registrations, ordered by `reg`.

@@ -24,17 +24,18 @@
 //! * Every `M/4`, the node rewrites the record, conditional on its creation revision. If a write
 //!   sent at time `s` succeeds, the membership is valid until `s + local_validity(M)`. After that,
 //!   the node is *suspended* until another write succeeds. It is *evicted* only by a view that
-//!   omits it or by the loss of its record, and then it registers again.
+//!   omits it or by the loss of its record, and then it registers again. While the latest write has
+//!   no result, another one follows every `M/8`.
 //! * Any registered node may propose a view. The proposal evicts a member that has left, that is
 //!   proven dead, or whose record has not been modified for `wait(M)`. That time is measured on the
-//!   proposer's clock from the receipt of the revision, and it restarts after an outage. The
+//!   proposer's clock from the receipt of the revision, and an outage extends it. The
 //!   transaction checks that the view is unchanged, that the record of each evicted member is
 //!   unchanged, and that the record of each remaining member exists.
 //! * There is at most one new epoch per second, so several joins and departures can share an epoch.
 //!   Nodes propose in rank order. A node whose proposal loses reads the store again.
 //! * A registration joins the view only after its node has written the record twice. A delayed
 //!   registration that its node does not know about therefore never joins. A registration also
-//!   waits until no other member has its name.
+//!   waits until no other member has its name, and until its probation ends (`probation.rs`).
 //! * Members can also extend each other's membership. `promises.rs` has the additional rules.
 //!
 //! # Why a node never relies on a membership that has ended
@@ -60,6 +61,7 @@ mod former_members;
 mod lease_change;
 mod liveness;
 mod plan;
+mod probation;
 mod promises;
 mod recovery;
 mod refusal;
@@ -77,6 +79,7 @@ use crate::view::View;
 
 pub use self::confirmation::CONFIRMATION_LIMIT;
 pub use self::lease_change::{LeaseChange, LeaseChangeRefusal};
+pub use self::probation::Probation;
 pub use self::promises::PromiseMessage;
 pub use self::recovery::{EPOCH_MARGIN, Remembered, SeenView};
 pub use self::refusal::{LOST_PAST, Refusal};
@@ -89,6 +92,7 @@ use self::cold_start::ColdStart;
 use self::confirmation::Confirmation;
 use self::former_members::FormerMembers;
 use self::liveness::Liveness;
+use self::probation::FailureExpiry;
 use self::promises::Promises;
 use self::recovery::Recovery;
 
@@ -145,7 +149,7 @@ struct Registration {
     promised_until: Option<Time>,
     /// The time at which the last successful answer from the cluster coordinator arrived.
     answered: Time,
-    /// The send time of the heartbeat in flight, if any.
+    /// The send time of the latest heartbeat, if it is still in flight.
     beating: Option<Time>,
     /// The time at which the next heartbeat is due.
     beat_at: Time,
@@ -190,6 +194,7 @@ pub struct Coordination {
     /// The view with the highest epoch seen so far.
     view: Option<View>,
     dead: BTreeSet<u64>,
+    failure_expiry: FailureExpiry,
     proposing: Proposing,
     checked_at: Time,
     refusal: Option<Refusal>,
@@ -227,6 +232,7 @@ impl Coordination {
             stored_since: now,
             view: None,
             dead: BTreeSet::new(),
+            failure_expiry: FailureExpiry::new(),
             proposing: Proposing::default(),
             checked_at: now,
             refusal: None,
@@ -319,7 +325,7 @@ impl Coordination {
             MembershipPhase::Out { register_at } => register_at,
             MembershipPhase::Registering | MembershipPhase::Left => Time::MAX,
             MembershipPhase::In(life) => {
-                let beat = if life.beating.is_some() || self.is_known_to_leave(life.reg) {
+                let beat = if self.is_known_to_leave(life.reg) {
                     Time::MAX
                 } else {
                     life.beat_at
@@ -369,10 +375,12 @@ impl Coordination {
         self.forget_confirmation();
         self.former.forget_outcome();
         self.cold_start.interrupt();
-        self.liveness.restart(now);
+        let mut gap = Duration::MAX;
         if let MembershipPhase::In(life) = &mut self.phase {
             life.beat_at = now;
+            gap = now.since(life.answered);
         }
+        self.on_outage(now, gap);
     }
 
     /// Records that the cluster coordinator is unreachable. The driver must still report a result
@@ -423,6 +431,10 @@ impl Coordination {
         }
         let view = self.stored.as_ref().map(|stored| &stored.value);
         self.liveness.update(now, snapshot, view);
+        for reg in self.liveness.succeeded() {
+            self.note_death(reg);
+        }
+        self.forget_failures(now);
         let MembershipPhase::In(life) = self.phase else {
             return;
         };
@@ -432,18 +444,6 @@ impl Coordination {
         let has_left = self.is_known_to_leave(life.reg) && !life.is_member;
         if has_left || (is_known && self.liveness.entry(life.reg).is_none()) {
             self.fall_out(now);
-        }
-    }
-
-    /// Records that the process behind registration `reg` is known to be dead, for example because
-    /// the caller has acquired the exclusive lock on its data directory.
-    pub fn on_proof_of_death(&mut self, now: Time, reg: u64) {
-        self.check_deadlines(now);
-        if self.reg() != Some(reg) {
-            self.dead.insert(reg);
-        }
-        if self.dead.len() > DEAD_MAX {
-            self.dead.pop_first();
         }
     }
 
@@ -493,10 +493,11 @@ impl Coordination {
     }
 
     /// Advances the time to `now`. A gap of more than half the membership lease means that this
-    /// process was paused and could not observe heartbeats, so the failure detector restarts.
+    /// process was paused and could not observe heartbeats, which counts as an outage.
     fn check_deadlines(&mut self, now: Time) {
-        if now.since(self.checked_at) > self.record.lease.member_length() / 2 {
-            self.liveness.restart(now);
+        let gap = now.since(self.checked_at);
+        if gap > self.record.lease.member_length() / 2 {
+            self.on_outage(now, gap);
         }
         self.checked_at = self.checked_at.max(now);
         self.expire_confirmation(now);
@@ -555,6 +556,7 @@ impl Coordination {
         if self.recovery.needs_reset || self.view().is_some_and(|view| view.epoch() >= epoch) {
             return true;
         }
+        self.count_failures(now, &stored.value);
         self.begin_promises(now, &stored.value);
         self.recovery.on_accepted(&stored.value);
         self.former.on_view(&stored.value);

@@ -119,7 +119,11 @@ impl Coordination {
         let stays = members.clone();
         let compares = 1 + members.len() + evicted.len();
         let room = (MEMBERS_MAX - members.len()).min(COMPARES_MAX.saturating_sub(compares));
-        members.extend(self.joins(now, &members).into_iter().take(room));
+        let candidates = self.candidates(now, &stays).into_iter();
+        let joins = candidates
+            .filter(|(_, entry)| self.probation(entry, &stays).is_none())
+            .map(|(reg, entry)| entry.record.member(&entry.key.name, reg));
+        members.extend(joins.take(room));
         let epoch = view.map(View::epoch);
         let is_wanted = epoch.is_some() && self.proposing.after >= epoch;
         let is_too_low = epoch.is_some_and(|epoch| epoch <= self.recovery.epoch_floor);
@@ -141,9 +145,9 @@ impl Coordination {
                 && now >= self.promised_until(reg))
     }
 
-    /// Returns the nodes that may be added to `members`. If a name has several registrations, only
-    /// the latest qualifies.
-    fn joins(&self, now: Time, members: &[Member]) -> Vec<Member> {
+    /// Returns the registrations that may be added to `members` unless they are on probation. If a
+    /// name has several registrations, only the latest qualifies.
+    pub(super) fn candidates(&self, now: Time, members: &[Member]) -> Vec<(u64, &LastHeartbeat)> {
         let mut names: BTreeSet<&[u8]> = members.iter().map(|it| it.name.as_slice()).collect();
         let regs: BTreeSet<u64> = members.iter().map(|it| it.reg).collect();
         let may_join = |(reg, entry): &(u64, &LastHeartbeat)| {
@@ -159,10 +163,7 @@ impl Coordination {
         candidates.reverse();
         candidates.retain(|(_, entry)| names.insert(&entry.key.name));
         candidates.reverse();
-        let joined = candidates.into_iter();
-        joined
-            .map(|(reg, entry)| entry.record.member(&entry.key.name, reg))
-            .collect()
+        candidates
     }
 
     /// Returns the number of apparently live nodes that get to propose a view before this node
@@ -181,6 +182,7 @@ impl Coordination {
             place(reg) < place(own)
                 && entry.is_confirmed
                 && entry.record.state != RecordState::Left
+                && !self.dead.contains(&reg)
                 && entry.record.lease == self.record.lease
                 && !self.liveness.is_unresponsive(reg, now, lately)
         });

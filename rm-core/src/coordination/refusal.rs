@@ -61,6 +61,18 @@ pub enum Refusal {
         /// The longest possible wait.
         wait: Duration,
     },
+    /// A member with this node's name has failed, and the other members serve its resources.
+    #[error(
+        "this server is on probation because it crashed or became unreachable (failures in a row: \
+         {failures}): the other members serve its locks, and it joins automatically after it has \
+         run for {length:.1?}"
+    )]
+    Probation {
+        /// The number of failures in a row.
+        failures: u32,
+        /// How long the node must run before it joins.
+        length: Duration,
+    },
     /// The coordinator does not have the node's cluster, but that cluster is still running.
     #[error(
         "the coordinator has no current record of this server's cluster, but other members of \

@@ -1,11 +1,14 @@
 //! A node's registration at the cluster coordinator, and the heartbeats that keep it alive.
 
+use core::time::Duration;
+
 use crate::session::lease::LeaseTerms;
 use crate::time::Time;
 
+use super::probation::FIRST_PROBATION_MAX;
 use super::refusal::Refusal;
 use super::store::{Answer, Change, Compare, Key, RecordKey, RecordState, Transaction};
-use super::{Beat, Command, Coordination, MembershipPhase, Registration};
+use super::{Beat, Command, Coordination, DEAD_MAX, MembershipPhase, Registration};
 
 impl Coordination {
     pub(super) fn register(&mut self) -> Command {
@@ -56,13 +59,15 @@ impl Coordination {
     }
 
     pub(super) fn beat(&mut self, now: Time, mut life: Registration) -> Option<Command> {
-        let is_due = now >= life.beat_at || self.has_news;
-        if !is_due || life.beating.is_some() || self.is_known_to_leave(life.reg) {
+        // News waits for the heartbeat in flight, which could otherwise overwrite it.
+        let is_due = now >= life.beat_at || (self.has_news && life.beating.is_none());
+        if !is_due || self.is_known_to_leave(life.reg) {
             return None;
         }
         self.has_news = false;
         life.beating = Some(now);
-        life.beat_at = now.after(self.every());
+        // This heartbeat may be slow or lost, so the next one does not wait for its result.
+        life.beat_at = now.after(self.every() / 2);
         self.phase = MembershipPhase::In(life);
         let (reg, key) = (life.reg, self.key());
         let beat = Beat { reg, sent: now };
@@ -76,7 +81,7 @@ impl Coordination {
     /// Handles the result of a heartbeat.
     pub fn on_heartbeat(&mut self, now: Time, beat: Beat, answer: Answer) {
         self.check_deadlines(now);
-        let (terms, retry) = (self.record.lease, self.retry());
+        let (terms, retry, every) = (self.record.lease, self.retry(), self.every());
         let MembershipPhase::In(life) = &mut self.phase else {
             return;
         };
@@ -85,6 +90,12 @@ impl Coordination {
         }
         if life.beating == Some(beat.sent) {
             life.beating = None;
+            life.beat_at = match answer {
+                Answer::Done { .. } if life.is_member => beat.sent.after(every),
+                // Only a heartbeat can end a probation, so a long lease must not delay it.
+                Answer::Done { .. } => beat.sent.after(every.min(FIRST_PROBATION_MAX / 2)),
+                Answer::Refused | Answer::Unknown => life.beat_at.min(now.after(retry)),
+            };
         }
         match answer {
             Answer::Done { revision } => {
@@ -94,15 +105,54 @@ impl Coordination {
                     .sent
                     .after(LeaseTerms::local_validity(terms.member_length()));
                 life.good_until = life.good_until.max(Some(until));
-                let was_out = now.since(life.answered) > terms.member_length() / 2;
+                let gap = now.since(life.answered);
                 life.answered = now;
-                if was_out {
-                    self.liveness.restart(now);
+                if gap > terms.member_length() / 2 {
+                    self.on_outage(now, gap);
                 }
             }
             Answer::Refused => self.fall_out(now),
-            // This heartbeat may have been lost, so send the next one soon.
-            Answer::Unknown => life.beat_at = life.beat_at.min(now.after(retry)),
+            Answer::Unknown => {}
+        }
+    }
+
+    /// Gives the other nodes time to send a heartbeat, after none could be observed for `gap`.
+    ///
+    /// A short outage is usually an election at the coordinator, whose leader may have died with a
+    /// member. The nodes reconnect quickly, so evictions wait only `5 M/8` from now. After a long
+    /// outage, the nodes retry slowly, and all timers restart.
+    pub(super) fn on_outage(&mut self, now: Time, gap: Duration) {
+        let membership = self.record.lease.member_length();
+        let silence = if gap <= membership * 3 / 2 {
+            self.wait() - membership * 5 / 8
+        } else {
+            Duration::ZERO
+        };
+        self.liveness.limit_silence(now, silence);
+    }
+
+    /// Records that the process behind registration `reg` is known to be dead, for example because
+    /// the caller has acquired the exclusive lock on its data directory.
+    pub fn on_proof_of_death(&mut self, now: Time, reg: u64) {
+        self.check_deadlines(now);
+        self.note_death(reg);
+
+        // Publish the proof. The members know the view's age, so they can replace it sooner.
+        if let Some(entry) = self.liveness.entry(reg)
+            && entry.key.name == self.name
+            && entry.key.run != self.run
+        {
+            self.has_news |= self.record.succeeds != Some(entry.key.run);
+            self.record.succeeds = Some(entry.key.run);
+        }
+    }
+
+    pub(super) fn note_death(&mut self, reg: u64) {
+        if self.reg() != Some(reg) {
+            self.dead.insert(reg);
+        }
+        if self.dead.len() > DEAD_MAX {
+            self.dead.pop_first();
         }
     }
 

@@ -49,6 +49,10 @@ pub struct Record {
     pub state: RecordState,
     /// Whether the node is configured to exchange membership promises.
     pub wants_promises: bool,
+    /// The `run` of an earlier process with the same name, which this node has proved dead.
+    pub succeeds: Option<u64>,
+    /// For each name that this node has recently seen fail, the number of failures in a row.
+    pub failures: BTreeMap<Vec<u8>, u32>,
 }
 
 /// The state of a registered node.
@@ -65,6 +69,20 @@ pub enum RecordState {
 }
 
 impl Record {
+    /// Creates the record of a starting node that has a weight of 1 and wants no promises.
+    #[must_use]
+    pub const fn new(address: String, lease: LeaseTerms) -> Self {
+        Self {
+            address,
+            weight: 1,
+            lease,
+            state: RecordState::Full,
+            wants_promises: false,
+            succeeds: None,
+            failures: BTreeMap::new(),
+        }
+    }
+
     /// Builds the view's member entry for the node that published this record.
     #[must_use]
     pub fn member(&self, name: &[u8], reg: u64) -> Member {

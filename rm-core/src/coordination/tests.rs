@@ -81,13 +81,7 @@ struct Room {
 }
 
 fn record(lease: Duration) -> Record {
-    Record {
-        address: "10.0.0.1:7600".into(),
-        weight: 1,
-        lease: LeaseTerms::new(lease).unwrap(),
-        state: RecordState::Full,
-        wants_promises: false,
-    }
+    Record::new("10.0.0.1:7600".into(), LeaseTerms::new(lease).unwrap())
 }
 
 fn node(now: Time, name: &str, run: u64) -> Coordination {
@@ -260,6 +254,35 @@ fn proof_of_death_evicts_immediately() {
     room.nodes[0].on_proof_of_death(room.now, dead);
     room.pass(20 * MS);
     assert_eq!(room.store.names(), ["a"]);
+}
+
+#[test]
+fn published_proof_of_death_applies_only_to_the_process_that_it_names() {
+    let mut room = Room::of(&["a", "b"]);
+    let mut successor = node(room.now, "b", 9);
+    successor.record.succeeds = Some(8);
+    room.nodes.push(successor);
+    room.pass(M);
+    assert!(room.is_good(1) && room.nodes[2].waits_for() == room.nodes[1].reg());
+}
+
+#[test]
+fn long_lease_does_not_lengthen_a_probation() {
+    let mut room = Room::empty(&[]);
+    let start = |room: &mut Room, name: &[u8], run| {
+        let mut node = Coordination::new(room.now, name, run, record(20 * LEASE_DEFAULT)).unwrap();
+        node.on_connected(room.now);
+        room.nodes.push(node);
+        room.pass(2 * EPOCH_EVERY);
+    };
+    start(&mut room, b"a", 1);
+    start(&mut room, b"b", 2);
+    room.silent.push(1);
+    let dead = room.nodes[1].reg().unwrap();
+    room.nodes[0].on_proof_of_death(room.now, dead);
+    start(&mut room, b"b", 3);
+    room.pass(2 * EPOCH_EVERY);
+    assert!(room.is_good(2));
 }
 
 #[test]

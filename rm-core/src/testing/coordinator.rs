@@ -183,6 +183,7 @@ pub struct Coordinator<T> {
     network: Network,
     random: Random,
     is_out: bool,
+    write_delay: Duration,
     clients: Vec<Client>,
     transits: BTreeMap<(Time, u64), Transit<T>>,
     tickets: BTreeMap<u64, T>,
@@ -199,6 +200,7 @@ impl<T: Clone> Coordinator<T> {
             network,
             random,
             is_out: false,
+            write_delay: Duration::ZERO,
             clients: vec![Client::default(); clients],
             transits: BTreeMap::new(),
             tickets: BTreeMap::new(),
@@ -222,6 +224,11 @@ impl<T: Clone> Coordinator<T> {
     /// Replaces the network parameters for future messages.
     pub const fn set_network(&mut self, network: Network) {
         self.network = network;
+    }
+
+    /// Makes every future transaction take `delay` longer, as a slow disk does.
+    pub const fn set_write_delay(&mut self, delay: Duration) {
+        self.write_delay = delay;
     }
 
     /// Returns the time of the next event, if any.
@@ -302,7 +309,7 @@ impl<T: Clone> Coordinator<T> {
         let given_up = now.after(self.network.patience);
         self.send(given_up, Transit::Answer(id, client, Answer::Unknown));
         if !self.is_lost() {
-            let at = now.after(self.delay());
+            let at = now.after(self.delay() + self.write_delay);
             self.send(at, Transit::Request(id, client, transaction));
         }
     }

@@ -19,6 +19,7 @@
 //!
 //! `world/data_loss.rs` adds a coordinator that loses its data, and has checks of its own.
 //! `world/promises.rs` adds members that extend each other's membership.
+//! `world/availability.rs` bounds the cost of single faults.
 //! `world/lease_change.rs` and `world/cold_start.rs` add restarts of the whole cluster.
 //!
 //! A run is determined by its seed, which is printed on failure. `RM_SEED=n` runs only that seed,
@@ -146,6 +147,47 @@ fn with_promises(count: u64, mut scenario: impl FnMut(&mut World) -> Result<(), 
             panic!("seed {seed}: {what}; run it alone with RM_SEED={seed}");
         }
     }
+}
+
+/// Runs `scenario` in clusters with and without promises.
+fn in_any_cluster(count: u64, scenario: fn(&mut World) -> Result<(), String>) {
+    simulate(count, scenario);
+    with_promises(count, scenario);
+}
+
+#[test]
+fn proof_of_death_evicts_the_predecessor_without_a_pause() {
+    in_any_cluster(20, World::restart_quickly);
+}
+
+#[test]
+fn member_in_a_crash_loop_is_not_admitted_again() {
+    in_any_cluster(8, World::crash_in_a_loop);
+}
+
+#[test]
+fn probation_doubles_until_the_member_is_stable() {
+    in_any_cluster(6, World::crash_after_each_admission);
+}
+
+#[test]
+fn graceful_restart_has_no_probation() {
+    in_any_cluster(8, World::restart_gracefully);
+}
+
+#[test]
+fn only_running_node_has_no_probation() {
+    in_any_cluster(8, World::crash_alone);
+}
+
+#[test]
+fn election_at_the_coordinator_barely_delays_an_eviction() {
+    in_any_cluster(SEEDS / 2, World::lose_coordinator_leader);
+}
+
+#[test]
+fn memberships_stay_valid_while_writes_take_three_seconds() {
+    simulate(8, World::write_slowly);
 }
 
 #[test]

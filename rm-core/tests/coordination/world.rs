@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use rm_core::coordination::{
-    Beat, Command, Coordination, Record, RecordKey, RecordState, Remembered, Transaction,
+    Beat, Command, Coordination, Record, RecordKey, Remembered, Transaction,
 };
 use rm_core::session::lease::{DRIFT_PER_MILLE, LeaseTerms};
 use rm_core::testing::coordinator::{Coordinator, Delivery, Network};
@@ -12,6 +12,7 @@ use rm_core::testing::random::Random;
 use rm_core::time::Time;
 use rm_core::view::View;
 
+mod availability;
 mod cold_start;
 mod data_loss;
 mod lease_change;
@@ -440,11 +441,8 @@ impl World {
     fn start(&mut self, index: usize) {
         let terms = LeaseTerms::new(self.lease).expect("a lease");
         let record = Record {
-            address: address(index),
-            weight: 1,
-            lease: terms,
-            state: RecordState::Full,
             wants_promises: self.nodes[index].wants_promises,
+            ..Record::new(address(index), terms)
         };
         let run = self.random.next_u64();
         let addresses = (0..self.nodes.len()).map(address).collect();

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use rm_core::session::lease::LeaseTerms;
+use rm_core::session::lease::{LEASE_DEFAULT, LeaseTerms};
 use rm_core::time::Time;
 use rm_core::view::{MemberState, View};
 use rm_net::clock::BootClock;
@@ -18,6 +18,8 @@ use rm_test_support::pki::{CertificateAuthority, Good, Pki};
 use rm_test_support::proxy::{Cable, Proxy};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
+
+mod timeouts;
 
 const LEASE: Duration = Duration::from_secs(6);
 const M: Duration = Duration::from_millis(1_600);
@@ -89,9 +91,14 @@ fn config(endpoints: &str) -> EtcdConfig {
 
 /// Starts nodes named `a`, `b` and so on, and waits until all are members.
 async fn cluster<const COUNT: usize>(etcd: &Etcd) -> [Node; COUNT] {
+    cluster_with(etcd, LEASE).await
+}
+
+async fn cluster_with<const COUNT: usize>(etcd: &Etcd, lease: Duration) -> [Node; COUNT] {
     let all = &"abcdefgh"[..COUNT];
-    let mut nodes =
-        std::array::from_fn(|index| Node::start(config(&etcd.endpoint()), &all[index..=index]));
+    let mut nodes = std::array::from_fn(|index| {
+        Node::start_with(config(&etcd.endpoint()), &all[index..=index], lease)
+    });
     for node in &mut nodes {
         node.until_members(all).await;
     }
@@ -183,6 +190,27 @@ async fn proof_of_death_evicts_immediately_and_new_epoch_can_be_requested() {
     a.handle.proof_of_death(dead).await;
     let state = a.until_members("a").await;
     assert_eq!(epoch(&state), before + 2);
+}
+
+#[tokio::test]
+async fn successor_of_a_crashed_member_reports_its_probation_and_then_joins() {
+    let Some(etcd) = Etcd::start() else { return };
+    let start = |name| Node::start_with(config(&etcd.endpoint()), name, LEASE_DEFAULT);
+    let (mut a, b) = (start("a"), start("b"));
+    a.until_members("ab").await;
+    drop(b);
+    a.until_members("a").await;
+
+    let mut b = start("b");
+    let is_on_probation = |state: &State| {
+        let mut problem = state.problem.iter();
+        problem.any(|problem| problem.to_string().contains("on probation"))
+    };
+    assert_eq!(
+        names_of(&b.until("a probation", is_on_probation).await),
+        "a"
+    );
+    b.until_members("ab").await;
 }
 
 #[tokio::test]
@@ -526,13 +554,15 @@ async fn mutual_tls_works_and_untrusted_certificates_are_reported() {
 #[tokio::test]
 async fn idle_nodes_send_about_four_writes_per_membership_lease() {
     let Some(etcd) = Etcd::start() else { return };
-    let nodes: [Node; 8] = cluster(&etcd).await;
+    // With a short lease, a busy machine makes etcd count as slow, which causes more requests.
+    let nodes: [Node; 8] = cluster_with(&etcd, LEASE_DEFAULT).await;
+    let membership = LeaseTerms::default().member_length();
     let counted = || etcd.metric("grpc_server_handled_total{");
     let (before, began) = (counted(), now());
-    sleep(5 * M).await;
+    sleep(2 * membership).await;
     let (requests, duration) = (counted() - before, now().since(began));
     let rate = requests / duration.as_secs_f64();
-    let expected = 4.0 * nodes.len() as f64 / M.as_secs_f64();
+    let expected = 4.0 * nodes.len() as f64 / membership.as_secs_f64();
     println!(
         "{} nodes: {rate:.1} requests per second, including {expected:.1} heartbeats",
         nodes.len()

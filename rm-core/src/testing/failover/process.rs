@@ -14,7 +14,7 @@ use super::incarnation::{Live, RegistrationSource, Ticket};
 use super::network::Arrival;
 use super::plan::{LEASE, Plan};
 use crate::cluster::{Lender, SavedLedgers};
-use crate::coordination::{Command, Coordination, Record, RecordState, Transaction};
+use crate::coordination::{Command, Coordination, Record, Transaction};
 use crate::id::{Boot, Incarnation, NodeId, ResourceKey};
 use crate::owner::Settings;
 use crate::resource::ResourceType;
@@ -138,13 +138,7 @@ impl<T: ResourceType> Process<T> {
 
     /// Creates the state machine that a member uses to communicate with the coordinator.
     pub(super) fn coordination(&self, now: Time, run: u64) -> Box<Coordination> {
-        let record = Record {
-            address: format!("10.0.0.{}:7600", self.index),
-            weight: 1,
-            lease: terms(LEASE),
-            state: RecordState::Full,
-            wants_promises: false,
-        };
+        let record = Record::new(format!("10.0.0.{}:7600", self.index), terms(LEASE));
         let local = self.clock.read(now);
         let machine = Coordination::new(local, &self.name, run, record);
         Box::new(machine.expect("the record is valid"))

@@ -109,8 +109,10 @@ impl World {
             let answers = self.nodes.iter().enumerate().filter_map(|(other, node)| {
                 let machine = node.machine.as_ref()?;
                 let is_valid = machine.good_until() > Some(node.clock(self.now));
-                let answers = is_valid && asked.contains(&&address(other));
-                machine.view().filter(|_| answers).cloned().map(Arc::new)
+                if !is_valid || !asked.contains(&&address(other)) {
+                    return None;
+                }
+                machine.view().cloned().map(Arc::new)
             });
             let answers: Vec<_> = answers.collect();
 

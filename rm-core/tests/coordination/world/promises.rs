@@ -205,7 +205,7 @@ impl World {
         self.coordinator.news(self.now);
     }
 
-    fn prove_death(&mut self, index: usize) {
+    pub(super) fn prove_death(&mut self, index: usize) {
         let node = &mut self.nodes[index];
         let local = node.clock(self.now);
         if let (Some(machine), Some(reg)) = (&mut node.machine, node.predecessor) {

@@ -2,15 +2,14 @@
 //!
 //! # Invariants
 //!
-//! * Every request ends with a response or an error within the connection's timeout. The same
-//!   timeout is sent to the server, so the server does not start a request after its deadline.
+//! * Every request ends with a response or an error within a [limit](timeouts). The same limit is
+//!   sent to the server, so the server does not start a request after its deadline.
 //! * A request is sent only once, unless the server rejected the auth token and therefore did
 //!   nothing.
 //! * Dropping a future from this module only stops the wait. The request may or may not be
 //!   executed.
 
 use std::error::Error;
-use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -19,7 +18,6 @@ use http::uri::PathAndQuery;
 use prost::Message;
 use rm_core::coordination::{Answer, Change, Compare, Key, Transaction};
 use rm_process::Unpoisoned as _;
-use tokio::time::timeout;
 use tokio_stream::StreamExt as _;
 use tonic::client::Grpc;
 use tonic::metadata::AsciiMetadataValue;
@@ -34,6 +32,8 @@ use super::position::EtcdPosition;
 use super::{generated as pb, value};
 use crate::error::etcd::CoordinatorError;
 use crate::error::tls_text::in_plain_words;
+
+mod timeouts;
 
 const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
 const COMPACT: &str = "/etcdserverpb.KV/Compact";
@@ -348,7 +348,7 @@ impl EtcdConnection {
             Grpc::new(self.channel.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
         ready(&mut grpc).await?;
         let mut request = self.request(message);
-        request.set_timeout(self.timeout);
+        request.set_timeout(self.request_limit());
         let path = PathAndQuery::from_static(path);
         let codec = ProstCodec::<A, B>::default();
         grpc.unary(request, path, codec)
@@ -369,10 +369,7 @@ impl EtcdConnection {
             Grpc::new(self.channel.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
         ready(&mut grpc).await?;
         let mut request = self.request(messages);
-        // With this header, an etcd server that has no leader ends the stream instead of letting it
-        // hang.
-        let has_leader = AsciiMetadataValue::from_static("true");
-        request.metadata_mut().insert("hasleader", has_leader);
+        require_leader(&mut request);
         let path = PathAndQuery::from_static(path);
         let codec = ProstCodec::<A, B>::default();
         grpc.streaming(request, path, codec)
@@ -415,9 +412,8 @@ impl EtcdConnection {
         // Clear the old token, which would cause the request to be rejected.
         *login.token.lock().unpoisoned() = None;
         let request = pb::AuthenticateRequest { name, password };
-        let answer = timeout(self.timeout, self.send(AUTHENTICATE, request)).await;
         let answer: Result<pb::AuthenticateResponse, Status> =
-            answer.map_err(|_| self.broken(format!("no answer within {:?}", self.timeout)))?;
+            self.wait_for(self.send(AUTHENTICATE, request)).await?;
         let refused = |what: &str| CoordinatorError::Authentication {
             endpoint: self.endpoint.to_string(),
             what: what.into(),
@@ -442,11 +438,8 @@ impl EtcdConnection {
         &self,
         ask: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, CoordinatorError> {
-        let ask = pin!(ask);
-        match timeout(self.timeout, ask).await {
-            Ok(answer) => answer.map_err(|status| self.fail(&status)),
-            Err(_) => Err(self.broken(format!("no answer within {:?}", self.timeout))),
-        }
+        let answer = self.wait_for(ask).await?;
+        answer.map_err(|status| self.fail(&status))
     }
 
     /// Converts a gRPC status into an error that describes the cause and the remedy.
@@ -481,6 +474,12 @@ impl EtcdConnection {
             }
         }
     }
+}
+
+/// Makes an etcd server that has no leader fail the request instead of letting it hang.
+fn require_leader<T>(request: &mut Request<T>) {
+    let has_leader = AsciiMetadataValue::from_static("true");
+    request.metadata_mut().insert("hasleader", has_leader);
 }
 
 async fn ready(grpc: &mut Grpc<Channel>) -> Result<(), Status> {

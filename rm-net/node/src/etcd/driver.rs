@@ -2,8 +2,8 @@
 //! executes the machine's commands against etcd.
 //!
 //! The driver is a single task that has one *session* with one endpoint at a time. A session
-//! connects, reads all keys, and then watches for changes from that revision. Any failure ends the
-//! session, and the driver tries the next endpoint, so all failures share one recovery path.
+//! connects, reads all keys, and then watches for changes from that revision. A failure of the
+//! endpoint ends the session, and the driver tries the next endpoint.
 //!
 //! # Invariants
 //!
@@ -17,14 +17,11 @@
 //! node is permanently refused membership. In the last case, [`State::problem`] has the reason.
 
 use std::collections::BTreeMap;
-use std::mem::discriminant;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rm_core::coordination::{
-    Answer, Beat, Coordination, PromiseMessage, Record, RecordState, Refusal,
-};
+use rm_core::coordination::{Answer, Beat, Coordination, Probation, PromiseMessage, Record};
 use rm_core::session::lease::LeaseTerms;
 use rm_core::session::packet::Body;
 use rm_core::view::{RootId, View};
@@ -44,9 +41,11 @@ use crate::sys::clock::BootClock;
 use crate::sys::executor::spawn_urgent;
 use crate::sys::task::TaskSet;
 
+mod refusals;
 mod session;
 mod traffic;
 
+use self::refusals::log_refusal;
 use self::session::{EtcdSession, OpenedSession, open};
 pub(crate) use self::traffic::MemberTraffic;
 
@@ -116,11 +115,9 @@ impl EtcdCoordinator {
             return Err(CoordinatorError::PromisesNeedDataDir);
         }
         let record = Record {
-            address: node.address.clone(),
             weight: node.weight,
-            lease: node.lease,
-            state: RecordState::Full,
             wants_promises: config.wants_promises,
+            ..Record::new(node.address.clone(), node.lease)
         };
         let clock = BootClock::new();
         let run = getrandom::u64().map_err(|error| CoordinatorError::Unreachable {
@@ -154,6 +151,7 @@ impl EtcdCoordinator {
                 state,
                 connected: false,
                 problem: None,
+                probations: Vec::new(),
                 timeout,
                 compaction: Compaction::default(),
                 detours: DetourQueue::default(),
@@ -287,6 +285,8 @@ struct Core {
     state: watch::Sender<State>,
     connected: bool,
     problem: Option<Arc<CoordinatorError>>,
+    /// The probations that have been logged and are still in effect.
+    probations: Vec<Probation>,
     timeout: Duration,
     compaction: Compaction,
     detours: DetourQueue,
@@ -348,27 +348,8 @@ impl Core {
         self.machine.has_left() || self.machine.is_refused_permanently()
     }
 
-    /// Returns the reason why the node is not a member, unless the connection is the reason.
-    fn refusal(&self) -> Option<Refusal> {
-        let machine = &self.machine;
-        if let Some(refusal) = machine.reset_refusal() {
-            return Some(refusal);
-        }
-        if machine.needs_confirmation(self.clock.now()) {
-            return Some(match machine.ignores_confirmation() {
-                true => Refusal::StaleConfirmation,
-                false => Refusal::NeedsConfirmation,
-            });
-        }
-        let reset = machine.reset_wait().map(|wait| Refusal::Reset { wait });
-        let founding = machine
-            .founding_wait()
-            .map(|wait| Refusal::Founding { wait });
-        let waiting = reset.or(founding).filter(|_| self.problem.is_none());
-        machine.refusal().cloned().or(waiting)
-    }
-
     fn publish(&mut self) {
+        self.log_probations();
         let problem = match self.refusal() {
             Some(refusal) => Some(Arc::new(CoordinatorError::Refused(refusal))),
             None => self.problem.clone(),
@@ -415,23 +396,6 @@ impl Core {
             state.problem = problem;
             true
         });
-    }
-}
-
-/// Logs `problem` if it is a refusal, unless the `former` problem was the same kind of refusal.
-fn log_refusal(problem: Option<&CoordinatorError>, former: Option<&CoordinatorError>) {
-    let Some(CoordinatorError::Refused(why)) = problem else {
-        return;
-    };
-    if let Some(CoordinatorError::Refused(former)) = former
-        && discriminant(former) == discriminant(why)
-    {
-        return;
-    }
-    if let Refusal::Founding { .. } = why {
-        tracing::warn!(target: LOG_TARGET, %why, "not a member yet");
-    } else {
-        tracing::error!(target: LOG_TARGET, %why, "not a member of the cluster");
     }
 }
 
@@ -511,6 +475,8 @@ impl EtcdDriver {
             tasks: TaskSet::default(),
             tickets: BTreeMap::new(),
             counter: 0,
+            sent_before_answer: 0,
+            keep_alive_at: Instant::now() + self.clean_up / 3,
             echo: None,
         };
         let outcome = session

@@ -53,6 +53,8 @@
 //!
 //! * *An endpoint fails or times out.* The next endpoint in the list is tried immediately. After a
 //!   whole round without success, the delay grows up to `M / 4` or 1 s, whichever is shorter.
+//! * *etcd is slow, or loses a write in an election.* The session continues while the endpoint
+//!   answers health checks and some writes succeed within `M`.
 //! * *A watch ends for any reason, including compaction.* All keys are read again, and
 //!   a new watch starts from that revision. The current state is therefore never missed, and no
 //!   history has to be replayed.

@@ -9,6 +9,8 @@
 //! * `format` is 1, or 2 in a view whose members exchange promises. A reader rejects a format that
 //!   it does not know, and ignores unknown fields.
 //! * A record has `"promises":true` if its node is configured to exchange promises.
+//! * A record may have `succeeds`, the run of an earlier process that its node has proved dead, and
+//!   `failures`, such as `{"b":2}`, which counts the recent failures of members.
 //! * `state` is `full` or `leaving`. In a record, it can also be `left`.
 //! * `name` is escaped as in keys. Letters, digits, `.`, `_` and `-` are unchanged, and other bytes
 //!   are written as `%XX`.
@@ -17,6 +19,7 @@
 //! * A view may have an `origin`, such as `{"run":81985,"epoch":3620158,"former_lease_ms":0}`. It
 //!   identifies the view that founded or reset the cluster ([`rm_core::view::Origin`]).
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use rm_core::coordination::{Record, RecordState};
@@ -68,6 +71,10 @@ struct RecordValue {
     state: StateValue,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     promises: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    succeeds: Option<u64>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    failures: BTreeMap<String, u32>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -148,6 +155,10 @@ pub fn of_record(record: &Record) -> Vec<u8> {
         address: record.address.clone(),
         weight: record.weight,
         promises: record.wants_promises,
+        succeeds: record.succeeds,
+        failures: (record.failures.iter())
+            .map(|(name, count)| (escape(name), *count))
+            .collect(),
         lease_ms: millis(record.lease),
         state: match record.state {
             RecordState::Full => StateValue::Full,
@@ -165,7 +176,11 @@ pub fn of_record(record: &Record) -> Vec<u8> {
 pub fn to_record(value: &[u8]) -> Result<Record, String> {
     let value: RecordValue = from_json(value, FORMAT)?;
     let lease = LeaseTerms::new(Duration::from_millis(value.lease_ms));
+    let failures = value.failures.into_iter();
+    let failures = failures.map(|(name, count)| Ok((unescape(&name)?, count)));
     Ok(Record {
+        succeeds: value.succeeds,
+        failures: failures.collect::<Result<_, String>>()?,
         address: value.address,
         weight: value.weight,
         wants_promises: value.promises,
@@ -260,6 +275,8 @@ mod tests {
                 address: "10.0.0.1:7600".into(),
                 weight: 2,
                 wants_promises: state == RecordState::Full,
+                succeeds: Some(u64::MAX),
+                failures: [(b"b/\xff".to_vec(), 2)].into(),
                 lease: LeaseTerms::default(),
                 state,
             };

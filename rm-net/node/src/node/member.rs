@@ -248,6 +248,7 @@ impl ClusterMember {
                 state.good_until = None;
             }
             self.follow(&state);
+            self.prove_death(&state).await;
             if looked.elapsed() >= POLL_INTERVAL {
                 looked = Instant::now();
                 self.maintain(&state).await;
@@ -294,8 +295,7 @@ impl ClusterMember {
         }
     }
 
-    /// Performs periodic checks. Requests a new epoch if a counter is about to be exhausted, and
-    /// tells the coordinator if this node's previous process is known to have exited.
+    /// Performs periodic checks. Requests a new epoch if a counter is about to be exhausted.
     async fn maintain(&self, state: &State) {
         if let Some(RegisteredLender { server, .. }) = self.registration() {
             // While the whole cluster is suspended, sessions fail even though the links work.
@@ -308,6 +308,11 @@ impl ClusterMember {
         if self.registration().is_some_and(needs_epoch) {
             self.coordinator.new_epoch().await;
         }
+    }
+
+    /// Tells the coordinator if this node's previous process is still in the view and is known to
+    /// have exited.
+    async fn prove_death(&self, state: &State) {
         if let (Some(dir), Some(former), Some(seen)) = (&self.plan.dir, state.waits_for, state.seen)
             && dir.proves_death_of(former, &seen)
         {

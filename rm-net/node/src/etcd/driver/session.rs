@@ -66,6 +66,10 @@ pub(super) struct EtcdSession {
     pub(super) tasks: TaskSet<TaskOutcome>,
     pub(super) tickets: BTreeMap<u64, RequestTag>,
     pub(super) counter: u64,
+    /// The number of the latest write that had been sent when etcd last answered a write.
+    pub(super) sent_before_answer: u64,
+    /// The time at which the etcd lease is next renewed.
+    pub(super) keep_alive_at: Instant,
     /// A revision that the watch must deliver, and the deadline for delivering it.
     pub(super) echo: Option<(u64, Time)>,
 }
@@ -78,7 +82,6 @@ impl EtcdSession {
         mut watch: Streaming<WatchResponse>,
         keep_alive_every: Duration,
     ) -> Result<(), CoordinatorError> {
-        let mut keep_alive_at = Instant::now() + keep_alive_every;
         loop {
             self.work(core);
             core.publish();
@@ -114,8 +117,8 @@ impl EtcdSession {
                 }
                 news = watch.message() => self.on_watch_response(core, news)?,
                 () = sleep(tick.min(keep_alive_every)) => {}
-                () = sleep_until(keep_alive_at) => {
-                    keep_alive_at = Instant::now() + keep_alive_every;
+                () = sleep_until(self.keep_alive_at) => {
+                    self.keep_alive_at = Instant::now() + keep_alive_every;
                     let (connection, lease) = (self.connection.clone(), self.lease);
                     self.tasks
                         .spawn(async move { TaskOutcome::KeptAlive(connection.keep_alive(lease).await) });
@@ -179,8 +182,17 @@ impl EtcdSession {
         outcome: TaskOutcome,
     ) -> Result<(), CoordinatorError> {
         match outcome {
+            // etcd has answered another write since this one was sent, so the endpoint works.
+            TaskOutcome::Answer(id, Err(error)) if id <= self.sent_before_answer => {
+                tracing::debug!(target: LOG_TARGET, %error, "a write to etcd was lost or too slow");
+                if let Some(ticket) = self.tickets.remove(&id) {
+                    core.on_answer(ticket, Answer::Unknown);
+                }
+                Ok(())
+            }
             TaskOutcome::Answer(id, answer) => {
                 let answer = answer?;
+                self.sent_before_answer = self.counter;
                 let Some(ticket) = self.tickets.remove(&id) else {
                     return Ok(());
                 };
@@ -200,7 +212,12 @@ impl EtcdSession {
             TaskOutcome::KeptAlive(Ok(false)) => {
                 Err(self.connection.broken("the etcd lease no longer exists"))
             }
-            TaskOutcome::KeptAlive(Err(error)) => Err(error),
+            TaskOutcome::KeptAlive(Err(error)) => {
+                // A renewal fails during an election. Heartbeats show whether the endpoint works.
+                tracing::debug!(target: LOG_TARGET, %error, "cannot renew the etcd lease");
+                self.keep_alive_at = Instant::now() + core.timeout;
+                Ok(())
+            }
             TaskOutcome::DetourWritten(outcome) => {
                 // Failure is harmless, because the lender retransmits its messages.
                 tracing::debug!(target: LOG_TARGET, ?outcome, "sent messages to other members through etcd");
