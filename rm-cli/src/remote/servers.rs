@@ -29,7 +29,6 @@ use super::{contact, pages};
 use crate::args::agent;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{Output, duration, escape_text};
-use crate::report::members::awaited_clients;
 
 /// Maximum number of creditors to follow up the tree. A longer chain indicates a cycle.
 pub(crate) const HOPS_MAX: usize = 8;
@@ -243,7 +242,7 @@ impl Servers {
                     server.name,
                     duration(members.grace)
                 ));
-                doubts.extend(awaited_clients(&members));
+                doubts.extend(contact::awaited_clients(&members));
             }
             doubts.extend(suspension(&members));
         }
@@ -413,7 +412,8 @@ fn caveat(members: &MembersView) -> Option<Caveat> {
         return Some(Caveat::Restarted(text));
     }
     (!members.grace.is_zero()).then(|| {
-        let awaited = awaited_clients(members).map_or_else(String::new, |text| format!("; {text}"));
+        let awaited =
+            contact::awaited_clients(members).map_or_else(String::new, |text| format!("; {text}"));
         Caveat::Restarted(format!(
             "server {name} has just started or taken over from another server: for another \
              {}, locks that it does not show may still be held{awaited}",

@@ -4,7 +4,6 @@ use std::fmt::Write as _;
 
 use rm_core::inspect::{CoordinatorView, MembersView, NodeRole, NodeState};
 use rm_core::view::{Member, MemberState};
-use rm_node::internal::AWAITED;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -111,13 +110,6 @@ pub(crate) fn describe(view: &MembersView) -> String {
     }
     say(&describe_coordinator(&view.coordinator));
     text
-}
-
-/// Returns the server's warning that names the clients for whose claims it withholds locks.
-pub(crate) fn awaited_clients(view: &MembersView) -> Option<String> {
-    let mut warnings = view.coordinator.warnings.iter();
-    let warning = warnings.find(|warning| warning.starts_with(AWAITED))?;
-    Some(escape_text(warning))
 }
 
 fn table(view: &MembersView, members: &[Member]) -> String {

@@ -6,7 +6,6 @@ use crate::io::exit::{Exit, Failure};
 use crate::io::output::Output;
 use crate::remote::contact;
 use crate::remote::endpoints::addresses;
-use crate::report::members::awaited_clients;
 use crate::report::status::{StatusLine, describe};
 
 /// Queries every endpoint. An unreachable server is reported as an error and sets the exit code
@@ -49,7 +48,7 @@ async fn ask(address: &str) -> Result<(StatusView, Option<String>), Failure> {
     if matches!(&answer, Ok(Answer::Status(status)) if !status.grace.is_zero())
         && let Ok(members) = contact::members(&mut operator).await
     {
-        awaited = awaited_clients(&members);
+        awaited = contact::awaited_clients(&members);
     }
 
     operator.close().await;

@@ -265,7 +265,7 @@ fn confirmed_claim_is_listed_for_the_next_failover() {
     let grant = cluster.borrow(session, &key);
     cluster.change_to(&[1, 2]);
 
-    let heir = cluster.root_of(&key);
+    let successor = cluster.root_of(&key);
     let mut claim = want(key.clone());
     claim.message = Message::Claim(Claim {
         epoch: cluster.view.epoch(),
@@ -275,12 +275,12 @@ fn confirmed_claim_is_listed_for_the_next_failover() {
         value: None,
         classes: grant.classes,
     });
-    cluster.send(cluster.connect(heir, CLIENT), claim);
-    cluster.say_claims(heir, CLIENT);
+    cluster.send(cluster.connect(successor, CLIENT), claim);
+    cluster.say_claims(successor, CLIENT);
     cluster.pass(MOMENT);
 
-    let unused = cluster.name_at(heir, "unused/");
-    cluster.change_to(&[3 - heir]);
+    let unused = cluster.name_at(successor, "unused/");
+    cluster.change_to(&[3 - successor]);
     assert!(cluster.is_free(&unused));
     assert!(!cluster.is_free(&key));
 }
@@ -304,7 +304,7 @@ fn last_claim_of_a_client_frees_its_names_while_another_client_is_absent() {
 }
 
 /// Lets the client borrow from member 0, which then fails before member 2 has joined. Returns two
-/// names that member 2 will serve: one that the client holds, and one that nobody has used.
+/// names that member 2 will serve: one that the client holds, and one that was never used.
 fn before_a_join() -> (Cluster, ResourceKey, ResourceKey) {
     let later = Cluster::of_three();
     let mut cluster = Cluster::new();
