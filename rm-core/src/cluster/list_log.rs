@@ -122,7 +122,7 @@ impl ListLog {
 mod tests {
     use super::*;
     use crate::cluster::lists::{BorrowerEntry, ListCopies, RUNS_MAX, union};
-    use crate::cluster::{NamePattern, PART_BYTES, PATTERNS_MAX};
+    use crate::cluster::{PART_BYTES, PATTERNS_MAX, SummaryPattern};
     use crate::id::{Boot, Incarnation, NodeId};
 
     const AGAIN: Duration = Duration::from_millis(500);
@@ -197,7 +197,7 @@ mod tests {
 
     #[test]
     fn large_summaries_are_sent_in_several_batches() {
-        let name = |first: usize| NamePattern::Name([first as u8; 255].into());
+        let name = |first: usize| SummaryPattern::Name([first as u8; 255].into());
         let entry = BorrowerEntry {
             names: (0..PATTERNS_MAX).map(name).collect(),
             ..BorrowerEntry::default()

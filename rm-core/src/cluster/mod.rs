@@ -46,4 +46,4 @@ pub use report::{
     ReportedLedger, ReportedPast,
 };
 pub use reporting::AGAIN;
-pub use summary::{NamePattern, NameSummary, PATTERNS_MAX};
+pub use summary::{NameSummary, PATTERNS_MAX, SummaryPattern};

@@ -41,7 +41,7 @@ const RECENT_LEASES: u32 = PATTERNS_MAX as u32 + 1;
 /// This member's borrower list.
 #[derive(Debug, Default)]
 pub(crate) struct OwnList {
-    listings: BTreeMap<PeerId, Listing>,
+    listings: BTreeMap<PeerId, ListedSession>,
     /// The listed sessions of each process. A session may start before its predecessor has ended.
     sessions: BTreeSet<(Incarnation, PeerId)>,
     /// The listed sessions, ordered by the time of their next review.
@@ -55,7 +55,7 @@ pub(crate) struct OwnList {
 
 /// The list's record of one session.
 #[derive(Debug)]
-struct Listing {
+struct ListedSession {
     party: Incarnation,
     /// The newest entry, which covers every loan of the session.
     entry: BorrowerEntry,
@@ -115,7 +115,7 @@ impl OwnList {
 
     fn note_loan(&mut self, host: &dyn Host, peer: PeerId, key: &ResourceKey) {
         let listing = self.listings.entry(peer).or_insert_with(|| {
-            let listing = Listing::new(host, peer, self.lease);
+            let listing = ListedSession::new(host, peer, self.lease);
             self.sessions.insert((listing.party, peer));
             self.reviews.insert((listing.review_at, peer));
             listing
@@ -295,7 +295,7 @@ impl OwnList {
     }
 }
 
-impl Listing {
+impl ListedSession {
     fn new(host: &dyn Host, peer: PeerId, lease: Duration) -> Self {
         let now = host.now();
         Self {

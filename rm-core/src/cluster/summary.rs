@@ -21,14 +21,14 @@ const PREFIX_WEIGHT: usize = PATTERNS_MAX / 4;
 /// An exact resource name, or all names with a common prefix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(clippy::exhaustive_enums, reason = "the wire format encodes it")]
-pub enum NamePattern {
+pub enum SummaryPattern {
     /// One name.
     Name(Arc<[u8]>),
     /// All names that start with these bytes.
     Prefix(Arc<[u8]>),
 }
 
-impl NamePattern {
+impl SummaryPattern {
     fn bytes(&self) -> &[u8] {
         let (Self::Name(bytes) | Self::Prefix(bytes)) = self;
         bytes
@@ -59,19 +59,19 @@ impl NamePattern {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NameSummary {
     /// The sorted patterns. No pattern includes another.
-    patterns: Arc<[NamePattern]>,
+    patterns: Arc<[SummaryPattern]>,
 }
 
 impl NameSummary {
     /// Returns the summary that covers every name.
     #[must_use]
     pub fn everything() -> Self {
-        Self::from_iter([NamePattern::Prefix(Arc::default())])
+        Self::from_iter([SummaryPattern::Prefix(Arc::default())])
     }
 
     /// Returns the patterns in sorted order.
     #[must_use]
-    pub fn patterns(&self) -> &[NamePattern] {
+    pub fn patterns(&self) -> &[SummaryPattern] {
         &self.patterns
     }
 
@@ -118,7 +118,7 @@ impl NameSummary {
     /// Makes a bounded summary cover `key`.
     pub(crate) fn insert(&mut self, key: &ResourceKey) {
         if !self.covers(key) {
-            self.add(NamePattern::Name(key.as_bytes().into()));
+            self.add(SummaryPattern::Name(key.as_bytes().into()));
         }
     }
 
@@ -135,10 +135,10 @@ impl NameSummary {
         candidate.is_some_and(|pattern| pattern.includes(position))
     }
 
-    fn add(&mut self, pattern: NamePattern) {
+    fn add(&mut self, pattern: SummaryPattern) {
         *self = self.patterns.iter().cloned().chain([pattern]).collect();
         if self.patterns.len() > PATTERNS_MAX {
-            self.add(NamePattern::Prefix(self.prefix_to_merge().into()));
+            self.add(SummaryPattern::Prefix(self.prefix_to_merge().into()));
         }
     }
 
@@ -151,7 +151,7 @@ impl NameSummary {
             for prefix in prefixes.take_while(|prefix| pair[1].bytes().starts_with(prefix)) {
                 let rest = self.patterns[index..].iter();
                 let replaced = rest.take_while(|pattern| pattern.bytes().starts_with(prefix));
-                candidates.push((prefix, replaced.map(NamePattern::weight).sum::<usize>()));
+                candidates.push((prefix, replaced.map(SummaryPattern::weight).sum::<usize>()));
             }
         }
 
@@ -176,8 +176,8 @@ fn word_prefixes(name: &[u8]) -> impl Iterator<Item = &[u8]> {
     ends.map(move |end| &name[..end])
 }
 
-impl FromIterator<NamePattern> for NameSummary {
-    fn from_iter<I: IntoIterator<Item = NamePattern>>(patterns: I) -> Self {
+impl FromIterator<SummaryPattern> for NameSummary {
+    fn from_iter<I: IntoIterator<Item = SummaryPattern>>(patterns: I) -> Self {
         let mut patterns: Vec<_> = patterns.into_iter().collect();
         patterns.sort_unstable_by(|one, other| one.position().cmp(&other.position()));
         patterns.dedup_by(|later, earlier| earlier.includes(later.position()));
@@ -194,8 +194,8 @@ impl fmt::Display for NameSummary {
             let separator = if index == 0 { "" } else { ", " };
             let text = String::from_utf8_lossy(pattern.bytes());
             let wildcard = match pattern {
-                NamePattern::Name(_) => "",
-                NamePattern::Prefix(_) => "*",
+                SummaryPattern::Name(_) => "",
+                SummaryPattern::Prefix(_) => "*",
             };
             write!(f, "{separator}{}{wildcard}", text.escape_debug())?;
         }

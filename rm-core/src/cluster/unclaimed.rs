@@ -10,10 +10,10 @@ use crate::time::Time;
 
 /// The loans without a ledger that one view inherited, by the pseudo debtor that represents them.
 #[derive(Clone, Debug, Default)]
-pub(super) struct UnclaimedLoans(BTreeMap<PeerId, Unclaimed>);
+pub(super) struct UnclaimedLoans(BTreeMap<PeerId, LostLoans>);
 
 #[derive(Clone, Debug)]
-struct Unclaimed {
+struct LostLoans {
     /// The time at which the loans expire.
     until: Time,
     /// The resources that may be lent.
@@ -22,7 +22,7 @@ struct Unclaimed {
 
 impl UnclaimedLoans {
     pub(super) fn insert(&mut self, pseudo_debtor: PeerId, until: Time, names: NameSummary) {
-        self.0.insert(pseudo_debtor, Unclaimed { until, names });
+        self.0.insert(pseudo_debtor, LostLoans { until, names });
     }
 
     /// Records that `pseudo_debtor` has no loans outside `names`.
@@ -55,7 +55,7 @@ impl UnclaimedLoans {
         NameSummary::union(self.valid(now).map(|unclaimed| &unclaimed.names)).bounded()
     }
 
-    fn valid(&self, now: Time) -> impl Iterator<Item = &Unclaimed> {
+    fn valid(&self, now: Time) -> impl Iterator<Item = &LostLoans> {
         let all = self.0.values();
         all.filter(move |unclaimed| now < unclaimed.until && !unclaimed.names.is_empty())
     }

@@ -5,8 +5,8 @@
 
 use bytes::Bytes;
 use rm_core::cluster::{
-    BorrowerChange, BorrowerChanges, BorrowerEntry, KeptBorrowers, NamePattern, NameSummary,
-    PATTERNS_MAX,
+    BorrowerChange, BorrowerChanges, BorrowerEntry, KeptBorrowers, NameSummary, PATTERNS_MAX,
+    SummaryPattern,
 };
 use rm_core::id::{Boot, Incarnation, NodeId};
 use rm_core::view::RootId;
@@ -151,8 +151,8 @@ pub(super) fn names_out(summary: &NameSummary) -> Result<Option<pb::NameSummary>
     let mut encoded = pb::NameSummary::default();
     for pattern in summary.patterns() {
         match pattern {
-            NamePattern::Name(name) => encoded.names.push(Bytes::copy_from_slice(name)),
-            NamePattern::Prefix(prefix) => encoded.prefixes.push(Bytes::copy_from_slice(prefix)),
+            SummaryPattern::Name(name) => encoded.names.push(Bytes::copy_from_slice(name)),
+            SummaryPattern::Prefix(prefix) => encoded.prefixes.push(Bytes::copy_from_slice(prefix)),
         }
     }
     check_names(&encoded)?;
@@ -164,8 +164,9 @@ pub(super) fn names_in(summary: Option<pb::NameSummary>) -> Result<NameSummary, 
         return Ok(NameSummary::everything());
     };
     check_names(&summary)?;
-    let names = (summary.names.iter()).map(|name| NamePattern::Name(name[..].into()));
-    let prefixes = (summary.prefixes.iter()).map(|prefix| NamePattern::Prefix(prefix[..].into()));
+    let names = (summary.names.iter()).map(|name| SummaryPattern::Name(name[..].into()));
+    let prefixes =
+        (summary.prefixes.iter()).map(|prefix| SummaryPattern::Prefix(prefix[..].into()));
     Ok(names.chain(prefixes).collect())
 }
 

@@ -4,7 +4,7 @@ use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
 use rm_core::cluster::{
-    BorrowerChange, BorrowerChanges, BorrowerEntry, KeptBorrowers, NamePattern, NameSummary,
+    BorrowerChange, BorrowerChanges, BorrowerEntry, KeptBorrowers, NameSummary, SummaryPattern,
 };
 use rm_core::id::NodeId;
 use rm_core::view::RootId;
@@ -13,8 +13,8 @@ use super::incarnation;
 
 pub(super) fn names() -> impl Strategy<Value = NameSummary> {
     let pattern = |(bytes, is_prefix): (Vec<u8>, bool)| match is_prefix {
-        true => NamePattern::Prefix(bytes.into()),
-        false => NamePattern::Name(bytes.into()),
+        true => SummaryPattern::Prefix(bytes.into()),
+        false => SummaryPattern::Name(bytes.into()),
     };
     let patterns = vec(
         (vec(any::<u8>(), 0..4), any::<bool>()).prop_map(pattern),
