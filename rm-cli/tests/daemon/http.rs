@@ -85,11 +85,14 @@ fn resource_shows_holders_waiters_and_blockers() {
         waiter
     });
     let path = "/resource?type=1&name=a%20b";
+
+    // The waiter's prefetch has no label, and can be at the front for a moment.
     let waits = |answer: &http::Answer| {
-        answer.status == 200
-            && answer.json()["fronts"]
-                .as_array()
-                .is_some_and(|all| !all.is_empty())
+        answer.status == 200 && {
+            let shown = answer.json();
+            let front = shown["fronts"][0]["entry"].as_u64();
+            front.is_some_and(|place| shown["entries"][place as usize]["label"] != "")
+        }
     };
     let shown = until(&page, path, waits).json();
     let entry =

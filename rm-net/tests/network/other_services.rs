@@ -34,7 +34,7 @@ impl Service {
 
     async fn restart_waiting(self) -> Self {
         let _report = self.node.shut_down_gracefully(Duration::ZERO).await;
-        drop(self.node);
+        self.node.stop().await;
         Self::start_in(self.dir, Node::builder().wait_if_empty(true)).await
     }
 
