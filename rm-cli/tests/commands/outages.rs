@@ -68,6 +68,19 @@ fn nonblock_with_a_wait_outlasts_a_grace_period() {
 }
 
 #[test]
+fn nonblock_with_a_wait_outlasts_the_lease_of_an_unresponsive_client() {
+    for signal in [Signal::KILL, Signal::STOP] {
+        let server = Daemon::start_with_lease("4s");
+        let holder = start(&server.address, "hold x");
+        assert!(holder.lines.find("held").is_some());
+        holder.signal(signal);
+
+        let mut job = start(&server.address, "lock -n -w 600 x -- true");
+        assert_eq!(job.end().code(), Some(0), "{signal:?}");
+    }
+}
+
+#[test]
 fn timeouts_of_dead_endpoints_do_not_add_up() {
     let server = Daemon::start();
     let dead = [(); 8].map(|()| TcpListener::bind("127.0.0.1:0").expect("a port"));

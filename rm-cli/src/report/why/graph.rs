@@ -224,6 +224,16 @@ impl Graph {
         self.holders.iter().all(is_unclaimed) && (self.is_held() || !self.doubts.is_empty())
     }
 
+    /// Returns `true` if an unresponsive node may hold the resource, and no node is known to hold it
+    /// in a mode outside `compatible`.
+    pub(crate) fn is_only_possibly_held(&self, compatible: &[String]) -> bool {
+        let conflicts = |holder: &GraphHolder| {
+            holder.has == Possession::Held && !holder.holds_one_of(compatible)
+        };
+        let is_unresponsive = |holder: &GraphHolder| holder.has == Possession::Unknown;
+        self.holders.iter().any(is_unresponsive) && !self.holders.iter().any(conflicts)
+    }
+
     /// Returns `true` if a request is waiting without any known blocker.
     pub(crate) fn has_unexplained_wait(&self) -> bool {
         let is_bare = |wait: &GraphWait| wait.behind.is_empty() && wait.holders.is_empty();

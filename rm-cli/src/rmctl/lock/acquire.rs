@@ -238,16 +238,34 @@ async fn explain(
             }
         }
     }
-    let mut failure = Failure::acquire(&name, &why, Exit(wanted.1.conflict_exit_code));
+    denial(failure_of(&name, &why, cause, wanted.1))
+}
+
+/// Builds the failure of a request for the lock `name`, whose exit code tells contention from an
+/// outage.
+fn failure_of(name: &str, why: &AcquireError, cause: Option<Cause>, args: &ModeArgs) -> Failure {
+    let mut failure = Failure::acquire(name, why, Exit(args.conflict_exit_code));
+
+    // A node that died with cached credit must not make every host skip its cron job.
+    let is_unresponsive = match &cause {
+        Some(cause) => matches!(cause, Cause::Unresponsive(_)),
+        None => (why.holders().iter()).any(|holder| holder.kind == BlockerKind::Silent),
+    };
+    if is_unresponsive && args.is_try() && args.wait.is_some_and(|wait| !wait.is_zero()) {
+        failure.exit = Exit::UNAVAILABLE;
+    }
+
     match cause {
-        Some(Cause::Busy(text)) => failure.error = format!("{}: {text}", failure.error),
+        Some(Cause::Busy(text) | Cause::Unresponsive(text)) => {
+            failure.error = format!("{}: {text}", failure.error);
+        }
         Some(Cause::Recovering(text) | Cause::Closed(text)) => {
             failure = Failure::new(Exit::UNAVAILABLE, format_args!("lock '{name}': {text}"))
                 .hint("the lock has no known holder; try again later");
         }
         None => {}
     }
-    denial(failure)
+    failure
 }
 
 /// Checks whether a server answers a try request. Unlike a query, the request passes through an

@@ -38,6 +38,8 @@ pub(crate) struct Awaited<'a> {
 pub(crate) enum Cause {
     /// The lock is held or may be held.
     Busy(String),
+    /// The lock has no known holder, but a node that may hold it is not responding.
+    Unresponsive(String),
     /// The lock has no known holder, but its server does not know about all earlier loans yet.
     Recovering(String),
     /// No server can grant the lock at the moment.
@@ -76,9 +78,7 @@ async fn diagnose(awaited: Awaited<'_>, sought: CauseFilter) -> Option<Cause> {
     if sought == CauseFilter::Anything {
         for name in awaited.names.iter().take(NAMES_MAX) {
             if found.is_none() {
-                found = blocker(&mut servers, awaited.lock, name)
-                    .await
-                    .map(Cause::Busy);
+                found = blocker(&mut servers, awaited.lock, name).await;
             }
         }
     }
@@ -96,13 +96,20 @@ async fn diagnose(awaited: Awaited<'_>, sought: CauseFilter) -> Option<Cause> {
 }
 
 /// Describes what conflicts with a request for `name`. For a path, the cause may be an ancestor.
-async fn blocker(servers: &mut Servers, lock: Selection, name: &ResourceKey) -> Option<String> {
+async fn blocker(servers: &mut Servers, lock: Selection, name: &ResourceKey) -> Option<Cause> {
     for (key, compatible) in lock.steps(name).ok()?.iter().rev() {
         let graph = why::graph_of(servers, lock.type_id(), key).await.ok();
         let graph = graph.filter(|graph| !graph.is_undecided());
+        let cause = match graph
+            .as_ref()
+            .is_some_and(|graph| graph.is_only_possibly_held(compatible))
+        {
+            true => Cause::Unresponsive,
+            false => Cause::Busy,
+        };
         match graph.and_then(|graph| render::conflict(graph, compatible)) {
-            Some(text) if key == name => return Some(text),
-            Some(text) => return Some(format!("at '{}': {text}", readable(key.as_bytes()))),
+            Some(text) if key == name => return Some(cause(text)),
+            Some(text) => return Some(cause(format!("at '{}': {text}", readable(key.as_bytes())))),
             None => {}
         }
     }
@@ -143,7 +150,13 @@ pub(crate) async fn tell(client: &Client, awaited: Awaited<'_>, output: Output) 
         .names
         .first()
         .map_or_else(String::new, |name| readable(name.as_bytes()));
-    if let Some(Cause::Busy(text) | Cause::Recovering(text) | Cause::Closed(text)) = cause {
+    if let Some(
+        Cause::Busy(text)
+        | Cause::Unresponsive(text)
+        | Cause::Recovering(text)
+        | Cause::Closed(text),
+    ) = cause
+    {
         output.notice("rmctl", &format!("waiting for lock '{name}': {text}"));
     }
     pending().await
