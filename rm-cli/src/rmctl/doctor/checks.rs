@@ -166,8 +166,8 @@ fn reach(probe: &DoctorProbe, others: &[(&str, &ServerFacts)]) -> Finding {
                 ),
                 ProbeError::Refusing(text) => (
                     text,
-                    "the server is running: check its log and the versions of both sides \
-                     ('rmctl --version')",
+                    "the server is running: wait if it is joining or on probation, and otherwise \
+                     check its log and the versions of both sides ('rmctl --version')",
                 ),
             };
             Finding::bad(

@@ -20,6 +20,8 @@
 
 use std::collections::BTreeSet;
 
+use rm_core::view::View;
+
 use crate::args::DoctorArgs;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::Output;
@@ -53,9 +55,15 @@ pub(crate) async fn run(
     probes.extend(probe::ask_all(named).await);
     probe::watch_clocks(&mut probes, args.watch).await;
     let mut findings = checks::all(&MachineFacts::this(), &probes, &surveyed);
-    // The creditors of an agent may not be among the probed servers.
-    let mut creditors = services::creditors(&surveyed);
-    creditors.retain(|it| probes.iter().all(|probe| probe.address != *it));
+
+    // The creditors of an agent, and the members that it knows, may not be among the probed servers.
+    let views = surveyed.iter().filter_map(|server| server.view.as_deref());
+    let members = views
+        .filter(|view| view.members().len() > 1)
+        .flat_map(View::members);
+    let mut creditors = BTreeSet::from_iter(services::creditors(&surveyed));
+    creditors.extend(members.map(|member| member.address.clone()));
+    creditors.retain(|address| probes.iter().all(|probe| probe.address != *address));
     let creditors = probe::ask_all(creditors).await;
     findings.extend(types::check(probes.iter().chain(&creditors)));
     findings.extend(redundancy::check(&probes, &creditors));

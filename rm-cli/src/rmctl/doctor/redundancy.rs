@@ -23,7 +23,10 @@ pub(super) fn check(probes: &[DoctorProbe], creditors: &[DoctorProbe]) -> Vec<Fi
 
     for server in all().filter_map(answer) {
         let configured: Vec<_> = server.creditor.split(',').collect();
-        let upstream = all().filter(|probe| configured.contains(&&*probe.address));
+        // A relay also reaches the members that it was not given.
+        let is_member = |probe| answer(probe).is_some_and(|seen| seen.role == NodeRole::Member);
+        let upstream =
+            all().filter(|&probe| configured.contains(&&*probe.address) || is_member(probe));
         losses.extend(lost_servers(upstream));
 
         let warnings = server.coordinator.warnings.iter();
