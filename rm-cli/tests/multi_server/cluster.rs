@@ -148,6 +148,14 @@ fn failover_withholds_only_the_locks_of_a_killed_client_and_names_that_client() 
             assert!(start.elapsed() < TIMEOUT, "{command:?}: {text}");
         }
     }
+
+    // Some of the held locks belonged to the dead member.
+    let names_the_holder = |name: &String| {
+        survivor.run(&["lock", "-n", name, "--", "true"]);
+        let shown = stdout(&survivor.run(&["--json", "show", name]));
+        shown.contains("(before the restart)") && shown.contains(&holder_name)
+    };
+    assert!(held.iter().any(names_the_holder));
 }
 
 /// Waits until the doctor that `run` starts fails because the server at `address` is lost.
@@ -183,6 +191,19 @@ fn doctor_of_an_agent_fails_without_one_of_its_members() {
     };
     let lost = cluster.servers[2].address.clone();
     let agent = Agent::with(&cluster.servers[0], "3s", &["--creditor", &lost]);
+    drop(cluster.servers.pop());
+    cluster.until_members(&cluster.servers[0], 2);
+    until_doctor_misses(&lost, |args| agent.run(args));
+}
+
+#[test]
+fn doctor_of_an_agent_fails_without_its_only_configured_member() {
+    let Some(mut cluster) = Cluster::start() else {
+        return;
+    };
+    let lost = cluster.servers[2].address.clone();
+    let agent = Agent::of(&cluster.servers[2], "3s");
+    assert_eq!(code(&agent.run(&["lock", "x", "--", "true"])), Some(0));
     drop(cluster.servers.pop());
     cluster.until_members(&cluster.servers[0], 2);
     until_doctor_misses(&lost, |args| agent.run(args));

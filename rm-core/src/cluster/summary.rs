@@ -105,7 +105,9 @@ impl NameSummary {
         self.patterns.is_empty()
     }
 
-    pub(crate) fn covers(&self, key: &ResourceKey) -> bool {
+    /// Returns `true` if the summary covers the name `key`.
+    #[must_use]
+    pub fn covers(&self, key: &ResourceKey) -> bool {
         self.has((key.as_bytes(), true))
     }
 
@@ -165,13 +167,22 @@ impl NameSummary {
     }
 }
 
-/// Returns the first byte of `name` and each prefix that ends between words, shortest first.
+/// Returns the first character of `name` and each prefix that ends between words, shortest first.
 ///
 /// A prefix that ends within a number, such as `volumes/00001`, would not cover the next numbers.
 fn word_prefixes(name: &[u8]) -> impl Iterator<Item = &[u8]> {
-    let class = |byte: u8| (byte.is_ascii_digit(), byte.is_ascii_punctuation());
-    let is_boundary =
-        move |end: usize| end == 1 || end == name.len() || class(name[end - 1]) != class(name[end]);
+    let text = name.utf8_chunks().next().map_or("", |chunk| chunk.valid());
+    let first_end = text.chars().next().map_or(1, char::len_utf8);
+    let class = |byte: u8| {
+        (
+            byte.is_ascii(),
+            byte.is_ascii_digit(),
+            byte.is_ascii_punctuation(),
+        )
+    };
+    let is_boundary = move |end: usize| {
+        end == first_end || end == name.len() || class(name[end - 1]) != class(name[end])
+    };
     let ends = (1..=name.len()).filter(move |&end| is_boundary(end));
     ends.map(move |end| &name[..end])
 }
@@ -250,6 +261,14 @@ mod tests {
         let volumes = (0..1_000).map(|number| format!("app/volumes/{number}"));
         let (summary, _) = summarize(["app/users/1".into()].into_iter().chain(volumes));
         assert_eq!(summary.to_string(), "app/users/1, app/volumes/*");
+    }
+
+    #[test]
+    fn prefixes_do_not_split_characters_or_scripts() {
+        for word in ["ab", "é"] {
+            let (summary, _) = summarize(('一'..).take(100).map(|last| format!("{word}{last}")));
+            assert_eq!(summary.to_string(), format!("{word}*"));
+        }
     }
 
     #[test]

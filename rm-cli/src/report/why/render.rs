@@ -4,6 +4,7 @@
 use std::fmt::Write as _;
 
 use rm_core::resource::ResourceType as _;
+use rm_node::internal::BEFORE_RESTART;
 use rm_rwlock::RwLockType;
 
 use super::graph::{Graph, GraphHolder, GraphWait, Possession};
@@ -105,6 +106,10 @@ fn who(node: &str, via: &str, label: &str) -> String {
 }
 
 fn of_holder(holder: &GraphHolder) -> String {
+    // The label of unclaimed credit names the clients that may have it.
+    if holder.node == BEFORE_RESTART && !holder.label.is_empty() {
+        return format!("{} (of the previous server)", escape_text(&holder.label));
+    }
     who(&holder.node, &holder.via, &holder.label)
 }
 

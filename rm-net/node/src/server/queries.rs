@@ -90,9 +90,10 @@ impl Server {
                     return Answer::Show(None);
                 }
                 let names = |id| self.name_of(id);
-                let Some((view, debtors)) = domain.show(*type_id, key, &names) else {
+                let Some((mut view, debtors)) = domain.show(*type_id, key, &names) else {
                     return Answer::Show(None);
                 };
+                self.label_unclaimed(&mut view);
                 Answer::Show(Some(self.ask_debtors(view, debtors, asker, &query).await))
             }
             Query::List { .. } | Query::Status | Query::Top { .. } | Query::Unknown => {

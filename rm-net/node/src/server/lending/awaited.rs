@@ -4,8 +4,11 @@ use std::time::Duration;
 
 use rm_core::cluster::{BorrowerEntry, Lender};
 use rm_core::id::Incarnation;
+use rm_core::inspect::ResourceView;
+use rm_core::runtime::Host as _;
 use rm_core::time::Time;
 
+use crate::context::BEFORE_RESTART;
 use crate::server::Server;
 
 const LOG_TARGET: &str = "rm_net::server::recovery";
@@ -16,8 +19,11 @@ pub const AWAITED: &str = "waiting for clients that have not claimed their locks
 /// How long a client may take to claim its locks before it is named. A live client is faster.
 const NAMED_AFTER: Duration = Duration::from_secs(1);
 
-/// Maximum number of clients that one warning or one wait's log entries name.
+/// Maximum number of clients that one message names.
 const NAMED_MAX: usize = 16;
+
+/// Maximum number of log entries for one wait.
+const LOGGED_MAX: usize = 1_024;
 
 /// Whether the clients of the current wait have been logged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -35,7 +41,7 @@ impl AwaitedLog {
             *self = Self::Pending;
         } else if std::mem::replace(self, Self::Written) == Self::Pending {
             let for_at_most = lender.grace(now);
-            for (&party, entry) in awaited.take(NAMED_MAX) {
+            for (&party, entry) in awaited.take(LOGGED_MAX) {
                 let (client, locks) = (server.name_of_borrower(party, entry), &entry.names);
                 tracing::warn!(target: LOG_TARGET, client, %locks, ?for_at_most, "a client of the previous server has not claimed its locks: withholding them until its lease expires");
             }
@@ -48,14 +54,33 @@ impl Server {
     ///
     /// The warning omits the locks, because the access rules may hide their names from the caller.
     pub(in crate::server) fn awaited_warning(&self, lender: &Lender, now: Time) -> Option<String> {
-        let mut awaited = lender.awaited(now, NAMED_AFTER);
+        let list = self.list_names(lender.awaited(now, NAMED_AFTER))?;
+        Some(format!("{AWAITED}{}: {list}", self.context.name))
+    }
+
+    /// Labels a resource's unclaimed credit with the clients that may have it.
+    pub(in crate::server) fn label_unclaimed(&self, view: &mut ResourceView) {
+        let mut entries = view.entries.iter_mut();
+        if let Some(unclaimed) = entries.find(|entry| entry.node == BEFORE_RESTART)
+            && let Some(lender) = self.lender()
+        {
+            let awaited = lender.awaited(self.context.now(), Duration::ZERO);
+            let possible = awaited.filter(|(_, entry)| entry.names.covers(&view.key));
+            unclaimed.label = self.list_names(possible).unwrap_or_default();
+        }
+    }
+
+    fn list_names<'a>(
+        &self,
+        mut awaited: impl Iterator<Item = (&'a Incarnation, &'a BorrowerEntry)>,
+    ) -> Option<String> {
         let named = awaited.by_ref().take(NAMED_MAX);
         let names = named.map(|(&party, entry)| self.name_of_borrower(party, entry));
         let mut list = names.reduce(|list, name| format!("{list}, {name}"))?;
         if let others @ 1.. = awaited.count() {
             list = format!("{list} and {others} more");
         }
-        Some(format!("{AWAITED}{}: {list}", self.context.name))
+        Some(list)
     }
 
     /// Returns the name of a listed process. The lists of earlier releases and of standalone servers
