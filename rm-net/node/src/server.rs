@@ -93,6 +93,10 @@ pub(crate) struct ServerLimits {
     pub(crate) wants_max: Option<u64>,
     /// The incarnation of this process if the process never takes locks itself, and `None`
     /// otherwise.
+    #[cfg_attr(
+        not(feature = "etcd"),
+        expect(dead_code, reason = "only a member needs it")
+    )]
     pub(crate) idle: Option<Incarnation>,
 }
 
