@@ -36,6 +36,19 @@ fn policy_determines_how_much_is_lent() {
 }
 
 #[test]
+fn compacted_ledger_remembers_an_unresponsive_debtor() {
+    let (mut top, _) = lent(Policy::Exact, 1);
+    top.on_debtor_unresponsive(NOW, DEBTOR, &mut Fx::new());
+    let compact = top.compact().expect("nothing waits");
+    let mut top = UnitsOwner::restore(settings(Policy::Exact), Units(ALL), 0, &compact);
+
+    let mut fx = Fx::new();
+    top.on_message(NOW, DEBTOR, want(2, 2), &mut fx)
+        .expect("a valid want");
+    assert_eq!(sent(&fx), []);
+}
+
+#[test]
 fn cached_credit_is_reacquired_without_a_message() {
     let (_, mut leaf) = lent(Policy::Exact, 1);
     leaf.release(NOW, token(1), &mut Fx::new());

@@ -143,7 +143,10 @@ impl World {
         self.remove_first_node()?;
         self.start(0);
         let views = self.views;
-        for _ in 0..self.random.below(100) {
+
+        // The node may join only after its probation.
+        let probation_steps = if self.random.percent(75) { 6_000 } else { 0 };
+        for _ in 0..probation_steps + self.random.below(100) {
             if self.views == views {
                 self.pass(Duration::from_micros(500))?;
             }
@@ -169,6 +172,15 @@ impl World {
         self.nodes[0].wants_promises = wants_promises;
         if self.random.percent(50) {
             self.nodes[0].directory = None;
+        }
+
+        // A node that reaches its former cluster founds no other, even without promises.
+        if self.random.percent(50) {
+            let links = members
+                .clone()
+                .flat_map(|member| [(0, member), (member, 0)]);
+            let until = self.now.after(LEASE);
+            self.links.cut_until.extend(links.map(|link| (link, until)));
         }
         self.start(0);
         self.pass(LEASE)?;
