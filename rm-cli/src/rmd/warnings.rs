@@ -121,6 +121,12 @@ impl SettingWarnings<'_> {
                 ));
             }
         }
+        for (key, remedy) in super::settings::features::missing_settings() {
+            let name = crate::args::variable_name(key);
+            if env::var_os(&name).is_some_and(|value| !value.is_empty()) {
+                self.texts.push(format!("{name} has no effect: {remedy}"));
+            }
+        }
     }
 
     /// Warns about relative paths in the settings file, which a user might wrongly assume to be

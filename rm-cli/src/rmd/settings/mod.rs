@@ -11,7 +11,7 @@ use std::fmt::{self, Display, Formatter};
 use std::path::{Path, PathBuf};
 
 use clap::builder::ArgAction;
-use clap::error::ErrorKind;
+use clap::error::{ContextKind, ErrorKind};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, CommandFactory as _, FromArgMatches as _};
 use rm_node::internal::mask_password;
@@ -20,6 +20,7 @@ use self::file::{File, FileEntry, FileValue};
 use crate::args::{Rmd, in_one_line, mask_passwords, variable_name, without_empty};
 use crate::io::exit::{Exit, Failure};
 
+pub(super) mod features;
 mod file;
 
 /// Flags that control a single invocation and are therefore not settings.
@@ -109,7 +110,7 @@ impl DaemonSettings {
                 .ignore_errors(true)
                 .try_get_matches_from(argv)
                 .map_err(SettingsError::Usage)?,
-            Err(error) => return Err(SettingsError::Usage(error)),
+            Err(error) => return Err(SettingsError::Usage(naming_feature(error))),
         };
         let path = given.get_one::<PathBuf>("config");
         let file = path.map(|path| File::read(path)).transpose()?;
@@ -242,6 +243,18 @@ fn command() -> Command {
     command
 }
 
+/// Replaces the error for an unknown flag, if a feature would provide the flag.
+fn naming_feature(error: clap::Error) -> clap::Error {
+    let flag = error.get(ContextKind::InvalidArg).map(ToString::to_string);
+    let flag = flag
+        .filter(|_| error.kind() == ErrorKind::UnknownArgument)
+        .unwrap_or_default();
+    match features::remedy_for(flag.trim_start_matches('-')) {
+        Some(remedy) => command().error(error.kind(), format!("{flag} is not available: {remedy}")),
+        None => error,
+    }
+}
+
 /// Returns the flags that are settings.
 fn keys(command: &Command) -> impl Iterator<Item = &Arg> {
     let args = command.get_arguments();
@@ -304,6 +317,9 @@ fn unknown(command: &Command, file: &File, entry: &FileEntry) -> Failure {
     let error = format_args!("there is no setting {}", in_section(&entry.key));
     let is_key = |key: &str| keys(command).any(|arg| arg.get_long() == Some(key));
     let respelled = entry.key.to_ascii_lowercase().replace('_', "-");
+    if let Some(remedy) = features::remedy_for(&respelled) {
+        return file.error_at(entry.line, error).hint(remedy);
+    }
     let hint = match entry.key.split_once('-') {
         _ if is_key(&respelled) => format!("write {}", in_section(&respelled)),
         Some((section, key)) if file::SECTIONS.contains(&section) && is_key(key) => {
