@@ -25,8 +25,7 @@ pub enum Denied {
         /// The number of older requests waiting at this node.
         ahead: u32,
     },
-    /// Two holders are converting their holds and waiting for each other. This conversion is the
-    /// younger of the two.
+    /// Converting holders wait for each other in a cycle, which this conversion would close.
     #[error("another holder is also converting, and each waits for the other")]
     WouldDeadlock {
         /// The holders or requests that block this request, as far as they are known.

@@ -19,6 +19,11 @@ pub const NAME_BYTES_MAX: usize = 255;
 /// Maximum length of the label or mode in a [`Note`], in bytes. Longer strings are truncated.
 pub const NOTE_BYTES_MAX: usize = 128;
 
+/// Maximum length of the description of a conversion, in bytes. It lets the largest recall fit in
+/// one frame.
+#[doc(hidden)]
+pub const CONVERSION_BYTES_MAX: usize = 240;
+
 /// The stable ID of a node, used in request ordering. It is the hash of the node's configured name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeId(pub u64);
@@ -278,8 +283,9 @@ impl BadName {
 
 /// A human-readable description of a request.
 ///
-/// A `Note` is informational, except that the label
-/// [`READ_ONLY_LABEL`](crate::value::READ_ONLY_LABEL) affects how the request is handled.
+/// A `Note` is informational, with two exceptions. The label
+/// [`READ_ONLY_LABEL`](crate::value::READ_ONLY_LABEL) affects how the request is handled, and the
+/// note of a conversion has the data for detecting a deadlock.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct Note {
@@ -294,18 +300,24 @@ pub struct Note {
 }
 
 /// The rarely used fields of a `Note`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct NoteExtras {
     /// The request's distributed tracing context.
     trace: Option<TraceContext>,
     /// The ordering key that the request's lock transaction was assigned when it started.
     transaction: Option<Order>,
+    /// The description of a conversion, which `owner::conversions` encodes.
+    conversion: Option<Box<[u8]>>,
 }
 
 impl NoteExtras {
-    fn of(trace: Option<TraceContext>, transaction: Option<Order>) -> Option<Box<Self>> {
-        let has_any = trace.is_some() || transaction.is_some();
-        has_any.then(|| Box::new(Self { trace, transaction }))
+    fn of(trace: Option<TraceContext>) -> Option<Box<Self>> {
+        trace.is_some().then(|| {
+            Box::new(Self {
+                trace,
+                ..Self::default()
+            })
+        })
     }
 }
 
@@ -329,7 +341,7 @@ impl Note {
             label: cut(label).into(),
             mode: cut(mode).into(),
             node: cut(node).into(),
-            rare: NoteExtras::of(trace, None),
+            rare: NoteExtras::of(trace),
         })
     }
 
@@ -345,7 +357,7 @@ impl Note {
             label: shortened(label),
             mode: shortened(mode),
             node: shortened(node),
-            rare: NoteExtras::of(trace, None),
+            rare: NoteExtras::of(trace),
         })
     }
 
@@ -353,9 +365,31 @@ impl Note {
     /// transaction was assigned when it started.
     #[must_use]
     pub fn part_of(mut self: Arc<Self>, transaction: Order) -> Arc<Self> {
-        let trace = self.trace();
-        Arc::make_mut(&mut self).rare = NoteExtras::of(trace, Some(transaction));
+        Arc::make_mut(&mut self).extras().transaction = Some(transaction);
         self
+    }
+
+    /// Adds the description of a conversion, of at most [`CONVERSION_BYTES_MAX`] bytes.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_conversion(mut self: Arc<Self>, conversion: &[u8]) -> Arc<Self> {
+        Arc::make_mut(&mut self).extras().conversion = Some(conversion.into());
+        self
+    }
+
+    /// Returns the description of a conversion, if the request has one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn conversion(&self) -> Option<&[u8]> {
+        self.rare.as_ref()?.conversion.as_deref()
+    }
+
+    pub(crate) fn conversion_of(note: Option<&Arc<Self>>) -> Option<&[u8]> {
+        note?.conversion()
+    }
+
+    fn extras(&mut self) -> &mut NoteExtras {
+        self.rare.get_or_insert_default()
     }
 
     /// Returns the ordering key of the request's lock transaction, if there is one. A larger key

@@ -34,6 +34,10 @@ pub const CREDIT_BYTES_MAX: usize = 14 * 1024;
 /// Maximum total size of the [`Fragment`]s that precede one message, in bytes.
 pub const FRAGMENTED_BYTES_MAX: usize = 16 << 20;
 
+/// Maximum size of an encoded request or loan, in bytes. A grant and its recall then stay within
+/// [`FRAGMENTED_BYTES_MAX`].
+pub(crate) const AMOUNT_BYTES_MAX: usize = 4 << 20;
+
 /// A message between two owners of the same resource.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[expect(
@@ -300,6 +304,22 @@ pub struct Blocker {
     /// value. This lets callers read the value while the resource is held. Limited to
     /// [`BLOCKER_VALUE_MAX`] bytes.
     pub value: Option<Arc<Value>>,
+}
+
+impl Blocker {
+    /// Returns a blocker that carries a tag and a text from `node`, instead of describing a request.
+    pub(crate) fn tagged(tag: &str, text: &str, node: &str) -> Blockers {
+        smallvec::smallvec![Self {
+            party: Incarnation::default(),
+            kind: BlockerKind::Rule,
+            note: Some(Note::new(tag, text, node)),
+            value: None,
+        }]
+    }
+
+    pub(crate) fn has_tag(&self, tag: &str) -> bool {
+        self.kind == BlockerKind::Rule && self.note.as_ref().is_some_and(|note| note.mode == tag)
+    }
 }
 
 /// The kind of a blocker.

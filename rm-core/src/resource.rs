@@ -102,6 +102,11 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
     #[doc(hidden)]
     const MODE_LEVELS: &'static [Self::Level] = &[];
 
+    /// Whether every request asks for one of a fixed set of lock modes. The shares of such a type
+    /// never run out, and its credit has a small encoding.
+    #[doc(hidden)]
+    const HAS_MODES: bool = false;
+
     /// The ID of the type, which must be the same on every node. IDs 0 to 1023 are reserved for
     /// built-in types.
     const ID: TypeId;
@@ -413,4 +418,11 @@ pub enum Lending {
 impl Lending {
     /// The standard name of [`UsedUp`](Self::UsedUp), for expressions and patterns.
     pub const Consumable: Self = Self::UsedUp;
+}
+
+/// Returns `true` if an amount of the type may be too large for one message. Credit that is small
+/// and has no heap allocation cannot be, so the built-in locks pay nothing for the checks.
+pub(crate) const fn has_growing_credit<T: ResourceType>() -> bool {
+    let may_be_large = core::mem::needs_drop::<T::Credit>() || size_of::<T::Credit>() > 1024;
+    may_be_large && !T::HAS_MODES
 }

@@ -234,6 +234,8 @@ impl ResourceType for DlmType {
 
     const NAME: &'static str = "dlm";
 
+    const HAS_MODES: bool = true;
+
     fn capital(&self, _: &ResourceKey) -> Shares {
         self.capital
     }

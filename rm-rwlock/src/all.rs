@@ -552,6 +552,25 @@ pub enum LockAllError {
     },
 }
 
+/// Converts the error for use with `?`, without the name of the lock.
+impl From<LockAllError> for AcquireError {
+    fn from(error: LockAllError) -> Self {
+        match error {
+            LockAllError::Lock { why, .. } => why,
+            LockAllError::TooMany { .. } => Self::BadRequest {
+                why: "too many locks were requested together; use one lock that covers several resources",
+            },
+        }
+    }
+}
+
+/// Converts the error for use with `?`, without the name of the lock.
+impl From<LostLock> for AcquireError {
+    fn from(error: LostLock) -> Self {
+        error.why.into()
+    }
+}
+
 /// Displays a lock name, escaped and truncated, because an invalid name can be arbitrarily long.
 struct Readable<'a>(&'a [u8]);
 

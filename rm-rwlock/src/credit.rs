@@ -28,6 +28,10 @@ use rm_core::runtime::Domain;
 /// The default number of shares of a lock, which is the maximum number of concurrent readers.
 pub const SHARES: u64 = 1 << 32;
 
+/// Maximum number of extra shares in a grant. The slices of 250,000 crashed readers still leave
+/// shares for the next reader.
+const SLICE_MAX: u64 = 1 << 14;
+
 /// An amount of a read-write lock's credit.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
 #[expect(clippy::exhaustive_structs, reason = "this is a plain pair of counts")]
@@ -126,7 +130,7 @@ impl Credit for RwCredit {
     /// Divides only the shares, because the write intent (the right to upgrade) is indivisible.
     fn slice(&self, parts: u32) -> Self {
         Self {
-            shares: self.shares / u64::from(parts.max(1)),
+            shares: (self.shares / u64::from(parts.max(1))).min(SLICE_MAX),
             intent: 0,
         }
     }

@@ -57,17 +57,45 @@ pub struct Guard<M: Mode, R: ResourceRef<RwLockType>> {
 /// A future that completes when a guard is lost.
 pub(crate) type Loss<'a, R> = Lost<'a, RwLockType, R>;
 
+/// Lists the methods of a guard, because the page of an alias does not always show them.
+macro_rules! methods {
+    ($more:literal) => {
+        concat!(
+            "\n\nThe main methods are [`fence`](Guard::fence), [`is_valid`](Guard::is_valid), ",
+            "[`valid_for`](Guard::valid_for), [`lost`](Guard::lost), [`wanted`](Guard::wanted), ",
+            "[`release`](Guard::release), [`value`](Guard::value), ",
+            $more,
+            ". [`Guard`] lists them all.",
+        )
+    };
+    (read) => {
+        methods!("and [`read_recursive`](Guard::read_recursive)")
+    };
+    (upgradable) => {
+        methods!("[`upgrade`](Guard::upgrade) and [`downgrade`](Guard::downgrade)")
+    };
+    (write) => {
+        methods!("[`set_value`](Guard::set_value) and [`downgrade`](Guard::downgrade)")
+    };
+}
+
 /// A read guard that borrows the lock's handle.
+#[doc = methods!(read)]
 pub type ReadGuard<'a> = Guard<Read, &'a Resource<RwLockType>>;
 /// An upgradable read guard that borrows the lock's handle.
+#[doc = methods!(upgradable)]
 pub type UpgradableGuard<'a> = Guard<Upgradable, &'a Resource<RwLockType>>;
 /// A write guard that borrows the lock's handle.
+#[doc = methods!(write)]
 pub type WriteGuard<'a> = Guard<Write, &'a Resource<RwLockType>>;
 /// A read guard that owns a handle to the lock.
+#[doc = methods!(read)]
 pub type OwnedReadGuard = Guard<Read, Handle<RwLockType>>;
 /// An upgradable read guard that owns a handle to the lock.
+#[doc = methods!(upgradable)]
 pub type OwnedUpgradableGuard = Guard<Upgradable, Handle<RwLockType>>;
 /// A write guard that owns a handle to the lock.
+#[doc = methods!(write)]
 pub type OwnedWriteGuard = Guard<Write, Handle<RwLockType>>;
 
 impl<M: Mode, R: ResourceRef<RwLockType>> Guard<M, R> {

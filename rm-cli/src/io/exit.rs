@@ -126,7 +126,10 @@ impl Failure {
                 "run 'rmctl doctor' to compare the versions and lock types of the servers and agents",
             ),
             AcquireError::Refused => of_lock(Exit::UNAVAILABLE)
-                .hint("check the server's version and load with 'rmctl status'"),
+                .hint(
+                "check the load with 'rmctl status', and the server's settings resources-max, \
+                 session-resources-max and wants-max",
+            ),
             AcquireError::Unavailable => of_lock(Exit::UNAVAILABLE)
                 .hint("try again later, or run 'rmctl doctor' to find the cause"),
             AcquireError::SessionLost(_) => {

@@ -100,6 +100,12 @@ impl Server {
         assert_eq!(self.ledgers(), (vec![self.capital()], RwCredit::empty()));
     }
 
+    #[track_caller]
+    fn assert_one_has_a_slice(&self) {
+        let loan = share_and_slice(self.capital());
+        assert_eq!(self.ledgers(), (vec![loan], self.capital().less(&loan)));
+    }
+
     /// Waits until `count` requests are waiting at the server.
     #[track_caller]
     fn until_waiting(&self, count: u64) {
@@ -187,8 +193,8 @@ fn read_when_free() {
     let server = Server::start();
     let reader = server.reader("r1");
     assert!(reader.held() > 0);
-    // The only reader is lent all credit.
-    server.assert_one_has_all();
+    // Even the only reader leaves credit for other readers.
+    server.assert_one_has_a_slice();
     server.assert_shown(&["r1"], &[]);
     reader.release();
     server.end();
@@ -287,7 +293,7 @@ fn reader_waits_behind_waiting_writer_of_another_process() {
     server.until_waiting(1);
     let late = server.reader("late");
     server.until_waiting(2);
-    server.assert_one_has_all();
+    server.assert_one_has_a_slice();
     server.assert_shown(&["early"], &["late", "writer"]);
     early.release();
     let write_fence = writer.held();

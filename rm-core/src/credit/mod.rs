@@ -17,6 +17,8 @@
 mod bits;
 mod classes;
 mod compatibility;
+#[doc(hidden)]
+pub mod count;
 mod intervals;
 mod product;
 mod units;
@@ -115,7 +117,8 @@ pub use self::units::Units;
 /// * `restrict(a + a, a) == a + a`: a component is kept entirely or not at all.
 /// * `slice(a, n) <= a`.
 /// * `decode(encode(a)) == a`, and `encode` only appends. For any other bytes, `decode` returns an
-///   error and never panics.
+///   error and never panics. `decode` must not limit the number of pieces, because nodes exchange
+///   arbitrary sums. The framework limits the number of bytes.
 ///
 /// The framework calls this trait's methods while it holds the resource's internal lock, so they
 /// must not block or panic.

@@ -140,8 +140,13 @@ tuple_credit!(0: A, 1: B, 2: C, 3: D, 4: E, 5: F);
 
 /// Appends the length of the element's encoding, followed by that encoding.
 pub(crate) fn encode_element(element: &impl Credit, out: &mut Vec<u8>) {
+    write_element(out, |out| element.encode(out));
+}
+
+/// Appends the bytes that `write` appends, preceded by their length.
+pub(super) fn write_element(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
     let start = out.len();
-    element.encode(out);
+    write(out);
     let length = out.len() - start;
     number::encode(length as u64, out);
     out[start..].rotate_left(length);
@@ -149,9 +154,14 @@ pub(crate) fn encode_element(element: &impl Credit, out: &mut Vec<u8>) {
 
 /// Decodes the first element of `bytes`, and advances `bytes` past it.
 pub(crate) fn decode_element<C: Credit>(bytes: &mut &[u8]) -> Result<C, Malformed> {
+    C::decode(take_element(bytes)?)
+}
+
+/// Returns the encoding of the first element of `bytes`, and advances `bytes` past it.
+pub(super) fn take_element<'a>(bytes: &mut &'a [u8]) -> Result<&'a [u8], Malformed> {
     let (length, rest) = number::decode(bytes)?;
     let length = usize::try_from(length).map_err(|_| Malformed)?;
     let (element, rest) = rest.split_at_checked(length).ok_or(Malformed)?;
     *bytes = rest;
-    C::decode(element)
+    Ok(element)
 }

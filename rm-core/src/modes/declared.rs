@@ -109,6 +109,8 @@ impl ResourceType for DeclaredType {
     const ID: TypeId = TypeId(u32::MAX);
     const NAME: &'static str = "declared";
 
+    const HAS_MODES: bool = true;
+
     fn capital(&self, _: &ResourceKey) -> Components {
         let layout = &self.0.layout;
         Components {

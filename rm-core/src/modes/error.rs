@@ -25,7 +25,8 @@ impl<'a> TableError<'a> {
     pub(super) const fn one_sided(mode: &'a str, other: &'a str) -> Self {
         Self {
             template: "invalid conflict table: `@` conflicts with `@`, but the row of `@` omits \
-                       that conflict; list it in both rows",
+                       that conflict; conflicts are always mutual, so list it in both rows, which \
+                       makes the lock stricter than a one-sided table",
             modes: [mode, other, other],
         }
     }

@@ -218,6 +218,7 @@ macro_rules! lock_type {
                 type Level = DerivedLevel;
                 const ID: $crate::id::TypeId = $crate::id::TypeId($id);
                 const NAME: &'static str = $name;
+                const HAS_MODES: bool = true;
                 const MODE_LEVELS: &'static [DerivedLevel] =
                     &[$(DerivedTypes::level(LAYOUT, $enum::$mode as usize)),+];
 

@@ -3,7 +3,8 @@
 //!
 //! **A creditor** initially lends all credit to a sole debtor, so that the debtor's later requests
 //! need no messages. A recall shows that the resource is shared. From then on, grants include only
-//! an extra slice, until several consecutive grants have gone to a sole debtor.
+//! an extra slice, until several consecutive grants have gone to a sole debtor. A debtor that only
+//! reads a lock always gets a slice, so that its crash blocks no other reader.
 //!
 //! **A debtor** initially caches unused credit, and answers a recall by returning all but a slice
 //! of it. If credit is recalled before it has been reused, caching it was pointless. If such
@@ -210,7 +211,7 @@ impl<T: ResourceType> Owner<T> {
         let with_it = || T::Level::of(&sum(loan, &extra));
         let is_allowed =
             may_have == Access::Exclusive || T::access(&with_it(), &self.capital) == Access::Share;
-        if is_allowed {
+        if is_allowed && Self::is_small_extra(loan, &extra) {
             extra
         } else {
             T::Credit::empty()
@@ -224,7 +225,12 @@ impl<T: ResourceType> Owner<T> {
         match self.policy {
             // Consumable credit cannot be recalled for the next debtor, so never grant all of it.
             Policy::Adaptive(parts) if T::LENDING == Lending::UsedUp => slice(parts.get()),
-            Policy::Adaptive(_) if self.is_alone(loan) && self.learned.shared == 0 => free.clone(),
+            Policy::Adaptive(parts) if self.is_alone(loan) && self.learned.shared == 0 => {
+                match self.is_reader_loan(loan) {
+                    true => slice(parts.get()),
+                    false => free.clone(),
+                }
+            }
             Policy::Adaptive(parts) => {
                 self.learned.shared -= u8::from(self.is_alone(loan));
                 slice(parts.get())
@@ -266,6 +272,12 @@ impl<T: ResourceType> Owner<T> {
                 T::Credit::empty()
             }
         }
+    }
+
+    /// Returns `true` if `loan` is credit of a lock that permits only reading.
+    fn is_reader_loan(&self, loan: &T::Credit) -> bool {
+        let is_lock = T::HAS_MODES || T::shared(&self.capital).is_some();
+        is_lock && T::access(&T::Level::of(loan), &self.capital) == Access::Share
     }
 
     /// Returns `true` if `loan` is the only loan and there are no holds or waiting requests.

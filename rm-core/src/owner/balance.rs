@@ -24,7 +24,7 @@
 //! **Complexity.** A walk visits each item once. For each item that lacks credit, it also visits
 //! each debtor that has a loan. The walk stops early when all later requests can only wait (see
 //! [`tail`](super::tail)), and it skips [parked](super::parking) requests. It is repeated only if
-//! a conversion has released credit or a group's requests have moved forward in the queue.
+//! a conversion has released credit, or requests have moved forward in the queue.
 //!
 //! After a pass over the wait queue, the owner retains only the ledger, its outstanding wants and
 //! the creditor's pending recall. Reservations, expected returns and requested amounts are
@@ -32,13 +32,15 @@
 
 use std::collections::VecDeque;
 
+use super::conversions::Converter;
 use super::intervals::is_fragmented;
 use super::notice::Shortfall;
+use super::size::too_large;
 use super::walk::{PendingGrant, RecallCause, Walk};
 use super::{Owner, RecallStep, Requester, Spare, Waiting, sum};
 use crate::credit::{Credit, Level};
 use crate::effect::{Effect, Effects};
-use crate::id::{Class, PeerId};
+use crate::id::PeerId;
 use crate::message::Refusal;
 use crate::resource::{Lending, ResourceType};
 use crate::time::Time;
@@ -62,18 +64,20 @@ impl<T: ResourceType> Owner<T> {
         }
         let spare = self.spare(spare);
         if !self.is_settled() || spare == Spare::Return || self.is_withholding {
-            // The queue must be scanned again only after a conversion is granted or a request group
-            // obtains its first hold. Each happens at most once per request, which bounds the loop.
-            for _ in 0..=2 * self.waiting.len() {
+            self.order_conversions(fx);
+
+            // The queue must be scanned again only after a conversion ends, a request group obtains
+            // its first hold, or the recall shrinks. The first two happen at most once per request.
+            for _ in 0..=2 * self.waiting.len() + self.recall.len() {
                 let walk = &mut Walk::new(self);
                 self.walk(walk, now, fx);
                 self.note_walk(walk);
                 self.settle(now, walk, spare, fx);
-                let has_promoted = self.promote_groups(&walk.groups, fx);
-                if walk.is_cut && !has_promoted {
+                let has_moved = self.promote_groups(&walk.groups, fx) | self.order_conversions(fx);
+                if walk.is_cut && !has_moved {
                     break;
                 }
-                if !has_promoted && !walk.gave_back {
+                if !has_moved && !walk.gave_back {
                     self.notify_holders(now, &walk.missed, fx);
                     break;
                 }
@@ -94,6 +98,7 @@ impl<T: ResourceType> Owner<T> {
             && self.wants.is_empty()
             && self.recalling == 0
             && !self.learned.returns_with_release()
+            && !self.has_large_loan()
     }
 
     /// Removes debtors that have neither a loan nor a pending request for credit.
@@ -194,7 +199,7 @@ impl<T: ResourceType> Owner<T> {
         }
         walk.note_size(&have);
         walk.note_unmet(None, &miss);
-        walk.note_convert(step.order, None, &miss);
+        walk.note_convert(step.order, Converter::of(step.note.as_ref(), None), &miss);
         if !step.try_only && !self.holds.is_empty() {
             walk.note_missed(Shortfall {
                 order: step.order,
@@ -234,6 +239,16 @@ impl<T: ResourceType> Owner<T> {
         self.deny(item, refusal, fx);
         self.waiting.note_gone(item);
         None
+    }
+
+    /// Denies a request whose grant would leave an amount that is [too large](super::size).
+    fn dismiss_as_too_large(
+        &mut self,
+        mut item: Box<Waiting<T::Level>>,
+        fx: &mut Effects<T>,
+    ) -> Option<Box<Waiting<T::Level>>> {
+        item.blockers = too_large();
+        self.dismiss(&item, Refusal::Refused, fx)
     }
 
     /// Fails a `try` request during a walk. Returns the request if it must stay in the queue.
@@ -282,6 +297,9 @@ impl<T: ResourceType> Owner<T> {
             if reclassifies {
                 level = narrowed.as_ref().unwrap_or(&item.level);
                 taken = self.need(walk, &item, level).0.draw(&taken);
+            }
+            if self.leaves_large_amount(item.requester, &taken) {
+                return self.dismiss_as_too_large(item, fx);
             }
             match item.requester {
                 Requester::Debtor(peer, version) => {
@@ -334,7 +352,7 @@ impl<T: ResourceType> Owner<T> {
         need: &T::Level,
         fx: &mut Effects<T>,
     ) -> Option<Box<Waiting<T::Level>>> {
-        if self.is_deadlocked(walk, &item) {
+        if self.may_be_deadlocked(walk, &item) {
             return self.dismiss(&item, Refusal::Deadlock, fx);
         }
         let have = need.draw(&walk.free);
@@ -359,7 +377,7 @@ impl<T: ResourceType> Owner<T> {
         let miss = need.beyond(&T::Level::of(have));
         walk.pin_barrier(have);
         let group = self.group_of(item);
-        walk.note_convert(item.order, group, &miss);
+        walk.note_convert(item.order, Converter::of(item.note.as_ref(), group), &miss);
         if !miss.is_zero() && !item.try_only && !self.holds.is_empty() {
             walk.note_missed(Shortfall {
                 order: item.order,
@@ -413,22 +431,6 @@ impl<T: ResourceType> Owner<T> {
                 unseen.push_back(item);
             }
         }
-    }
-
-    /// Returns `true` if `item` is in a conversion deadlock. This happens if `item` or its group
-    /// holds credit that an older conversion needs. A request from a group that already has a hold
-    /// counts as a conversion.
-    fn is_deadlocked(&self, walk: &Walk<T::Credit, T::Level>, item: &Waiting<T::Level>) -> bool {
-        if walk.convert_missed.is_empty() || item.order.class != Class::Convert {
-            return false;
-        }
-        let has = self.has_already(item.requester, item.group);
-        let own = self.group_of(item);
-        let mut others = walk.convert_missed.iter();
-        others.any(|(group, miss)| {
-            let is_kin = group.is_some() && *group == own;
-            !is_kin && !miss.draw(&has).is_empty()
-        })
     }
 
     /// Returns two amounts: the credit that a request still needs, and the credit that it will get

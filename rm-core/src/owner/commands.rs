@@ -6,6 +6,7 @@
 use core::time::Duration;
 use std::sync::Arc;
 
+use super::size::too_large;
 use super::{Conversion, CreditorHealth, Owner, Request, Requester, Spare, Waiting, sum};
 use crate::credit::{Credit, Level};
 use crate::effect::{Effect, Effects};
@@ -45,6 +46,9 @@ impl<T: ResourceType> Owner<T> {
             wide.draw_all(&self.cached)?;
         }
         let credit = ask.draw_all(&self.cached)?;
+        if self.leaves_large_amount(Requester::Local(token), &credit) {
+            return None;
+        }
         let ticks = self.advances_fence(&credit) || wide.is_some();
         // If fencing tokens are running low, leave the request to `acquire`, which can send the
         // message that asks for more.
@@ -112,12 +116,8 @@ impl<T: ResourceType> Owner<T> {
             self.waiting.order_of(token).is_none(),
             "the token of a new request must be unused"
         );
-        if self.is_closing() || !self.is_possible(&ask) {
-            let why = if self.is_closing() {
-                Denied::ShuttingDown
-            } else {
-                Denied::Refused
-            };
+        let closing = self.is_closing().then_some(Denied::ShuttingDown);
+        if let Some(why) = closing.or_else(|| self.why_impossible(&ask)) {
             fx.push(Effect::Deny { token, why });
             return;
         }
@@ -142,6 +142,15 @@ impl<T: ResourceType> Owner<T> {
             return self.decide_nothing(now);
         }
         self.balance_soon(now, fx);
+    }
+
+    /// Returns the reason why a local request for `level` can never be granted, if there is one.
+    fn why_impossible(&self, level: &T::Level) -> Option<Denied> {
+        if Self::is_large_request(level) {
+            let blockers = too_large();
+            return Some(Denied::Unlike { blockers });
+        }
+        (!self.is_possible(level)).then_some(Denied::Refused)
     }
 
     /// Returns how long a local `try` request waits for answers. A debtor waits twice as long as
@@ -185,8 +194,7 @@ impl<T: ResourceType> Owner<T> {
             self.waiting.order_of(token).is_none(),
             "a hold can have only one pending conversion"
         );
-        if !self.is_possible(&to) {
-            let why = Denied::Refused;
+        if let Some(why) = self.why_impossible(&to) {
             fx.push(Effect::Deny { token, why });
             return;
         }
@@ -222,6 +230,9 @@ impl<T: ResourceType> Owner<T> {
         } else {
             order.class
         };
+        let described = (is_alone && class == Class::Convert)
+            .then(|| self.describe_conversion(note.as_ref(), &to, &self.level_held(&hold.credit)));
+        let note = described.flatten().or(note);
         let try_limit = try_only.then(|| self.try_limit());
         let waiting = Box::new(Waiting {
             deadline,

@@ -63,6 +63,9 @@ impl<T: ResourceType> Owner<T> {
         }
         let need = to.beyond(&T::Level::of(&hold.credit));
         let taken = need.draw_all(&self.cached)?;
+        if self.leaves_large_amount(super::Requester::Convert(token), &taken) {
+            return None;
+        }
         let all = sum(&hold.credit, &taken);
         let credit = to.draw(&all);
         let ticks = self.advances_fence(&credit);

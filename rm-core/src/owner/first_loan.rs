@@ -9,14 +9,15 @@
 //! both paths and compare the results.
 
 use super::compact::CompactLoan;
+use super::size::fits;
 use super::{CompactOwner, LoanName, Origin, Owner, sum};
 use crate::access::Access;
 use crate::credit::Classes;
 use crate::credit::{Credit, Level, Opaque};
 use crate::effect::{Effect, Effects};
 use crate::id::PeerId;
-use crate::message::{Grant, Message, Steps, Want};
-use crate::resource::{Lending, ResourceType};
+use crate::message::{CREDIT_BYTES_MAX, Grant, Message, Steps, Want};
+use crate::resource::{Lending, ResourceType, has_growing_credit};
 use crate::time::Time;
 
 /// The first loan of a resource.
@@ -55,6 +56,9 @@ impl<T: ResourceType> Owner<T> {
         let taken = need
             .draw_all(&self.cached)
             .filter(|taken| !taken.is_empty())?;
+        if has_growing_credit::<T>() && !fits(&taken, CREDIT_BYTES_MAX) {
+            return None;
+        }
         self.lent = taken.clone();
         let extra = self.extra_for_loan(&taken, may_have, &self.cached.less(&taken));
         let fence = self.fence.now();

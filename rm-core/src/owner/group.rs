@@ -7,8 +7,8 @@
 //! If the group already holds the credit that a member requests, the request is granted
 //! immediately. This is fair, because no other request could get that credit. A request for more
 //! credit is treated like a conversion and has priority over new requests, which may be waiting for
-//! the group's hold. As with conversions, if two such requests wait for each other, the newer one
-//! is denied.
+//! the group's hold. It is denied if an older [conversion](super::conversions) lacks part of that
+//! hold.
 
 use std::collections::BTreeSet;
 

@@ -42,6 +42,7 @@ mod commands;
 mod compact;
 mod compatibility;
 mod confirm;
+mod conversions;
 mod debtors;
 mod denial;
 mod fast_path;
@@ -66,6 +67,7 @@ mod sessions;
 mod settings;
 mod settle;
 mod shutdown;
+pub(crate) mod size;
 mod tail;
 mod takeover;
 #[cfg(test)]

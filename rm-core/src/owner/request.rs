@@ -118,6 +118,8 @@ pub(super) struct Waiting<L> {
     /// For a local request that promises to yield, how long it may keep its hold once the hold is
     /// contended.
     pub(super) gives_way: Option<Duration>,
+    /// For a local conversion, the older conversion that it has [passed](super::conversions).
+    pub(super) passed: Option<Box<Order>>,
 }
 
 impl<L> Waiting<L> {
@@ -147,6 +149,7 @@ impl<L> Waiting<L> {
             blockers: Blockers::new(),
             group: None,
             gives_way: None,
+            passed: None,
         }
     }
 }

@@ -139,7 +139,7 @@ impl<T: ResourceType> Owner<T> {
         else {
             return;
         };
-        if give.is_empty() {
+        if give.is_empty() || !Self::is_returnable(give) {
             return;
         }
         self.borrowed = self.borrowed.less(give);
@@ -311,7 +311,8 @@ impl<T: ResourceType> Owner<T> {
             if debtor.absent.is_some() {
                 continue;
             }
-            let steps = recall_steps(&mut plan.steps, &debtor.loan, &self.capital);
+            let mut steps = recall_steps(&mut plan.steps, &debtor.loan, &self.capital);
+            Self::limit_recall(&mut steps);
             // `sent` contains only the unsatisfied entries of the last recall, so an empty list is
             // sent only to withdraw a recall that is still in effect.
             if mine.is_empty() && (walk.is_cut || steps == debtor.sent) {

@@ -72,7 +72,7 @@ impl<T: ResourceType> Owner<T> {
     pub(super) fn spare(&self, asked: Spare) -> Spare {
         if self.is_orphan() {
             Spare::Keep
-        } else if self.is_shutting_down() || !self.caches() {
+        } else if self.is_shutting_down() || !self.caches() || self.has_large_loan() {
             Spare::Return
         } else {
             asked

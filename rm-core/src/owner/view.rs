@@ -13,7 +13,7 @@ use core::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use super::{Debtor, Owner, PendingWant, RecallStep, Requester, Step, Upstream, Waiting};
-use crate::id::{LoanId, Order, PeerId, Version};
+use crate::id::{LoanId, Note, Order, PeerId, Version};
 use crate::policy::Policy;
 use crate::resource::ResourceType;
 use crate::value::Value;
@@ -90,6 +90,14 @@ pub(crate) fn hash_order<H: Hasher>(order: &Order, state: &mut H) {
     state.write_u8(order.class as u8);
     state.write_u64(order.seq);
     state.write_u64(order.stamp.0);
+}
+
+/// Hashes the description of a conversion, which is the only part of a note that affects an
+/// exploration.
+pub(crate) fn hash_note<H: Hasher>(note: Option<&Arc<Note>>, state: &mut H) {
+    if let Some(conversion) = Note::conversion_of(note) {
+        (7_u8, conversion).hash(state);
+    }
 }
 
 impl<T: ResourceType> Owner<T> {
@@ -303,15 +311,21 @@ fn hash_waiting<L: Hash, H: Hasher>(item: &Waiting<L>, numbers: &mut LinkNumbers
         try_until,
         overtime,
         inquiry,
-        note: _,
+        note,
         denied_above,
         busy,
         blockers: _,
         group,
         gives_way: _,
+        passed,
     } = item;
     state.write_u8(1);
     hash_order(order, state);
+    hash_note(note.as_ref(), state);
+    if let Some(passed) = passed {
+        state.write_u8(6);
+        hash_order(passed, state);
+    }
     match requester {
         Requester::Convert(token) => (1_u8, token).hash(state),
         Requester::Debtor(peer, version) => {
@@ -366,9 +380,10 @@ pub(crate) fn hash_step<C: Hash, H: Hasher>(step: &Step<C>, state: &mut H) {
         keep,
         try_only,
         whole,
-        note: _,
+        note,
     } = step;
     state.write_u8(1);
     hash_order(order, state);
+    hash_note(note.as_ref(), state);
     (keep, try_only, whole).hash(state);
 }

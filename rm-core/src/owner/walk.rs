@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
+use super::conversions::Converter;
 use super::intervals::announced_max;
 use super::notice::Shortfall;
 use super::peer_map::PeerMap;
@@ -31,9 +32,8 @@ pub(super) struct Walk<C, L> {
     pub(super) keep_total: C,
     /// The projected state of each debtor that this pass over the queue has affected.
     pub(super) plans: PeerMap<DebtorPlan<C, L>, 2>,
-    /// For each request group, an amount that covers what the group's conversions processed so far
-    /// still lack. The key `None` stands for conversions without a group.
-    pub(super) convert_missed: BTreeMap<Option<GroupId>, L>,
+    /// For each kind of conversion, an amount that covers what those processed so far still lack.
+    pub(super) convert_missed: BTreeMap<Converter, L>,
     /// The requests for credit to send to the creditor, sorted by request order.
     pub(super) wanted: SmallVec<[(Order, L); 1]>,
     /// The grants to debtors, in the order in which they were made.
@@ -313,13 +313,10 @@ impl<C: Credit, L: Level<C>> Walk<C, L> {
         }
     }
 
-    /// Records the amount that a conversion lacks. If a newer conversion holds part of that amount,
-    /// the two are deadlocked.
-    ///
-    /// Members of a group share their hold, so they do not wait for each other.
-    pub(super) fn note_convert(&mut self, order: Order, group: Option<GroupId>, miss: &L) {
+    /// Records the amount that a conversion lacks, for [`Owner::may_be_deadlocked`].
+    pub(super) fn note_convert(&mut self, order: Order, converter: Converter, miss: &L) {
         if order.class == Class::Convert && !miss.is_zero() {
-            let missed = self.convert_missed.entry(group);
+            let missed = self.convert_missed.entry(converter);
             let missed = missed.or_insert_with(|| L::of(&C::empty()));
             *missed = missed.at_least(miss);
         }

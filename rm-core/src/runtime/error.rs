@@ -38,7 +38,7 @@ pub enum AcquireError {
     /// The resource name is invalid.
     #[error(transparent)]
     BadName(#[from] BadName),
-    /// The request is not valid for this resource type. It was not sent to any node.
+    /// The request is not valid for this resource type, or its encoded credit is too large.
     #[error("invalid request: {why}")]
     BadRequest {
         /// What is wrong with the request and how to fix it.
@@ -67,7 +67,7 @@ pub enum AcquireError {
     },
     /// The server does not know the resource type, or defines a different total amount of credit
     /// for it. Retrying does not help until both sides register the same type.
-    #[error("resource type mismatch with the server: {why}")]
+    #[error("resource type mismatch: {why}")]
     Mismatch {
         /// A description of the mismatch and how to fix it.
         why: String,
@@ -80,13 +80,11 @@ pub enum AcquireError {
         /// The name of the resource type.
         type_name: &'static str,
     },
-    /// The creditor refused the request without giving a reason. Either a limit was reached, the
-    /// request exceeds the resource's total credit, or the creditor's version is too old to know
-    /// the resource type.
+    /// The request exceeds the resource's total credit, or a server has reached one of its limits.
+    /// A server that is too old to know the resource type also refuses requests.
     #[error(
-        "refused by the server: a limit was reached (see the server's settings resources-max, \
-         session-resources-max and wants-max), the request exceeds the resource's capacity, or \
-         the server is too old for this type of lock"
+        "refused: the request exceeds the resource's capacity, or else the server has reached a \
+         limit, which its log names"
     )]
     Refused,
     /// The request conflicts with a guard or an earlier request of its own lock transaction.
@@ -100,15 +98,12 @@ pub enum AcquireError {
         /// The type and name of the resource, such as `rw-lock accounts/7`.
         resource: String,
     },
-    /// The request was granted, but the hold was lost before the caller received it.
-    #[error("granted but lost before it could be used: {0}")]
+    /// The lock was lost, either before the caller received its guard or while it was held.
+    #[error("the lock was lost: {0}")]
     SessionLost(LostReason),
-    /// This node or the server is shutting down, or the resource was
-    /// [closed](super::Resource::close).
-    #[error(
-        "this node or its server is shutting down, or has closed this resource; retry when \
-         it is available again"
-    )]
+    /// The client or the resource was [closed](super::Resource::close), the process is exiting, or
+    /// the server is shutting down.
+    #[error("the client or the resource is closed, or this node or its server is shutting down")]
     ShuttingDown,
     /// The request was still blocked by a holder or an older request when its timeout expired.
     #[error(
@@ -133,7 +128,8 @@ pub enum AcquireError {
     Unavailable,
     /// The request was chosen as the victim of a deadlock, in one of two situations:
     ///
-    /// * Two holders are converting and each waits for the other. The younger conversion fails.
+    /// * Converting holders wait for each other in a cycle. One of the conversions fails. If units
+    ///   are interchangeable, a conversion fails whenever an older one lacks part of its hold.
     /// * Lock transactions wait for each other in a cycle. The request of the youngest transaction
     ///   fails. Release everything that the transaction holds, then try again with
     ///   [`LockTransaction::retry`](super::LockTransaction::retry).
@@ -169,6 +165,30 @@ impl AcquireError {
         }
     }
 
+    /// Returns `true` if the same request may succeed later without any change to the program or
+    /// its settings.
+    ///
+    /// After [`WouldDeadlock`](Self::WouldDeadlock), release your locks before you retry.
+    #[must_use]
+    pub const fn is_temporary(&self) -> bool {
+        match self {
+            Self::Busy { .. }
+            | Self::SessionLost(_)
+            | Self::Timeout { .. }
+            | Self::Unavailable
+            | Self::WouldDeadlock { .. } => true,
+            Self::BadName(_)
+            | Self::BadRequest { .. }
+            | Self::Inherited
+            | Self::Mismatch { .. }
+            | Self::NotAllowed { .. }
+            | Self::NotRegistered { .. }
+            | Self::Refused
+            | Self::SelfDeadlock { .. }
+            | Self::ShuttingDown => false,
+        }
+    }
+
     /// Makes a timeout report the `total` time of a request that takes several locks in turn.
     #[doc(hidden)]
     #[must_use]
@@ -177,6 +197,16 @@ impl AcquireError {
             *waited = total.max(*waited);
         }
         self
+    }
+}
+
+/// Converts the error of `release` for use with `?`.
+impl From<LostReason> for AcquireError {
+    fn from(why: LostReason) -> Self {
+        match why {
+            LostReason::Inherited => Self::Inherited,
+            why => Self::SessionLost(why),
+        }
     }
 }
 
@@ -325,7 +355,7 @@ fn deadlock(holders: &[Holder]) -> String {
             )
         }
         _ => format!(
-            "another holder is also upgrading, and each waits for the other{}",
+            "another holder is also converting, and each waits for the other{}",
             list(holders)
         ),
     }

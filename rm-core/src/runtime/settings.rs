@@ -43,6 +43,10 @@ pub struct DomainSettings {
     /// Defaults to 10 minutes. That is long enough for recurring work, and short enough that a
     /// server does not track past readers indefinitely.
     pub idle_time: Option<Duration>,
+    /// How long a debtor keeps credit that only one local request has used, if that differs from
+    /// `idle_time`. Defaults to `None`.
+    #[doc(hidden)]
+    pub first_use_time: Option<Duration>,
     /// Maximum number of resources per type that a debtor caches. Beyond this limit, it returns the
     /// credit of the least recently used resources. Defaults to 262,144.
     pub cached_max: usize,
@@ -69,6 +73,7 @@ impl DomainSettings {
             resources_max: 1 << 22,
             debtor_resources_max: 1 << 20,
             idle_time: Some(Duration::from_secs(600)),
+            first_use_time: None,
             cached_max: 1 << 18,
             cached_bytes_max: 1 << 28,
             batch: 1 << 12,

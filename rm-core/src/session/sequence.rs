@@ -589,7 +589,8 @@ fn value_weight(value: Option<&Value>) -> usize {
 fn note_weight(note: Option<&Note>) -> usize {
     note.map_or(0, |note| {
         let trace = note.trace().map_or(0, |trace| size_of_val(&trace));
-        size_of::<Note>() + note.label.len() + note.mode.len() + note.node.len() + trace
+        let texts = note.label.len() + note.mode.len() + note.node.len();
+        size_of::<Note>() + texts + trace + note.conversion().map_or(0, <[u8]>::len)
     })
 }
 

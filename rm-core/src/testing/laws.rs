@@ -18,6 +18,7 @@ mod credit;
 mod large;
 mod level;
 mod memory;
+mod pieces;
 mod suspects;
 #[cfg(test)]
 mod tests;
@@ -32,6 +33,7 @@ use self::compatibility::check_classes;
 use self::credit::{bytes_of, credit_laws};
 pub(super) use self::large::check_large_amounts;
 pub use self::level::check_level;
+pub(super) use self::pieces::{EncodingGrowth, check_pieces};
 use crate::access::Access;
 use crate::credit::{Credit, Level};
 use crate::resource::{Lending, ResourceType};

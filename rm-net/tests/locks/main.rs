@@ -4,6 +4,7 @@ mod custom_types;
 mod deadlocks;
 mod dlm;
 mod examples;
+mod fragmented_credit;
 mod many_ranges;
 mod several_locks;
 #[cfg(target_os = "linux")]

@@ -54,6 +54,12 @@ async fn unknown_type_error_names_the_type() {
     );
 }
 
+#[tokio::test]
+async fn unknown_type_error_names_the_node_that_lacks_it() {
+    let why = refused_by(|builder| builder.name("in-between")).await;
+    assert!(why.contains("the node 'in-between' does not know"), "{why}");
+}
+
 /// A pool type in which the pool named `small` has a different capital (total credit) from the
 /// other pools.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -538,9 +538,13 @@ fn note() -> impl Strategy<Value = Option<Arc<Note>>> {
     let trace =
         trace.prop_map(|(trace, duration, flags)| TraceContext::new(trace, duration, flags));
     let texts = (text(), text(), text());
-    option::of((texts, trace, option::of(order())).prop_map(
-        |((mode, label, node), trace, transaction)| {
-            let note = Note::with_trace(&mode, &label, &node, trace);
+    let conversion = option::of(vec(any::<u8>(), 1..40));
+    option::of((texts, trace, option::of(order()), conversion).prop_map(
+        |((mode, label, node), trace, transaction, conversion)| {
+            let mut note = Note::with_trace(&mode, &label, &node, trace);
+            if let Some(conversion) = conversion {
+                note = note.with_conversion(&conversion);
+            }
             match transaction {
                 Some(born) => note.part_of(born),
                 None => note,

@@ -745,6 +745,11 @@ pub struct Note {
     /// The starting order of the request's lock transaction. Absent if the request has none.
     #[prost(message, optional, tag = "5")]
     pub transaction: ::core::option::Option<Order>,
+    /// For a conversion, at most 240 bytes: the length of the first level in one byte, the level to
+    /// which it converts, and the level held by it and by the conversions that wait for it. If the
+    /// field is empty, any younger conversion that holds credit needed by this one is denied.
+    #[prost(bytes = "bytes", tag = "6")]
+    pub conversion: ::prost::bytes::Bytes,
 }
 /// Debtor to creditor: asks to increase the loan so that it covers a level. Replaces any earlier
 /// want with the same order.

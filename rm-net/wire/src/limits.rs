@@ -12,7 +12,7 @@ pub use self::LEDGER_WAITING_MAX as BOOK_WAITING_MAX;
 #[doc(hidden)]
 pub use self::PART_LEDGERS_MAX as PART_BOOKS_MAX;
 pub use rm_core::cluster::{LEDGER_LOANS_MAX, PART_LEDGERS_MAX, PAST_MAX, RUNS_MAX};
-pub use rm_core::id::{NAME_BYTES_MAX, NOTE_BYTES_MAX};
+pub use rm_core::id::{CONVERSION_BYTES_MAX, NAME_BYTES_MAX, NOTE_BYTES_MAX};
 pub use rm_core::inspect::{EDGES_MAX, ENTRIES_MAX, LIST_MAX, TOP_MAX};
 pub use rm_core::ledger::LEDGER_WAITING_MAX;
 pub use rm_core::message::{BLOCKERS_MAX, CREDIT_BYTES_MAX};
@@ -73,6 +73,10 @@ pub(super) const fn length(
 
 pub(super) const fn name(field: &'static str, bytes: &[u8]) -> Result<(), WireError> {
     length(field, bytes.len(), 1, NAME_BYTES_MAX)
+}
+
+pub(super) const fn conversion(bytes: &[u8]) -> Result<(), WireError> {
+    length("Note.conversion", bytes.len(), 0, CONVERSION_BYTES_MAX)
 }
 
 pub(super) const fn credit(field: &'static str, bytes: &[u8]) -> Result<(), WireError> {

@@ -264,8 +264,12 @@ pub(super) fn note(note: Option<pb::Note>) -> Result<Option<Arc<Note>>, WireErro
     limits::length("Note.mode", note.mode.len(), 0, NOTE_BYTES_MAX)?;
     limits::length("Note.node", note.node.len(), 0, NOTE_BYTES_MAX)?;
     let trace = TraceContext::from_bytes(&note.trace);
-    let transaction = note.transaction;
-    let note = Note::of(note.mode, note.label, note.node, trace);
+    limits::conversion(&note.conversion)?;
+    let (transaction, conversion) = (note.transaction, note.conversion);
+    let mut note = Note::of(note.mode, note.label, note.node, trace);
+    if !conversion.is_empty() {
+        note = note.with_conversion(&conversion);
+    }
     Ok(Some(match transaction {
         Some(born) => note.part_of(order("Note.transaction", Some(born))?),
         None => note,

@@ -240,7 +240,10 @@ pub(super) fn note(note: Option<&Arc<Note>>) -> Result<Option<pb::Note>, WireErr
     limits::length("Note.label", note.label.len(), 0, NOTE_BYTES_MAX)?;
     limits::length("Note.mode", note.mode.len(), 0, NOTE_BYTES_MAX)?;
     limits::length("Note.node", note.node.len(), 0, NOTE_BYTES_MAX)?;
+    let conversion = note.conversion().unwrap_or_default();
+    limits::conversion(conversion)?;
     Ok(Some(pb::Note {
+        conversion: bytes(conversion),
         node: note.node.clone(),
         label: note.label.clone(),
         mode: note.mode.clone(),

@@ -10,6 +10,7 @@
 
 use core::fmt;
 
+use rm_core::credit::count::Count;
 use rm_core::credit::{Credit, Level, Malformed};
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::number;
@@ -19,8 +20,9 @@ use smallvec::SmallVec;
 
 use crate::request::Kind;
 
-/// Maximum number of ranges in a set received from a peer.
-pub const RANGES_MAX: usize = 512;
+/// Maximum number of ranges in a set received from a peer. A larger set exceeds the limit on
+/// encoded credit anyway.
+pub const RANGES_MAX: usize = 1 << 21;
 
 /// Maximum number of extra identifiers that a grant carries beyond the request.
 const SLICE_MAX: u64 = 4_096;
@@ -238,11 +240,6 @@ impl Credit for Ids {
     }
 }
 
-/// A request for a number of identifiers, regardless of which ones.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[expect(clippy::exhaustive_structs, reason = "this is a plain count")]
-pub struct Count(pub u64);
-
 impl Level<Ids> for Count {
     fn of(credit: &Ids) -> Self {
         Self(credit.len())
@@ -371,6 +368,7 @@ impl ResourceType for IdRangeType {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use rm_core::credit::Units;
     use rm_core::testing::laws::{LawSettings, check_credit, check_level, check_type};
 
     use super::*;
@@ -398,6 +396,26 @@ mod tests {
         check_credit(sets(), &SMALL.capital(&key()), settings).unwrap();
         check_level(&SMALL, sets(), settings).unwrap();
         check_type(&SMALL, sets(), settings).unwrap();
+    }
+
+    #[test]
+    fn tuple_of_levels_obeys_the_laws() {
+        #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+        struct Host;
+
+        impl ResourceType for Host {
+            type Credit = (Units, Ids, Ids);
+            type Level = (Units, Count, Count);
+            const ID: TypeId = TypeId(7_000);
+            const NAME: &'static str = "host";
+
+            fn capital(&self, _: &ResourceKey) -> Self::Credit {
+                (Units(8), Ids::range(1, 12), Ids::range(1, 12))
+            }
+        }
+
+        let credits = ((0..10_u64).prop_map(Units), sets(), sets());
+        check_level(&Host, credits, LawSettings::default()).unwrap();
     }
 
     #[test]

@@ -21,9 +21,11 @@
 
 mod credit;
 
+#[doc(inline)]
+pub use rm_core::credit::count::Count;
 use rm_core::runtime::{AcquireError, Domain, Handle, Held, Resource, ResourceRef, WaitMode};
 
-pub use self::credit::{Count, IdRangeType, Ids, RANGES_MAX};
+pub use self::credit::{IdRangeType, Ids, RANGES_MAX};
 use crate::lock::Lock;
 use crate::request::{Outcome, Request, sealed};
 

@@ -94,8 +94,7 @@ fn cinder_c10_a_hundred_creates_cost_messages_for_each_host_and_not_for_each_cre
         guards.push(asking.guard());
     }
     assert_eq!(guards.len(), 100);
-    // The first host was also granted all spare credit, and one recall takes part of it back.
-    assert_eq!(messages, 2 * 4 + 2);
+    assert_eq!(messages, 2 * 4);
 }
 
 #[test]

@@ -13,7 +13,9 @@
 //! explored state.
 
 mod adaptive;
+mod conversions;
 mod deadlocks;
+mod random_conversions;
 mod rw_lock;
 mod rw_variants;
 mod semaphore;

@@ -17,11 +17,11 @@ use crate::{L1, L2, L3, M, ROOT, tree};
 
 type Script = Client<Shares>;
 
-fn asks(client: Script, mode: Mode) -> Script {
+pub(crate) fn asks(client: Script, mode: Mode) -> Script {
     in_class_of(client.acquire(mode.shares(&CAPITAL)), mode)
 }
 
-fn converts(client: Script, to: Mode) -> Script {
+pub(crate) fn converts(client: Script, to: Mode) -> Script {
     in_class_of(client.convert(to.shares(&CAPITAL)), to)
 }
 
@@ -32,7 +32,7 @@ fn in_class_of(client: Script, mode: Mode) -> Script {
     }
 }
 
-fn takes(node: usize, mode: Mode) -> Script {
+pub(crate) fn takes(node: usize, mode: Mode) -> Script {
     asks(Client::at(node), mode).release()
 }
 
@@ -44,7 +44,7 @@ fn cancels(node: usize, mode: Mode) -> Script {
     asks(Client::at(node), mode).cancel()
 }
 
-fn changes(node: usize, from: Mode, to: Mode) -> Script {
+pub(crate) fn changes(node: usize, from: Mode, to: Mode) -> Script {
     converts(asks(Client::at(node), from), to).release()
 }
 

@@ -10,15 +10,13 @@ use crate::owner::CompactOwner;
 use crate::resource::{Lending, ResourceType};
 use crate::time::Time;
 
-/// Maximum number of times that cache hits can halve the idle time used to rank a resource for
-/// eviction.
-pub(super) const REUSES_MAX: u8 = 3;
-
 /// Limits on the credit that a debtor caches.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::runtime) struct CacheBudget {
     /// How long unused credit stays cached.
     pub(in crate::runtime) idle_time: Option<Duration>,
+    /// How long credit stays cached after its only use, if that is shorter.
+    pub(in crate::runtime) first_use_time: Option<Duration>,
     /// Maximum number of resources per type.
     pub(in crate::runtime) resources: u64,
     /// Maximum memory per type, in bytes.
@@ -32,9 +30,39 @@ pub(in crate::runtime) struct CacheBudget {
 pub(in crate::runtime) struct Age {
     /// The last time that an eviction sweep found the resource in use.
     used_at: Tick,
-    /// The number of eviction sweeps that found that the resource had had a cache hit since the
-    /// previous sweep.
-    reuses: u8,
+    reuse: Reuse,
+}
+
+/// How many eviction sweeps have found a new cache hit. Each one halves the idle time by which the
+/// resource is ranked for eviction.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Reuse {
+    /// None, and only one request has used the credit.
+    FirstUse,
+    #[default]
+    Never,
+    Once,
+    Twice,
+    Often,
+}
+
+impl Reuse {
+    const fn after_hit(self) -> Self {
+        match self {
+            Self::FirstUse | Self::Never => Self::Once,
+            Self::Once => Self::Twice,
+            Self::Twice | Self::Often => Self::Often,
+        }
+    }
+
+    const fn halvings(self) -> u32 {
+        match self {
+            Self::FirstUse | Self::Never => 0,
+            Self::Once => 1,
+            Self::Twice => 2,
+            Self::Often => 3,
+        }
+    }
 }
 
 /// A time on the host's clock, in units of 67 ms. It wraps around after nine years.
@@ -77,6 +105,8 @@ pub(in crate::runtime) enum Use {
 pub(in crate::runtime) enum EvictionVerdict<C> {
     /// Return the unused credit to the creditor, because the resource has been idle for too long.
     Return,
+    /// Return the unused credit, because its first use was not followed by a second.
+    ReturnFirstUse,
     /// Return the unused credit only if the cache is over its limit. Contains the resource's idle
     /// time, which is scaled down if it has had cache hits.
     ReturnIfCrowded(u32),
@@ -102,7 +132,8 @@ pub(in crate::runtime) struct Round {
     /// Whether resources may be evicted. Eviction discards a resource's state, so on a cluster
     /// member it can lose information while loans that are in no ledger may still exist.
     pub(in crate::runtime) may_evict: bool,
-    /// Whether any credit was used or transferred since the last eviction sweep.
+    /// Whether the next sweep must follow soon, because credit was used or transferred, or will be
+    /// returned after its first use.
     pub(in crate::runtime) is_busy: bool,
 }
 
@@ -113,11 +144,27 @@ impl Age {
         self.used_at = now;
     }
 
+    /// Marks the credit as used by only one request.
+    pub(in crate::runtime) const fn begin_first_use(&mut self) {
+        self.reuse = Reuse::FirstUse;
+    }
+
+    /// Removes that mark.
+    pub(in crate::runtime) fn end_first_use(&mut self) {
+        if self.is_first_use() {
+            self.reuse = Reuse::Never;
+        }
+    }
+
+    pub(in crate::runtime) fn is_first_use(self) -> bool {
+        self.reuse == Reuse::FirstUse
+    }
+
     /// Records that the eviction sweep found the resource to have been used.
     pub(in crate::runtime) fn on_use(&mut self, found: Occupancy, now: Tick) {
         self.used_at = now;
         if found.from_cache {
-            self.reuses = (self.reuses + 1).min(REUSES_MAX);
+            self.reuse = self.reuse.after_hit();
         }
     }
 
@@ -125,7 +172,7 @@ impl Age {
     /// debtors that the resource has on this node.
     pub(in crate::runtime) fn verdict<T: ResourceType>(
         self,
-        round: &Round,
+        round: &mut Round,
         debtors: usize,
     ) -> EvictionVerdict<T::Credit> {
         let Some(budget) = round.budget else {
@@ -133,13 +180,20 @@ impl Age {
         };
         let unused = round.now.since(self.used_at);
         let duration = Duration::from_nanos(u64::from(unused) << Tick::SHIFT);
+        if let Some(limit) = budget.first_use_time.filter(|_| self.is_first_use()) {
+            round.is_busy = true;
+            if duration >= limit {
+                return EvictionVerdict::ReturnFirstUse;
+            }
+        }
+
         // Consumable credit, such as a range of sequence numbers, cannot be reused once it is
         // returned, and leaves a gap. Return it only when the cache is over its limit.
         if T::LENDING == Lending::Loaned && budget.idle_time.is_some_and(|limit| duration >= limit)
         {
             EvictionVerdict::Return
         } else if round.excess > 0 && debtors == 0 {
-            EvictionVerdict::ReturnIfCrowded(unused >> self.reuses)
+            EvictionVerdict::ReturnIfCrowded(unused >> self.reuse.halvings())
         } else {
             EvictionVerdict::Stay
         }

@@ -208,31 +208,8 @@ impl DomainContext {
     /// claims are refused. Granted credit is sent back, because no ledger here would record it.
     /// Returns `true` if a reply was sent.
     pub(super) fn turn_away(&self, from: PeerId, item: Item, blockers: Blockers) -> bool {
-        let message = match item.message {
-            Message::Want(want) => Message::Deny {
-                order: want.order,
-                version: want.version,
-                why: Refusal::Refused,
-                blockers,
-            },
-            Message::Claim(claim) => Message::Unclaimed {
-                epoch: claim.epoch,
-                old: claim.loan,
-                why: Unclaimed::Refused,
-            },
-            Message::Grant(grant) => Message::Return {
-                loan: grant.loan,
-                delta: grant.delta,
-                fence: 0,
-                value: None,
-                classes: grant.classes,
-            },
-            _ => return false,
-        };
-        let answer = Item {
-            message,
-            capital: None,
-            ..item
+        let Some(answer) = refusal_of(item, blockers) else {
+            return false;
         };
         self.queue(from, answer);
         self.host.flush(from);
@@ -356,4 +333,34 @@ impl DomainContext {
         // Acquire pairs with the release in `set_good_until`.
         now.as_nanos() >= self.good_until.load(Ordering::Acquire)
     }
+}
+
+/// Returns the answer that refuses a request or a claim, or sends granted credit back.
+pub(super) fn refusal_of(item: Item, blockers: Blockers) -> Option<Item> {
+    let message = match item.message {
+        Message::Want(want) => Message::Deny {
+            order: want.order,
+            version: want.version,
+            why: Refusal::Refused,
+            blockers,
+        },
+        Message::Claim(claim) => Message::Unclaimed {
+            epoch: claim.epoch,
+            old: claim.loan,
+            why: Unclaimed::Refused,
+        },
+        Message::Grant(grant) => Message::Return {
+            loan: grant.loan,
+            delta: grant.delta,
+            fence: 0,
+            value: None,
+            classes: grant.classes,
+        },
+        _ => return None,
+    };
+    Some(Item {
+        message,
+        capital: None,
+        ..item
+    })
 }

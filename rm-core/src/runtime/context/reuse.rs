@@ -6,10 +6,14 @@
 //! client records the returned names, and caches a name that it requests again. If about a quarter of
 //! the returned names are requested again, it resumes caching.
 //!
+//! Credit that expires soon after its first use is recorded as returned too, so a lock that is used
+//! every minute stays cached from its second use.
+//!
 //! The history affects only when idle credit is returned, so a hash collision is harmless.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use rm_process::Unpoisoned as _;
 
@@ -47,24 +51,59 @@ pub(in crate::runtime) enum FirstUseOutcome {
 
 /// The histories of all types. They are only hints, so loom does not model their mutex.
 #[derive(Debug, Default)]
-pub(in crate::runtime) struct ReuseHistories(Mutex<BTreeMap<TypeId, ReuseHistory>>);
+pub(in crate::runtime) struct ReuseHistories {
+    by_type: Mutex<BTreeMap<TypeId, ReuseHistory>>,
+    /// Whether no credit waits to expire after its first use. Relaxed ordering suffices, because a
+    /// stale value only delays a sweep.
+    allows_slow_sweeps: AtomicBool,
+}
 
 impl ReuseHistories {
     pub(in crate::runtime) fn on_request(&self, type_id: TypeId, key: &ResourceKey) -> FirstUse {
-        let mut histories = self.0.lock().unpoisoned();
+        let mut histories = self.by_type.lock().unpoisoned();
         histories.entry(type_id).or_default().on_request(key.hash())
     }
 
     /// Records what happened to credit that was cached after its first use.
     pub(in crate::runtime) fn on_outcome(&self, type_id: TypeId, outcome: FirstUseOutcome) {
-        let mut histories = self.0.lock().unpoisoned();
+        let mut histories = self.by_type.lock().unpoisoned();
         histories.entry(type_id).or_default().on_outcome(outcome);
+    }
+
+    /// Records that the credit of `key` has expired after its first use.
+    pub(in crate::runtime) fn on_returned(&self, type_id: TypeId, key: &ResourceKey) {
+        let mut histories = self.by_type.lock().unpoisoned();
+        histories
+            .entry(type_id)
+            .or_default()
+            .returned
+            .insert(key.hash());
+    }
+
+    pub(in crate::runtime) fn allow_slow_sweeps(&self) {
+        self.allows_slow_sweeps.store(true, Ordering::Relaxed);
+    }
+
+    pub(in crate::runtime) fn allows_slow_sweeps(&self) -> bool {
+        self.allows_slow_sweeps.load(Ordering::Relaxed)
+    }
+
+    /// Requests the next sweep soon. Returns `true` if it may have been delayed.
+    pub(in crate::runtime) fn end_slow_sweeps(&self) -> bool {
+        self.allows_slow_sweeps() && self.allows_slow_sweeps.swap(false, Ordering::Relaxed)
     }
 }
 
-/// The strategy for the first uses of one type, with the evidence against it.
+/// The first uses of one type.
+#[derive(Debug, Default)]
+struct ReuseHistory {
+    strategy: FirstUseStrategy,
+    returned: ReturnedNames,
+}
+
+/// The strategy for first uses, with the evidence against it.
 #[derive(Debug)]
-enum ReuseHistory {
+enum FirstUseStrategy {
     Caching {
         /// Each unused credit adds one, and each reused credit subtracts three.
         mistakes: u32,
@@ -73,38 +112,73 @@ enum ReuseHistory {
         first_uses: u32,
         /// The estimated number of returned names that were requested again.
         mistakes: u32,
-        /// The fingerprints of returned names, indexed by hash.
-        returned: Box<[u16]>,
     },
 }
 
-impl Default for ReuseHistory {
+impl Default for FirstUseStrategy {
     fn default() -> Self {
         Self::Caching { mistakes: 0 }
     }
 }
 
+/// The fingerprints of returned names, indexed by hash. The first insertion allocates the table.
+#[derive(Debug, Default)]
+struct ReturnedNames(Vec<u16>);
+
+impl ReturnedNames {
+    const fn is_sampled(hash: u64) -> bool {
+        ((hash >> 32) as u32).is_multiple_of(SAMPLE)
+    }
+
+    /// Returns the index and the fingerprint of a name.
+    fn slot(hash: u64) -> (usize, u16) {
+        let half = RETURNED_NAMES_MAX / 2;
+        let index = hash as usize % half + usize::from(Self::is_sampled(hash)) * half;
+        (index, ((hash >> 48) as u16).max(1))
+    }
+
+    fn contains(&self, hash: u64) -> bool {
+        let (index, fingerprint) = Self::slot(hash);
+        self.0.get(index) == Some(&fingerprint)
+    }
+
+    fn insert(&mut self, hash: u64) {
+        if self.0.is_empty() {
+            self.0 = vec![0; RETURNED_NAMES_MAX];
+        }
+        let (index, fingerprint) = Self::slot(hash);
+        self.0[index] = fingerprint;
+    }
+}
+
 impl ReuseHistory {
     fn on_request(&mut self, hash: u64) -> FirstUse {
-        let Self::Returning {
+        let is_repeated = self.returned.contains(hash);
+        let FirstUseStrategy::Returning {
             first_uses,
             mistakes,
-            returned,
-        } = self
+        } = &mut self.strategy
         else {
-            return FirstUse::Cache;
+            return if is_repeated {
+                FirstUse::Repeated
+            } else {
+                FirstUse::Cache
+            };
         };
-        let half = RETURNED_NAMES_MAX / 2;
-        let is_sampled = ((hash >> 32) as u32).is_multiple_of(SAMPLE);
-        let index = hash as usize % half + usize::from(is_sampled) * half;
-        let fingerprint = ((hash >> 48) as u16).max(1);
-        if core::mem::replace(&mut returned[index], fingerprint) == fingerprint {
-            *mistakes += if is_sampled { SAMPLE } else { 1 };
+
+        if is_repeated {
+            *mistakes += if ReturnedNames::is_sampled(hash) {
+                SAMPLE
+            } else {
+                1
+            };
             if *mistakes >= MISTAKES_MIN.max(*first_uses / 2) {
                 *self = Self::default();
             }
             return FirstUse::Repeated;
         }
+
+        self.returned.insert(hash);
         *first_uses += 1;
         if *first_uses == WINDOW {
             *first_uses /= 2;
@@ -114,7 +188,7 @@ impl ReuseHistory {
     }
 
     fn on_outcome(&mut self, outcome: FirstUseOutcome) {
-        let Self::Caching { mistakes } = self else {
+        let FirstUseStrategy::Caching { mistakes } = &mut self.strategy else {
             return;
         };
         *mistakes = match outcome {
@@ -122,10 +196,9 @@ impl ReuseHistory {
             FirstUseOutcome::Unused => *mistakes + 1,
         };
         if *mistakes >= MISTAKES_MIN {
-            *self = Self::Returning {
+            self.strategy = FirstUseStrategy::Returning {
                 first_uses: 0,
                 mistakes: 0,
-                returned: vec![0; RETURNED_NAMES_MAX].into(),
             };
         }
     }

@@ -15,6 +15,7 @@ use crate::deadlock::follow;
 use crate::deadlock::follow::{NodeView, Older, ProbeBlockers, TransactionSnapshot, Wait};
 use crate::deadlock::{Cycle, Probe};
 use crate::id::{Incarnation, Order, PeerId, ResourceKey, Token};
+use crate::message::CREDIT_BYTES_MAX;
 use crate::resource::ResourceType;
 use crate::runtime::context::transaction::LockTransaction;
 use crate::runtime::context::transaction_state::TransactionState;
@@ -77,6 +78,8 @@ impl Domain {
         }
         let mut out = Vec::new();
         let path = follow::follow(here, from, probe, &mut out);
+        // A probe is never sent in fragments.
+        out.retain(|(_, probe)| probe.level.0.len() <= CREDIT_BYTES_MAX);
         out.retain(|(to, _)| {
             !creditors.contains(to) || context.schedule.lock().may_send_upstream(now, from)
         });

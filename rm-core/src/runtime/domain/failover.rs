@@ -322,6 +322,7 @@ impl<T: ResourceType> Resource<T> {
                 let Ok(mut found) = found.try_map(encode);
                 found.capital_digest = (self.kind_id() >= FIRST_CUSTOM_ID)
                     .then(|| Opaque::of(owner.capital()).digest());
+                omit_large_capital(&mut found);
                 ledger = Some((found, is_collapsed));
             }
             owner.shut_down(fx);
@@ -349,6 +350,18 @@ impl<T: ResourceType> Resource<T> {
         // An empty closure is enough, because every call to `lend` checks whether the resource may
         // resume lending.
         self.lend(|_, _, _| {});
+    }
+}
+
+/// Omits the credit of a [merged](collapse) loan that covers a capital too large for a ledger. The
+/// digest then differs, so the successor also assumes that the whole capital is lent.
+fn omit_large_capital(ledger: &mut Ledger<Opaque>) {
+    if let [loan] = &mut ledger.loans[..]
+        && loan.credit.0.len() > CREDIT_BYTES_MAX
+    {
+        let wrong_digest = !loan.credit.digest();
+        ledger.capital_digest = Some(wrong_digest);
+        loan.credit.0.clear();
     }
 }
 

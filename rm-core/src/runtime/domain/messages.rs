@@ -71,10 +71,11 @@ impl Domain {
             }
             Some(table) => table.deliver(now, from, item),
             None => {
-                if !self
-                    .context()
-                    .turn_away(from, item, mismatch::unknown_type())
-                {
+                if !self.context().turn_away(
+                    from,
+                    item,
+                    mismatch::unknown_type(&self.context().name),
+                ) {
                     // Relaxed: the counter is only for diagnostics.
                     self.context().unknown.fetch_add(1, Ordering::Relaxed);
                 }

@@ -208,6 +208,7 @@ impl Domain {
             debtor_resources_max: settings.debtor_resources_max,
             budget: CacheBudget {
                 idle_time: settings.idle_time,
+                first_use_time: settings.first_use_time,
                 resources: settings.cached_max as u64,
                 bytes: settings.cached_bytes_max as u64,
             },
@@ -468,9 +469,24 @@ impl Domain {
     /// the last sweep. If not, the caller may delay the next sweep.
     #[doc(hidden)]
     pub fn sweep_once(&self) -> bool {
+        // A first use during the sweep must still cancel the delay.
+        let reuse = &self.context().reuse;
+        reuse.allow_slow_sweeps();
+
         let mut is_busy = false;
         self.each(|table| is_busy |= table.sweep());
+        if is_busy {
+            reuse.end_slow_sweeps();
+        }
         is_busy
+    }
+
+    /// Returns `false` if credit that was used once needs the next sweep soon. The host is
+    /// [notified](Host::rearm) when this changes between sweeps.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn may_delay_sweep(&self) -> bool {
+        self.context().reuse.allows_slow_sweeps()
     }
 
     /// Returns the approximate number of resources, without visiting them.

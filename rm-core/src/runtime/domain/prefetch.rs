@@ -6,7 +6,7 @@
 use super::Domain;
 use crate::credit::Opaque;
 use crate::id::{Class, ResourceKey, Stamp, TypeId, Version};
-use crate::message::{Message, Want};
+use crate::message::{CREDIT_BYTES_MAX, Message, Want};
 use crate::resource::{FIRST_CUSTOM_ID, ResourceType};
 use crate::session::packet::{Item, StatedCapital};
 
@@ -30,7 +30,8 @@ impl Prefetch {
         }
     }
 
-    /// Returns the request and its withdrawal, or `None` if `domain` lacks the resource type.
+    /// Returns the request and its withdrawal, or `None` if `domain` lacks the resource type or the
+    /// request exceeds one message.
     #[must_use]
     pub fn into_messages(self, domain: &Domain) -> Option<(Item, Item)> {
         let Self {
@@ -39,6 +40,9 @@ impl Prefetch {
             level,
         } = self;
         let table = domain.table(type_id)?;
+        if level.0.len() > CREDIT_BYTES_MAX {
+            return None;
+        }
         // The service time is unknown before the handshake. As the youngest request, a prefetch
         // overtakes no waiter, whatever this host's wall clock says.
         let order = domain.context().order_at(Class::New, Stamp(u64::MAX / 2));

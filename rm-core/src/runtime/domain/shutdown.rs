@@ -51,6 +51,15 @@ pub struct GracefulShutdown {
     drain: Arc<DrainProgress>,
 }
 
+impl GracefulShutdown {
+    /// Returns `true` once the shutdown has reached every resource in its scope.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn refuses_all_requests(&self) -> bool {
+        self.drain.state.lock().is_told
+    }
+}
+
 impl Future for GracefulShutdown {
     type Output = ShutdownReport;
 

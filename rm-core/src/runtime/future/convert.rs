@@ -3,7 +3,7 @@
 //!
 //! **Atomicity.** During a conversion, a hold keeps its current credit until the additional credit
 //! arrives, so no other request can be granted in between. Conversions take precedence over new
-//! requests. If two conversions wait for each other, the younger one fails immediately and keeps
+//! requests. If conversions wait for each other in a cycle, one of them fails immediately and keeps
 //! its original hold.
 //!
 //! **Cancellation.** Dropping a [`Convert`] withdraws the conversion and restores the original

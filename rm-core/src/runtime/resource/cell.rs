@@ -197,6 +197,8 @@ impl<T: ResourceType> Resource<T> {
             ledger.age.refresh(round.now);
         }
         if hold.is_some() {
+            // The release of a first use does not notify the sweep.
+            round.is_busy |= ledger.age.is_first_use();
             return Some(EvictionVerdict::Stay);
         }
         round.is_busy |= was_used;

@@ -61,7 +61,7 @@ impl<T: ResourceType> CompactLedger<T> {
     }
 
     /// Decides whether to keep unused credit cached or return it to the creditor.
-    pub(in crate::runtime) fn verdict(&self, round: &Round) -> EvictionVerdict<T::Credit> {
+    pub(in crate::runtime) fn verdict(&self, round: &mut Round) -> EvictionVerdict<T::Credit> {
         if self.owner.has_spare() {
             self.age.verdict::<T>(round, self.owner.debtors())
         } else {

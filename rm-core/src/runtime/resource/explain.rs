@@ -8,7 +8,8 @@ use core::time::Duration;
 use super::Resource;
 use crate::effect::{Effects, Undecided};
 use crate::error::Denied;
-use crate::message::{BlockerKind, Blockers};
+use crate::message::{Blocker, BlockerKind, Blockers};
+use crate::owner::size::TOO_LARGE;
 use crate::owner::{CreditorHealth, Owner};
 use crate::resource::ResourceType;
 use crate::runtime::error::{AcquireError, Holder};
@@ -75,6 +76,13 @@ impl<T: ResourceType> Resource<T> {
                     ),
                 }
             }
+            Denied::Unlike { blockers } if blockers.iter().any(|one| one.has_tag(TOO_LARGE)) => {
+                AcquireError::BadRequest {
+                    why: "the request, or the credit of this node with it, exceeds the limit of 4 MiB \
+                          for encoded credit or a limit of the type's decoder; hold fewer separate \
+                          pieces of the resource",
+                }
+            }
             Denied::Unlike { blockers } => AcquireError::Mismatch {
                 why: mismatch::describe::<T>(&blockers, (self.key(), self.capital())),
             },
@@ -114,7 +122,7 @@ impl<T: ResourceType> Resource<T> {
                 (Undecided::Unasked, CreditorHealth::Responsive) => continue,
             };
             if let Some(blockers) = fx.blockers_mut(denial) {
-                *blockers = mismatch::blocker(UNAVAILABLE, label);
+                *blockers = Blocker::tagged(UNAVAILABLE, label, "");
             }
         }
     }

@@ -63,17 +63,38 @@ impl<T: ResourceType> Resource<T> {
     /// Decides whether the credit for a new local request is cached or returned on release.
     pub(super) fn plan_caching(&self, inner: &mut ResourceState<T>) {
         self.note_request(inner);
+        inner.age.end_first_use();
         let is_first = (inner.asked_acquires, inner.cached_acquires) == (0, 0);
         let mut returns = false;
         if (is_first || self.returns_on_release()) && inner.owner.may_learn_from_first_use() {
             match self.context.reuse.on_request(self.kind_id(), &self.key) {
-                FirstUse::Cache if is_first => inner.owner.begin_first_use(),
+                FirstUse::Cache if is_first => self.begin_first_use(inner),
                 FirstUse::Return => returns = is_first,
                 FirstUse::Cache | FirstUse::Repeated => {}
             }
         }
         // Relaxed: returning idle credit is always allowed, and never required.
         self.returns_on_release.store(returns, Ordering::Relaxed);
+    }
+
+    fn begin_first_use(&self, inner: &mut ResourceState<T>) {
+        inner.owner.begin_first_use();
+        if self.context.budget.first_use_time.is_some() {
+            inner.age.begin_first_use();
+            if self.context.reuse.end_slow_sweeps() {
+                self.context.host.rearm();
+            }
+        }
+    }
+
+    /// Records that credit is being returned soon after its only use. The next use stays cached.
+    pub(in crate::runtime) fn on_first_use_expired(&self) {
+        let mut inner = self.wake();
+        inner.age.end_first_use();
+
+        // The credit might have been reused later, so this is no evidence against caching.
+        inner.owner.end_first_use();
+        self.context.reuse.on_returned(self.kind_id(), &self.key);
     }
 
     pub(super) fn returns_on_release(&self) -> bool {

@@ -1,10 +1,9 @@
 //! The encoding and decoding of one resource's state for a relay's successor.
 
 use super::Resource;
-use crate::credit::Credit as _;
 use crate::id::PeerId;
 use crate::resource::ResourceType;
-use crate::runtime::routing::fragments::Reassembly;
+use crate::runtime::routing::fragments::{Reassembly, escape_of};
 use crate::session::packet::Item;
 
 impl<T: ResourceType> Resource<T> {
@@ -32,10 +31,10 @@ impl<T: ResourceType> Resource<T> {
             return false;
         }
         let mut fragments = Reassembly::default();
-        let reassemble = |(peer, item): (PeerId, Item)| match T::Credit::INTERVALS {
-            Some(it) => Some((
+        let reassemble = |(peer, item): (PeerId, Item)| match escape_of::<T>() {
+            Some(escape) => Some((
                 peer,
-                fragments.receive(peer, item, it.escape).transpose()?.ok(),
+                fragments.receive(peer, item, escape).transpose()?.ok(),
             )),
             None => Some((peer, Some(item))),
         };

@@ -12,7 +12,7 @@ use tracing::Level;
 
 use super::cell::LockedLedger;
 use super::{Resource, ResourceState};
-use crate::credit::{Credit as _, Opaque};
+use crate::credit::Opaque;
 use crate::effect::Effect;
 use crate::error::LostReason;
 use crate::id::{Note, PeerId};
@@ -282,9 +282,9 @@ impl<T: ResourceType> Resource<T> {
 
     /// Passes `item` to `send`, preceded by the fragments of any oversized amounts.
     #[inline]
-    pub(super) fn in_fragments(mut item: Item, mut send: impl FnMut(Item)) {
-        if let Some(intervals) = T::Credit::INTERVALS {
-            let fragments = fragments::split(&mut item, intervals.escape);
+    pub(in crate::runtime) fn in_fragments(mut item: Item, mut send: impl FnMut(Item)) {
+        if let Some(escape) = const { fragments::escape_of::<T>() } {
+            let fragments = fragments::split(&mut item, escape);
             fragments.into_iter().for_each(&mut send);
         }
         send(item);

@@ -4,23 +4,37 @@
 //! before the message. In the message, each such amount is replaced with the credit type's escape
 //! bytes and the amount's length. The receiver restores the message before the owner sees it.
 //!
-//! **Invariant.** The escape bytes are not valid credit. If any fragment is missing, the message is
-//! therefore rejected instead of being misread.
+//! **Invariant.** No amount in a message starts with the escape bytes, because such an amount is sent
+//! in fragments too. If any fragment is missing, the message is rejected instead of being misread.
 
 use std::collections::BTreeMap;
 
 use smallvec::SmallVec;
 
-use crate::credit::Opaque;
+use crate::credit::{Credit as _, Opaque};
 use crate::error::PeerMisbehaved;
 use crate::id::{PeerId, ResourceKey, TypeId};
 use crate::message::{CREDIT_BYTES_MAX, FRAGMENTED_BYTES_MAX, Fragment, Message};
 use crate::number;
+use crate::resource::{ResourceType, has_growing_credit};
 use crate::session::packet::Item;
 
 /// Maximum total size of the incomplete messages of one resource type, in bytes. Each fragment
 /// counts as a full one. Beyond this limit, the peer with the most fragments loses them.
 const BUFFERED_BYTES_MAX: usize = 256 << 20;
+
+/// The escape bytes of a credit type that defines none. They are arbitrary, and long enough that no
+/// amount from an older release starts with them.
+const ESCAPE: &[u8] = b"\xff\x00\xfe\x9a\x4c\xd3\x71\xe8\x05\xb6\x2f\xc9\x83\x5e\xf1\xa7";
+
+/// Returns the escape bytes of `T`, or `None` if its amounts always fit in one message.
+pub(in crate::runtime) const fn escape_of<T: ResourceType>() -> Option<&'static [u8]> {
+    match &T::Credit::INTERVALS {
+        Some(intervals) => Some(intervals.escape),
+        None if has_growing_credit::<T>() => Some(ESCAPE),
+        None => None,
+    }
+}
 
 /// The fragments whose messages have not arrived yet.
 #[derive(Debug, Default)]
@@ -103,7 +117,9 @@ pub(in crate::runtime) fn is_partial(item: &mut Item, escape: &[u8]) -> bool {
 /// Moves the item's oversized amounts into fragments, which must be sent before the item.
 pub(in crate::runtime) fn split(item: &mut Item, escape: &[u8]) -> Vec<Item> {
     let mut bytes = Vec::new();
-    for amount in amounts(&mut item.message).filter(|it| it.0.len() > CREDIT_BYTES_MAX) {
+    let is_moved =
+        |amount: &&mut Opaque| amount.0.len() > CREDIT_BYTES_MAX || amount.0.starts_with(escape);
+    for amount in amounts(&mut item.message).filter(is_moved) {
         bytes.extend_from_slice(&amount.0);
         let mut reference = escape.to_vec();
         number::encode(amount.0.len() as u64, &mut reference);

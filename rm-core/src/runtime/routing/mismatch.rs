@@ -4,11 +4,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use smallvec::smallvec;
-
 use crate::credit::Opaque;
-use crate::id::{Incarnation, NOTE_BYTES_MAX, Note, PeerId, ResourceKey, TypeId};
-use crate::message::{BLOCKER_VALUE_MAX, Blocker, BlockerKind, Blockers};
+use crate::id::{NOTE_BYTES_MAX, PeerId, ResourceKey, TypeId};
+use crate::message::{BLOCKER_VALUE_MAX, Blocker, Blockers};
 use crate::modes::ModeTable;
 use crate::resource::ResourceType;
 use crate::session::packet::Capital;
@@ -71,14 +69,14 @@ const CAPITAL: &str = "capital";
 const TYPE: &str = "type";
 
 /// Returns the reason to report when denying a request whose type is not registered on this node.
-pub(in crate::runtime) fn unknown_type() -> Blockers {
-    blocker(TYPE, "")
+pub(in crate::runtime) fn unknown_type(node: &str) -> Blockers {
+    Blocker::tagged(TYPE, "", node)
 }
 
 /// Returns the reason to report when denying a debtor that defines a different total credit for the
 /// resource. `here` describes this node's amount, and `table` is its conflict table, if any.
 pub(in crate::runtime) fn other_capital(here: &str, table: &ModeTable) -> Blockers {
-    let mut blockers = blocker(CAPITAL, here);
+    let mut blockers = Blocker::tagged(CAPITAL, here, "");
     let bytes = table.encode();
     if (1..=BLOCKER_VALUE_MAX).contains(&bytes.len()) {
         let bytes = bytes.into();
@@ -90,16 +88,6 @@ pub(in crate::runtime) fn other_capital(here: &str, table: &ModeTable) -> Blocke
     blockers
 }
 
-/// Returns a blocker that carries the tag `what` and a text, instead of describing a request.
-pub(in crate::runtime) fn blocker(what: &str, here: &str) -> Blockers {
-    smallvec![Blocker {
-        party: Incarnation::default(),
-        kind: BlockerKind::Rule,
-        note: Some(Note::new(what, here, "")),
-        value: None,
-    }]
-}
-
 /// Describes a resource type mismatch that a creditor reported. The text includes the total credit
 /// as this node defines it.
 pub(in crate::runtime) fn describe<T: ResourceType>(
@@ -107,17 +95,20 @@ pub(in crate::runtime) fn describe<T: ResourceType>(
     (key, capital): (&ResourceKey, &T::Credit),
 ) -> String {
     let (TypeId(number), name) = T::identity(capital);
-    let is_it = |one: &&Blocker| one.note.as_ref().is_some_and(|note| note.mode == CAPITAL);
-    let mut rules = blockers.iter().filter(|one| one.kind == BlockerKind::Rule);
     let Some(Blocker {
         note: Some(note),
         value,
         ..
-    }) = rules.find(is_it)
+    }) = blockers.iter().find(|one| one.has_tag(CAPITAL))
     else {
+        let mut notes = blockers.iter().filter_map(|one| one.note.as_deref());
+        let node = match notes.find(|note| note.mode == TYPE && !note.node.is_empty()) {
+            Some(note) => format!("the node '{}'", note.node),
+            None => "the server or an agent".into(),
+        };
         return format!(
-            "the server does not know the type {name} (number {number}); register the type \
-             on the server too"
+            "{node} does not know the type {name} (number {number}); register the type on every \
+             server, agent and relay"
         );
     };
     let theirs = value

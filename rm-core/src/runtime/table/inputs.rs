@@ -7,13 +7,16 @@ use std::sync::{Arc, Weak};
 use smallvec::SmallVec;
 
 use super::{NoResource, RETURNED_VALUE_BYTES_MAX, RETURNED_VALUE_WEIGHT, Table};
-use crate::credit::{Credit as _, Opaque};
+use crate::credit::Opaque;
 use crate::error::PeerMisbehaved;
 use crate::id::{Order, PeerId, ResourceKey};
 use crate::message::{Blockers, Message};
 use crate::modes::{Layout, ModeTable};
+use crate::owner::size::too_large;
 use crate::owner::{Owner, WaitingView};
+use crate::resource::FIRST_CUSTOM_ID;
 use crate::resource::ResourceType;
+use crate::runtime::context::refusal_of;
 use crate::runtime::context::shutdown_report::{Draining, ShutdownReport};
 use crate::runtime::resource::Resource;
 use crate::runtime::resource::debtor_index::DebtorRelation;
@@ -38,10 +41,8 @@ impl<T: ResourceType> AnyTable for Table<T> {
         from: PeerId,
         mut item: Item,
     ) -> Result<(), PeerMisbehaved> {
-        if let (Some(intervals), Some(buffers)) = (T::Credit::INTERVALS, &self.fragments)
-            && fragments::is_partial(&mut item, intervals.escape)
-        {
-            match buffers.lock().receive(from, item, intervals.escape)? {
+        if const { fragments::escape_of::<T>().is_some() } {
+            match self.receive_growing(from, item)? {
                 Some(complete) => item = complete,
                 None => return Ok(()),
             }
@@ -86,7 +87,7 @@ impl<T: ResourceType> AnyTable for Table<T> {
                     self.compact_again(self.shard(&item.key), SmallVec::from([resource]));
                 }
             }
-            Err(NoResource::Crowded) => drop(self.context.turn_away(from, item, Blockers::new())),
+            Err(NoResource::Crowded) => self.turn_away(from, item, Blockers::new()),
             Err(NoResource::Unwelcome) => {}
         }
         Ok(())
@@ -274,6 +275,44 @@ impl<T: ResourceType> AnyTable for Table<T> {
 }
 
 impl<T: ResourceType> Table<T> {
+    /// Prepares an item of a type whose credit can grow. Returns `None` if the item is a fragment or
+    /// has been refused.
+    fn receive_growing(
+        &self,
+        from: PeerId,
+        mut item: Item,
+    ) -> Result<Option<Item>, PeerMisbehaved> {
+        if let (Some(escape), Some(buffers)) = (fragments::escape_of::<T>(), &self.fragments)
+            && fragments::is_partial(&mut item, escape)
+        {
+            match buffers.lock().receive(from, item, escape)? {
+                Some(complete) => item = complete,
+                None => return Ok(None),
+            }
+        }
+
+        // A custom decoder may have a size limit that an honest debtor's sums exceed.
+        let is_rejected = T::ID >= FIRST_CUSTOM_ID
+            && match &item.message {
+                Message::Want(want) => want.level.read_level::<T::Credit, T::Level>().is_err(),
+                Message::Claim(claim) => claim.amount.read::<T::Credit>().is_err(),
+                _ => false,
+            };
+        if is_rejected {
+            self.turn_away(from, item, too_large());
+            return Ok(None);
+        }
+        Ok(Some(item))
+    }
+
+    /// Refuses a request or a claim, or sends granted credit back.
+    fn turn_away(&self, from: PeerId, item: Item, blockers: Blockers) {
+        if let Some(answer) = refusal_of(item, blockers) {
+            Resource::<T>::in_fragments(answer, |item| self.context.queue(from, item));
+            self.context.host.flush(from);
+        }
+    }
+
     fn forget_fragments(&self, peer: PeerId) {
         if let Some(buffers) = &self.fragments {
             buffers.lock().forget(peer);

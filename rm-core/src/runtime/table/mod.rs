@@ -40,11 +40,10 @@ use self::shard::{HighWaterMarks, Shard, ShardEntry};
 use super::context::DomainContext;
 use super::resource::Resource;
 use super::resource::debtor_index::DebtorRelation;
-use super::routing::fragments::Reassembly;
+use super::routing::fragments::{Reassembly, escape_of};
 use super::routing::mismatch::any_resource;
 use super::settings::{Role, UNKNOWN};
 use crate::cluster::{MissingLedger, RootStatus};
-use crate::credit::Credit as _;
 use crate::effect::Effects;
 use crate::id::TypeId;
 use crate::id::{LoanId, PeerId, ResourceKey};
@@ -120,7 +119,7 @@ impl<T: ResourceType> Table<T> {
             filled: 0.into(),
             has_unflushed: AtomicBool::new(false),
             quotas: Mutex::new(BTreeMap::new()),
-            fragments: T::Credit::INTERVALS.map(|_| Mutex::default()),
+            fragments: escape_of::<T>().map(|_| Mutex::default()),
             walks: ListCursors::default(),
         }
     }

@@ -6,7 +6,8 @@
 //!
 //! * An unused resource with no loans is **evicted**. The shard keeps its high-water marks.
 //! * A debtor **returns** credit that has not been used for
-//!   [`idle_time`](crate::runtime::DomainSettings::idle_time).
+//!   [`idle_time`](crate::runtime::DomainSettings::idle_time). A client returns credit that was
+//!   used only once much sooner, because it saves little and delays others after a crash.
 //! * A debtor that exceeds its cache limits returns the least recently used credit (see below).
 //! * A resource that has not been used since the last visit is **compacted** to a fifth of its
 //!   memory, or a third while a handle exists. The [compact
@@ -21,7 +22,7 @@
 //! cursor next reaches the entry, so ages are accurate to one full pass over the shard.
 //!
 //! Each time the eviction sweep finds that a resource has had a cache hit, the resource's effective
-//! age is halved, up to `eviction::REUSES_MAX` times. Resources that were used only once, as in a
+//! age is halved, up to three times. Resources that were used only once, as in a
 //! large scan, are therefore evicted before the working set. The working set is evicted too once it
 //! has been idle for long enough. An exact LRU list would have to be updated by every thread on
 //! every use, and a scan would flush the working set out of it. Here, a use only sets a flag that
@@ -213,8 +214,12 @@ impl<T: ResourceType> Table<T> {
                 match verdict {
                     EvictionVerdict::Stay => {}
                     EvictionVerdict::ReturnIfCrowded(age) => crowd.push((age, shard.hand())),
-                    EvictionVerdict::Return => {
-                        returning.push(self.wake(place, seen));
+                    EvictionVerdict::Return | EvictionVerdict::ReturnFirstUse => {
+                        let resource = self.wake(place, seen);
+                        if matches!(verdict, EvictionVerdict::ReturnFirstUse) {
+                            resource.on_first_use_expired();
+                        }
+                        returning.push(resource);
                         shard.totals.idle_returns += 1;
                     }
                     EvictionVerdict::CompactInShard(compact, age) => {
@@ -315,7 +320,7 @@ impl<T: ResourceType> Table<T> {
             }
             if found.used != Use::No {
                 // A resource that is held continuously does not count as activity.
-                round.is_busy |= found.used == Use::Lately;
+                round.is_busy |= found.used == Use::Lately || age.is_first_use();
                 age.on_use(found, round.now);
                 return EvictionVerdict::Stay;
             }

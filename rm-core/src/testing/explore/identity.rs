@@ -15,7 +15,7 @@ use super::world::{Phase, World};
 use crate::credit::{Classes, Credit};
 use crate::message::{Claim, Claimed, Grant, Message, Steps, Want};
 use crate::owner::view::{
-    FenceHashing, LinkNumbers, NumberKind, OWN_LINK, hash_order, hash_step, hash_value,
+    FenceHashing, LinkNumbers, NumberKind, OWN_LINK, hash_note, hash_order, hash_step, hash_value,
 };
 use crate::resource::ResourceType;
 
@@ -253,12 +253,13 @@ fn hash_want<L: Hash>(want: &Want<L>, numbers: &mut LinkNumbers, state: &mut Xxh
         level,
         try_only,
         deadline,
-        note: _,
+        note,
     } = want;
     numbers.note_version(OWN_LINK, *version);
     state.write_u8(9);
     hash_order(order, state);
     (level, try_only, deadline).hash(state);
+    hash_note(note.as_ref(), state);
 }
 
 fn hash_steps<C: Credit>(steps: &Steps<C>, state: &mut Xxh3) {

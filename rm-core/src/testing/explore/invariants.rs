@@ -246,9 +246,12 @@ impl<'a, T: ResourceType> Checked<'a, T> {
                 | Step::GracefulShutdown
                 | Step::WriteValue => continue,
             };
+            // A conversion may have passed another one.
+            let owner = self.owner(plan.clients[index].place);
+            let queued = owner.asked_by(plan.token(index, step));
             pending.push(Pending {
                 client: index,
-                order: plan.order(index, step),
+                order: queued.map_or_else(|| plan.order(index, step), |request| request.order),
                 need,
                 try_only,
             });

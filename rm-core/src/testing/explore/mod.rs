@@ -14,6 +14,7 @@
 //! - Fencing tokens increase across conflicting holds.
 //! - A request is denied only if it is a contended `try`, a conversion that would deadlock, or a
 //!   request whose path to the root includes a node that is shutting down.
+//! - For a type with lock modes, a denied conversion is part of a cycle of holders.
 //!
 //! [Consumable](crate::resource::Lending::UsedUp) credit is in one place at a time and is granted
 //! only once. A root that runs low on such credit starts its next epoch.
@@ -70,6 +71,7 @@
 //! ```
 
 mod channel;
+mod cycles;
 mod hash;
 mod identity;
 mod invariants;

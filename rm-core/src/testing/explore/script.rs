@@ -466,9 +466,15 @@ const TOO_MANY: &str = "too many orders to try them all: use Orders::ByClient or
 /// Returns the sort key for request `number`, which is at position `age` in the request order being
 /// explored.
 pub(super) fn order_of(number: usize, age: usize, place: Place, node: usize) -> Order {
+    // A conversion that passes another takes an earlier timestamp. Leave room for one pass, so
+    // that a second pass also overtakes an unrelated conversion.
+    let stamp = match place.class {
+        Class::Convert => (1 << 32) + 64 * age as u64,
+        Class::New => 1 + age as u64,
+    };
     Order {
         class: place.class,
-        stamp: Stamp(1 + age as u64),
+        stamp: Stamp(stamp),
         party: Incarnation {
             node: NodeId(node as u64),
             ..Incarnation::default()

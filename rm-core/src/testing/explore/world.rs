@@ -344,6 +344,9 @@ impl World {
         let script = &plan.clients[index];
         let is_try = matches!(script.steps[step], Step::Acquire { try_only: true, .. });
         let is_closing = *why == Denied::ShuttingDown && self.shuts_down_above(plan, store, node);
+        if T::HAS_MODES && matches!(why, Denied::WouldDeadlock { .. }) {
+            self.check_cycle(plan, store, index)?;
+        }
         let client = &mut self.clients[index];
         // Only a few denial reasons are valid, because no request has a deadline or asks for more
         // than the resource's total credit.

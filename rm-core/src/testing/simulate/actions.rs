@@ -101,7 +101,9 @@ impl<'a, T: ResourceType> Client<'a, T> {
     /// Returns `true` if the client is waiting for the request identified by `order`.
     pub(super) fn waits_in(&self, order: Order) -> bool {
         let waits = matches!(self.phase, Phase::Converting | Phase::Waiting);
-        waits && self.order == order
+        // The timestamp of a conversion changes when it passes another one.
+        let stamp = self.order.stamp;
+        waits && self.order == Order { stamp, ..order }
     }
 
     fn enter(&mut self, phase: Phase) {

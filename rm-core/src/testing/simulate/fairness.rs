@@ -29,7 +29,8 @@
 //! its queue position. With more clients, other nodes never learn of a request far back in the
 //! queue. With consumable credit, every node has its own supply, so there is no order between
 //! nodes. A `try` never waits, so it cannot be overtaken. For types with compatibility classes, a
-//! request's needs depend on the classes of other requests, so only progress is checked.
+//! request's needs depend on the classes of other requests, so only progress is checked. Conversions
+//! with exact blockers may pass each other, so their order among themselves is not checked.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, VecDeque};
@@ -38,9 +39,9 @@ use super::Plan;
 use super::oracle::Fault;
 use super::world::World;
 use crate::credit::{Credit, Level};
-use crate::id::Order;
+use crate::id::{Class, Order};
 use crate::message::Step;
-use crate::owner::STEPS_MAX;
+use crate::owner::{Owner, STEPS_MAX};
 use crate::policy::Policy;
 use crate::resource::{Lending, ResourceType};
 
@@ -139,7 +140,7 @@ impl<T: ResourceType> World<'_, T> {
             }
             let state = &self.clients[client as usize];
             let need = state.asked.beyond(&T::Level::of(&state.holds));
-            if need.draw_all(&free).is_some() {
+            if need.draw_all(&free).is_some() && !self.may_be_passed(order, client as usize) {
                 let since = self.fairness.due.get(&order);
                 due.insert(order, since.copied().unwrap_or(self.now));
                 clients.push(client as usize);
@@ -151,6 +152,21 @@ impl<T: ResourceType> World<'_, T> {
         }
         self.fairness.due = due;
         Ok(())
+    }
+
+    /// Returns `true` if the request is a conversion, and a younger conversion may have passed it.
+    fn may_be_passed(&self, order: Order, client: usize) -> bool {
+        let is_younger = |(other, _): (Order, u32)| other > order;
+        let waiting = self.oracle.waiting();
+        let mut conversions = waiting.take_while(|(other, _)| other.class == Class::Convert);
+        self.may_change_position(client) && conversions.any(is_younger)
+    }
+
+    /// Returns `true` if the client's request is a conversion that can pass others or be passed.
+    fn may_change_position(&self, client: usize) -> bool {
+        let state = &self.clients[client];
+        state.order.class == Class::Convert
+            && Owner::<T>::has_exact_blockers(&state.asked, &self.plan.capital)
     }
 
     fn check_due(&mut self, client: usize, since: u64) -> Result<(), Fault> {
@@ -223,6 +239,9 @@ impl<T: ResourceType> World<'_, T> {
             report.bypasses += 1;
             report.passed_max = report.passed_max.max(other.passed);
             report.bypass_age_max = report.bypass_age_max.max(Duration::from_nanos(waited));
+            if self.may_change_position(client) {
+                continue;
+            }
             if self.fairness.is_kept && self.knows(node, other.order, &granted) {
                 return Err(self.passed(client, passed, "and its own node knows of that request"));
             }

@@ -9,7 +9,9 @@
 //!
 //! 1. **Laws** ([`laws`]). It tests the laws of the credit, the levels and the type on the samples,
 //!    and on amounts derived from them by joining, meeting and subtracting. It then tests the
-//!    credit on large amounts, which it derives by doubling the samples and by changing their encoding.
+//!    credit on large amounts, which it derives by doubling the samples and by changing their
+//!    encoding. If the credit can consist of many pieces, the decoder must accept scattered sums,
+//!    and the result says how many pieces a node can hold.
 //! 2. **Exploration** ([`explore`]). It visits every interleaving of small scenarios built from the
 //!    samples. The scenarios cover compatible and conflicting requests, `try`, cancellation,
 //!    upgrades, downgrades and voluntary returns. They run under every policy on two leaves, on
@@ -73,7 +75,7 @@ use self::scenarios::{Ask, Scenario};
 pub use self::specification::{Specification, verify_table};
 use super::any_key;
 use super::explore::{self, Explorer, Violation};
-use super::laws::{self, BrokenLaw, LawSettings};
+use super::laws::{self, BrokenLaw, EncodingGrowth, LawSettings};
 use super::quiet::quietly;
 use super::simulate::Failure;
 use crate::credit::{Credit, Opaque};
@@ -227,6 +229,14 @@ pub struct Verified {
     pub explored: explore::Report,
     /// The simulation statistics, summed over all policies.
     pub simulated: Simulated,
+    growth: Option<EncodingGrowth>,
+}
+
+/// The result of the law checks.
+struct CheckedLaws {
+    /// The number of amounts on which the laws were tested.
+    amounts: usize,
+    growth: Option<EncodingGrowth>,
 }
 
 impl fmt::Display for Verified {
@@ -237,8 +247,12 @@ impl fmt::Display for Verified {
             scenarios,
             explored,
             simulated,
+            growth,
         } = self;
         writeln!(f, "laws: each on {law_cases} samples of {amounts} amounts")?;
+        if let Some(growth) = growth {
+            writeln!(f, "limit: {growth}")?;
+        }
         writeln!(
             f,
             "explored: {scenarios} scenarios x {} policies, {} runs, {} states, {:.1} s",
@@ -312,16 +326,16 @@ pub fn verify<T: ResourceType>(
             "there are more than {SAMPLES_MAX}: provide one for each kind of request"
         )));
     }
-    let amounts = check_laws(resource_type, samples)?;
+    let checked = check_laws(resource_type, samples)?;
     let asks = scenarios::asks::<T>(&samples.asks, &resource_type.capital(&any_key()));
-    check_protocol(resource_type, &asks, samples.budget, amounts)
+    check_protocol(resource_type, &asks, samples.budget, checked)
 }
 
-/// Tests all laws, and returns the number of amounts that they were tested on.
+/// Tests all laws.
 fn check_laws<T: ResourceType>(
     resource_type: &T,
     samples: &Samples<T::Credit>,
-) -> Result<usize, Failed> {
+) -> Result<CheckedLaws, Failed> {
     let capital = resource_type.capital(&any_key());
     let budget = samples.budget;
     let amounts = without_panic(|| match samples.fault(&capital) {
@@ -337,15 +351,17 @@ fn check_laws<T: ResourceType>(
     laws::check_type(resource_type, strategy(), settings)?;
     laws::check_asks(resource_type, &samples.asks, settings)?;
     laws::check_large_amounts(&samples.asks, &capital, settings)?;
-    Ok(amounts.len())
+    let growth = laws::check_pieces::<T>(&samples.asks, &capital, settings)?;
+    let amounts = amounts.len();
+    Ok(CheckedLaws { amounts, growth })
 }
 
-/// Explores and simulates clients that request `asks`. `amounts` is the result of [`check_laws`].
+/// Explores and simulates clients that request `asks`.
 fn check_protocol<T: ResourceType>(
     resource_type: &T,
     asks: &[Ask<T::Credit>],
     budget: Budget,
-    amounts: usize,
+    CheckedLaws { amounts, growth }: CheckedLaws,
 ) -> Result<Verified, Failed> {
     let capital = resource_type.capital(&any_key());
     let scenarios = scenarios::all::<T>(asks, &capital, budget);
@@ -368,6 +384,7 @@ fn check_protocol<T: ResourceType>(
         scenarios: scenarios.len(),
         explored,
         simulated,
+        growth,
     })
 }
 

@@ -1,7 +1,7 @@
 //! Verification of a resource type against the conflict table that its author intends.
 
 use super::scenarios::Ask;
-use super::{Budget, Failed, Samples, Verified, check_laws, check_protocol};
+use super::{Budget, CheckedLaws, Failed, Samples, Verified, check_laws, check_protocol};
 use crate::access::Access;
 use crate::credit::{Credit, Level, Opaque};
 use crate::modes::{ConflictTable, MODES_MAX};
@@ -131,9 +131,9 @@ impl<T: ResourceType> Specification<T> {
         if !(1..=MODES_MAX).contains(&self.modes.len()) {
             return Err(Failed::Samples(format!("specify 1 to {MODES_MAX} modes")));
         }
-        let amounts = self.check_laws(&self.resource_type)?;
+        let mut checked = self.check_laws(&self.resource_type)?;
         if let Some(deployed) = &self.deployed {
-            self.check_laws(deployed)?;
+            checked.growth = self.check_laws(deployed)?.growth;
         }
         let capital = self.resource_type.capital(&any_key());
         for mode in &self.modes {
@@ -146,10 +146,10 @@ impl<T: ResourceType> Specification<T> {
             .map(|mode| &mode.level)
             .filter(|level| !level.is_zero());
         let asks: Vec<_> = levels.map(|level| Ask::of::<T>(level, &capital)).collect();
-        check_protocol(&self.resource_type, &asks, self.budget, amounts)
+        check_protocol(&self.resource_type, &asks, self.budget, checked)
     }
 
-    fn check_laws(&self, instance: &T) -> Result<usize, Failed> {
+    fn check_laws(&self, instance: &T) -> Result<CheckedLaws, Failed> {
         let capital = instance.capital(&any_key());
         let asks = self.modes.iter().map(|mode| mode.level.draw(&capital));
         let samples =

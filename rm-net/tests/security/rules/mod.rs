@@ -68,14 +68,14 @@ async fn denied_request_creates_no_resource_at_the_server() {
 async fn read_only_client_gets_no_spare_credit_that_allows_writing() {
     let cluster = cluster(public_and_common()).await;
     let client = cluster.client("reader").await;
-    // A client that may write and has no contention gets all credit immediately.
-    let common = client.rw_lock("common/a");
-    drop(common.read().await.expect("allowed"));
-    assert!(common.try_write_cached().is_some());
-    let public = client.rw_lock("public/a");
-    drop(public.read().await.expect("allowed"));
-    assert!(public.try_read_cached().is_some());
-    assert!(public.try_write_cached().is_none());
+    // A client that may write and has no contention gets all byte ranges immediately.
+    let common = client.byte_range("common/a");
+    drop(common.read(0..1).await.expect("allowed"));
+    assert!(common.try_write_cached(0..1).is_some());
+    let public = client.byte_range("public/a");
+    drop(public.read(0..1).await.expect("allowed"));
+    assert!(public.try_read_cached(0..1).is_some());
+    assert!(public.try_write_cached(0..1).is_none());
     client.close().await;
 }
 
@@ -99,6 +99,7 @@ async fn new_rules_revoke_forbidden_loans_and_deny_forbidden_waiters() {
     let cluster = cluster(Rules::open()).await;
     let (one, two) = (cluster.client("one").await, cluster.client("two").await);
     let reader = one.rw_lock("public/kept");
+    drop(reader.write().await.expect("allowed"));
     let reading = reader.read().await.expect("allowed");
     let lock = one.rw_lock("public/lost");
     let writing = lock.write().await.expect("allowed");
@@ -114,7 +115,7 @@ async fn new_rules_revoke_forbidden_loans_and_deny_forbidden_waiters() {
     assert!(why.starts_with("the rules have changed: "), "{why}");
     drop(writing);
     drop(lock.read().await.expect("reading is allowed"));
-    // Because there was no contention, the client had borrowed all credit of the lock that
+    // Because it wrote earlier, the client had borrowed all credit of the lock that
     // `reading` holds. A loan can only be revoked as a whole, so the reader loses the lock, but it
     // can request it again.
     assert_eq!(within("lost", reading.lost()).await, LostReason::Revoked);

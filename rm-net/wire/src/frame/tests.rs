@@ -163,7 +163,7 @@ fn items_too_large_for_one_frame_are_split() {
 
 #[test]
 fn items_near_the_frame_limit_are_all_sent() {
-    let mut items = vec![largest_item(), returning(0, 14_000)];
+    let mut items = vec![largest_item(), returning(0, 1_000)];
     let mut buffer = BytesMut::new();
     PacketCodec::new()
         .encode(&data(1, items.clone()), &mut buffer)
@@ -258,7 +258,8 @@ fn largest_item() -> Item {
         seq: u64::MAX,
     };
     let trace = TraceContext::new(u128::MAX, u64::MAX, u8::MAX);
-    let note = Note::with_trace(&text, &text, &text, trace);
+    let note = Note::with_trace(&text, &text, &text, trace).part_of(order);
+    let note = note.with_conversion(&[1; rm_core::id::CONVERSION_BYTES_MAX]);
     let step = Step {
         order,
         keep: Opaque(vec![1; CREDIT_BYTES_MAX].into()),
