@@ -11,10 +11,9 @@ use seats::{Seats, Train};
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
     let server = std::env::args().nth(1).ok_or("give the server's address")?;
-    let client = Client::builder()
+    let client = Client::from_env()
         .endpoint(server)
         .register(Train { seats: 40 })
-        .connect()
         .await?;
     let train = client.resource::<Train>("IC 104");
 

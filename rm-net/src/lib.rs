@@ -1,23 +1,41 @@
 //! Cached distributed locks, with an async client and an embeddable server.
 //!
-//! - A [`Client`] connects to a server, such as the `rmd` daemon, and takes read-write locks,
-//!   semaphores and byte-range locks by name.
-//! - A [`Node`] manages locks itself, either within one process ([`Node::standalone`]) or as a
-//!   server, relay or cluster member ([`Node::builder`]). It offers the same lock methods as a
-//!   client.
-//! - An [`Operator`] sends administrative queries and commands to a server.
+//! ```no_run
+//! #[tokio::main]
+//! async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//!     let client = rm_net::Client::from_env().await?; // uses RM_ENDPOINTS, or finds the local server
+//!
+//!     let guard = client.rw_lock("volumes/42").write_owned().await?; // exclusive across the cluster
+//!     println!("fencing token: {}", guard.fence()); // lets storage reject stale writers
+//!     drop(guard); // releases the lock
+//!
+//!     client.close().await;
+//!     Ok(())
+//! }
+//! ```
 //!
 //! The right to use a resource is called *credit*. A client borrows credit from the server and
 //! caches it until the server recalls it, so reacquiring a lock sends no message. Borrowed credit
 //! is covered by a lease that the client renews in the background. Each guard has a fencing token,
-//! which storage can use to reject writes from a holder whose lease has expired (see
-//! [`fenced_file`]).
+//! which storage can use to reject writes from a holder whose lease has expired.
+//!
+//! # Items by task
+//!
+//! | Task | Items |
+//! |---|---|
+//! | Connect | [`Client::from_env`], [`ClientBuilder`], [`Transport`], [`ConnectError`] |
+//! | Take a read-write lock | [`RwLock`], [`AcquireError`], and the methods of a [guard](rwlock::Guard) |
+//! | Take several locks | [`Client::lock_all`], [`LockTransaction`] |
+//! | Take other locks | [`Semaphore`], [`PathLock`], [`ByteRange`] |
+//! | Get unique numbers | [`Sequence`], [`IdRange`] |
+//! | Survive the loss of a lock | [`LostReason`], [`LossSignal`], [`Guarded`], [`fenced_file`] |
+//! | Define a lock type | [`lock_type!`], [`Lock`], and the methods of its [guard](types::lock::Guard) |
+//! | Define a resource type | [`ResourceType`](framework::resource::ResourceType), [`Credit`](framework::credit::Credit) |
+//! | Test without a server | [`Node::standalone`] |
+//! | Run or manage a server | [`Node::builder`], [`Operator`] |
 //!
 //! This crate re-exports every type that its API uses. The common ones are at the top level, and
-//! the others are in [`rwlock`], [`types`] and [`framework`]. To define a lock with your own modes,
-//! see [`lock_type!`].
-//!
-//! By default, connections are allowed only within one machine. See [`Transport`] for TLS.
+//! the others are in [`rwlock`], [`types`] and [`framework`].
 //!
 //! # Features
 //!
@@ -43,7 +61,7 @@
 //!
 //! # Examples
 //!
-//! Start a server and take a write lock through a client:
+//! Start a server in this process, and keep a handle to a lock:
 //!
 //! ```
 //! # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {

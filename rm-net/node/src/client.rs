@@ -19,6 +19,7 @@ use crate::upstream::cluster_sessions::ClusterSessions;
 use crate::upstream::supervisor::ClientPhase;
 
 mod builder;
+mod exit;
 mod shutdown;
 #[cfg(feature = "txn")]
 mod transactions;
@@ -38,9 +39,8 @@ pub const DEFAULT_ENDPOINT: &str = "127.0.0.1:7600";
 ///
 /// ```no_run
 /// # async fn run() -> Result<(), Box<dyn std::error::Error>> {
-/// let client = rm_net::Client::connect("127.0.0.1:7600").await?;
-/// let lock = client.rw_lock("volumes/42");
-/// let guard = lock.write().await?; // released when the guard is dropped
+/// let client = rm_net::Client::from_env().await?;
+/// let guard = client.rw_lock("volumes/42").write_owned().await?; // released when dropped
 /// println!("fencing token: {}", guard.fence());
 /// # Ok(()) }
 /// ```
@@ -67,9 +67,13 @@ pub const DEFAULT_ENDPOINT: &str = "127.0.0.1:7600";
 /// Call [`close`](Self::close), or drop the last clone and the last lock handle. The client then
 /// disconnects, and the server reclaims its credit immediately.
 ///
+/// When `main` returns or the process calls `exit`, each remaining client refuses new requests and
+/// returns its idle credit, which delays the exit by at most 2 s. A lock whose guard is still alive
+/// is treated as after a crash. The library installs no signal handler.
+///
 /// # Crashes
 ///
-/// If the process ends without disconnecting, a server on a Unix socket reclaims the client's credit
+/// If the process crashes or is ended by a signal, a server on a Unix socket reclaims the client's credit
 /// immediately. Other servers wait for the lease to expire, even for locks that were only cached.
 /// [`lease`](ClientBuilder::lease), [`cache_for`](ClientBuilder::cache_for) and
 /// [`state_file`](ClientBuilder::state_file) limit that wait.
@@ -102,8 +106,39 @@ impl Drop for Client {
 }
 
 impl Client {
-    /// Connects to the server at `endpoint`, such as `127.0.0.1:7600`. The client's name consists
-    /// of the host name and the process ID.
+    /// Returns a builder with the recommended setup for a service. Await the builder to get the
+    /// client.
+    ///
+    /// - Unless you add an [endpoint](ClientBuilder::endpoint), the client uses the comma-separated
+    ///   addresses in `RM_ENDPOINTS`, or else this machine's agent, or else [`DEFAULT_ENDPOINT`].
+    /// - Unless you configure TLS, the client uses the files in `RM_TLS_CA`, `RM_TLS_CERT` and
+    ///   `RM_TLS_KEY`, and the name in `RM_TLS_SERVER_NAME`. This needs the feature `tls`.
+    /// - The client [reads answers on your runtime](ClientBuilder::read_on_runtime), which must have
+    ///   an I/O driver, as those of `#[tokio::main]` do.
+    /// - The client is returned within 250 ms even if no server is reachable, so a service can start
+    ///   during an outage. Requests wait for a server until their timeout.
+    ///
+    /// # Errors
+    ///
+    /// Awaiting the builder fails if a setting is invalid, or if a server refuses the client within
+    /// that time. [`refusal`](Self::refusal) reports a later refusal.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run() -> Result<(), rm_net::ConnectError> {
+    /// let client = rm_net::Client::from_env().await?;
+    /// let named = rm_net::Client::from_env().name("backup-worker").await?;
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn from_env() -> ClientBuilder {
+        ClientBuilder::for_service()
+    }
+
+    /// Connects to the server at `endpoint`, such as `127.0.0.1:7600`, and waits for its answer. The
+    /// client's name consists of the host name and the process ID. In a service, prefer
+    /// [`from_env`](Self::from_env).
     ///
     /// This method is cancel safe. Dropping the future closes the connection.
     ///

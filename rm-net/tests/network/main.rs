@@ -4,8 +4,11 @@ mod batches;
 #[cfg(target_os = "linux")]
 mod client_crashes;
 mod clocks;
+mod exits;
 mod first_use;
 mod forgotten_connections;
+#[cfg(feature = "tls")]
+mod from_env;
 mod handshake;
 mod idle_clients;
 mod operators;

@@ -29,8 +29,8 @@ async fn journal_works() -> Result<(), Box<dyn std::error::Error>> {
     let address = format!("unix:{}/socket", dir.path().display());
     let server = rm_net::Node::builder().register(Journal).listen(&address);
     let _server = server.data_dir(dir.path().join("data")).start().await?;
-    let client = rm_net::Client::builder().register(Journal);
-    let client = client.endpoint(address).connect().await?;
+    let client = rm_net::Client::from_env().endpoint(address);
+    let client = client.register(Journal).await?;
     let log = client.resource::<Journal>("log");
     let _appender = log.acquire(Mode::Append).label("order 7").await?;
     assert!(log.try_acquire(Mode::Read).await.is_err());

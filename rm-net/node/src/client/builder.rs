@@ -1,5 +1,6 @@
 //! The builder that configures and connects a client.
 
+mod environment;
 mod startup;
 
 use std::fmt;
@@ -32,7 +33,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A builder that configures and connects a [`Client`].
 ///
-/// Created by [`Client::builder`].
+/// Created by [`Client::from_env`] or [`Client::builder`]. Awaiting the builder calls
+/// [`connect`](Self::connect).
 ///
 /// # Threads
 ///
@@ -103,6 +105,18 @@ pub struct ClientBuilder {
     state_file: Option<PathBuf>,
     reads_on_runtime: bool,
     prefetches: Vec<Prefetch>,
+    startup: ClientStartup,
+    /// Whether the library returns the client's idle credit when the process exits.
+    has_exit_handler: bool,
+}
+
+/// How a client starts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ClientStartup {
+    /// The client has only the builder's settings, and needs a server to start.
+    Connected,
+    /// The client also reads the environment, and starts without a server.
+    FromEnvironment,
 }
 
 impl ClientBuilder {
@@ -121,7 +135,22 @@ impl ClientBuilder {
             state_file: None,
             reads_on_runtime: false,
             prefetches: Vec::new(),
+            startup: ClientStartup::Connected,
+            has_exit_handler: true,
         }
+    }
+
+    pub(super) fn for_service() -> Self {
+        Self {
+            reads_on_runtime: true,
+            startup: ClientStartup::FromEnvironment,
+            ..Self::new()
+        }
+    }
+
+    pub(crate) const fn without_exit_handler(mut self) -> Self {
+        self.has_exit_handler = false;
+        self
     }
 
     /// Sets the name that identifies this client to the server and to operators. It must be 1 to
@@ -180,8 +209,9 @@ impl ClientBuilder {
         self
     }
 
-    /// Sets how long unused credit stays cached. The default is 10 minutes. Credit is returned by a
-    /// periodic sweep, so it may stay somewhat longer.
+    /// Sets how long unused credit stays cached. Credit is returned by a periodic sweep, so it may
+    /// stay somewhat longer. By default, credit that was used once stays for 2 s, and other credit
+    /// for 10 minutes. This option applies to both.
     ///
     /// With [`Duration::ZERO`], nothing is cached and every acquisition needs a round trip. A
     /// release then writes the credit to the socket before it completes, so the process can exit
@@ -309,7 +339,8 @@ impl ClientBuilder {
     /// Sets whether a task on the caller's tokio runtime reads the server's answers, which saves a
     /// thread wakeup per request. The background thread takes over if that runtime is blocked.
     ///
-    /// The default is `false`, because tokio cannot report whether a runtime has an I/O driver.
+    /// [`Client::from_env`] enables this. Otherwise the default is `false`, because tokio cannot
+    /// report whether a runtime has an I/O driver.
     /// With `true`, every runtime that makes requests must have one, as those of `#[tokio::main]`
     /// do. Otherwise the task panics, and the background thread continues to read.
     #[must_use]
@@ -351,12 +382,22 @@ impl ClientBuilder {
     /// # Errors
     ///
     /// Fails if a setting is invalid, the state file cannot be used, the background thread cannot be
-    /// started, no server responds in time, or the server refuses the connection.
+    /// started, no server responds in time, or the server refuses the connection. A builder from
+    /// [`Client::from_env`] does not wait for a server.
     pub fn connect(self) -> ConnectRequest {
         ConnectRequest {
             has_thread: matches!(self.threads, Threads::Own),
             connecting: Box::pin(self.establish()),
         }
+    }
+}
+
+impl IntoFuture for ClientBuilder {
+    type Output = Result<Client, ConnectError>;
+    type IntoFuture = ConnectRequest;
+
+    fn into_future(self) -> ConnectRequest {
+        self.connect()
     }
 }
 

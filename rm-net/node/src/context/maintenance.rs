@@ -82,6 +82,10 @@ impl Service {
             let now = domain.now();
             domain.on_deadline(now);
             let sweep_at = next_sweep.get_or_insert(now.after(pause));
+            if pause > SWEEP && !domain.may_delay_sweep() {
+                pause = SWEEP;
+                *sweep_at = now.after(pause).min(*sweep_at);
+            }
             if now >= *sweep_at {
                 let is_busy = domain.sweep_once();
                 periodic_maintenance();

@@ -172,11 +172,19 @@ pub trait ClientBuilderExt {
     /// readable, instead of when this process exits.
     #[must_use]
     fn reclaim_on_signal(self, event: Arc<OwnedFd>) -> Self;
+
+    /// Leaves the return of credit at the exit of the process to the caller.
+    #[must_use]
+    fn without_exit_handler(self) -> Self;
 }
 
 impl ClientBuilderExt for ClientBuilder {
     fn reclaim_on_signal(self, event: Arc<OwnedFd>) -> Self {
         Self::reclaim_on_signal(self, event)
+    }
+
+    fn without_exit_handler(self) -> Self {
+        Self::without_exit_handler(self)
     }
 }
 

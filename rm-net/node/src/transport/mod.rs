@@ -192,6 +192,15 @@ impl Transport {
         self.tls.as_ref()
     }
 
+    /// Returns `true` if a connection to `address` would be plaintext, which is not allowed there.
+    pub(crate) fn forbids_plaintext_to(&self, address: SocketAddr) -> bool {
+        #[cfg(feature = "tls")]
+        if self.tls.as_ref().is_some_and(|tls| tls.client().is_some()) {
+            return false;
+        }
+        self.plain == Plain::Local && !address.ip().to_canonical().is_loopback()
+    }
+
     /// Resolves the relative socket paths among `endpoints`, so that later connections to them do
     /// not depend on the working directory.
     pub(crate) fn fix_socket_paths<'a>(&mut self, endpoints: impl IntoIterator<Item = &'a String>) {

@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 
 use super::stagger::first_success;
-use super::{Address, DialError, HostPort, Plain, Stream, Transport, resolve};
+use super::{Address, DialError, HostPort, Stream, Transport, resolve};
 
 /// How long a host name lookup may take before the last address that worked is tried too.
 const LOOKUP_HEAD_START: Duration = Duration::from_millis(250);
@@ -207,7 +207,7 @@ impl Transport {
             let stream = tls.call(client, stream, host.host()).await?;
             return Ok((socket, Stream::tls(stream)));
         }
-        if self.plain == Plain::Local && !socket.ip().to_canonical().is_loopback() {
+        if self.forbids_plaintext_to(socket) {
             return Err(DialError::Plain);
         }
         Ok((socket, Stream::tcp(TcpStream::connect(socket).await?)?))

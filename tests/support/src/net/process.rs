@@ -95,6 +95,15 @@ impl Process {
         })
     }
 
+    /// Starts a client with `Client::from_env` and the given variables. The client uses `x`, reports
+    /// `outcome` with `done` or its error, and exits without closing. `action` is `read`, `write`,
+    /// `hold` to keep a guard of `y` too, or `read and stay` to wait for a signal.
+    pub fn service(variables: &[(&str, &str)], action: &str) -> Self {
+        Self::start("service", |command| {
+            command.envs(variables.iter().copied()).env(OPTION, action)
+        })
+    }
+
     /// Starts a server. It reports its address as `listens`, and its grace period in milliseconds
     /// as `grace`.
     pub fn server(dir: &Path, lease: Duration) -> Self {
@@ -232,6 +241,7 @@ pub fn run() {
             "writer" => write().await.close().await,
             "past user" => use_once().await,
             "passer-by" => pass_by().await,
+            "service" => serve_once().await,
             "hasty writer" => drop(write().await),
             other => panic!("unknown role {other}"),
         }
@@ -240,8 +250,34 @@ pub fn run() {
 
 async fn pass_by() {
     drop(connected().await.rw_lock("x").write().await);
-    // Exit immediately, without the delay of the test harness's shutdown.
-    std::process::exit(0);
+    end_abruptly();
+}
+
+/// Ends the process without the delay of the test harness, and without its exit handlers.
+fn end_abruptly() {
+    kill_process(rustix::process::getpid(), Signal::KILL).expect("sent");
+}
+
+async fn serve_once() {
+    let client = match Client::from_env().await {
+        Ok(client) => client,
+        Err(error) => return println!("{MARK}outcome {error}"),
+    };
+    let (lock, action) = (client.rw_lock("x"), variable(OPTION));
+    if action.starts_with("read") {
+        drop(lock.read().await.expect("granted"));
+    } else {
+        drop(lock.write().await.expect("granted"));
+    }
+    if action == "hold" {
+        std::mem::forget(client.rw_lock("y").write_owned().await.expect("granted"));
+    }
+
+    println!("{MARK}outcome done");
+    if action.ends_with("stay") {
+        std::future::pending::<()>().await;
+    }
+    std::mem::forget(client);
 }
 
 async fn use_once() {
@@ -262,7 +298,7 @@ async fn use_once() {
     }
     drop(client.rw_lock("x").write().await.expect("granted"));
     if option == "uncached" {
-        std::process::exit(0);
+        end_abruptly();
     }
     println!("{MARK}released 1");
     std::future::pending().await

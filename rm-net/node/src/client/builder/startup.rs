@@ -10,7 +10,8 @@ use rm_core::runtime::{Domain, Role};
 use rm_core::session::lease::{LEASE_MAX, LEASE_MIN};
 use rm_core::session::packet::{HelloOptions, Predecessor};
 
-use super::ClientBuilder;
+use super::{ClientBuilder, ClientStartup};
+use crate::client::exit::return_credit_at_exit;
 use crate::client::{Client, DEFAULT_ENDPOINT};
 use crate::context::client_options::ClientOptions;
 use crate::context::domain::{DomainLimits, start};
@@ -33,18 +34,25 @@ use crate::upstream::supervisor::ClientPhase;
 const STATE_FILE_RETRY: Duration = Duration::from_millis(20);
 /// How long a client that could not connect may take to withdraw its prefetches.
 const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a client that starts without a server waits for a refusal of its settings.
+const REFUSAL_TIMEOUT: Duration = Duration::from_millis(250);
+/// How long credit that was used only once stays cached by default.
+const FIRST_USE_TIME: Duration = Duration::from_secs(2);
 
 impl ClientBuilder {
     /// Starts a client that holds locks for others, and that connects in the background.
     pub(crate) async fn start_proxy(self, proxy: Proxy) -> Result<Client, ConnectError> {
-        self.reclaim_on_exit(false).start(Some(proxy)).await
+        let builder = self.reclaim_on_exit(false).without_exit_handler();
+        builder.start(Some(proxy)).await
     }
 
     async fn start(mut self, proxy: Option<Proxy>) -> Result<Client, ConnectError> {
         let default_name = || format!("{}/{}", host_name(), std::process::id());
         let name = self.name.take().unwrap_or_else(default_name);
         BadName::check(name.as_bytes())?;
-        if self.endpoints.is_empty() {
+        if self.startup == ClientStartup::FromEnvironment {
+            self.read_environment()?;
+        } else if self.endpoints.is_empty() {
             self.endpoints.push(DEFAULT_ENDPOINT.into());
         }
         for endpoint in &self.endpoints {
@@ -64,6 +72,9 @@ impl ClientBuilder {
         self.transport
             .spawn_reloader(&context.executor, &context.ended);
         let domain = self.start_domain(&context);
+        if self.has_exit_handler {
+            return_credit_at_exit(&context, self.threads);
+        }
         #[cfg(feature = "txn")]
         let objects = ObjectClient::new(
             self.transport.clone(),
@@ -86,7 +97,11 @@ impl ClientBuilder {
     }
 
     pub(super) async fn establish(self) -> Result<Client, ConnectError> {
-        let (timeout, has_prefetches) = (self.connect_timeout, !self.prefetches.is_empty());
+        let (startup, has_prefetches) = (self.startup, !self.prefetches.is_empty());
+        let timeout = match startup {
+            ClientStartup::Connected => self.connect_timeout,
+            ClientStartup::FromEnvironment => self.connect_timeout.min(REFUSAL_TIMEOUT),
+        };
         let client = self.start(None).await?;
         let (executor, mut phase) = (client.context.executor.clone(), client.phase.clone());
         let ready = phase.wait_for(ClientPhase::is_decided);
@@ -96,6 +111,12 @@ impl ClientBuilder {
             None if client.is_inherited() => ClientPhase::Closed,
             None => client.phase.borrow().clone(),
         };
+
+        if startup == ClientStartup::FromEnvironment && !outcome.is_decided() {
+            let cluster = Arc::clone(&client.cluster);
+            executor.spawn(cluster.check_services_once_connected(client.phase.clone()));
+            return Ok(client);
+        }
 
         // The process may exit right after the error, and its prefetches would block others.
         if has_prefetches && matches!(outcome, ClientPhase::Connecting { .. }) {
@@ -190,6 +211,7 @@ impl ClientBuilder {
         settings.owner.caches = self.caches();
         let idle_time = self.cache_for.filter(|_| self.caches());
         settings.idle_time = idle_time.or(settings.idle_time);
+        settings.first_use_time = self.cache_for.is_none().then_some(FIRST_USE_TIME);
         let domain = start(context, settings, Role::Debtor, &self.types);
         match idle_time {
             Some(idle_time) => maintenance::run_for_cache(context, idle_time),

@@ -22,6 +22,7 @@ use super::{ASK_AFTER_MAX, ASK_AFTER_MIN, ClusterSessions, LOG_TARGET};
 use crate::error::ConnectError;
 use crate::sys::backoff::Backoff;
 use crate::sys::task::TaskSet;
+use crate::upstream::supervisor::ClientPhase;
 use crate::upstream::view_query::{ask_each, ask_for_view};
 
 /// How long to wait for endpoints to report which service they belong to.
@@ -302,6 +303,23 @@ impl ClusterSessions {
         tracing::error!(target: LOG_TARGET, %error, "using the oldest of several lock services");
         self.context.warnings.push(error.to_string());
         Ok(())
+    }
+
+    /// Makes that check for a client that has started without a server. The client cannot fail any
+    /// more, so it stays disconnected while two services respond, as a relay does.
+    pub(crate) async fn check_services_once_connected(
+        self: Arc<Self>,
+        mut phase: watch::Receiver<ClientPhase>,
+    ) {
+        let check = async {
+            let is_connected = |phase: &ClientPhase| matches!(phase, ClientPhase::Connected { .. });
+            let has_connected = phase.wait_for(is_connected).await.is_ok();
+            if has_connected && Arc::clone(&self).check_services().await.is_err() {
+                let survey = self.survey(SURVEY_CONNECTIONS, THOROUGH_TIMEOUT).await;
+                self.wait_out_conflict(&survey).await;
+            }
+        };
+        self.context.ended.run_until_cancelled(check).await;
     }
 
     /// Makes `connections` connections to each address of each endpoint, unless that would be only

@@ -1,0 +1,91 @@
+//! The settings that a client takes from the environment variables of `rmctl`.
+
+use std::env;
+use std::ffi::OsString;
+use std::net::SocketAddr;
+
+use super::ClientBuilder;
+use crate::client::DEFAULT_ENDPOINT;
+use crate::error::ConnectError;
+#[cfg(not(feature = "tls"))]
+use crate::transport::Address;
+use crate::transport::agent::discover_endpoints;
+#[cfg(feature = "tls")]
+use crate::transport::{TlsConfig, TlsFiles};
+
+const CA: &str = "RM_TLS_CA";
+const CERT: &str = "RM_TLS_CERT";
+const KEY: &str = "RM_TLS_KEY";
+
+impl ClientBuilder {
+    /// Fills in the endpoints and certificates that the program has not set.
+    pub(super) fn read_environment(&mut self) -> Result<(), ConnectError> {
+        if self.endpoints.is_empty() {
+            self.endpoints = discover_endpoints();
+        }
+        if self.endpoints.is_empty() {
+            self.endpoints.push(DEFAULT_ENDPOINT.into());
+        }
+
+        self.read_certificates().map_err(|why| ConnectError::Tls {
+            endpoint: self.endpoints.join(","),
+            why,
+        })?;
+
+        // The first attempt to connect may end too late to report this mistake.
+        let is_forbidden = |endpoint: &String| {
+            let address = endpoint.parse::<SocketAddr>();
+            address.is_ok_and(|address| self.transport.forbids_plaintext_to(address))
+        };
+        if self.endpoints.iter().all(is_forbidden) {
+            let endpoint = self.endpoints.join(",");
+            return Err(ConnectError::Insecure { endpoint });
+        }
+        Ok(())
+    }
+
+    #[cfg(feature = "tls")]
+    fn read_certificates(&mut self) -> Result<(), String> {
+        if self.transport.tls_config().is_some() {
+            return Ok(());
+        }
+
+        let mut files = match (variable(CERT), variable(KEY)) {
+            (Some(cert), Some(key)) => TlsFiles::default().identity(cert, key),
+            (None, None) => TlsFiles::default(),
+            _ => return Err(format!("set both {CERT} and {KEY}, or neither")),
+        };
+        if let Some(ca) = variable(CA) {
+            files = files.ca(ca);
+        }
+        if files == TlsFiles::default() {
+            return Ok(());
+        }
+        if let Some(name) = variable("RM_TLS_SERVER_NAME") {
+            files = files.server_name(name.to_string_lossy());
+        }
+
+        let config = TlsConfig::load(files).map_err(|error| error.to_string())?;
+        self.transport = self.transport.clone().tls(config);
+        Ok(())
+    }
+
+    #[cfg(not(feature = "tls"))]
+    fn read_certificates(&self) -> Result<(), String> {
+        let is_tcp = |endpoint: &String| matches!(endpoint.parse(), Ok(Address::Tcp(_)));
+        let set = [CA, CERT, KEY]
+            .into_iter()
+            .find(|name| variable(name).is_some());
+        match set.filter(|_| self.endpoints.iter().any(is_tcp)) {
+            Some(name) => Err(format!(
+                "{name} is set, but this program has no TLS; enable the feature `tls` of rm-net"
+            )),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Returns the value of a variable. An empty variable counts as unset.
+fn variable(name: &str) -> Option<OsString> {
+    env::var_os(name).filter(|value| !value.is_empty())
+}
