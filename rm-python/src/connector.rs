@@ -9,6 +9,7 @@ use rm_core::id::{BadName, TypeId};
 use rm_core::modes::{DeclaredType, ModeDescription, ModeTable};
 use rm_core::resource::FIRST_CUSTOM_ID;
 use rm_core::session::lease::{LEASE_MAX, LEASE_MIN};
+use rm_node::internal::ClientBuilderExt as _;
 use rm_node::internal::mask_password;
 use rm_node::{Address, Client, ConnectError, Transport};
 
@@ -62,7 +63,10 @@ impl PyConnector {
         let connect_timeout = arguments::duration("connect_timeout", connect_timeout)?;
         // This lets a blocked thread read its own answer. Python's threads have no tokio runtime.
         let builder = Client::builder().read_on_runtime(true);
-        let mut builder = builder.reclaim_on_exit(reclaim_on_exit);
+        // The package has its own exit handler, which runs while the interpreter is still alive.
+        let mut builder = builder
+            .without_exit_handler()
+            .reclaim_on_exit(reclaim_on_exit);
         if let Some(name) = name {
             BadName::check(name.as_bytes()).map_err(|why| invalid(ConnectError::from(why)))?;
             builder = builder.name(name);

@@ -6,14 +6,19 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use rm_core::runtime::{AcquireError, Handle};
-use rm_node::internal::any_lock::AnyGuard;
-use rm_rwlock::{OwnedReadGuard, OwnedUpgradableGuard, OwnedWriteGuard, RwLockType, Upgrade};
+use rm_node::internal::any_lock::{AnyGuard, AnyMode};
+use rm_rwlock::{
+    LockMode, OwnedReadGuard, OwnedUpgradableGuard, OwnedWriteGuard, RwLockType, Upgrade,
+};
+
+use crate::typed::TypedGuard;
 
 pub(crate) enum GrantedAccess {
     Read(OwnedReadGuard),
     Upgradable(OwnedUpgradableGuard),
     Upgrading(Box<Upgrade<Handle<RwLockType>>>),
     Write(OwnedWriteGuard),
+    Typed(Box<dyn TypedGuard>),
     Other(Box<dyn AnyGuard>),
     /// The state within a conversion, which no caller sees.
     Moved,
@@ -26,9 +31,21 @@ impl GrantedAccess {
             Self::Upgradable(guard) => guard,
             Self::Upgrading(upgrade) => upgrade.held().expect("the upgrade has not completed"),
             Self::Write(guard) => guard,
+            Self::Typed(typed) => typed.guard(),
             Self::Other(guard) => &**guard,
             Self::Moved => unreachable!("each conversion stores its result"),
         }
+    }
+
+    /// Returns the mode, unless the guard belongs to a semaphore or a path.
+    pub(crate) fn mode(&self) -> Option<AnyMode> {
+        Some(match self {
+            Self::Read(_) => AnyMode::ReadWrite(LockMode::Read),
+            Self::Upgradable(_) | Self::Upgrading(_) => AnyMode::ReadWrite(LockMode::Upgradable),
+            Self::Write(_) => AnyMode::ReadWrite(LockMode::Write),
+            Self::Typed(typed) => typed.mode(),
+            Self::Other(_) | Self::Moved => return None,
+        })
     }
 
     /// Starts an upgrade. Returns `false` unless the guard is upgradable.
@@ -45,10 +62,15 @@ impl GrantedAccess {
         })
     }
 
-    /// Polls the upgrade that was started. After a failure, the guard is upgradable again.
-    pub(crate) fn poll_upgrade(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), AcquireError>> {
-        let Self::Upgrading(upgrade) = self else {
-            unreachable!("only the operation that started an upgrade ends it");
+    /// Polls the conversion that was started. After a failure, the guard has its previous mode.
+    pub(crate) fn poll_conversion(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<(), AcquireError>> {
+        let upgrade = match self {
+            Self::Upgrading(upgrade) => upgrade,
+            Self::Typed(typed) => return typed.poll(cx),
+            _ => unreachable!("only the operation that started a conversion ends it"),
         };
         let outcome;
         (*self, outcome) = match ready!(Pin::new(&mut **upgrade).poll(cx)) {
@@ -58,8 +80,11 @@ impl GrantedAccess {
         Poll::Ready(outcome)
     }
 
-    /// Withdraws the upgrade, if there is one.
-    pub(crate) fn cancel_upgrade(&mut self) {
+    /// Withdraws the conversion, if there is one.
+    pub(crate) fn cancel_conversion(&mut self) {
+        if let Self::Typed(typed) = self {
+            return typed.cancel();
+        }
         self.convert(|granted| match granted {
             Self::Upgrading(upgrade) => Ok(Self::Upgradable(
                 upgrade.cancel().expect("the upgrade has not completed"),

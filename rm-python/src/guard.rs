@@ -5,12 +5,14 @@ use std::mem;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::task::{Context, Poll};
+use std::task::Poll;
 use std::time::Instant;
 
 use futures_util::future::{Either, select};
 use pyo3::prelude::*;
 use rm_core::error::LostReason;
+use rm_core::runtime::AcquireError;
+use rm_node::internal::any_lock::AnyMode;
 use rm_process::{ProcessBound, Unpoisoned as _};
 use rm_rwlock::LockMode;
 use tokio::sync::watch;
@@ -18,13 +20,14 @@ use tokio::sync::watch;
 use crate::arguments::{self, optional_seconds};
 use crate::backend::Backend;
 use crate::connection::ProcessConnection;
-use crate::error::{UsageError, inherited, lost, not_acquired, report_misuse};
+use crate::error::{UsageError, inherited, invalid, lost, not_acquired, report_misuse};
 use crate::exit::on_loss;
 use crate::granted::GrantedAccess;
 use crate::local::LocalSession;
 use crate::operation::{OperationOutput, PyOperation};
 use crate::resource::{NamedResource, RequestedAccess};
 use crate::self_waits::{ClaimRegistration, PyCaller, PyClaim};
+use crate::typed::TypedGuard;
 
 /// A held lock or semaphore permit. Any thread or task can release it.
 #[pyclass(frozen, weakref, name = "Guard", module = "rmlock")]
@@ -46,8 +49,8 @@ struct PyGuardHold {
     granted: GrantedAccess,
     connection: Arc<ProcessConnection>,
     registration: ClaimRegistration,
-    /// A channel whose closing ends `wait_lost` and `upgrade`. The library's loss signal cannot report the
-    /// release, because other readers may share the hold.
+    /// A channel whose closing ends `wait_lost` and conversions. The library's loss signal cannot
+    /// report the release, because other readers may share the hold.
     released: Option<watch::Sender<()>>,
     /// Whether a request has logged that it waits for the release of this lost hold.
     was_reported: bool,
@@ -60,6 +63,18 @@ impl PyGuardHold {
         self.granted.guard().why_lost().inspect(|_| on_loss())
     }
 
+    /// Returns the guard of a typed lock, and its type's mode with the name `mode`.
+    fn typed(&mut self, mode: &str) -> PyResult<(&mut dyn TypedGuard, AnyMode)> {
+        let GrantedAccess::Typed(typed) = &mut self.granted else {
+            return Err(UsageError::new_err(
+                "only the guard of a typed lock with a conflict table takes a mode; for an RwLock, \
+                 use upgrade() and downgrade()",
+            ));
+        };
+        let to = typed.mode().sibling(mode).map_err(invalid)?;
+        Ok((&mut **typed, to))
+    }
+
     fn backend(&self) -> &Backend {
         &self
             .connection
@@ -69,12 +84,17 @@ impl PyGuardHold {
     }
 }
 
-/// An upgrade that is withdrawn when it is dropped.
-struct PendingUpgrade(Py<PyGuard>);
+/// An upgrade or another conversion, which is withdrawn when it is dropped.
+struct PendingConversion(Option<Py<PyGuard>>);
 
-impl Drop for PendingUpgrade {
+impl Drop for PendingConversion {
     fn drop(&mut self) {
-        let _ = self.0.get().with_hold(|hold| hold.granted.cancel_upgrade());
+        if let Some(guard) = self.0.as_ref().map(Py::get) {
+            let _ = guard.with_hold(|hold| {
+                hold.granted.cancel_conversion();
+                guard.on_conversion(hold);
+            });
+        }
     }
 }
 
@@ -133,29 +153,71 @@ impl PyGuard {
         )
     }
 
-    fn on_conversion(&self, hold: &PyGuardHold, mode: LockMode) {
+    fn on_conversion(&self, hold: &PyGuardHold) {
         self.fence
             .store(hold.granted.guard().fence(), Ordering::Relaxed);
-        hold.registration.convert(mode);
+        if let Some(mode) = hold.granted.mode() {
+            hold.registration.convert(mode);
+        }
     }
 
-    fn poll_upgrade(&self, cx: &mut Context<'_>) -> Poll<PyResult<()>> {
-        self.with_hold(|hold| {
-            let outcome = std::task::ready!(hold.granted.poll_upgrade(cx));
-            Poll::Ready(match (outcome, hold.why_lost()) {
-                (Ok(()), _) => {
-                    self.on_conversion(hold, LockMode::Write);
-                    Ok(())
+    /// Records the outcome of a change of mode, and translates its error.
+    fn conclude(
+        &self,
+        hold: &PyGuardHold,
+        verb: &str,
+        outcome: Result<(), AcquireError>,
+    ) -> PyResult<()> {
+        self.on_conversion(hold);
+        outcome.map_err(|error| match hold.why_lost() {
+            Some(why) => self.loss(hold, why),
+            None => not_acquired(verb, &self.resource.name, &error, hold.backend()),
+        })
+    }
+
+    /// Returns the operation that waits for a conversion. `start` starts the conversion and returns
+    /// its target.
+    fn conversion(
+        this: Py<Self>,
+        verb: &'static str,
+        caller: PyCaller,
+        start: impl FnOnce(&mut PyGuardHold) -> PyResult<AnyMode>,
+    ) -> PyResult<PyOperation> {
+        let resource = Arc::clone(&this.get().resource);
+        let (wait, mut released, backend) = this.get().with_hold(|hold| {
+            let claim = PyClaim {
+                resource,
+                access: RequestedAccess::Mode(start(hold)?),
+                label: None,
+            };
+            let wait = ClaimRegistration::wait(caller, claim, Some(&hold.registration));
+            let released = hold.released.get_or_insert_default().subscribe();
+            PyResult::Ok((wait, released, hold.backend().clone()))
+        })??;
+
+        let mut pending = PendingConversion(Some(this));
+        Ok(PyOperation::new(None, async move {
+            let _wait = wait;
+            let guard = pending.0.as_ref().expect("it was just set").get();
+            let converted = poll_fn(|cx| {
+                guard.with_hold(|hold| {
+                    let outcome = std::task::ready!(hold.granted.poll_conversion(cx));
+                    Poll::Ready(guard.conclude(hold, verb, outcome))
+                })?
+            });
+            let released = pin!(released.changed());
+            let outcome = match backend.unless_closed(select(converted, released)).await {
+                Ok(Either::Left((outcome, _))) => outcome,
+                Ok(Either::Right(_)) => return Err(guard.released()),
+                Err(error) => {
+                    return Err(not_acquired(verb, &guard.resource.name, &error, &backend));
                 }
-                (Err(_), Some(why)) => Err(self.loss(hold, why)),
-                (Err(error), None) => Err(not_acquired(
-                    "upgrade",
-                    &self.resource.name,
-                    &error,
-                    hold.backend(),
-                )),
-            })
-        })?
+            };
+
+            // The conversion has ended, so a withdrawal could only hit that of another thread.
+            drop(pending.0.take());
+            outcome.map(|()| OperationOutput::Flag(true))
+        }))
     }
 
     fn state(&self) -> PyResult<&Mutex<PyGuardState>> {
@@ -192,16 +254,29 @@ impl PyGuard {
         })?
     }
 
-    /// Turns a write or upgradable guard into a read guard. No writer can intervene.
-    fn downgrade(&self) -> PyResult<()> {
+    /// The name of the mode, or `None` for a semaphore or a path.
+    #[getter]
+    fn mode(&self) -> PyResult<Option<&'static str>> {
+        self.with_hold(|hold| hold.granted.mode().map(AnyMode::name))
+    }
+
+    /// Turns a write or upgradable guard into a read guard, or the guard of a typed lock into one
+    /// with the weaker `mode`. No other holder can intervene.
+    #[pyo3(signature = (mode = None))]
+    fn downgrade(&self, mode: Option<&str>) -> PyResult<()> {
         self.with_hold(|hold| {
-            if !hold.granted.downgrade() {
+            let outcome = if let Some(mode) = mode {
+                let (typed, to) = hold.typed(mode)?;
+                typed.downgrade(to)
+            } else if hold.granted.downgrade() {
+                Ok(())
+            } else {
                 return Err(UsageError::new_err(
-                    "downgrade needs a write or upgradable guard of an RwLock",
+                    "downgrade needs a write or upgradable guard of an RwLock, or the guard of a \
+                     typed lock and a mode",
                 ));
-            }
-            self.on_conversion(hold, LockMode::Read);
-            Ok(())
+            };
+            self.conclude(hold, "downgrade", outcome)
         })?
     }
 
@@ -211,43 +286,32 @@ impl PyGuard {
         task: u64,
         #[pyo3(from_py_with = optional_seconds)] timeout: Option<f64>,
     ) -> PyResult<PyOperation> {
-        let (timeout, guard) = (arguments::timeout(timeout)?, this.get());
-        let claim = PyClaim {
-            resource: Arc::clone(&guard.resource),
-            access: RequestedAccess::rw_lock(LockMode::Write),
-            label: None,
-        };
-        let started = guard.with_hold(|hold| {
-            hold.granted.start_upgrade(timeout).then(|| {
-                let wait = ClaimRegistration::wait(
-                    PyCaller(thread, task),
-                    claim,
-                    Some(&hold.registration),
-                );
-                let released = hold.released.get_or_insert_default().subscribe();
-                (wait, released, hold.backend().clone())
-            })
-        })?;
-        let text = "upgrade needs the guard of lock.upgradable_read(), because two upgrading readers would deadlock";
-        let (wait, mut released, backend) = started.ok_or_else(|| UsageError::new_err(text))?;
-        let upgrade = PendingUpgrade(this);
-        Ok(PyOperation::new(None, async move {
-            let (_wait, guard) = (wait, upgrade.0.get());
-            let (upgraded, released) = (
-                poll_fn(|cx| guard.poll_upgrade(cx)),
-                pin!(released.changed()),
-            );
-            match backend.unless_closed(select(upgraded, released)).await {
-                Ok(Either::Left((outcome, _))) => outcome.map(|()| OperationOutput::Flag(true)),
-                Ok(Either::Right(_)) => Err(guard.released()),
-                Err(error) => Err(not_acquired(
-                    "upgrade",
-                    &guard.resource.name,
-                    &error,
-                    &backend,
-                )),
+        let timeout = arguments::timeout(timeout)?;
+        Self::conversion(this, "upgrade", PyCaller(thread, task), |hold| {
+            if !hold.granted.start_upgrade(timeout) {
+                return Err(UsageError::new_err(
+                    "upgrade needs the guard of lock.upgradable_read(), because two upgrading \
+                     readers would deadlock",
+                ));
             }
-        }))
+            Ok(AnyMode::ReadWrite(LockMode::Write))
+        })
+    }
+
+    fn _convert(
+        this: Py<Self>,
+        thread: u64,
+        task: u64,
+        mode: &str,
+        #[pyo3(from_py_with = optional_seconds)] timeout: Option<f64>,
+    ) -> PyResult<PyOperation> {
+        let timeout = arguments::timeout(timeout)?;
+        Self::conversion(this, "convert", PyCaller(thread, task), |hold| {
+            let (typed, to) = hold.typed(mode)?;
+            let started = typed.start(to, timeout);
+            started.map_err(|error| UsageError::new_err(error.to_string()))?;
+            Ok(to)
+        })
     }
 
     /// Releases the lock without waiting.

@@ -29,6 +29,7 @@ mod request;
 mod resource;
 mod self_waits;
 mod settings;
+mod typed;
 
 #[pyo3::pymodule(gil_used = false)]
 mod _native {

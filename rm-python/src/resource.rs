@@ -5,15 +5,18 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use rm_core::id::ResourceKey;
-use rm_core::runtime::{AcquireError, Domain};
+use rm_core::modes::DeclaredType;
+use rm_core::runtime::{AcquireError, Domain, WaitMode};
+use rm_dlm::DlmType;
 use rm_node::internal::any_lock::AnyMode;
 use rm_process::Unpoisoned as _;
 use rm_rwlock::{LockMode, RwLock};
-use rm_types::Semaphore;
+use rm_types::{Lock, Semaphore};
 
 use crate::connection::{LazyClient, ProcessConnection};
 use crate::granted::GrantedAccess;
 use crate::local::LocalSession;
+use crate::typed::{TypedHold, TypedLockType as _};
 
 /// A lock or semaphore. Unlike the library's handles, it stays usable after a `fork`.
 pub(crate) struct NamedResource {
@@ -103,6 +106,15 @@ impl NamedResource {
                 }
             }};
         }
+        macro_rules! typed {
+            ($lock_type:ty, $mode:expr) => {{
+                let lock = Lock::<$lock_type>::of_type(domain, $mode.type_id(), &self.name);
+                let level = |capital: &_| Ok(<$lock_type>::level_of($mode, capital));
+                let request = |wait_mode| lock.request_owned(wait_mode, level);
+                let guard = granted!(request(WaitMode::Forever), request(WaitMode::Try));
+                GrantedAccess::Typed(Box::new(TypedHold::new(guard, $mode)))
+            }};
+        }
         Ok(match access {
             RequestedAccess::Mode(AnyMode::ReadWrite(mode)) => {
                 let lock = self.rw_lock(connection, domain);
@@ -117,7 +129,9 @@ impl NamedResource {
                     _ => GrantedAccess::Write(granted!(lock.write_owned(), lock.try_write_owned())),
                 }
             }
-            RequestedAccess::Mode(mode) => {
+            RequestedAccess::Mode(mode @ AnyMode::SixModes(_)) => typed!(DlmType, mode),
+            RequestedAccess::Mode(mode @ AnyMode::Declared(..)) => typed!(DeclaredType, mode),
+            RequestedAccess::Mode(mode @ AnyMode::Path(_)) => {
                 GrantedAccess::Other(mode.acquire(domain, &self.name, label, timeout).await?)
             }
             RequestedAccess::Units { units, total } => {

@@ -67,9 +67,9 @@ impl ClaimRegistration {
     }
 
     /// Records the new mode of a hold.
-    pub(crate) fn convert(&self, mode: LockMode) {
+    pub(crate) fn convert(&self, mode: AnyMode) {
         if let Some(claim) = CLAIMS.lock().unpoisoned().holds.get_mut(&self.0) {
-            claim.access = RequestedAccess::rw_lock(mode);
+            claim.access = RequestedAccess::Mode(mode);
         }
     }
 }

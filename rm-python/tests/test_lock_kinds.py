@@ -138,6 +138,57 @@ def test_declared_type_follows_its_table(typed_client):
         assert [is_granted(request) for request in requests] == [True, False]
 
 
+def test_typed_guard_converts_and_downgrades(typed_client):
+    journal = typed_client.typed_lock("a", "journal")
+    append = partial(journal.request, "Append")
+    with append() as guard:
+        first = guard.fence
+        guard.convert("Compact")
+        assert (guard.mode, is_granted(append)) == ("Compact", False)
+        assert guard.fence > first
+        guard.downgrade("Append")
+        assert (guard.mode, is_granted(append)) == ("Append", True)
+
+
+def test_conversion_that_times_out_keeps_the_mode(typed_client):
+    lock = typed_client.typed_lock("a", "dlm")
+    with lock.request("PR"), lock.request("PR") as guard:
+        with pytest.raises(rmlock.Timeout):
+            guard.convert("EX", timeout=0.05)
+        assert (guard.mode, guard.is_valid()) == ("PR", True)
+
+
+def test_second_of_two_conversions_that_block_each_other_is_refused(typed_client):
+    async def convert_both(first, second):
+        waiting = asyncio.ensure_future(first.convert_async("EX"))
+        await asyncio.sleep(0)
+        with pytest.raises(rmlock.Refused, match="deadlock"):
+            await second.convert_async("EX")
+        assert (first.mode, first.is_valid()) == ("PR", True)
+        second.downgrade("NL")
+        await waiting
+
+    lock = typed_client.typed_lock("a", "dlm")
+    with lock.request("PR") as first, lock.request("PR") as second:
+        asyncio.run(convert_both(first, second))
+        assert first.mode == "EX"
+
+
+def test_canceled_conversion_blocks_no_request(typed_client):
+    lock = typed_client.typed_lock("a", "dlm")
+    with lock.request("PR"), lock.request("PR") as guard:
+        with pytest.raises(asyncio.TimeoutError):
+            asyncio.run(asyncio.wait_for(guard.convert_async("EX"), 0.05))
+        assert (guard.mode, is_granted(partial(lock.request, "PR"))) == ("PR", True)
+
+
+@pytest.mark.parametrize(("mode", "text"), [("Compact", "not weaker"), ("Erase", "one of Append")])
+def test_downgrade_rejects_a_mode(typed_client, mode, text):
+    journal = typed_client.typed_lock("a", "journal")
+    with journal.request("Append") as guard, pytest.raises(rmlock.InvalidArgument, match=text):
+        guard.downgrade(mode)
+
+
 @pytest.mark.parametrize(("kind", "listed"), [("journal", "Compact"), ("diary", "journal")])
 def test_unknown_type_or_mode_lists_the_choices(typed_client, kind, listed):
     with pytest.raises(rmlock.InvalidArgument, match=listed):

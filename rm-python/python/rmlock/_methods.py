@@ -119,6 +119,20 @@ async def upgrade_async(self: Guard, timeout: Seconds | None = None) -> None:
     await wait_async(self._upgrade(_thread.get_ident(), id(current_task()), timeout))
 
 
+def convert(self: Guard, mode: str, timeout: Seconds | None = None) -> None:
+    """Changes the guard of a typed lock to `mode`, and waits for conflicting holders.
+
+    The guard keeps its mode after an error. Raises `Refused` if converting holders wait for each
+    other. After a cancellation, `guard.mode` says whether the conversion took effect.
+    """
+    wait(self._convert(_thread.get_ident(), 0, mode, timeout))
+
+
+async def convert_async(self: Guard, mode: str, timeout: Seconds | None = None) -> None:
+    """Like `convert`, for asyncio."""
+    await wait_async(self._convert(_thread.get_ident(), id(current_task()), mode, timeout))
+
+
 def writer(self: RwLock) -> Writer | None:
     """Returns the current holder of the write lock. The answer may be out of date."""
     _process.start()
@@ -183,6 +197,7 @@ def install() -> None:
     _add(Request, __aenter__=enter_request_async, __aexit__=exit_async, __call__=call_request)
     _add(Guard, wait_lost=wait_lost, wait_lost_async=wait_lost_async)
     _add(Guard, upgrade=upgrade, upgrade_async=upgrade_async)
+    _add(Guard, convert=convert, convert_async=convert_async)
     _add(Guard, __aenter__=enter_guard_async, __aexit__=exit_async)
     _add(RwLock, writer=writer, writer_async=writer_async)
     _add(RwLock, writer_changed=writer_changed, writer_changed_async=writer_changed_async)

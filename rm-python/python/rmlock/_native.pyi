@@ -168,6 +168,9 @@ class Guard:
     @property
     def fence(self) -> int:
         """The fencing token, which is higher than that of every earlier conflicting holder."""
+    @property
+    def mode(self) -> str | None:
+        """The name of the mode, or `None` for a semaphore or a path."""
     def release(self) -> None:
         """Releases the lock without waiting. Raises `Lost` if the lock was lost."""
     def is_valid(self) -> bool:
@@ -177,8 +180,11 @@ class Guard:
     def upgrade(self, timeout: Seconds | None = None) -> None:
         """Waits for the other readers, and turns this upgradable guard into a write guard."""
     async def upgrade_async(self, timeout: Seconds | None = None) -> None: ...
-    def downgrade(self) -> None:
-        """Turns a write or upgradable guard into a read guard. No writer can intervene."""
+    def convert(self, mode: str, timeout: Seconds | None = None) -> None:
+        """Changes the guard of a typed lock to `mode`, and waits for conflicting holders."""
+    async def convert_async(self, mode: str, timeout: Seconds | None = None) -> None: ...
+    def downgrade(self, mode: str | None = None) -> None:
+        """Turns an RwLock's guard into a read guard, or gives a typed lock the weaker `mode`."""
     def valid_for(self) -> float:
         """Returns the seconds for which the guard stays valid if the lease is not renewed."""
     def read_again(self) -> Guard:
@@ -191,6 +197,9 @@ class Guard:
     async def __aenter__(self) -> Guard: ...
     async def __aexit__(self, kind: object, error: object, traceback: object, /) -> None: ...
     def _upgrade(self, thread: int, task: int, timeout: Seconds | None) -> Operation[bool]: ...
+    def _convert(
+        self, thread: int, task: int, mode: str, timeout: Seconds | None
+    ) -> Operation[bool]: ...
     def _lost(self, timeout: Seconds | None) -> Operation[bool]: ...
     def _needs_release(self) -> bool: ...
     def _released(self, timeout: Seconds | None) -> Operation[bool]: ...

@@ -38,8 +38,16 @@ pub struct Guard<T: ResourceType, R: Deref<Target = Resource<T>>> {
 }
 
 /// A guard that borrows the lock's handle.
+///
+/// The main methods are [`fence`](Guard::fence), [`lost`](Guard::lost), [`mode`](Guard::mode),
+/// [`credit`](Guard::credit), [`convert`](Guard::convert), [`downgrade`](Guard::downgrade) and
+/// [`release`](Guard::release). [`Guard`] lists them all.
 pub type LockGuard<'a, T> = Guard<T, &'a Resource<T>>;
 /// A guard that owns a handle to the lock.
+///
+/// The main methods are [`fence`](Guard::fence), [`lost`](Guard::lost), [`mode`](Guard::mode),
+/// [`credit`](Guard::credit), [`convert`](Guard::convert), [`downgrade`](Guard::downgrade) and
+/// [`release`](Guard::release). [`Guard`] lists them all.
 pub type OwnedLockGuard<T> = Guard<T, Handle<T>>;
 
 impl<T: ResourceType, R: ResourceRef<T>> Guard<T, R> {
@@ -77,8 +85,8 @@ impl<T: ResourceType, R: ResourceRef<T>> Guard<T, R> {
     ///
     /// # Errors
     ///
-    /// The conversion fails with [`AcquireError::WouldDeadlock`] if it and another guard's
-    /// conversion block each other. The guard keeps its mode after any error.
+    /// The conversion fails with [`AcquireError::WouldDeadlock`] only if converting holders wait
+    /// for each other's modes, or for interchangeable units. The guard keeps its mode after any error.
     #[track_caller]
     pub fn convert(&mut self, to: impl ModeOf<T>) -> Convert<'_, T, R, usize> {
         self.start_conversion(to.into_level(), WaitMode::Forever)
@@ -100,6 +108,16 @@ impl<T: ResourceType, R: ResourceRef<T>> Guard<T, R> {
             (mode, to),
             wait_mode,
         )
+    }
+
+    #[doc(hidden)]
+    pub const fn held(&self) -> &Held<T, R> {
+        &self.held
+    }
+
+    #[doc(hidden)]
+    pub fn into_held(self) -> Held<T, R> {
+        self.held
     }
 
     /// Returns the amount of the guard's mode.

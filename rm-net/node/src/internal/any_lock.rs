@@ -8,7 +8,7 @@ use rm_core::access::Access;
 use rm_core::error::LostReason;
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::modes::{DeclaredType, TypeDescription};
-use rm_core::resource::{FIRST_CUSTOM_ID, ResourceType as _};
+use rm_core::resource::{FIRST_CUSTOM_ID, ResourceType};
 use rm_core::runtime::{AcquireError, Domain, Handle, Held, LossSignal};
 use rm_dlm::{DlmLock, DlmType};
 use rm_rwlock::{LockMode, OwnedReadGuard, OwnedWriteGuard, RwLock, RwLockType};
@@ -40,8 +40,8 @@ pub trait AnyGuard: Debug + Send + Sync {
 }
 
 macro_rules! any_guard {
-    ($($guard:ty),+) => {$(
-        impl AnyGuard for $guard {
+    ($($guard:ty $(where $resource_type:ident)?),+) => {$(
+        impl$(<$resource_type: ResourceType>)? AnyGuard for $guard {
             fn fence(&self) -> u64 {
                 Self::fence(self)
             }
@@ -72,7 +72,7 @@ any_guard!(
     rm_dlm::OwnedGuard,
     rm_types::semaphore::OwnedPermit,
     PathGuard,
-    Held<RwLockType, Handle<RwLockType>>,
+    Held<T, Handle<T>> where T,
     OwnedLockGuard<DeclaredType>
 );
 
@@ -101,15 +101,11 @@ impl AnyMode {
     ///
     /// Returns a message that lists the valid names.
     pub fn named(declared: &[DeclaredType], kind: &str, mode: &str) -> Result<Self, String> {
-        let read_write = [LockMode::Read, LockMode::Write];
-        let modes: Vec<_> = match (kind, declared.iter().find(|it| it.name() == kind)) {
-            (RwLockType::NAME, _) => read_write.map(Self::ReadWrite).into(),
-            (PathType::NAME, _) => read_write.map(Self::Path).into(),
-            (DlmType::NAME, _) => rm_dlm::Mode::ALL.map(Self::SixModes).into(),
-            (_, Some(&declared)) => {
-                let indices = 0..declared.layout().table().0.len();
-                indices.map(|mode| Self::Declared(declared, mode)).collect()
-            }
+        let any_mode = match (kind, declared.iter().find(|it| it.name() == kind)) {
+            (RwLockType::NAME, _) => Self::ReadWrite(LockMode::Read),
+            (PathType::NAME, _) => Self::Path(LockMode::Read),
+            (DlmType::NAME, _) => Self::SixModes(rm_dlm::Mode::Nl),
+            (_, Some(&declared)) => Self::Declared(declared, 0),
             (_, None) => {
                 let built_in = [RwLockType::NAME, PathType::NAME, DlmType::NAME].into_iter();
                 let names: Vec<_> = built_in
@@ -122,6 +118,27 @@ impl AnyMode {
                 ));
             }
         };
+        any_mode.sibling(mode)
+    }
+
+    /// Finds another mode of the same type.
+    ///
+    /// # Errors
+    ///
+    /// Returns a message that lists the valid names.
+    pub fn sibling(self, mode: &str) -> Result<Self, String> {
+        let read_write = [LockMode::Read, LockMode::Write];
+        let (kind, modes): (_, Vec<_>) = match self {
+            Self::ReadWrite(_) => (RwLockType::NAME, read_write.map(Self::ReadWrite).into()),
+            Self::Path(_) => (PathType::NAME, read_write.map(Self::Path).into()),
+            Self::SixModes(_) => (DlmType::NAME, rm_dlm::Mode::ALL.map(Self::SixModes).into()),
+            Self::Declared(declared, _) => {
+                let indices = 0..declared.layout().table().0.len();
+                let modes = indices.map(|mode| Self::Declared(declared, mode));
+                (declared.name(), modes.collect())
+            }
+        };
+
         let names: Vec<_> = modes.iter().map(|it| it.name()).collect();
         let index = find_mode(&names, mode).ok_or_else(|| {
             format!(
