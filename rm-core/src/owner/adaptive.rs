@@ -225,12 +225,15 @@ impl<T: ResourceType> Owner<T> {
         match self.policy {
             // Consumable credit cannot be recalled for the next debtor, so never grant all of it.
             Policy::Adaptive(parts) if T::LENDING == Lending::UsedUp => slice(parts.get()),
-            Policy::Adaptive(parts) if self.is_alone(loan) && self.learned.shared == 0 => {
-                match self.is_reader_loan(loan) {
-                    true => slice(parts.get()),
-                    false => free.clone(),
-                }
+            // Another reader may need a different component, or a class switch of one.
+            Policy::Adaptive(parts) if self.is_reader_loan(loan) => {
+                self.learned.shared = self
+                    .learned
+                    .shared
+                    .saturating_sub(self.is_alone(loan).into());
+                slice(parts.get()).restrict(loan)
             }
+            Policy::Adaptive(_) if self.is_alone(loan) && self.learned.shared == 0 => free.clone(),
             Policy::Adaptive(parts) => {
                 self.learned.shared -= u8::from(self.is_alone(loan));
                 slice(parts.get())
@@ -277,7 +280,7 @@ impl<T: ResourceType> Owner<T> {
     /// Returns `true` if `loan` is credit of a lock that permits only reading.
     fn is_reader_loan(&self, loan: &T::Credit) -> bool {
         let is_lock = T::HAS_MODES || T::shared(&self.capital).is_some();
-        is_lock && T::access(&T::Level::of(loan), &self.capital) == Access::Share
+        is_lock && T::access(&self.level_held(loan), &self.capital) == Access::Share
     }
 
     /// Returns `true` if `loan` is the only loan and there are no holds or waiting requests.

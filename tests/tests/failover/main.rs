@@ -195,7 +195,7 @@ fn summaries_cover_unclaimed_loans_through_repeated_failovers() {
     let sum = run_all_with(
         Kind::Moves,
         &[Extra::RepeatedFailovers],
-        30,
+        40,
         "summaries_cover",
     );
     assert!(sum.summarized > 100 && sum.lost > 5);

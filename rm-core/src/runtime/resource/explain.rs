@@ -78,7 +78,7 @@ impl<T: ResourceType> Resource<T> {
             }
             Denied::Unlike { blockers } if blockers.iter().any(|one| one.has_tag(TOO_LARGE)) => {
                 AcquireError::BadRequest {
-                    why: "the request, or the credit of this node with it, exceeds the limit of 4 MiB \
+                    why: "the request, or the credit of this node or its agent with it, exceeds the limit of 4 MiB \
                           for encoded credit or a limit of the type's decoder; hold fewer separate \
                           pieces of the resource",
                 }
