@@ -171,8 +171,15 @@ impl PyGuard {
         self.on_conversion(hold);
         outcome.map_err(|error| match hold.why_lost() {
             Some(why) => self.loss(hold, why),
-            None => not_acquired(verb, &self.resource.name, &error, hold.backend()),
+            None => self.not_converted(verb, &error, hold.backend()),
         })
+    }
+
+    fn not_converted(&self, verb: &str, error: &AcquireError, backend: &Backend) -> PyErr {
+        match self.resource.client.check_open() {
+            Err(closed) if *error == AcquireError::ShuttingDown => closed,
+            _ => not_acquired(verb, &self.resource.name, error, backend),
+        }
     }
 
     /// Returns the operation that waits for a conversion. `start` starts the conversion and returns
@@ -210,7 +217,7 @@ impl PyGuard {
                 Ok(Either::Left((outcome, _))) => outcome,
                 Ok(Either::Right(_)) => return Err(guard.released()),
                 Err(error) => {
-                    return Err(not_acquired(verb, &guard.resource.name, &error, &backend));
+                    return Err(guard.not_converted(verb, &error, &backend));
                 }
             };
 

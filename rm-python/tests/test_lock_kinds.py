@@ -174,6 +174,20 @@ def test_second_of_two_conversions_that_block_each_other_is_refused(typed_client
         assert first.mode == "EX"
 
 
+def test_conversion_on_a_closed_client_is_not_temporary():
+    async def close_during_conversion(guard, other):
+        closing = asyncio.ensure_future(client.close_async())
+        with pytest.raises(rmlock.Closed):
+            await guard.convert_async("EX")
+        guard.release()
+        other.release()
+        await closing
+
+    client = rmlock.Client.local()
+    guards = [client.typed_lock("a", "dlm").request("PR").acquire() for _ in range(2)]
+    asyncio.run(close_during_conversion(*guards))
+
+
 def test_canceled_conversion_blocks_no_request(typed_client):
     lock = typed_client.typed_lock("a", "dlm")
     with lock.request("PR"), lock.request("PR") as guard:
