@@ -297,6 +297,14 @@ impl NodeContext {
         }
     }
 
+    /// Returns `true` if a guard holds credit from a creditor.
+    pub(crate) fn has_guard(&self, domain: &Domain) -> bool {
+        self.peers
+            .all()
+            .iter()
+            .any(|peer| domain.is_held_over(peer.id))
+    }
+
     /// Waits up to `within` for the sessions to disconnect. Waits longer only if a disconnect from
     /// a creditor is in progress. Cancel safe.
     pub(crate) async fn wait_for_disconnect(&self, within: Duration) {

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use rm_net::{AcquireError, Client};
 use rm_test_support::net::process::Process;
-use rm_test_support::net::{Cluster, until, within};
+use rm_test_support::net::{Cluster, connect, until, within};
+use rm_test_support::proxy::{Cable, Proxy};
 use rustix::process::Signal;
 
 const LEASE: Duration = Duration::from_secs(600);
@@ -42,6 +43,65 @@ async fn killed_reader_blocks_no_other_reader() {
 }
 
 #[tokio::test]
+async fn unreachable_reader_blocks_no_reader_in_another_mode() {
+    use rm_net::dlm::Mode::{Cr, Pr};
+
+    let cluster = Cluster::new(LEASE).await;
+    let proxy = Proxy::to(&cluster.endpoint).await;
+    let (gone, reader) = (
+        connect(&proxy.endpoint, "gone").await,
+        cluster.client("reader").await,
+    );
+    for mode in [Cr, Pr] {
+        drop(
+            gone.dlm_lock(mode.name())
+                .lock_owned(mode)
+                .await
+                .expect("granted"),
+        );
+    }
+    drop(gone.path_lock("a/b").read().await.expect("granted"));
+    proxy.set(Cable::Held);
+
+    for (former, mode) in [(Cr, Cr), (Cr, Pr), (Pr, Cr), (Pr, Pr)] {
+        assert!(
+            within("a read", reader.dlm_lock(former.name()).lock_owned(mode))
+                .await
+                .is_ok()
+        );
+    }
+    for path in ["a/b", "a", "a/b/c"] {
+        assert!(
+            within(path, reader.path_lock(path).read().into_future())
+                .await
+                .is_ok()
+        );
+    }
+}
+
+#[tokio::test]
+async fn end_of_the_runtime_frees_no_lock_whose_guard_is_alive() {
+    let cluster = Cluster::new(LEASE).await;
+    let builder = Client::builder()
+        .endpoint(&cluster.endpoint)
+        .without_thread();
+    let use_locks = async {
+        let client = builder.await.expect("connected");
+        drop(client.rw_lock("x").write_owned().await.expect("granted"));
+        client.rw_lock("y").write_owned().await.expect("granted")
+    };
+    let run = || {
+        tokio::runtime::Runtime::new()
+            .expect("a runtime")
+            .block_on(use_locks)
+    };
+    let _guard = tokio::task::spawn_blocking(run).await.expect("no panic");
+
+    assert_writable(&cluster).await;
+    assert!(cluster.server.rw_lock("y").try_write_owned().await.is_err());
+}
+
+#[tokio::test]
 async fn exit_returns_the_credit_of_a_leaked_client() {
     let cluster = Cluster::new(LEASE).await;
     service(&cluster, "write").await.ended().await;
@@ -70,6 +130,10 @@ async fn use_until_returned(client: &Client, others: &[&str], expiring: &str) {
     .await;
 }
 
+async fn default_client(cluster: &Cluster) -> Client {
+    Client::connect(&cluster.endpoint).await.expect("connected")
+}
+
 fn is_cached(client: &Client, name: &str) -> bool {
     client.rw_lock(name).try_write_cached().is_some()
 }
@@ -77,7 +141,7 @@ fn is_cached(client: &Client, name: &str) -> bool {
 #[tokio::test]
 async fn only_credit_that_was_used_once_is_returned_soon() {
     let cluster = Cluster::new(LEASE).await;
-    let client = cluster.client("client").await;
+    let client = default_client(&cluster).await;
     use_until_returned(&client, &["twice", "twice"], "once").await;
     assert_eq!(
         [is_cached(&client, "once"), is_cached(&client, "twice")],
@@ -88,7 +152,7 @@ async fn only_credit_that_was_used_once_is_returned_soon() {
 #[tokio::test]
 async fn lock_that_is_used_again_after_its_return_stays_cached() {
     let cluster = Cluster::new(LEASE).await;
-    let client = cluster.client("client").await;
+    let client = default_client(&cluster).await;
     use_until_returned(&client, &[], "periodic").await;
     use_until_returned(&client, &["periodic"], "once").await;
     assert_eq!(
@@ -105,7 +169,7 @@ async fn explicit_cache_time_applies_to_a_first_use() {
     drop(explicit.rw_lock("x").write_owned().await.expect("granted"));
 
     // Two returns by another client take longer than one.
-    let default = cluster.client("default").await;
+    let default = default_client(&cluster).await;
     use_until_returned(&default, &[], "first").await;
     use_until_returned(&default, &[], "second").await;
     assert!(is_cached(&explicit, "x"));

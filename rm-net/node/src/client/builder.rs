@@ -327,7 +327,8 @@ impl ClientBuilder {
     ///
     /// That runtime must not be blocked, or lease renewals are delayed and locks are lost. Move
     /// long-running work to `spawn_blocking`. When the runtime shuts down, requests fail with
-    /// [`ShuttingDown`](rm_rwlock::AcquireError::ShuttingDown) and guards are lost.
+    /// [`ShuttingDown`](rm_rwlock::AcquireError::ShuttingDown) and guards are lost. Their locks
+    /// stay blocked until the lease expires, because their work may still be running.
     ///
     /// A forked child must not run that runtime, because it would consume the parent's I/O events.
     #[must_use]

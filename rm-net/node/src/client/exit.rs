@@ -95,12 +95,15 @@ fn leave(context: &NodeContext, domain: &Domain, shutdown: &GracefulShutdown, de
         shutdown.refuses_all_requests()
     });
 
-    let peers = context.peers.all();
-    if is_refusing && !peers.iter().any(|peer| domain.is_held_over(peer.id)) {
+    if is_refusing && !context.has_guard(domain) {
         context.stopping.cancel();
         context.leave();
     } else {
-        peers.iter().for_each(|peer| peer.write_last());
+        context
+            .peers
+            .all()
+            .iter()
+            .for_each(|peer| peer.write_last());
     }
 }
 

@@ -65,7 +65,7 @@ fn sleep_for(remaining: Duration) -> Duration {
 
 /// A guard that fails the domain's requests when the timer task ends, because nothing would time
 /// them out or read the server's responses afterwards. Before failing them, the guard sends locally
-/// written values back to the server and disconnects.
+/// written values back to the server. It also disconnects, unless a client still has a guard.
 struct Service(Arc<NodeContext>);
 
 impl Service {
@@ -109,7 +109,14 @@ impl Drop for Service {
         // The domain no longer exists if the task ended because the domain was unused.
         if let Some(domain) = self.0.domain() {
             domain.return_values();
-            self.0.leave();
+
+            // Another thread may still work under a guard, and learns of its loss only later.
+            if self.0.client.get().is_some() && self.0.has_guard(&domain) {
+                domain.return_idle();
+                self.0.peers.all().iter().for_each(|peer| peer.write_last());
+            } else {
+                self.0.leave();
+            }
             domain.shut_down();
         }
     }

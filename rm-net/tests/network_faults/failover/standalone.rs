@@ -185,6 +185,7 @@ async fn client_reclaims_more_than_one_send_window_after_a_restart() {
     let address = server.endpoint();
     let holder = Client::builder()
         .endpoint(&address)
+        .cache_for(Duration::from_secs(600))
         .value_bytes_max(VALUE.len());
     let holder = holder.connect().await.expect("connected");
     let held = write(&holder, "held").await;

@@ -91,8 +91,11 @@ impl Cluster {
 /// The last byte of `name` selects the read path, so that tests cover both paths reproducibly. For
 /// example, `a` reads on the test's runtime, and `b` uses the default.
 pub async fn connect(endpoint: &str, name: &str) -> Client {
+    // Tests of cached credit must not depend on how soon their second step follows.
     let reads_on_runtime = name.bytes().last().is_some_and(|byte| byte % 2 == 1);
-    let client = Client::builder().read_on_runtime(reads_on_runtime);
+    let client = Client::builder()
+        .cache_for(Duration::from_secs(600))
+        .read_on_runtime(reads_on_runtime);
     let client = client.name(name).endpoint(endpoint);
     client.connect().await.expect("connected")
 }
