@@ -8,8 +8,8 @@ use core::panic::Location;
 use core::task::{Context, Poll};
 use std::rc::Rc;
 
-use crate::id::ResourceKey;
-use crate::runtime::{AcquireError, Domain, WaitMode};
+use crate::id::{ResourceKey, TypeId};
+use crate::runtime::{AcquireError, Domain, Observation, ObserveAt, WaitMode};
 
 /// A receiver of lock operations. Its methods are called while no internal mutex is held.
 pub trait Monitor {
@@ -44,6 +44,27 @@ pub trait Monitor {
 
     /// Returns the domain and the name for a new process-local lock.
     fn local_lock(&self) -> (Domain, String);
+
+    /// Records the node on which the next request is made.
+    fn on_node(&self, name: &str) {
+        let _ = name;
+    }
+
+    /// Returns the holders of a resource on all nodes, if the monitor knows them.
+    fn observe(
+        &self,
+        type_id: TypeId,
+        lock: &ResourceKey,
+        at: ObserveAt,
+    ) -> Option<Observation<'static>> {
+        let _ = (type_id, lock, at);
+        None
+    }
+
+    /// Disconnects the node `name`. The monitor may run other tasks before it returns.
+    fn close(&self, name: &str) {
+        let _ = name;
+    }
 }
 
 /// An operation on a lock.

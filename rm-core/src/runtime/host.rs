@@ -157,7 +157,10 @@ pub trait Host: Send + Sync + 'static {
         key: &'a ResourceKey,
         at: ObserveAt,
     ) -> Observation<'a> {
-        let _ = (type_id, key, at);
+        let monitor = crate::monitor::current();
+        if let Some(observation) = monitor.and_then(|monitor| monitor.observe(type_id, key, at)) {
+            return observation;
+        }
         let why = "only the locks of a client or node can be observed";
         Box::pin(core::future::ready(Err(AcquireError::BadRequest { why })))
     }

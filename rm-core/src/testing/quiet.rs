@@ -10,6 +10,7 @@ use std::sync::Once;
 thread_local! {
     static IS_QUIET: Cell<bool> = const { Cell::new(false) };
     static PANIC_SITE: RefCell<Option<String>> = const { RefCell::new(None) };
+    static PANIC_TEXT: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
 /// Runs `act` with panic output suppressed on this thread. `act` is responsible for catching the
@@ -23,6 +24,7 @@ pub fn quietly<R>(act: impl FnOnce() -> R) -> R {
                 former(info);
             } else if let Some(site) = info.location() {
                 PANIC_SITE.set(Some(format!("{}:{}", site.file(), site.line())));
+                PANIC_TEXT.set(Some(super::panic_text(info.payload()).into()));
             }
         }));
     });
@@ -34,6 +36,13 @@ pub fn quietly<R>(act: impl FnOnce() -> R) -> R {
 #[must_use]
 pub fn take_panic_site() -> Option<String> {
     PANIC_SITE.take()
+}
+
+/// Removes and returns the message of the last silenced panic, which other code may have caught.
+#[doc(hidden)]
+#[must_use]
+pub fn take_panic_text() -> Option<String> {
+    PANIC_TEXT.take()
 }
 
 /// A guard that restores panic output, even if `act` unwinds.

@@ -8,6 +8,7 @@ use rm_core::runtime::{Domain, Totals};
 use tokio::sync::watch;
 
 pub use self::builder::{ClientBuilder, ConnectRequest};
+use self::model::ModelClient;
 use crate::context::NodeContext;
 use crate::context::locks::lock_constructors;
 use crate::error::{ConnectError, InspectError};
@@ -20,6 +21,7 @@ use crate::upstream::supervisor::ClientPhase;
 
 mod builder;
 mod exit;
+mod model;
 mod shutdown;
 #[cfg(feature = "txn")]
 mod transactions;
@@ -87,6 +89,19 @@ pub const DEFAULT_ENDPOINT: &str = "127.0.0.1:7600";
 #[derive(Clone, Debug)]
 pub struct Client {
     domain: Domain,
+    backend: ClientBackend,
+}
+
+/// The source of a client's credit.
+#[derive(Clone, Debug)]
+enum ClientBackend {
+    Network(ClientSessions),
+    Model(Arc<ModelClient>),
+}
+
+/// A client's connections to real servers.
+#[derive(Clone, Debug)]
+pub(crate) struct ClientSessions {
     pub(crate) context: Arc<NodeContext>,
     pub(crate) cluster: Arc<ClusterSessions>,
     phase: watch::Receiver<ClientPhase>,
@@ -162,6 +177,18 @@ impl Client {
  let locks = rm_net::Client::connect(&endpoint).await?;"
     );
 
+    /// Returns the client's connections, which the method `caller` needs.
+    #[track_caller]
+    pub(crate) fn sessions(&self, caller: &str) -> &ClientSessions {
+        match &self.backend {
+            ClientBackend::Network(sessions) => sessions,
+            ClientBackend::Model(_) => panic!(
+                "`Client::{caller}` is not supported in a model, which simulates only locks; put \
+                 the call behind a trait"
+            ),
+        }
+    }
+
     /// Returns the client's domain, which contains its resources of all types.
     #[must_use]
     pub const fn domain(&self) -> &Domain {
@@ -183,10 +210,11 @@ impl Client {
     /// summed, and the gauges come from the client that published last.
     #[cfg(feature = "metrics")]
     pub fn publish_metrics(&self) {
-        if self.is_inherited() {
-            return;
+        if let ClientBackend::Network(sessions) = &self.backend
+            && !self.is_inherited()
+        {
+            crate::telemetry::publish(&[sessions.context.counted(&self.domain)]);
         }
-        crate::telemetry::publish(&[self.context.counted(&self.domain)]);
     }
 
     /// Sends a read-only query to the server. This method is cancel safe.
@@ -195,11 +223,16 @@ impl Client {
     ///
     /// Fails if the client is not connected, or if the server does not respond within 5 s.
     pub async fn inspect(&self, query: Query) -> Result<Answer, InspectError> {
-        let asked = self.context.executor.process().confine(self.ask(query));
+        let sessions = self.sessions("inspect");
+        let asked = sessions
+            .context
+            .executor
+            .process()
+            .confine(self.ask(sessions, query));
         asked.await.unwrap_or(Err(InspectError::Inherited))
     }
 
-    async fn ask(&self, query: Query) -> Result<Answer, InspectError> {
+    async fn ask(&self, sessions: &ClientSessions, query: Query) -> Result<Answer, InspectError> {
         // Send a query about a resource to that resource's root server, which has the most
         // information. Any member can answer the other queries.
         let root = match &query {
@@ -209,21 +242,25 @@ impl Client {
             }
             _ => None,
         };
-        let id = match (root, &*self.phase.borrow()) {
-            (Some(root), _) => self.cluster.peer(root).ok_or(InspectError::Unavailable)?,
+        let id = match (root, &*sessions.phase.borrow()) {
+            (Some(root), _) => sessions
+                .cluster
+                .peer(root)
+                .ok_or(InspectError::Unavailable)?,
             (None, ClientPhase::Connected { peer, .. }) => *peer,
             (None, ClientPhase::Connecting { .. } | ClientPhase::Closed) => {
                 return Err(InspectError::Unavailable);
             }
         };
-        let peer = self
+        let peer = sessions
             .context
             .peers
             .get(id)
             .ok_or(InspectError::Unavailable)?;
-        self.context
+        sessions
+            .context
             .queries
-            .ask(&self.context.executor, &peer, query, INSPECT_TIMEOUT)
+            .ask(&sessions.context.executor, &peer, query, INSPECT_TIMEOUT)
             .await
     }
 
@@ -239,10 +276,10 @@ impl Client {
     /// [`AcquireError::Unavailable`](rm_rwlock::AcquireError::Unavailable) or a lost lock.
     #[must_use]
     pub fn refusal(&self) -> Option<ConnectError> {
-        if self.is_inherited() {
-            return None;
+        match &self.backend {
+            ClientBackend::Network(sessions) if !self.is_inherited() => sessions.cluster.refusal(),
+            ClientBackend::Network(_) | ClientBackend::Model(_) => None,
         }
-        self.cluster.refusal()
     }
 
     /// Returns `true` if this process inherited the client from its parent through `fork`.
@@ -260,7 +297,11 @@ impl Client {
         if self.is_inherited() {
             return None;
         }
-        match *self.phase.borrow() {
+        let sessions = match &self.backend {
+            ClientBackend::Network(sessions) => sessions,
+            ClientBackend::Model(client) => return client.lease(),
+        };
+        match *sessions.phase.borrow() {
             ClientPhase::Connected { lease, .. } => Some(lease),
             ClientPhase::Connecting { .. } | ClientPhase::Closed => None,
         }
@@ -269,6 +310,9 @@ impl Client {
     /// Returns the name by which the server identifies this client.
     #[must_use]
     pub fn name(&self) -> &str {
-        &self.context.name
+        match &self.backend {
+            ClientBackend::Network(sessions) => &sessions.context.name,
+            ClientBackend::Model(client) => &client.name,
+        }
     }
 }

@@ -317,6 +317,7 @@ impl<T: ResourceType> Resource<T> {
             return Poll::Ready(Ok(()));
         };
         let mode = describe_mode::<T>(ask, self.capital());
+        monitor.on_node(&self.context().name);
         monitor.poll_request(cx, self.key(), operation(&mode), wait_mode)
     }
 

@@ -13,6 +13,9 @@ use crate::time::Time;
 pub struct Deployment(World);
 
 impl Deployment {
+    #[doc(hidden)]
+    pub const LEASE: Duration = super::world::LEASE;
+
     /// Creates a server that has the resource types of `trial`.
     #[must_use]
     pub fn new(trial: &Trial) -> Self {
@@ -83,6 +86,22 @@ impl Deployment {
     /// Disconnects a client until its lease has expired, and then reconnects it.
     pub fn expire_lease(&mut self, client: usize) {
         self.0.fail(Fault::Loss, client);
+        self.settle();
+    }
+
+    /// Stops a client permanently, and lets its lease expire.
+    #[doc(hidden)]
+    pub fn crash(&mut self, client: usize) {
+        self.0.fail(Fault::Crash, client);
+        self.settle();
+    }
+
+    /// Returns a client's values and credit, and ends its session.
+    #[doc(hidden)]
+    pub fn close(&mut self, client: usize) {
+        self.0.domain_of(client).return_values();
+        self.settle();
+        self.0.close(client);
         self.settle();
     }
 }

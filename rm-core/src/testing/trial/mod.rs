@@ -193,6 +193,21 @@ impl Trial {
         self
     }
 
+    /// Registers the type `id` with `register`, unless an earlier call has registered that ID.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_missing_type(
+        mut self,
+        id: crate::id::TypeId,
+        register: fn(Domain) -> Domain,
+    ) -> Self {
+        self.types.push(Arc::new(move |domain: Domain| {
+            let is_missing = domain.type_ids().all(|known| known != id);
+            if is_missing { register(domain) } else { domain }
+        }));
+        self
+    }
+
     /// Sets the number of task interleavings to test, each generated from its own seed. If
     /// `RM_SEED` is set, only that seed is used.
     #[must_use]

@@ -31,7 +31,7 @@ use crate::testing::render;
 use crate::time::Time;
 
 /// The lease duration.
-const LEASE: Duration = Duration::from_secs(15);
+pub(super) const LEASE: Duration = Duration::from_secs(15);
 
 /// The server's name in traces.
 const SERVER: &str = "the server";
@@ -246,6 +246,22 @@ impl World {
         self.post.cut(process.session.up, process.session.down);
         self.note(&line);
         self.pass_until(self.now().after(LEASE));
+    }
+
+    pub(super) fn domain_of(&self, node: usize) -> &Domain {
+        &self.nodes[node].domain
+    }
+
+    /// Ends a node's session on both sides. The server reclaims the credit without waiting.
+    pub(super) fn close(&mut self, node: usize) {
+        let process = &mut self.nodes[node];
+        process.session.is_cut = true;
+        process.state = State::Dead;
+        self.post.cut(process.session.up, process.session.down);
+        process
+            .domain
+            .on_creditor_down(process.session.up, LostReason::SessionEnded);
+        process.domain.shut_down();
     }
 
     /// Returns the time of the next timer or deadline. Used when no step is currently enabled.

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use rm_core::inspect::Query;
 use rm_core::runtime::{Scope, ShutdownReport};
 
-use super::Client;
+use super::{Client, ClientBackend};
 
 /// How long to wait for a disconnect to complete. The wait is extended only while the server is
 /// still receiving the messages that precede the final `Bye` packet.
@@ -20,8 +20,11 @@ impl Client {
     /// This method visits every cached resource. It is cancel safe, although some credit may then
     /// stay cached.
     pub async fn return_idle_credit(&self, within: Duration) -> bool {
-        let returned = self.context.return_idle_credit(within);
-        let returned = self.context.executor.process().confine(returned).await;
+        let ClientBackend::Network(sessions) = &self.backend else {
+            return self.domain.return_idle();
+        };
+        let returned = sessions.context.return_idle_credit(within);
+        let returned = sessions.context.executor.process().confine(returned).await;
         returned.unwrap_or(false)
     }
 
@@ -41,12 +44,14 @@ impl Client {
             .domain
             .shut_down_gracefully(Scope::Everything, within)
             .await;
-        if report.is_complete {
+        if report.is_complete
+            && let ClientBackend::Network(sessions) = &self.backend
+        {
             // The query is sent after the returned credit, so its response confirms that all of the
             // credit has arrived. Without a connection, only lease expiry can reclaim the credit.
             let left = within.saturating_sub(started.elapsed());
             let answered = self.inspect(Query::Status);
-            drop(self.context.executor.within(left, answered).await);
+            drop(sessions.context.executor.within(left, answered).await);
         }
         report
     }
@@ -67,15 +72,19 @@ impl Client {
     /// broken, the client waits up to half the lease (7.5 s by default) to reconnect or for another
     /// cluster member to take over. The wait for a dead member ends with its eviction.
     pub async fn close(&self) {
+        let sessions = match &self.backend {
+            ClientBackend::Network(sessions) => sessions,
+            ClientBackend::Model(client) => return client.close(),
+        };
         let closed = async {
             // The guard stops the client even if this future is dropped.
-            let stop = self.context.stopping.clone().drop_guard();
+            let stop = sessions.context.stopping.clone().drop_guard();
             #[cfg(feature = "txn")]
-            self.pending_begins.settle(self).await;
-            self.cluster.settle().await;
+            sessions.pending_begins.settle(self).await;
+            sessions.cluster.settle().await;
             drop(stop);
-            self.context.wait_for_disconnect(CLOSE_TIMEOUT).await;
+            sessions.context.wait_for_disconnect(CLOSE_TIMEOUT).await;
         };
-        self.context.executor.process().confine(closed).await;
+        sessions.context.executor.process().confine(closed).await;
     }
 }

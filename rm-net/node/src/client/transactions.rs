@@ -28,7 +28,7 @@ impl Client {
     }
 
     pub(crate) fn object_client(&self) -> Arc<ObjectClient> {
-        Arc::clone(&self.objects)
+        Arc::clone(&self.sessions("transaction").objects)
     }
 
     /// Checks if the lock is still held with `token`. Returns `None` if an old server refuses.
@@ -47,7 +47,7 @@ impl Client {
             token,
         };
         crate::context::hold_checks::ask_root(
-            &self.context,
+            &self.sessions("transaction").context,
             &self.domain,
             query,
             crate::context::hold_checks::CLIENT_WAIT,
@@ -58,16 +58,17 @@ impl Client {
     /// Creates a request for a named operation, which has exclusive access to its entities while it
     /// runs. See [`OperationRequest`].
     pub fn operation(&self, name: &str) -> OperationRequest {
+        self.sessions("operation");
         OperationRequest::new(self.clone(), name)
     }
 
-    pub(crate) const fn pending_begins(&self) -> &PendingBegins {
-        &self.pending_begins
+    pub(crate) fn pending_begins(&self) -> &PendingBegins {
+        &self.sessions("operation").pending_begins
     }
 
     /// Returns the executor that runs the client's sessions.
     pub(crate) fn executor(&self) -> &Executor {
-        &self.context.executor
+        &self.sessions("transaction").context.executor
     }
 
     /// Returns the outcome of a transaction, regardless of which object server coordinated it. Use
@@ -77,7 +78,7 @@ impl Client {
     ///
     /// Fails if no object server responds.
     pub async fn outcome(&self, id: TransactionId) -> Result<TransactionOutcome, CommitError> {
-        let objects = Arc::clone(&self.objects);
+        let objects = Arc::clone(&self.sessions("outcome").objects);
         let asked = async move { objects.outcome(id, None).await };
         let asked = self.executor().run(asked).await;
         asked.unwrap_or_else(|error| Err(CommitError::not_run(self.executor(), &error)))
@@ -95,15 +96,16 @@ impl Client {
         node: &str,
         id: TransactionId,
     ) -> Result<TransactionOutcome, CommitError> {
-        let (objects, node) = (Arc::clone(&self.objects), node.to_owned());
+        let objects = Arc::clone(&self.sessions("outcome_at").objects);
+        let node = node.to_owned();
         let asked = async move { objects.outcome(id, Some(&node)).await };
-        let asked = self.context.executor.run(asked).await;
+        let asked = self.executor().run(asked).await;
         asked.unwrap_or_else(|error| Err(CommitError::not_run(self.executor(), &error)))
     }
 
     /// Creates a request that reads several objects at a single point in time. See [`Snapshot`].
     pub fn snapshot<'a>(&self, objects: impl IntoIterator<Item = &'a Object>) -> Snapshot {
         let objects = objects.into_iter().cloned().collect();
-        Snapshot::new(Arc::clone(&self.objects), objects)
+        Snapshot::new(Arc::clone(&self.sessions("snapshot").objects), objects)
     }
 }

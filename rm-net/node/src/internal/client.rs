@@ -2,8 +2,10 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use rm_core::id::{ResourceKey, TypeId};
+use rm_core::runtime::Domain;
 
 use crate::Client;
 use crate::context::promises::Promise;
@@ -26,24 +28,39 @@ pub trait ClientExt {
     fn promise(&self, type_id: TypeId, key: ResourceKey) -> Promise;
 }
 
+/// Creates a client for the domain of a model's node, whose lease is `lease`.
+#[must_use]
+pub fn client_in_model(domain: Domain, name: &str, lease: Duration) -> Client {
+    Client::in_model(domain, name, lease)
+}
+
 impl ClientExt for Client {
     fn run_in_background<F>(&self, future: F) -> impl Future<Output = io::Result<F::Output>> + Send
     where
         F: Future<Output: Send + 'static> + Send + 'static,
     {
-        self.context.executor.run(future)
+        self.sessions("run_in_background")
+            .context
+            .executor
+            .run(future)
     }
 
     fn promise(&self, type_id: TypeId, key: ResourceKey) -> Promise {
-        let proxy = self.context.proxy().expect("only a proxy makes promises");
+        let proxy = self.sessions("promise").context.proxy();
+        let proxy = proxy.expect("only a proxy makes promises");
         proxy.promise(self.domain(), (type_id, key))
     }
 
     fn on_warning(&self, listener: impl Fn(String) + Send + Sync + 'static) -> Vec<String> {
-        self.context.warnings.listen(Arc::new(listener))
+        self.sessions("on_warning")
+            .context
+            .warnings
+            .listen(Arc::new(listener))
     }
 
     fn describe_unreachable_root(&self, type_id: TypeId, key: &ResourceKey) -> Option<String> {
-        self.cluster.describe_unreachable_root(type_id, key)
+        self.sessions("describe_unreachable_root")
+            .cluster
+            .describe_unreachable_root(type_id, key)
     }
 }

@@ -1,4 +1,4 @@
-//! Everything that `rmd`, `rmctl` and the Python package need beyond the public API.
+//! Everything that `rmd`, `rmctl`, models and the Python package need beyond the public API.
 //!
 //! `rm-net` does not re-export this module, and any release may change it. If other programs could
 //! use an item, add it to the public API instead.
@@ -13,7 +13,7 @@ pub mod any_lock;
 mod client;
 mod methods;
 
-pub use self::client::ClientExt;
+pub use self::client::{ClientExt, client_in_model};
 #[cfg(feature = "tls")]
 pub use self::methods::TlsConfigExt;
 pub use self::methods::{

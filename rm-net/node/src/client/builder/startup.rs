@@ -12,7 +12,7 @@ use rm_core::session::packet::{HelloOptions, Predecessor};
 
 use super::{ClientBuilder, ClientStartup};
 use crate::client::exit::return_credit_at_exit;
-use crate::client::{Client, DEFAULT_ENDPOINT};
+use crate::client::{Client, ClientBackend, ClientSessions, DEFAULT_ENDPOINT};
 use crate::context::client_options::ClientOptions;
 use crate::context::domain::{DomainLimits, start};
 use crate::context::promises::Proxy;
@@ -84,8 +84,7 @@ impl ClientBuilder {
         let (cluster, phase) =
             ClusterSessions::new(Arc::clone(&context), self.transport, self.endpoints, None);
         context.executor.spawn(Arc::clone(&cluster).run());
-        Ok(Client {
-            domain,
+        let backend = ClientBackend::Network(ClientSessions {
             context,
             cluster,
             phase,
@@ -93,7 +92,8 @@ impl ClientBuilder {
             objects,
             #[cfg(feature = "txn")]
             pending_begins: PendingBegins::default(),
-        })
+        });
+        Ok(Client { domain, backend })
     }
 
     pub(super) async fn establish(self) -> Result<Client, ConnectError> {
@@ -103,31 +103,32 @@ impl ClientBuilder {
             ClientStartup::FromEnvironment => self.connect_timeout.min(REFUSAL_TIMEOUT),
         };
         let client = self.start(None).await?;
-        let (executor, mut phase) = (client.context.executor.clone(), client.phase.clone());
+        let sessions = client.sessions("connect");
+        let (executor, mut phase) = (sessions.context.executor.clone(), sessions.phase.clone());
         let ready = phase.wait_for(ClientPhase::is_decided);
         let outcome = match executor.within(timeout, ready).await {
             Some(Ok(phase)) => phase.clone(),
             Some(Err(_)) => ClientPhase::Closed,
             None if client.is_inherited() => ClientPhase::Closed,
-            None => client.phase.borrow().clone(),
+            None => sessions.phase.borrow().clone(),
         };
 
         if startup == ClientStartup::FromEnvironment && !outcome.is_decided() {
-            let cluster = Arc::clone(&client.cluster);
-            executor.spawn(cluster.check_services_once_connected(client.phase.clone()));
+            let cluster = Arc::clone(&sessions.cluster);
+            executor.spawn(cluster.check_services_once_connected(sessions.phase.clone()));
             return Ok(client);
         }
 
         // The process may exit right after the error, and its prefetches would block others.
         if has_prefetches && matches!(outcome, ClientPhase::Connecting { .. }) {
-            client.context.stopping.cancel();
-            let ended = client.context.ended.cancelled();
+            sessions.context.stopping.cancel();
+            let ended = sessions.context.ended.cancelled();
             executor.within(WITHDRAWAL_TIMEOUT, ended).await;
         }
 
         match outcome {
             ClientPhase::Connected { .. } => {
-                let cluster = Arc::clone(&client.cluster);
+                let cluster = Arc::clone(&sessions.cluster);
                 let looked = executor.run(cluster.check_services()).await;
                 looked.unwrap_or(Ok(())).map(|()| client)
             }
@@ -136,7 +137,7 @@ impl ClientBuilder {
                 ..
             } => Err(error),
             ClientPhase::Connecting { last, .. } => {
-                let endpoints = client.cluster.endpoints().join(",");
+                let endpoints = sessions.cluster.endpoints().join(",");
                 Err(ConnectError::Unreachable { endpoints, last })
             }
             ClientPhase::Closed => Err(ConnectError::Closed),

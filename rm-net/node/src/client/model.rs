@@ -1,0 +1,43 @@
+//! A client whose server is simulated by a model checker.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use rm_core::runtime::Domain;
+
+use super::{Client, ClientBackend};
+
+/// The state that the clones of a simulated client share.
+#[derive(Debug)]
+pub(super) struct ModelClient {
+    pub(super) name: String,
+    lease: Duration,
+    /// Relaxed ordering suffices, because a model has one thread.
+    is_closed: AtomicBool,
+}
+
+impl ModelClient {
+    pub(super) fn lease(&self) -> Option<Duration> {
+        (!self.is_closed.load(Ordering::Relaxed)).then_some(self.lease)
+    }
+
+    pub(super) fn close(&self) {
+        if let Some(monitor) = rm_core::monitor::current() {
+            monitor.close(&self.name);
+        }
+        self.is_closed.store(true, Ordering::Relaxed);
+    }
+}
+
+impl Client {
+    /// Creates the client of the simulated node `name`.
+    pub(crate) fn in_model(domain: Domain, name: &str, lease: Duration) -> Self {
+        let backend = ClientBackend::Model(Arc::new(ModelClient {
+            name: name.into(),
+            lease,
+            is_closed: AtomicBool::new(false),
+        }));
+        Self { domain, backend }
+    }
+}
