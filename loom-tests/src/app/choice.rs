@@ -25,6 +25,56 @@ pub(super) enum Fault {
     Timeout,
     /// This task's future is dropped.
     Cancel(u8),
+    /// This node stops without running its destructors.
+    Crash(u8),
+}
+
+/// A fault that a model enables separately.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum FaultKind {
+    EarlyTimer,
+    LeaseLoss,
+    FailedRequest,
+    Cancellation,
+    Crash,
+}
+
+impl Fault {
+    const fn kind(self) -> FaultKind {
+        match self {
+            Self::EarlyTimer => FaultKind::EarlyTimer,
+            Self::LeaseLoss(_) => FaultKind::LeaseLoss,
+            Self::Unavailable | Self::Timeout => FaultKind::FailedRequest,
+            Self::Cancel(_) => FaultKind::Cancellation,
+            Self::Crash(_) => FaultKind::Crash,
+        }
+    }
+}
+
+/// The faults of an execution. The search has a budget for each class.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum FaultClass {
+    Faultless,
+    One(FaultKind),
+    /// This many faults of any kinds. [`CLASS_FAULTS_MAX`] also stands for more.
+    Several(u8),
+}
+
+/// The highest number of faults that has a class of its own.
+pub(super) const CLASS_FAULTS_MAX: u8 = 4;
+
+impl FaultClass {
+    /// Returns the class of an execution that also makes `deviation`.
+    pub(super) fn after(self, deviation: Deviation) -> Self {
+        let Choice::Inject(fault) = deviation.choice else {
+            return self;
+        };
+        match self {
+            Self::Faultless => Self::One(fault.kind()),
+            Self::One(_) => Self::Several(2),
+            Self::Several(count) => Self::Several(CLASS_FAULTS_MAX.min(count + 1)),
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,6 +85,10 @@ pub(super) enum Choice {
     Preempt(u8),
     /// Lets a task's other messages overtake one of its messages. This counts as a preemption.
     Delay,
+    /// Loses a request to a store, whose future has been dropped.
+    Lose,
+    /// Seeds the choices of `select!`. This can only be the first deviation.
+    Reseed(u8),
     Inject(Fault),
 }
 
@@ -49,8 +103,19 @@ pub(super) struct Deviation {
 pub(super) struct Plan(pub(super) Vec<Deviation>);
 
 impl Plan {
-    pub(super) fn has_fault(&self) -> bool {
-        (self.0.iter()).any(|deviation| matches!(deviation.choice, Choice::Inject(_)))
+    pub(super) fn class(&self) -> FaultClass {
+        let deviations = self.0.iter().copied();
+        deviations.fold(FaultClass::Faultless, FaultClass::after)
+    }
+
+    pub(super) fn followed_by(&self, deviation: Deviation) -> Self {
+        Self([&self.0[..], &[deviation]].concat())
+    }
+
+    /// Returns the same plan with the default seed for `select!`.
+    pub(super) fn without_seed(&self) -> Self {
+        let is_kept = |deviation: &Deviation| !matches!(deviation.choice, Choice::Reseed(_));
+        Self(self.0.iter().copied().filter(is_kept).collect())
     }
 }
 
@@ -60,6 +125,8 @@ pub(super) struct Alternative {
     pub(super) deviation: Deviation,
     /// The fingerprint of the execution up to the deviation.
     pub(super) fingerprint: u64,
+    /// Whether the deviation chooses the first task that runs after a fault.
+    pub(super) follows_fault: bool,
 }
 
 /// The number of preemptions and faults that an execution may still make.
@@ -67,6 +134,8 @@ pub(super) struct Alternative {
 pub(super) struct Budget {
     pub(super) preemptions: u32,
     pub(super) faults: u8,
+    /// The only kind of fault that is allowed, if there is such a limit.
+    pub(super) kind: Option<FaultKind>,
 }
 
 /// Makes the choices of one execution, and records them.
@@ -75,6 +144,10 @@ pub(super) struct Chooser {
     source: ChoiceSource,
     budget: Budget,
     hasher: DefaultHasher,
+    /// Whether no task has been chosen since the last fault.
+    is_after_fault: bool,
+    /// The seed for the choices of `select!`.
+    pub(super) seed: u8,
     /// The number of points so far.
     pub(super) points: u32,
     /// The deviations so far.
@@ -94,8 +167,12 @@ enum ChoiceSource {
 impl Chooser {
     /// Creates a chooser that follows `plan`, and collects the alternatives after its end.
     pub(super) fn follow(plan: &Plan, budget: Budget) -> Self {
-        let remaining = plan.0.iter().rev().copied().collect();
-        Self::new(ChoiceSource::Plan(remaining), budget)
+        let seed = match plan.0.first().map(|first| first.choice) {
+            Some(Choice::Reseed(seed)) => seed,
+            _ => 0,
+        };
+        let remaining = plan.without_seed().0.into_iter().rev().collect();
+        Self::new(ChoiceSource::Plan(remaining), budget, seed)
     }
 
     /// Creates a random chooser for an execution of about `points` points.
@@ -107,22 +184,29 @@ impl Chooser {
             1 => 8,
             _ => (points / (2 * (1 + random.below(4)))).max(2),
         };
+        let seed = random.next_u64() as u8;
         let sampler = Sampler {
             random,
             priorities: Vec::new(),
             steps_per_demotion,
             points_per_fault: (points / (2 * faults)).max(2),
         };
-        Self::new(ChoiceSource::Sample(sampler), budget)
+        // Only this flag lets a runtime be seeded.
+        let seed = if cfg!(tokio_unstable) { seed } else { 0 };
+        Self::new(ChoiceSource::Sample(sampler), budget, seed)
     }
 
-    fn new(source: ChoiceSource, budget: Budget) -> Self {
+    fn new(source: ChoiceSource, budget: Budget, seed: u8) -> Self {
+        let choice = Choice::Reseed(seed);
+        let reseeding = (seed != 0).then_some(Deviation { point: 0, choice });
         Self {
             source,
             budget,
             hasher: DefaultHasher::new(),
+            is_after_fault: false,
+            seed,
             points: 0,
-            made: Plan::default(),
+            made: Plan(reseeding.into_iter().collect()),
             prefix: 0,
             alternatives: Vec::new(),
         }
@@ -147,9 +231,11 @@ impl Chooser {
             ChoiceSource::Sample(sampler) => Some(switch(sampler.highest_priority(ready))),
             ChoiceSource::Plan(_) => None,
         };
-        match self.choose(&others, random) {
+        let choice = self.choose(&others, random);
+        self.is_after_fault = false;
+        match choice {
             Some(Choice::Switch(task) | Choice::Preempt(task)) => task,
-            Some(Choice::Delay | Choice::Inject(_)) | None => ready[0],
+            _ => ready[0],
         }
     }
 
@@ -160,7 +246,8 @@ impl Chooser {
                 ChoiceSource::Plan(plan) => plan.last().is_none_or(|it| it.point <= self.points),
                 ChoiceSource::Sample(sampler) => sampler.random.one_in(sampler.points_per_fault),
             };
-        let possible = is_considered.then(possible).unwrap_or_default();
+        let mut possible = is_considered.then(possible).unwrap_or_default();
+        possible.retain(|fault| self.budget.kind.is_none_or(|kind| fault.kind() == kind));
         let possible: Vec<_> = possible.into_iter().map(Choice::Inject).collect();
         let random = match &mut self.source {
             ChoiceSource::Sample(it) if !possible.is_empty() => Some(it.random.pick(&possible)),
@@ -168,13 +255,22 @@ impl Chooser {
         };
         match self.choose(&possible, random) {
             Some(Choice::Inject(fault)) => Some(fault),
-            Some(Choice::Switch(_) | Choice::Preempt(_) | Choice::Delay) | None => None,
+            _ => None,
         }
     }
 
     /// Returns `true` if the current message is to be slow.
     pub(super) fn delay(&mut self) -> bool {
-        let option = self.can_afford(Choice::Delay).then_some(Choice::Delay);
+        self.deviates_by(Choice::Delay)
+    }
+
+    /// Returns `true` if the current request is to be lost.
+    pub(super) fn lose(&mut self) -> bool {
+        self.deviates_by(Choice::Lose)
+    }
+
+    fn deviates_by(&mut self, choice: Choice) -> bool {
+        let option = self.can_afford(choice).then_some(choice);
         let random = match &mut self.source {
             ChoiceSource::Sample(sampler) => option.filter(|_| sampler.random.one_in(4)),
             ChoiceSource::Plan(_) => None,
@@ -200,11 +296,13 @@ impl Chooser {
         let wanted = match &mut self.source {
             ChoiceSource::Sample(_) => random,
             ChoiceSource::Plan(plan) if plan.is_empty() => {
-                let fingerprint = self.hasher.finish();
+                let (fingerprint, is_after_fault) = (self.hasher.finish(), self.is_after_fault);
                 self.alternatives
                     .extend(options.iter().map(|&choice| Alternative {
                         deviation: Deviation { point, choice },
                         fingerprint,
+                        follows_fault: is_after_fault
+                            && matches!(choice, Choice::Switch(_) | Choice::Preempt(_)),
                     }));
                 None
             }
@@ -212,9 +310,12 @@ impl Chooser {
         };
         let choice = wanted.filter(|choice| options.contains(choice))?;
         match choice {
-            Choice::Switch(_) => {}
+            Choice::Switch(_) | Choice::Lose | Choice::Reseed(_) => {}
             Choice::Preempt(_) | Choice::Delay => self.budget.preemptions -= 1,
-            Choice::Inject(_) => self.budget.faults -= 1,
+            Choice::Inject(_) => {
+                self.budget.faults -= 1;
+                self.is_after_fault = true;
+            }
         }
         self.prefix = self.fingerprint();
         self.made.0.push(Deviation { point, choice });
@@ -262,6 +363,9 @@ impl Choice {
             Self::Switch(task) => ('s', task),
             Self::Preempt(task) => ('p', task),
             Self::Delay => ('d', 0),
+            Self::Lose => ('x', 0),
+            Self::Reseed(seed) => ('r', seed),
+            Self::Inject(Fault::Crash(node)) => ('k', node),
             Self::Inject(Fault::EarlyTimer) => ('e', 0),
             Self::Inject(Fault::LeaseLoss(node)) => ('l', node),
             Self::Inject(Fault::Unavailable) => ('u', 0),
@@ -277,9 +381,16 @@ impl Choice {
             Fault::Unavailable,
             Fault::Timeout,
             Fault::Cancel(number),
+            Fault::Crash(number),
         ];
-        let switches = [Self::Switch(number), Self::Preempt(number), Self::Delay];
-        let mut all = faults.map(Self::Inject).into_iter().chain(switches);
+        let others = [
+            Self::Switch(number),
+            Self::Preempt(number),
+            Self::Delay,
+            Self::Lose,
+            Self::Reseed(number),
+        ];
+        let mut all = faults.map(Self::Inject).into_iter().chain(others);
         all.find(|choice| choice.code() == (letter, number))
     }
 }

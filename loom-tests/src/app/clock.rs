@@ -1,17 +1,24 @@
 //! A paused tokio runtime, which gives the tasks their timers and their cooperative budget.
 //!
-//! The runtime never runs a task of the model. It only fires timers, which wake those tasks.
+//! The runtime fires the timers of all tasks, but polls only those of `tokio::spawn`.
 
 use core::pin::pin;
 use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::mpsc;
 use std::task::Wake;
 
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::Notify;
 use tokio::time::Instant;
+
+/// Number of times in a row that a spawned task may yield before the model's other tasks run.
+const YIELDS_MAX: usize = 3;
+
+/// Maximum real time for the closures of `spawn_blocking` in one step.
+const BLOCKING_TIMEOUT: Duration = Duration::from_secs(45);
 
 pub(super) struct Clock {
     /// `None` only while the clock is dropped.
@@ -20,6 +27,8 @@ pub(super) struct Clock {
     is_nested: bool,
     has_started_thread: Arc<AtomicBool>,
     any_wakeup: Arc<Notify>,
+    /// How many more timers may fire. A spawned task can sleep in a loop without a step.
+    timers_left: Arc<AtomicUsize>,
 }
 
 /// The waker of one task.
@@ -47,23 +56,41 @@ impl Wake for WakeFlag {
 }
 
 impl Clock {
-    pub(super) fn new() -> Self {
-        let has_started_thread = Arc::<AtomicBool>::default();
-        let started = Arc::clone(&has_started_thread);
-        let runtime = Builder::new_current_thread()
+    /// Creates a runtime. With `--cfg tokio_unstable`, `seed` decides the choices of `select!`.
+    pub(super) fn new(seed: u8) -> Self {
+        let mut builder = Builder::new_current_thread();
+        builder
             .enable_time()
             .start_paused(true)
-            // Unlike `on_thread_start`, this hook runs within the call of `spawn_blocking`.
-            .thread_name_fn(move || {
-                started.store(true, Ordering::Relaxed);
-                "rm-loom-blocking".into()
-            })
-            .build();
+            .event_interval(1_024);
+        #[cfg(tokio_unstable)]
+        builder.rng_seed(tokio::runtime::RngSeed::from_bytes(&[seed]));
+        #[cfg(not(tokio_unstable))]
+        let _ = seed;
+
+        // Unlike `on_thread_start`, this hook runs within the call of `spawn_blocking`.
+        let has_started_thread = Arc::<AtomicBool>::default();
+        let started = Arc::clone(&has_started_thread);
+        builder.max_blocking_threads(1).thread_name_fn(move || {
+            started.store(true, Ordering::Relaxed);
+            "rm-loom-blocking".into()
+        });
+
+        // The runtime parks once for each timer.
+        let (any_wakeup, timers_left) = (Arc::<Notify>::default(), Arc::<AtomicUsize>::default());
+        let (wakeup, left) = (Arc::clone(&any_wakeup), Arc::clone(&timers_left));
+        builder.on_thread_park(move || match left.load(Ordering::Relaxed).checked_sub(1) {
+            Some(fewer) => left.store(fewer, Ordering::Relaxed),
+            None => wakeup.notify_waiters(),
+        });
+
+        let runtime = builder.build();
         Self {
             runtime: Some(runtime.expect("a runtime without I/O needs no system resources")),
             is_nested: Handle::try_current().is_ok(),
             has_started_thread,
-            any_wakeup: Arc::default(),
+            any_wakeup,
+            timers_left,
         }
     }
 
@@ -82,12 +109,44 @@ impl Clock {
         })
     }
 
-    /// Returns the function of tokio with which application code has escaped from the model.
-    pub(super) fn escape(&self) -> Option<&'static str> {
-        if self.has_started_thread.load(Ordering::Relaxed) {
-            return Some("tokio::task::spawn_blocking");
-        }
-        (self.runtime().metrics().num_alive_tasks() > 0).then_some("tokio::spawn")
+    /// Returns the number of tasks of `tokio::spawn` that have not ended.
+    pub(super) fn alive_tasks(&self) -> usize {
+        self.runtime().metrics().num_alive_tasks()
+    }
+
+    /// Returns `true` if `spawn_blocking` has been called.
+    pub(super) fn has_blocking_thread(&self) -> bool {
+        self.has_started_thread.load(Ordering::Relaxed)
+    }
+
+    /// Waits for the closures of `spawn_blocking`, which run in order. Returns `false` on a timeout.
+    pub(super) fn wait_for_blocking_thread(&self) -> bool {
+        let (done, is_done) = mpsc::channel();
+        self.runtime().spawn_blocking(move || done.send(()));
+        is_done.recv_timeout(BLOCKING_TIMEOUT).is_ok()
+    }
+
+    /// Polls the spawned tasks that have been woken. No time passes.
+    pub(super) fn run_woken_tasks(&self) {
+        self.runtime().block_on(async {
+            for _ in 0..YIELDS_MAX {
+                tokio::task::yield_now().await;
+            }
+        });
+    }
+
+    /// Ends the current call of [`advance`](Self::advance).
+    pub(super) fn interrupt(&self) {
+        self.any_wakeup.notify_waiters();
+    }
+
+    /// Sets the number of timers after which [`advance`](Self::advance) returns early.
+    pub(super) fn allow_timers(&self, count: usize) {
+        self.timers_left.store(count, Ordering::Relaxed);
+    }
+
+    pub(super) fn may_fire_timer(&self) -> bool {
+        self.timers_left.load(Ordering::Relaxed) > 0
     }
 
     /// Runs `code` as one poll of a tokio task, so that a loop of ready operations still yields.
@@ -97,10 +156,8 @@ impl Clock {
         }
         self.runtime().block_on(async {
             code();
-            if self.escape().is_none() {
-                // Deliver the wakeups that tokio has deferred.
-                tokio::task::yield_now().await;
-            }
+            // Deliver the wakeups that tokio has deferred.
+            tokio::task::yield_now().await;
         });
     }
 

@@ -4,6 +4,7 @@ use core::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use generator::{Generator, Gn};
+use rm_core::testing::quiet::take_panic_text;
 
 use super::choice::{Choice, Chooser};
 use super::clock::Clock;
@@ -40,31 +41,25 @@ impl Scheduler for Coroutines {
 }
 
 impl Coroutines {
-    /// Runs one execution. The resumption with the number `unassisted` runs without a runtime, so
-    /// that a call of `tokio::spawn` panics with its location.
-    pub(super) fn execute(
-        self: &Rc<Self>,
-        setup: &Rc<Setup>,
-        chooser: Chooser,
-        unassisted: Option<usize>,
-    ) -> Rc<Execution> {
-        let scheduler: Rc<Self> = Rc::clone(self);
-        let execution = Execution::start(setup, &Rc::new(Clock::new()), scheduler, chooser);
+    /// Runs one execution.
+    pub(super) fn execute(self: &Rc<Self>, setup: &Rc<Setup>, chooser: Chooser) -> Rc<Execution> {
+        let (scheduler, clock): (Rc<Self>, _) =
+            (Rc::clone(self), Rc::new(Clock::new(chooser.seed)));
+        let execution = Execution::start(setup, &clock, scheduler, chooser);
         let mut driver = Driver {
             execution: &execution,
             scheduler: self,
             coroutines: Vec::new(),
             queue: Vec::new(),
             slice: None,
-            resumptions: 0,
-            unassisted,
             spurious_wakeups: 0,
         };
         driver.run_code(|| execution.run_scenario());
         driver.run_tasks();
-        if driver.drop_tasks() {
-            driver.run_code(|| execution.run_final_checks());
-            self.unused.borrow_mut().append(&mut driver.coroutines);
+        if driver.finish() {
+            self.unused
+                .borrow_mut()
+                .extend(driver.coroutines.into_iter().flatten());
         } else {
             // Neither the suspended tasks nor the checks can drop their loom objects.
             core::mem::forget((driver, Rc::clone(&execution)));
@@ -78,13 +73,12 @@ impl Coroutines {
 struct Driver<'a> {
     execution: &'a Execution,
     scheduler: &'a Coroutines,
-    coroutines: Vec<Coroutine>,
+    /// The stack of each task. A spawned task has none.
+    coroutines: Vec<Option<Coroutine>>,
     /// The tasks, starting with the one that ran least recently.
     queue: Vec<u8>,
     /// The task that ran last and can continue, and the steps that it has taken in a row.
     slice: Option<(u8, usize)>,
-    resumptions: usize,
-    unassisted: Option<usize>,
     spurious_wakeups: usize,
 }
 
@@ -92,10 +86,11 @@ impl Driver<'_> {
     fn run_tasks(&mut self) {
         let execution = self.execution;
         let mut background_steps = 0..SLICE;
+        execution.settle();
         while !execution.has_stopped() {
-            self.start_new_tasks();
             execution.inject_faults();
-            if !execution.has_foreground_task() && background_steps.next().is_none() {
+            self.start_new_tasks();
+            if !execution.must_continue() && background_steps.next().is_none() {
                 execution.stop(Stop::Finished);
             }
             if execution.has_stopped() {
@@ -112,14 +107,15 @@ impl Driver<'_> {
         for task in self.coroutines.len()..self.execution.count(|_| true) {
             let task = task as u8;
             let run = move || Execution::current().expect("it is running").run_task(task);
-            let coroutine = match self.scheduler.unused.borrow_mut().pop() {
+            let start = || match self.scheduler.unused.borrow_mut().pop() {
                 Some(mut coroutine) => {
                     coroutine.init_code(run);
                     coroutine
                 }
                 None => Gn::new_opt(STACK_WORDS, run),
             };
-            self.coroutines.push(coroutine);
+            self.coroutines
+                .push((!self.execution.is_spawned(task)).then(start));
             self.queue.push(task);
         }
     }
@@ -134,8 +130,14 @@ impl Driver<'_> {
         let can_run = |index: &u8| match tasks[usize::from(*index)].status {
             TaskStatus::Ready(Pause::Exclusive) => true,
             TaskStatus::Ready(_) => is_node_open(tasks[usize::from(*index)].node),
-            TaskStatus::Blocked | TaskStatus::Done => false,
+            TaskStatus::Blocked | TaskStatus::Crashed | TaskStatus::Done => false,
         };
+
+        // The later of two unfinished polls must end first.
+        let is_within_poll = |index: &&u8| matches!(tasks[usize::from(**index)].status, TaskStatus::Ready(pause) if pause.is_within_poll());
+        if let Some(&later) = self.queue.iter().filter(is_within_poll).nth(1) {
+            return vec![later];
+        }
         self.queue.iter().copied().filter(can_run).collect()
     }
 
@@ -163,14 +165,17 @@ impl Driver<'_> {
     fn take_turn(&mut self, task: u8) {
         self.queue.retain(|&other| other != task);
         self.queue.push(task);
-        self.resume(task);
-        let status = || self.execution.with_task(task, |it| it.status);
-        let steps = if status() == TaskStatus::Blocked {
-            YIELD_STEPS
-        } else {
-            1
-        };
-        self.execution.settle();
+
+        let (execution, mut steps) = (self.execution, 1);
+        let status = || execution.with_task(task, |it| it.status);
+        execution.on_behalf_of(task, || {
+            self.resume(task);
+            if status() == TaskStatus::Blocked {
+                steps = YIELD_STEPS;
+            }
+            execution.settle();
+        });
+
         let earlier = match self.slice {
             Some((last, steps)) if last == task => steps,
             Some(_) | None => 0,
@@ -207,30 +212,47 @@ impl Driver<'_> {
     }
 
     fn resume(&mut self, task: u8) {
-        let mut coroutines = core::mem::take(&mut self.coroutines);
-        let (coroutine, running) = (&mut coroutines[usize::from(task)], &self.scheduler.running);
+        let Some(mut coroutine) = self.coroutines[usize::from(task)].take() else {
+            return self.execution.give_turn(task);
+        };
+        let running = &self.scheduler.running;
         running.set(Some(task));
         self.run_code(|| _ = coroutine.resume());
         // Only loom suspends a coroutine without calling `switch`.
         if running.take().is_some() && !coroutine.is_done() {
             self.execution.stop(Stop::BlocksInLoom);
         }
-        self.coroutines = coroutines;
+        self.coroutines[usize::from(task)] = Some(coroutine);
     }
 
-    fn run_code(&mut self, code: impl FnOnce()) {
-        self.resumptions += 1;
-        if self.unassisted == Some(self.resumptions) {
-            return code();
-        }
-        self.execution.clock.run(code);
-        if let Some(function) = self.execution.clock.escape() {
-            self.execution
-                .stop(Stop::Escaped(function, self.resumptions));
-        }
+    fn run_code(&self, code: impl FnOnce()) {
+        // Only a panic after `code` comes from a spawned task.
+        self.execution.clock.run(|| {
+            code();
+            drop(take_panic_text());
+        });
+        self.execution.check_spawned_panic();
     }
 
-    /// Ends the tasks of a stopped execution. Returns `false` if that is impossible.
+    /// Ends the tasks of a stopped execution, and runs the final checks. Returns `false` if that is
+    /// impossible.
+    fn finish(&mut self) -> bool {
+        let execution = self.execution;
+        if !self.drop_tasks() {
+            return false;
+        }
+        self.run_code(|| execution.run_final_checks());
+
+        // The destructors of a crashed node can no longer affect the verdict.
+        for task in execution.tasks.borrow_mut().iter_mut() {
+            if task.status == TaskStatus::Crashed {
+                task.status = TaskStatus::Ready(Pause::Open);
+            }
+        }
+        self.drop_tasks()
+    }
+
+    /// Ends the tasks that have stacks and have not crashed. Returns `false` if that is impossible.
     fn drop_tasks(&mut self) -> bool {
         if self.execution.outcome() == Stop::BlocksInLoom {
             return false;
@@ -238,11 +260,15 @@ impl Driver<'_> {
         loop {
             self.start_new_tasks();
             self.execution.settle();
-            let Some(&task) = self.ready_tasks().first() else {
+            let has_stack = |task: &u8| self.coroutines[usize::from(*task)].is_some();
+            let Some(task) = self.ready_tasks().into_iter().find(has_stack) else {
                 return true;
             };
             self.resume(task);
-            if !self.coroutines[usize::from(task)].is_done() {
+            if !self.coroutines[usize::from(task)]
+                .as_ref()
+                .is_some_and(Coroutine::is_done)
+            {
                 return false;
             }
         }

@@ -8,35 +8,44 @@
 //! Unwinding instead could poison the application's mutexes. No `RefCell` is borrowed while
 //! application code runs.
 
+mod cycles;
 mod faults;
 mod operations;
 mod round_trip;
+mod spawned;
+mod stalls;
+mod task;
+mod turns;
 
 use core::any::Any;
 use core::cell::{Cell, RefCell};
 use core::fmt;
 use core::hash::Hash;
 use core::mem::ManuallyDrop;
-use core::pin::Pin;
 use core::task::{Context, Poll, Waker};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use rm_core::id::ResourceKey;
 use rm_core::monitor;
-use rm_core::runtime::Domain;
 use rm_core::testing::panic_text;
 use rm_core::testing::quiet::take_panic_site;
 use rm_core::testing::trial::Deployment;
+use rm_node::Client;
+use rm_node::internal::client_in_model;
 
 use self::round_trip::Traffic;
 pub(super) use self::round_trip::{Leg, Transit};
+use self::spawned::SpawnedTasks;
+use self::task::Cancellation;
+pub(super) use self::task::{Lifetime, ModelTask, Pause, TaskFuture, TaskStatus};
+use self::turns::{Turn, TurnState};
 use super::choice::Chooser;
 use super::clock::{Clock, WakeFlag};
+use super::report::BlindSpot;
 use super::trace::{CallSite, Site, StepTrace};
 use super::waits::Waits;
 use super::watchdog::Counters;
@@ -54,7 +63,11 @@ const STOPPING_STEPS_MAX: usize = 1_000;
 /// The stack size of a task, in machine words. It equals that of a test's thread.
 pub(super) const STACK_WORDS: usize = 1 << 18;
 
-pub(super) type TaskFuture = Pin<Box<dyn Future<Output = Result<(), Box<dyn Error>>>>>;
+/// The node of the requests that a store has yet to apply.
+const STORE_NODE: u8 = u8::MAX;
+
+/// The node of a spawned task whose parent is not known.
+const UNKNOWN_NODE: u8 = u8::MAX - 1;
 
 thread_local! {
     static CURRENT: RefCell<Option<Rc<Execution>>> = const { RefCell::new(None) };
@@ -86,13 +99,24 @@ pub(super) struct Execution {
     /// A description of the first cycle of waits that a timeout ended.
     pub(super) wait_cycle: RefCell<Option<String>>,
     pub(super) trace: RefCell<StepTrace>,
+    pub(super) blind_spots: RefCell<BTreeSet<BlindSpot>>,
+    /// Whether a task has accessed [`Shared`](super::Shared) data.
+    pub(super) has_used_store: Cell<bool>,
     scheduler: Rc<dyn Scheduler>,
     deployment: RefCell<Deployment>,
-    nodes: RefCell<Vec<(String, Domain)>>,
+    nodes: RefCell<Vec<Client>>,
+    crashed_nodes: RefCell<BTreeSet<u8>>,
+    spawned: SpawnedTasks,
     waits: RefCell<Waits>,
     local_locks: Cell<usize>,
     /// The value of `steps` when time last passed.
     time_passed_at: Cell<usize>,
+    /// Whether no task was ready at that time.
+    was_stalled: Cell<bool>,
+    /// The value of `steps` at the last step of a foreground task.
+    foreground_ran_at: Cell<usize>,
+    /// How often time has passed only for the sake of spawned tasks.
+    final_waits: Cell<usize>,
     /// Why the execution has stopped, and the value of `steps` at that time.
     stop: RefCell<Option<(Stop, usize)>>,
 }
@@ -105,63 +129,12 @@ pub(super) enum Stop {
     Failed(String),
     /// A fault had no effect, so the search has already seen the rest of the execution.
     Redundant,
-    /// A task has called this function of tokio during this resumption.
-    Escaped(&'static str, usize),
     /// The scenario uses a type of loom, which works only within a loom model.
     NeedsLoom,
     /// The scenario exceeds the limits of loom, for this reason.
     ExceedsLoom(&'static str),
     /// A task blocks on a type of loom while the tasks are not loom threads.
     BlocksInLoom,
-}
-
-pub(super) struct ModelTask {
-    pub(super) name: Rc<str>,
-    pub(super) node: u8,
-    pub(super) status: TaskStatus,
-    /// The value that the task returned, if it has.
-    pub(super) result: Option<Result<(), String>>,
-    lifetime: Lifetime,
-    cancellation: Cancellation,
-    future: Option<TaskFuture>,
-    wake_flag: Arc<WakeFlag>,
-    traffic: Traffic,
-    /// The call site of the next operation on each lock. The key `None` applies to all locks.
-    sites: BTreeMap<Option<ResourceKey>, CallSite>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Lifetime {
-    Foreground,
-    Background,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Cancellation {
-    Never,
-    Possible,
-    /// The future is dropped the next time that it is pending.
-    Requested,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum TaskStatus {
-    Ready(Pause),
-    /// The future is pending.
-    Blocked,
-    Done,
-}
-
-/// The tasks that may run while a task is paused before a step.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Pause {
-    /// All tasks.
-    Open,
-    /// All tasks. The paused task awaits a store, and a timer or another task may wake it.
-    Interruptible,
-    /// Only the tasks of other nodes. Applications check and drop guards while they hold a mutex
-    /// from `std`, and a task of the same node that locked that mutex would block all tasks.
-    Exclusive,
 }
 
 impl Execution {
@@ -183,12 +156,19 @@ impl Execution {
             steps: Cell::new(0),
             wait_cycle: RefCell::default(),
             trace: RefCell::default(),
+            blind_spots: RefCell::default(),
+            has_used_store: Cell::new(false),
             scheduler,
             deployment: RefCell::new(Deployment::new(&setup.model.types)),
             nodes: RefCell::default(),
+            crashed_nodes: RefCell::default(),
+            spawned: SpawnedTasks::default(),
             waits: RefCell::default(),
             local_locks: Cell::new(0),
             time_passed_at: Cell::new(0),
+            was_stalled: Cell::new(false),
+            foreground_ran_at: Cell::new(0),
+            final_waits: Cell::new(0),
             stop: RefCell::default(),
         });
         monitor::install(Some(Rc::<Self>::clone(&execution)));
@@ -206,56 +186,95 @@ impl Execution {
         CURRENT.take()
     }
 
-    /// Returns the index and the domain of the node called `name`. Connects the node if it is new.
+    /// Returns the index and the client of the node called `name`. Connects the node if it is new.
     #[track_caller]
-    pub(super) fn node(&self, name: &str) -> (u8, Domain) {
+    pub(super) fn node(&self, name: &str) -> (u8, Client) {
+        let known = self.find_node(name);
         let mut nodes = self.nodes.borrow_mut();
-        let known = nodes.iter().position(|(known, _)| known == name);
-        let index = known.unwrap_or(nodes.len());
+        let index = known.map_or(nodes.len(), usize::from);
         assert!(
             index < TASKS_MAX,
             "a model can have at most {TASKS_MAX} nodes"
         );
         if known.is_none() {
-            nodes.push((name.into(), self.deployment.borrow_mut().connect(name)));
+            let domain = self.deployment.borrow_mut().connect(name);
+            nodes.push(client_in_model(domain, name, Deployment::LEASE));
         }
-        (index as u8, nodes[index].1.clone())
+        (index as u8, nodes[index].clone())
     }
 
+    fn find_node(&self, name: &str) -> Option<u8> {
+        let nodes = self.nodes.borrow();
+        (0..)
+            .zip(nodes.iter())
+            .find_map(|(index, node)| (node.name() == name).then_some(index))
+    }
+
+    /// Adds a task, and returns its index.
     #[track_caller]
-    pub(super) fn add_task(&self, node: u8, lifetime: Lifetime, future: TaskFuture) {
-        let count = self.tasks.borrow().len();
+    pub(super) fn add_task(&self, node: u8, lifetime: Lifetime, future: Option<TaskFuture>) -> u8 {
+        let is_from_scenario = lifetime == Lifetime::Foreground && self.current_task().is_none();
+        let cancellation = match is_from_scenario && self.setup.model.cancels_tasks {
+            true => Cancellation::Possible,
+            false => Cancellation::Never,
+        };
+        let status = match lifetime {
+            _ if self.crashed_nodes.borrow().contains(&node) => TaskStatus::Crashed,
+            Lifetime::Spawned => TaskStatus::Blocked,
+            Lifetime::Foreground | Lifetime::Background => TaskStatus::Ready(Pause::Open),
+        };
+
+        let (index, name) = (self.tasks.borrow().len(), self.next_task_name(node));
         assert!(
-            count < TASKS_MAX,
+            index < TASKS_MAX,
             "a model can have at most {TASKS_MAX} tasks"
         );
-        let (mut tasks, node_name) = (self.tasks.borrow_mut(), self.node_name(node));
-        let name = match tasks.iter().filter(|task| task.node == node).count() {
-            0 => node_name,
-            earlier => format!("{node_name}#{}", earlier + 1),
-        };
-        let cancellation = match (lifetime, self.scheduler.current()) {
-            (Lifetime::Foreground, None) if self.setup.model.cancels_tasks => {
-                Cancellation::Possible
-            }
-            _ => Cancellation::Never,
-        };
-        tasks.push(ModelTask {
-            name: name.into(),
+        self.tasks.borrow_mut().push(ModelTask {
+            name,
             node,
-            status: TaskStatus::Ready(Pause::Open),
+            status,
             result: None,
             lifetime,
             cancellation,
-            future: Some(future),
+            future,
             wake_flag: self.clock.wake_flag(),
             traffic: Traffic::default(),
+            turn: Turn::default(),
+            timed_out: None,
+            ungranted: None,
             sites: BTreeMap::new(),
         });
+        index as u8
+    }
+
+    fn next_task_name(&self, node: u8) -> Rc<str> {
+        match self.count(|task| task.node == node) {
+            0 => self.node_name(node).into(),
+            earlier => format!("{}#{}", self.node_name(node), earlier + 1).into(),
+        }
     }
 
     fn node_name(&self, node: u8) -> String {
-        self.nodes.borrow()[usize::from(node)].0.clone()
+        match node {
+            STORE_NODE => "store".into(),
+            UNKNOWN_NODE => "task".into(),
+            _ => self.nodes.borrow()[usize::from(node)].name().into(),
+        }
+    }
+
+    fn task_name(&self, task: u8) -> Rc<str> {
+        self.with_task(task, |task| Rc::clone(&task.name))
+    }
+
+    fn has_crashed(&self, task: u8) -> bool {
+        let node = self.with_task(task, |task| task.node);
+        self.crashed_nodes.borrow().contains(&node)
+    }
+
+    pub(super) fn note_blind_spot(&self, blind_spot: BlindSpot) {
+        if !self.has_stopped() {
+            self.blind_spots.borrow_mut().insert(blind_spot);
+        }
     }
 
     pub(super) fn run_scenario(self: &Rc<Self>) {
@@ -269,6 +288,7 @@ impl Execution {
     /// Runs the final checks if the tasks have finished, and otherwise drops the checks.
     pub(super) fn run_final_checks(&self) {
         let has_finished = self.stop.borrow_mut().take_if(|it| it.0 == Stop::Finished);
+        self.report_cycle(self.waits.borrow().unrefuted_cycle());
         for check in self.final_checks.take() {
             self.catch("the final check", || {
                 if has_finished.is_some() && !self.has_stopped() {
@@ -305,11 +325,14 @@ impl Execution {
             }
         }
         let drop_future = AssertUnwindSafe(|| drop(ManuallyDrop::into_inner(future)));
-        if let Err(panic) = catch_unwind(drop_future) {
+        if let Err(panic) = catch_unwind(drop_future)
+            && !self.has_crashed(task)
+        {
             // A background task is dropped after the other tasks have finished. `step` unwinds with `()`.
             (self.stop.borrow_mut()).take_if(|it| it.0 == Stop::Finished && !panic.is::<()>());
             self.on_panic(&name, &*panic);
         }
+        self.check_woken_holders(task);
         self.with_task(task, |it| it.status = TaskStatus::Done);
     }
 
@@ -330,16 +353,33 @@ impl Execution {
     /// Suspends a pending task until it is woken.
     fn wait(&self, task: u8, flag: &Arc<WakeFlag>) {
         let has_yielded = flag.is_set();
+        self.check_woken_holders(task);
+        self.wait_for_blocking_closures();
         self.deployment.borrow_mut().settle();
         if flag.is_set() && !has_yielded {
             // The server answered immediately, which belongs to the step of the request.
             return;
         }
-        for lock in self.waits.borrow_mut().newly_awaited_by(task) {
-            self.trace_task(|trace, name| trace.outcome(name, &lock, "waits"));
-        }
+        self.trace_waits(task);
+
+        let (status, turn) = match self.with_task(task, |task| task.turn.state) {
+            TurnState::Requested => (TaskStatus::Ready(Pause::Open), TurnState::Granted),
+            TurnState::Unwanted | TurnState::Granted => (TaskStatus::Blocked, TurnState::Unwanted),
+        };
         if !self.pause_in_transit(task, flag) {
-            self.suspend(task, TaskStatus::Blocked);
+            self.suspend(task, status);
+        }
+        self.with_task(task, |task| task.turn.state = turn);
+    }
+
+    /// Adds the requests for which `task` has begun to wait to the trace.
+    fn trace_waits(&self, task: u8) {
+        for lock in self.waits.borrow_mut().newly_awaited_by(task) {
+            if !self.has_stopped() {
+                self.trace
+                    .borrow_mut()
+                    .outcome(self.task_name(task), &lock, "waits");
+            }
         }
     }
 
@@ -350,7 +390,8 @@ impl Execution {
         };
         let stopped_at = self.stop.borrow().as_ref().map(|(_, steps)| *steps);
         match stopped_at {
-            None => self.suspend(task, TaskStatus::Ready(pause)),
+            None if self.can_suspend(task, pause) => self.suspend(task, TaskStatus::Ready(pause)),
+            None => self.count_step_of(task),
             Some(steps) if self.steps.get() < steps + STOPPING_STEPS_MAX => self.count_step(),
             Some(_) => {
                 self.steps.set(self.steps.get() - STOPPING_STEPS_MAX);
@@ -359,33 +400,29 @@ impl Execution {
         }
     }
 
+    /// Returns `true` if `task` can be suspended within its poll.
+    fn can_suspend(&self, task: u8, pause: Pause) -> bool {
+        // Tokio would poll the spawned tasks of all nodes during the pause.
+        let would_run_neighbors = pause == Pause::Exclusive && self.clock.alive_tasks() > 0;
+        !self.is_spawned(task) && !would_run_neighbors
+    }
+
     /// Lets other tasks run after a step, if the current task's node has any. Those tasks may share
     /// memory with the current task, whose accesses the model cannot see.
-    pub(super) fn step_within_node(&self) {
+    pub(super) fn step_within_node(&self, pause: Pause) {
         let Some(task) = self.current_task() else {
             return;
         };
         let node = self.with_task(task, |it| it.node);
-        let is_neighbor = |it: &ModelTask| it.node == node && it.status != TaskStatus::Done;
-        if self.count(is_neighbor) > 1 && !self.has_stopped() {
-            self.with_task(task, |it| it.status = TaskStatus::Ready(Pause::Open));
+        let is_neighbor = |it: &ModelTask| it.node == node && !it.has_ended();
+        if self.count(is_neighbor) > 1 && !self.has_stopped() && self.can_suspend(task, pause) {
+            self.with_task(task, |it| it.status = TaskStatus::Ready(pause));
             self.scheduler.switch(self, task);
         }
     }
 
     fn suspend(&self, task: u8, status: TaskStatus) {
-        self.count_step();
-        if self.steps.get() > STEPS_MAX {
-            let (name, waits) = (
-                self.with_task(task, |it| Rc::clone(&it.name)),
-                self.blocked(),
-            );
-            self.fail(format!(
-                "{name} is still running after {STEPS_MAX} steps{}{waits}; check what ends its loop, \
-                 or use `Node::spawn_background` if the task need not end",
-                if waits.is_empty() { "" } else { ", while " },
-            ));
-        }
+        self.count_step_of(task);
         self.with_task(task, |it| {
             (it.status, it.traffic.is_rested) = (status, false)
         });
@@ -401,17 +438,20 @@ impl Execution {
     /// Delivers all messages, and unblocks the tasks that were woken.
     pub(super) fn settle(&self) {
         self.deployment.borrow_mut().settle();
+        self.run_spawned_tasks();
+
         let has_stopped = self.has_stopped();
         for task in self.tasks.borrow_mut().iter_mut() {
-            if task.status == TaskStatus::Blocked && (task.wake_flag.is_set() || has_stopped) {
+            let is_woken = task.wake_flag.is_set() || has_stopped;
+            if task.is_blocked() && is_woken && task.lifetime != Lifetime::Spawned {
                 task.status = TaskStatus::Ready(Pause::Open);
             }
         }
     }
 
     /// Returns `true` if a task that must end has not ended yet.
-    pub(super) fn has_foreground_task(&self) -> bool {
-        self.count(|it| it.lifetime == Lifetime::Foreground && it.status != TaskStatus::Done) > 0
+    fn has_foreground_task(&self) -> bool {
+        self.count(|it| it.lifetime == Lifetime::Foreground && !it.has_ended()) > 0
     }
 
     pub(super) fn count(&self, is_counted: impl Fn(&ModelTask) -> bool) -> usize {
@@ -422,27 +462,17 @@ impl Execution {
             .count()
     }
 
-    /// Describes what the blocked tasks wait for.
-    fn blocked(&self) -> String {
-        let (tasks, waits) = (self.tasks.borrow(), self.waits.borrow());
-        let describe = |(index, task): (u8, &ModelTask)| {
-            let lock = waits.awaited_by(index).last();
-            let is_idle = task.lifetime == Lifetime::Background && lock.is_none();
-            let cause = lock.map_or("a wakeup".into(), |lock| format!("`{lock}`"));
-            (task.status == TaskStatus::Blocked && !is_idle)
-                .then(|| format!("{} waits for {cause}", task.name))
-        };
-        let waits: Vec<_> = (0..).zip(tasks.iter()).filter_map(describe).collect();
-        waits.join(", and ")
-    }
-
     pub(super) fn with_task<R>(&self, task: u8, f: impl FnOnce(&mut ModelTask) -> R) -> R {
         f(&mut self.tasks.borrow_mut()[usize::from(task)])
     }
 
     /// Returns the running task, unless it is unwinding. No other task can run during a panic.
-    fn current_task(&self) -> Option<u8> {
-        (!std::thread::panicking()).then(|| self.scheduler.current())?
+    pub(super) fn current_task(&self) -> Option<u8> {
+        if std::thread::panicking() {
+            return None;
+        }
+        self.current_spawned_task()
+            .or_else(|| self.scheduler.current())
     }
 
     /// Adds an action of the current task to the trace. `identity` is the part of the action that

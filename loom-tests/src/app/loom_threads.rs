@@ -15,6 +15,7 @@ use loom::model::Builder;
 use loom::sync::atomic::{AtomicUsize, Ordering};
 use loom::thread::{self, JoinHandle, Thread};
 use rm_core::testing::panic_text;
+use rm_core::testing::quiet::take_panic_text;
 
 use super::choice::Chooser;
 use super::clock::Clock;
@@ -26,8 +27,13 @@ const THREADS_MAX: usize = loom::MAX_THREADS - 2;
 /// Maximum number of steps under loom, whose vector clocks have 16 bits.
 const LOOM_STEPS_MAX: usize = 2_000;
 
-pub(super) const RANDOM: &str =
-    "the code makes random choices, as `select!` does without `biased;`";
+pub(super) const RANDOM: &str = if cfg!(tokio_unstable) {
+    "the code makes random choices, as `select!` does without `biased;`"
+} else {
+    "the code makes random choices, as `select!` does without `biased;`; with `--cfg tokio_unstable` \
+     in RUSTFLAGS, the choices of `select!` are the same in every run"
+};
+pub(super) const CRASHES: &str = "loom's threads cannot crash";
 const TOO_LARGE: &str = "loom's types allow only 3 tasks, spawned by the scenario, and 2,000 steps";
 
 loom::thread_local! {
@@ -49,6 +55,8 @@ impl Scheduler for LoomThreads {
     }
 
     fn switch(&self, execution: &Execution, task: u8) {
+        // The task has caught its own panics.
+        drop(take_panic_text());
         self.update(execution);
         if execution.with_task(task, |it| it.status == TaskStatus::Blocked) {
             self.park(Some(task));
@@ -65,6 +73,7 @@ impl Scheduler for LoomThreads {
 impl LoomThreads {
     fn run(self: &Rc<Self>, execution: &Rc<Execution>) {
         execution.run_scenario();
+        drop(take_panic_text());
         self.count.set(execution.count(|_| true));
         if self.count.get() > THREADS_MAX {
             execution.stop(Stop::ExceedsLoom(TOO_LARGE));
@@ -106,8 +115,8 @@ impl LoomThreads {
 
     /// Advances the clock if no task is ready, and unparks the tasks that are.
     fn update(&self, execution: &Execution) {
-        if let Some(function) = execution.clock.escape() {
-            execution.stop(Stop::Escaped(function, 0));
+        if execution.clock.alive_tasks() > 0 {
+            execution.stop(Stop::ExceedsLoom(TOO_LARGE));
         }
         if execution.count(|_| true) > self.count.get() || execution.steps.get() > LOOM_STEPS_MAX {
             execution.stop(Stop::ExceedsLoom(TOO_LARGE));
@@ -147,7 +156,7 @@ pub(super) fn explore(
 ) -> Result<(), Stop> {
     let mut builder = builder();
     builder.preemption_bound = Some(preemptions.into());
-    let (setup, clock) = (Rc::clone(setup), Rc::new(Clock::new()));
+    let (setup, clock) = (Rc::clone(setup), Rc::new(Clock::new(0)));
     let own_clock = Rc::clone(&clock);
     let execute = Rc::new(move || {
         let threads = Rc::new(LoomThreads {

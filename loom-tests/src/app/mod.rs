@@ -3,7 +3,7 @@
 //! A [`Model`] runs your tasks on clients of a simulated server. The locks are the production
 //! implementation. The model explores the orders of the tasks' *steps*: their lock operations,
 //! their accesses to [`Shared`] data, and the points at which they wait. It can also inject
-//! *faults*: early timers, lease loss, failed requests and cancellation.
+//! *faults*: early timers, lease loss, failed requests, cancellation and crashes.
 //!
 //! A model runs in an ordinary `cargo test`. See docs/tutorial/model-checking.md for a guide.
 //!
@@ -26,8 +26,8 @@
 //!
 //! # Requirements for your code
 //!
-//! - It can use `select!`, `join!`, `tokio::sync` and `tokio::time`. It cannot use sockets, files
-//!   through tokio, threads or `tokio::spawn`.
+//! - It can use an `rm_net::Client`, `tokio::spawn`, `select!`, `join!`, `tokio::sync` and
+//!   `tokio::time`. It cannot use sockets or threads.
 //! - It must not block its thread, because all tasks share one. In particular, it must not hold a
 //!   mutex from `std` during an `.await` or an access to [`Shared`] data.
 //!
@@ -53,16 +53,33 @@ mod world;
 use core::time::Duration;
 
 pub use loom::sync;
+use rm_core::id::TypeId;
 use rm_core::resource::ResourceType;
+use rm_core::runtime::Domain;
 use rm_core::testing::trial::Trial;
+use rm_dlm::{CounterType, DlmType};
 use rm_rwlock::RwLockType;
-use rm_types::{ByteRangeType, PathType, SemaphoreType};
+use rm_types::{ByteRangeType, IdRangeType, PathType, SemaphoreType, SequenceType};
 
+use self::choice::FaultKind;
 pub use self::execution::{STEPS_MAX, TASKS_MAX};
 pub use self::report::{Coverage, Failure, Report};
 use self::search::Search;
 pub use self::shared::Shared;
 pub use self::world::{Node, World};
+
+type RegisterType = fn(Domain) -> Domain;
+
+/// The types of a real client, apart from the read-write lock.
+const BUILT_IN_TYPES: [(TypeId, RegisterType); 7] = [
+    (ByteRangeType::ID, ByteRangeType::register),
+    (CounterType::ID, CounterType::register),
+    (DlmType::ID, DlmType::register),
+    (IdRangeType::ID, IdRangeType::register),
+    (PathType::ID, PathType::register),
+    (SemaphoreType::ID, SemaphoreType::register),
+    (SequenceType::ID, SequenceType::register),
+];
 
 /// The configuration of a model. See the [module documentation](self) for an example.
 #[derive(Clone, Debug)]
@@ -76,6 +93,7 @@ pub struct Model {
     loses_leases: bool,
     fails_requests: bool,
     cancels_tasks: bool,
+    crashes_nodes: bool,
     forbids_wait_cycles: bool,
     time_limit: Option<Duration>,
     strategy: ModelStrategy,
@@ -89,20 +107,18 @@ enum ModelStrategy {
 }
 
 impl Model {
-    /// Creates a model whose nodes have read-write locks, semaphores, byte-range locks and path
-    /// locks. Its only fault is a timer that fires early.
+    /// Creates a model whose nodes have the built-in resource types. Its only fault is a timer that
+    /// fires early.
     pub fn new() -> Self {
         Self {
-            types: Trial::new(RwLockType::default())
-                .with_type(SemaphoreType::default())
-                .with_type(ByteRangeType::default())
-                .with_type(PathType),
+            types: Trial::new(RwLockType::default()),
             preemptions: None,
             faults: 1,
             fires_timers_early: true,
             loses_leases: false,
             fails_requests: false,
             cancels_tasks: false,
+            crashes_nodes: false,
             forbids_wait_cycles: false,
             time_limit: None,
             strategy: ModelStrategy::ExhaustOrSample,
@@ -146,6 +162,13 @@ impl Model {
         self
     }
 
+    /// Adds a fault: a node stops without running its destructors, and its lease expires.
+    /// [`strict`](Self::strict) does not include this fault.
+    pub const fn crashes(mut self) -> Self {
+        self.crashes_nodes = true;
+        self
+    }
+
     /// Removes the default fault, in which running tasks are delayed until another task's timer
     /// fires. Use this if your scenario orders its tasks by sleeping.
     pub const fn without_early_timers(mut self) -> Self {
@@ -174,8 +197,11 @@ impl Model {
         self
     }
 
-    /// Sets the duration of the search. The default is 8 s, or four minutes for an
-    /// [`exhaustive`](Self::exhaustive) search. An execution that has started always ends.
+    /// Lets the search run for `limit`, instead of for a fixed number of executions. If the limit
+    /// ends the search, the [`Report`] says so, because another machine may reach another verdict.
+    ///
+    /// An [`exhaustive`](Self::exhaustive) search has a default limit of four minutes. An execution
+    /// that has started always ends.
     pub const fn time_limit(mut self, limit: Duration) -> Self {
         self.time_limit = Some(limit);
         self
@@ -222,9 +248,29 @@ impl Model {
     /// # Errors
     ///
     /// Fails if a task or a final check panics, if tasks wait or run forever, or if a task returns
-    /// an error in every execution.
+    /// an error in every execution without a fault.
     pub fn explore(&self, scenario: impl Fn(&World) + 'static) -> Result<Report, Failure> {
-        Search::new(self.clone(), Box::new(scenario)).run()
+        // A registered type replaces the built-in type with the same ID.
+        let mut model = self.clone();
+        for (id, register) in BUILT_IN_TYPES {
+            model.types = model.types.with_missing_type(id, register);
+        }
+        Search::new(model, Box::new(scenario)).run()
+    }
+
+    /// Returns the faults that an execution can have.
+    fn fault_kinds(&self) -> Vec<FaultKind> {
+        let kinds = [
+            (FaultKind::EarlyTimer, self.fires_timers_early),
+            (FaultKind::LeaseLoss, self.loses_leases),
+            (FaultKind::FailedRequest, self.fails_requests),
+            (FaultKind::Cancellation, self.cancels_tasks),
+            (FaultKind::Crash, self.crashes_nodes),
+        ];
+        let enabled = kinds
+            .into_iter()
+            .filter(|&(_, is_enabled)| is_enabled && self.faults > 0);
+        enabled.map(|(kind, _)| kind).collect()
     }
 }
 

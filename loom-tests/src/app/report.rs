@@ -2,6 +2,8 @@
 
 use core::fmt;
 
+use super::choice::FaultKind;
+
 /// The description of a search that found no failure.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -13,6 +15,55 @@ pub struct Report {
     /// A cycle of waits that a timeout ended. See
     /// [`Model::forbid_wait_cycles`](super::Model::forbid_wait_cycles).
     pub wait_cycle: Option<String>,
+    pub(super) faults: Vec<FaultKind>,
+    pub(super) blind_spots: Vec<BlindSpot>,
+    /// Whether the clock decided how many executions ran.
+    pub(super) is_out_of_time: bool,
+}
+
+/// Something that the model's tasks did, and that the search could not examine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum BlindSpot {
+    NoSharedData,
+    AbandonedUpdate,
+    SynchronousAccess,
+    BlockingClosure,
+    RetryLoop,
+}
+
+impl BlindSpot {
+    const fn warning(self) -> &'static str {
+        match self {
+            Self::NoSharedData => {
+                "no task used `Shared` data, so the model cannot see a race on your store"
+            }
+            Self::AbandonedUpdate => {
+                "a future of `update_async` was dropped in flight, and its request could not arrive \
+                 late; use `send_update`"
+            }
+            Self::SynchronousAccess => {
+                "a task of `tokio::spawn` accessed `Shared` data without an `.await`, where it \
+                 cannot be preempted; use `read_async` and `send_update`"
+            }
+            Self::BlockingClosure => "the closures of `spawn_blocking` ran without being preempted",
+            Self::RetryLoop => {
+                "a task retried a lock while simulated time passed, and a time limit on a clock of \
+                 `std` would not have expired; use `tokio::time::Instant` for such a limit"
+            }
+        }
+    }
+}
+
+impl FaultKind {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::EarlyTimer => "early timers",
+            Self::LeaseLoss => "lease loss",
+            Self::FailedRequest => "failed requests",
+            Self::Cancellation => "cancellation",
+            Self::Crash => "crashes",
+        }
+    }
 }
 
 /// The executions that a search covered.
@@ -34,16 +85,24 @@ pub enum Coverage {
 }
 
 impl Report {
-    /// Returns `true` if the search covered every execution within its bounds.
+    /// Returns `true` if the search covered every execution within its bounds, and the report has
+    /// no warning about code that the model could not examine.
     #[must_use]
     pub const fn is_exhaustive(&self) -> bool {
-        matches!(self.coverage, Coverage::Exhaustive { .. })
+        matches!(self.coverage, Coverage::Exhaustive { .. }) && self.blind_spots.is_empty()
     }
 }
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the model passed in {} executions", self.executions)?;
+        let executions = self.executions;
+        match self.is_out_of_time {
+            true => write!(
+                f,
+                "the time limit ended the search after {executions} executions"
+            )?,
+            false => write!(f, "the model passed in {executions} executions")?,
+        }
         match self.coverage {
             Coverage::Exhaustive {
                 preemptions,
@@ -53,6 +112,19 @@ impl fmt::Display for Report {
                 " (exhaustive; preemptions: {preemptions}, faults: {faults})"
             )?,
             Coverage::Sampled { reason } => write!(f, " (sampled, because {reason})")?,
+        }
+
+        f.write_str("\nexplored: the order of lock operations and `Shared` accesses")?;
+        self.faults
+            .iter()
+            .try_for_each(|fault| write!(f, ", {}", fault.name()))?;
+        f.write_str(
+            "\nnot explored: your own memory, uncontended tokio mutexes, the clocks of `std`, rare \
+             random choices",
+        )?;
+
+        for blind_spot in &self.blind_spots {
+            write!(f, "\nwarning: {}", blind_spot.warning())?;
         }
         if let Some(cycle) = &self.wait_cycle {
             write!(

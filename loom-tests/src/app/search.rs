@@ -1,46 +1,65 @@
 //! The search over schedules and faults.
 //!
-//! 1. The exhaustive search runs plans in the order of their number of deviations, so the first
-//!    failure has a short trace.
-//! 2. Some samples are each run twice. Different fingerprints reveal hidden randomness, which
-//!    means that the first phase has not covered everything.
-//! 3. If the code is random or the first phase ran out of time, samples fill the remaining time.
+//! 1. The systematic search runs the plans of the [frontier](self::frontier). Plans with few
+//!    deviations run first, so the first failure has a short trace.
+//! 2. If all plans have run, samples are each run twice. Different fingerprints reveal hidden
+//!    randomness, which means that the first phase has not covered everything.
+//! 3. If the code is random or plans remain, samples follow.
+//!
+//! **Budgets.** Each phase has a fixed number of executions for each class of faults, so the verdict
+//! does not depend on the machine. A time limit lets the first and third phases go on beyond that.
 //!
 //! The samples have a fixed seed, so that a test does not pass and fail by turns. `RM_SEED` selects
 //! another one.
 
+mod frontier;
 mod runner;
 
 use core::time::Duration;
-use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Instant;
 
 use rm_core::testing::quiet::quietly;
 use rm_core::testing::random::Random;
 
-use self::runner::{Engine, Halt, Runner};
-use super::choice::{Alternative, Budget, Chooser, Plan};
+use self::frontier::Frontier;
+use self::runner::{Engine, Halt, LoomLimit, Runner};
+use super::choice::{Budget, CLASS_FAULTS_MAX, Chooser, Plan};
 use super::execution::{Execution, Setup};
-use super::loom_threads::RANDOM;
+use super::loom_threads::{CRASHES, RANDOM};
 use super::watchdog::Watchdog;
 use super::{Coverage, Failure, Model, ModelStrategy, Report, World};
 
 /// The default number of preemptions in an exhaustive search.
 const PREEMPTIONS: u8 = 2;
 
-/// The default time limits of a search that may sample, and of one that may not.
-const TIME_LIMIT: Duration = Duration::from_secs(8);
+/// The default numbers of plans and of samples for each class of faults.
+const PLANS: u64 = 2_500;
+const SAMPLES: u64 = 500;
+
+/// The default time limit of a search that must be exhaustive.
 const EXHAUSTIVE_TIME_LIMIT: Duration = Duration::from_secs(240);
 
-/// Maximum number of plans that wait to be run. A search with more cannot end in time.
-const FRONTIER_MAX: usize = 2_000_000;
+/// The part of a time limit after which the systematic search leaves the rest to samples, which
+/// reach the executions with many deviations.
+const SYSTEMATIC_SHARE: f64 = 0.6;
 
-/// Number of samples that are run twice. Each one finds a random choice with even odds or better.
-const REPETITIONS: usize = 24;
+/// Number of executions that look for hidden randomness. They miss a choice that changes one
+/// execution in a hundred with a probability of 0.03 %.
+const REPETITIONS: u64 = 800;
 
-/// How long a failing sample is shortened.
-const SHRINK_TIME: Duration = Duration::from_secs(1);
+/// The corresponding number for a pass that has a warning anyway, and for keeping random code away
+/// from loom.
+const FEW_REPETITIONS: u64 = 48;
+
+/// Maximum number of executions that shorten a failing one.
+const SHRINK_EXECUTIONS_MAX: u64 = 300;
+
+/// Number of times that a schedule must fail again to count as repeatable. Long ones run less often.
+const REPLAYS: u64 = 16;
+
+/// Number of executions that look for a repeatable failure after one that was not.
+const REPEATABLE_EXECUTIONS_MAX: u64 = 500;
 
 /// Maximum length of an execution that is shortened and repeated after a failure.
 const REPEATED_POINTS_MAX: u32 = 20_000;
@@ -49,13 +68,28 @@ const REPEATED_POINTS_MAX: u32 = 20_000;
 const HOSTED: &str = "hosted-";
 
 const OUT_OF_TIME: &str = "the time limit does not allow all executions";
+const TOO_MANY: &str = "there are more executions than the default budget allows";
+
+const UNLIMITED: LoomLimit = LoomLimit {
+    cost: u64::MAX,
+    end: None,
+};
 
 pub(super) struct Search {
     setup: Rc<Setup>,
     runner: Runner,
-    random: Random,
+    seed: u64,
     started: Instant,
     _watchdog: Watchdog,
+}
+
+/// The samples of one class of faults.
+struct SampleStream {
+    budget: Budget,
+    random: Random,
+    /// The length of the last sample.
+    points: u32,
+    spent: u64,
 }
 
 impl Search {
@@ -70,7 +104,7 @@ impl Search {
         Self {
             runner: Runner::new(&setup),
             setup,
-            random: Random::new(seed),
+            seed,
             started: Instant::now(),
             _watchdog: watchdog,
         }
@@ -87,7 +121,12 @@ impl Search {
             loop {
                 self.runner.restart(engine);
                 match self.search() {
-                    Ok(coverage) => return self.runner.report(coverage),
+                    Ok(coverage) => {
+                        let is_sampled = matches!(coverage, Coverage::Sampled { .. });
+                        return self
+                            .runner
+                            .report(coverage, is_sampled && self.is_past(1.0));
+                    }
                     Err(Halt::Use(other)) => engine = other,
                     Err(Halt::Failed(failure, None)) => return Err(failure),
                     Err(Halt::Failed(failure, Some(plan))) => {
@@ -105,13 +144,16 @@ impl Search {
             return self.replay(schedule);
         }
         let obstacle = match self.runner.engine {
-            Engine::Coroutines => match self.exhaust()? {
-                None => self.find_randomness()?,
+            Engine::Coroutines => match self.exhaust_coroutines()? {
+                None if self.runner.blind_spots().is_empty() => {
+                    self.find_randomness(REPETITIONS)?
+                }
+                None => self.find_randomness(FEW_REPETITIONS)?,
                 obstacle => obstacle,
             },
             Engine::LoomThreads => {
                 self.check_for_loom()?;
-                self.exhaust()?
+                self.exhaust(&mut Frontier::default(), self.extended(PLANS))?
             }
             Engine::Hosted(reason) => Some(reason),
         };
@@ -127,60 +169,123 @@ impl Search {
                 "the search is incomplete after {executions} executions, because {reason}"
             )));
         }
-        self.sample(reason)
+
+        if self.runner.engine == Engine::LoomThreads {
+            self.runner.engine = Engine::Hosted(reason);
+        }
+        match self.sample(self.extended(SAMPLES)) {
+            // Loom's own search has covered some executions of this kind.
+            Err(Halt::BlocksInLoom) if [OUT_OF_TIME, TOO_MANY].contains(&reason) => {}
+            outcome => outcome?,
+        }
+        Ok(Coverage::Sampled { reason })
     }
 
-    /// Runs all plans within the bounds. Returns the reason if that is impossible.
-    fn exhaust(&mut self) -> Result<Option<&'static str>, Halt> {
-        // Leave time for samples, which reach the executions with many deviations.
-        let end = match self.setup.model.strategy {
-            ModelStrategy::Exhaust => self.deadline(1.0),
-            ModelStrategy::ExhaustOrSample | ModelStrategy::Replay(_) => self.deadline(0.6),
-        };
+    /// Runs the systematic search. A time limit extends it only after the default samples have run,
+    /// so that a generous limit delays no failure.
+    fn exhaust_coroutines(&mut self) -> Result<Option<&'static str>, Halt> {
+        let mut frontier = Frontier::default();
+        let obstacle = self.exhaust(&mut frontier, PLANS)?;
+        if obstacle != Some(TOO_MANY) || self.time_limit().is_none() {
+            return Ok(obstacle);
+        }
+        if self.setup.model.strategy != ModelStrategy::Exhaust {
+            self.sample(SAMPLES)?;
+        }
+        self.exhaust(&mut frontier, u64::MAX)
+    }
+
+    /// Runs up to `plans` plans of each class. Returns the reason if they do not cover everything.
+    fn exhaust(
+        &mut self,
+        frontier: &mut Frontier,
+        plans: u64,
+    ) -> Result<Option<&'static str>, Halt> {
+        let must_exhaust = self.setup.model.strategy == ModelStrategy::Exhaust;
+        let share = if must_exhaust { 1.0 } else { SYSTEMATIC_SHARE };
         let budget = self.budget(self.preemptions().into());
-        let mut frontier: VecDeque<(Rc<Plan>, Alternative)> = VecDeque::new();
-        let (mut plan, mut expected, mut is_complete) = (Plan::default(), None, true);
-        loop {
-            let chooser = Chooser::follow(&plan, budget);
-            let run = self.runner.run(chooser, self.preemptions(), end)?;
+
+        let mut randomness = None;
+        while let Some(candidate) = frontier.pop(plans) {
+            if self.is_past(share) && self.runner.executions() > 0 {
+                return Ok(randomness.or(Some(OUT_OF_TIME)));
+            }
+
+            let limit = LoomLimit {
+                cost: plans.saturating_sub(frontier.spent(candidate.plan.class())),
+                end: self.deadline(share),
+            };
+            let (chooser, spent) = (Chooser::follow(&candidate.plan, budget), self.runner.cost());
+            let run = match self.runner.run(chooser, self.preemptions(), limit) {
+                Err(Halt::Failed(failure, Some(plan))) => {
+                    let failure = self.explain(failure, plan);
+                    return Err(Halt::Failed(self.find_repeatable(frontier, failure), None));
+                }
+                outcome => outcome?,
+            };
+            if run.is_cut {
+                frontier.note_gap();
+            }
+
+            // Random code still benefits from the order of the plans, because most points stay put.
             if run
                 .prefix
-                .zip(expected)
+                .zip(candidate.fingerprint)
                 .is_some_and(|(seen, expected)| seen != expected)
             {
-                return Ok(Some(RANDOM));
+                randomness = Some(RANDOM);
+                if must_exhaust {
+                    break;
+                }
             }
-            is_complete &= frontier.len() < FRONTIER_MAX;
-            if is_complete {
-                let parent = Rc::new(plan);
-                frontier.extend(run.alternatives.iter().map(|it| (Rc::clone(&parent), *it)));
-            }
-            let next = frontier.pop_front();
-            if run.is_cut || (next.is_some() && end.is_some_and(|end| Instant::now() >= end)) {
-                return Ok(Some(OUT_OF_TIME));
-            }
-            let Some((parent, next)) = next else {
-                return Ok((!is_complete).then_some(OUT_OF_TIME));
-            };
-            plan = Plan([&parent.0[..], &[next.deviation]].concat());
-            expected = Some(next.fingerprint);
+            frontier.extend(candidate, self.runner.cost() - spent, &run.alternatives);
         }
+
+        let limit = if plans == u64::MAX {
+            OUT_OF_TIME
+        } else {
+            TOO_MANY
+        };
+        Ok(randomness.or((!frontier.is_exhausted()).then_some(limit)))
+    }
+
+    /// Continues the search after a failure that depends on a random choice, and returns a failure
+    /// that can be replayed if there is one nearby.
+    fn find_repeatable(&mut self, frontier: &mut Frontier, mut failure: Failure) -> Failure {
+        let budget = self.budget(self.preemptions().into());
+        let end = self.runner.cost() + REPEATABLE_EXECUTIONS_MAX;
+        while failure.replay.is_none()
+            && self.runner.cost() < end
+            && let Some(candidate) = frontier.pop(u64::MAX)
+        {
+            match self
+                .runner
+                .run_once(Chooser::follow(&candidate.plan, budget))
+            {
+                Ok(run) => frontier.extend(candidate, 1, &run.alternatives),
+                Err(Halt::Failed(other, Some(plan))) => failure = self.explain(other, plan),
+                Err(_) => break,
+            }
+        }
+        failure
     }
 
     /// Runs samples twice, and returns the reason if the two runs of one sample differ.
-    fn find_randomness(&mut self) -> Result<Option<&'static str>, Halt> {
-        let (budget, executions) = (
-            self.budget(self.preemptions().into()),
-            self.runner.executions(),
-        );
-        for _ in 0..REPETITIONS {
-            let first = self.run_sample(budget)?;
-            let second = self.runner.run_once(Chooser::follow(&first.plan, budget))?;
+    fn find_randomness(&mut self, repetitions: u64) -> Result<Option<&'static str>, Halt> {
+        let budget = self.budget(self.preemptions().into());
+        let (executions, spent) = (self.runner.executions(), self.runner.cost());
+        let mut random = Random::new(self.seed);
+        while self.runner.cost() < spent + repetitions {
+            let sample = Chooser::sample(random.fork(), self.runner.points(), budget);
+            let first = self.runner.run_once(sample)?;
+            let second = self
+                .runner
+                .run_once(Chooser::follow(&first.plan.without_seed(), budget))?;
             if first.fingerprint != second.fingerprint {
                 return Ok(Some(RANDOM));
             }
             if self.is_past(1.0) {
-                break;
+                return Ok(Some(OUT_OF_TIME));
             }
         }
         self.runner.set_executions(executions);
@@ -189,8 +294,11 @@ impl Search {
 
     /// Keeps random code away from loom's search, which would panic in the middle of a step.
     fn check_for_loom(&mut self) -> Result<(), Halt> {
+        if self.setup.model.crashes_nodes {
+            return Err(Halt::Use(Engine::Hosted(CRASHES)));
+        }
         self.runner.engine = Engine::Hosted(RANDOM);
-        match self.find_randomness() {
+        match self.find_randomness(FEW_REPETITIONS) {
             Ok(Some(reason)) => Err(Halt::Use(Engine::Hosted(reason))),
             Err(halt @ Halt::Failed(..)) => Err(halt),
             Ok(None) | Err(Halt::Use(_) | Halt::BlocksInLoom) => {
@@ -200,24 +308,50 @@ impl Search {
         }
     }
 
-    fn sample(&mut self, reason: &'static str) -> Result<Coverage, Halt> {
-        if self.runner.engine == Engine::LoomThreads {
-            self.runner.engine = Engine::Hosted(reason);
-        }
-        let budget = self.budget(self.setup.model.preemptions.map_or(u32::MAX, u32::from));
-        while !self.is_past(1.0) || self.runner.executions() == 0 {
-            match self.run_sample(budget) {
-                // Loom's own search has covered some executions of this kind.
-                Err(Halt::BlocksInLoom) if reason == OUT_OF_TIME => break,
-                outcome => outcome?,
-            };
-        }
-        Ok(Coverage::Sampled { reason })
-    }
+    /// Runs up to `samples` samples of each class, in turns.
+    fn sample(&mut self, samples: u64) -> Result<(), Halt> {
+        let preemptions = self.setup.model.preemptions.map_or(u32::MAX, u32::from);
+        let any_faults = self.budget(preemptions);
+        let budget = |faults, kind| Budget {
+            faults,
+            kind,
+            ..any_faults
+        };
+        let single = self
+            .setup
+            .model
+            .fault_kinds()
+            .into_iter()
+            .map(|kind| budget(1, Some(kind)));
+        let counts = (2..=any_faults.faults)
+            .filter(|&count| count < CLASS_FAULTS_MAX || count == any_faults.faults);
+        let budgets = [budget(0, None)]
+            .into_iter()
+            .chain(single)
+            .chain(counts.map(|count| budget(count, None)));
 
-    fn run_sample(&mut self, budget: Budget) -> Result<runner::Run, Halt> {
-        let chooser = Chooser::sample(self.random.fork(), self.runner.points(), budget);
-        self.runner.run_once(chooser)
+        // Each class has its own generator, so its samples do not depend on the other classes.
+        self.seed = self.seed.wrapping_add(1);
+        let start = |budget| SampleStream {
+            budget,
+            random: Random::new(self.seed),
+            points: 0,
+            spent: 0,
+        };
+        let mut streams: Vec<_> = budgets.map(start).collect();
+
+        while !self.is_past(1.0) || self.runner.executions() == 0 {
+            let open = streams.iter_mut().filter(|stream| stream.spent < samples);
+            let Some(stream) = open.min_by_key(|stream| stream.spent) else {
+                break;
+            };
+            let spent = self.runner.cost();
+            let chooser = Chooser::sample(stream.random.fork(), stream.points, stream.budget);
+            let run = self.runner.run_once(chooser)?;
+            stream.points = run.points.unwrap_or(stream.points);
+            stream.spent += self.runner.cost() - spent;
+        }
+        Ok(())
     }
 
     fn replay(&mut self, schedule: &str) -> Result<Coverage, Halt> {
@@ -242,17 +376,22 @@ impl Search {
 
     fn rerun(&mut self, plan: &Plan, preemptions: u8) -> Result<runner::Run, Halt> {
         let chooser = Chooser::follow(plan, self.budget(u32::MAX));
-        self.runner.run(chooser, preemptions, None)
+        self.runner.run(chooser, preemptions, UNLIMITED)
     }
 
     /// Returns `true` if `plan` produces `failure` each time.
     fn repeats(&mut self, failure: &Failure, plan: &Plan) -> bool {
-        let end = Instant::now() + SHRINK_TIME;
-        let mut attempts = (0..8).take_while(|_| Instant::now() < end);
-        attempts.all(|_| {
+        let end = self.runner.cost() + 4 * REPLAYS;
+        for _ in 0..REPLAYS {
             let outcome = self.rerun(plan, self.preemptions());
-            matches!(outcome, Err(Halt::Failed(again, _)) if again.message == failure.message)
-        })
+            if !matches!(outcome, Err(Halt::Failed(again, _)) if again.message == failure.message) {
+                return false;
+            }
+            if self.runner.cost() >= end {
+                break;
+            }
+        }
+        true
     }
 
     /// Shortens a failing execution, and adds the schedule that replays it.
@@ -265,8 +404,8 @@ impl Search {
                 failure = shorter;
             }
         } else if self.runner.points() < REPEATED_POINTS_MAX {
-            let (end, mut index) = (Instant::now() + SHRINK_TIME, plan.0.len());
-            while index > 0 && Instant::now() < end {
+            let (end, mut index) = (self.runner.cost() + SHRINK_EXECUTIONS_MAX, plan.0.len());
+            while index > 0 && self.runner.cost() < end {
                 let mut candidate = plan.clone();
                 index -= 1;
                 candidate.0.remove(index);
@@ -277,6 +416,7 @@ impl Search {
                 }
             }
             if !self.repeats(&failure, &plan) {
+                failure.trace += &format!("  (this cannot be replayed, because {RANDOM})\n");
                 return failure;
             }
         }
@@ -294,19 +434,23 @@ impl Search {
         Budget {
             preemptions,
             faults,
+            kind: None,
         }
+    }
+
+    fn time_limit(&self) -> Option<Duration> {
+        let must_exhaust = self.setup.model.strategy == ModelStrategy::Exhaust;
+        (self.setup.model.time_limit).or(must_exhaust.then_some(EXHAUSTIVE_TIME_LIMIT))
+    }
+
+    /// Returns the budget `default`, unless a time limit replaces it.
+    fn extended(&self, default: u64) -> u64 {
+        self.time_limit().map_or(default, |_| u64::MAX)
     }
 
     /// Returns the instant at which a fraction of the time limit has passed, if it ever does.
     fn deadline(&self, fraction: f64) -> Option<Instant> {
-        let limit = self
-            .setup
-            .model
-            .time_limit
-            .unwrap_or(match self.setup.model.strategy {
-                ModelStrategy::Exhaust => EXHAUSTIVE_TIME_LIMIT,
-                ModelStrategy::ExhaustOrSample | ModelStrategy::Replay(_) => TIME_LIMIT,
-            });
+        let limit = self.time_limit()?;
         let part = Duration::try_from_secs_f64(limit.as_secs_f64() * fraction).ok()?;
         self.started.checked_add(part)
     }

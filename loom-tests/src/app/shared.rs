@@ -3,10 +3,11 @@
 use core::fmt::{self, Debug, Write as _};
 use core::future::poll_fn;
 use core::panic::Location;
-use core::task::Poll;
+use core::task::{Context, Poll};
 use std::sync::{Arc, Mutex, TryLockError};
 
 use super::execution::{Execution, Leg, Pause, Transit};
+use super::report::BlindSpot;
 use super::trace::CallSite;
 
 /// Maximum number of bytes of a value that a trace shows.
@@ -15,7 +16,7 @@ const SHOWN_MAX: usize = 200;
 /// Data that stands in for a store. Each access is one atomic step, which appears in traces. Clones
 /// refer to the same data.
 ///
-/// Use [`read_async`](Self::read_async) and [`update_async`](Self::update_async) where production
+/// Use [`read_async`](Self::read_async) and [`send_update`](Self::send_update) where production
 /// code awaits the store, because only an `.await` can be canceled or interrupted.
 ///
 /// # Examples
@@ -89,24 +90,62 @@ impl<T: Debug> Shared<T> {
     #[track_caller]
     pub fn read_async<R>(&self, read: impl FnOnce(&T) -> R) -> impl Future<Output = R> {
         let site = Location::caller();
-        round_trip(move || self.apply("reads", site, |value| read(value)))
+        let access = move || self.apply("reads", site, |value| read(value));
+        round_trip(access, site, None)
     }
 
-    /// Like [`update`](Self::update), but with an `.await` before and after the access.
+    /// Like [`update`](Self::update), but the request travels to the store, and the reply travels
+    /// back.
+    ///
+    /// The first poll sends the request. If the future is dropped after that, the request is either
+    /// lost or applied at any later step.
+    #[track_caller]
+    pub fn send_update<R: 'static, F>(&self, change: F) -> impl Future<Output = R> + use<T, R, F>
+    where
+        T: 'static,
+        F: FnOnce(&mut T) -> R + 'static,
+    {
+        let (store, site) = (self.clone(), Location::caller());
+        let access = move || store.apply("updates", site, change);
+        round_trip(
+            access,
+            site,
+            Some(|execution, access| execution.deliver_later(|| drop(access()))),
+        )
+    }
+
+    /// Like [`send_update`](Self::send_update), but `change` may borrow.
+    ///
+    /// Such a closure cannot outlive its future, so a request that is dropped in flight is either
+    /// lost or applied immediately. A pass then carries a warning.
     #[track_caller]
     pub fn update_async<R>(&self, change: impl FnOnce(&mut T) -> R) -> impl Future<Output = R> {
         let site = Location::caller();
-        round_trip(move || self.apply("updates", site, change))
+        let access = move || self.apply("updates", site, change);
+        round_trip(
+            access,
+            site,
+            Some(|execution, access| {
+                execution.note_blind_spot(BlindSpot::AbandonedUpdate);
+                access();
+            }),
+        )
     }
 
     fn access<R>(&self, verb: &str, site: CallSite, f: impl FnOnce(&mut T) -> R) -> R {
         let execution = Execution::current();
         if let Some(execution) = &execution {
+            if execution
+                .current_task()
+                .is_some_and(|task| execution.is_spawned(task))
+            {
+                execution.note_blind_spot(BlindSpot::SynchronousAccess);
+            }
             execution.step(Pause::Open);
         }
         let output = self.apply(verb, site, f);
         if let Some(execution) = execution {
-            execution.step_within_node();
+            execution.step_within_node(Pause::Open);
         }
         output
     }
@@ -123,28 +162,63 @@ impl<T: Debug> Shared<T> {
         let action = format!("{verb} {} = {}", self.0.name, excerpt(&*value));
         drop(value);
         if let Some(execution) = Execution::current() {
+            if execution.current_task().is_some() {
+                execution.has_used_store.set(true);
+            }
             execution.record((verb, &self.0.name), action, Some(site));
         }
         output
     }
 }
 
+/// A request that has not reached the store yet.
+struct StoreRequest<F> {
+    access: Option<F>,
+    transit: Transit,
+    site: CallSite,
+    /// The function that applies the request after its future was dropped. A read needs none.
+    apply_late: Option<fn(&Execution, F)>,
+}
+
+impl<F> Drop for StoreRequest<F> {
+    fn drop(&mut self) {
+        if self.transit != Transit::Unsent
+            && let Some((apply, access)) = self.apply_late.zip(self.access.take())
+            && let Some(execution) = Execution::current()
+            && execution.abandoned_request_arrives(self.site)
+        {
+            apply(&execution, access);
+        }
+    }
+}
+
 /// Runs `access` between the two awaits of a request to a real store.
-async fn round_trip<R>(access: impl FnOnce() -> R) -> R {
-    let message = |leg| {
-        let mut transit = Transit::Unsent;
-        poll_fn(move |cx| {
-            Execution::current()
-                .map_or(Poll::Ready(()), |it| it.poll_message(cx, leg, &mut transit))
-        })
+async fn round_trip<R, F: FnOnce() -> R>(
+    access: F,
+    site: CallSite,
+    apply_late: Option<fn(&Execution, F)>,
+) -> R {
+    let mut request = StoreRequest {
+        access: Some(access),
+        transit: Transit::Unsent,
+        site,
+        apply_late,
     };
-    message(Leg::Request).await;
+    let transit = &mut request.transit;
+    poll_fn(|cx| poll_message(cx, Leg::Request, transit)).await;
+
     if let Some(execution) = Execution::current() {
         execution.step_unless_rested();
     }
-    let output = access();
-    message(Leg::Reply).await;
+    let output = request.access.take().expect("the request arrives once")();
+
+    let mut reply = Transit::Unsent;
+    poll_fn(|cx| poll_message(cx, Leg::Reply, &mut reply)).await;
     output
+}
+
+fn poll_message(cx: &Context<'_>, leg: Leg, transit: &mut Transit) -> Poll<()> {
+    Execution::current().map_or(Poll::Ready(()), |it| it.poll_message(cx, leg, transit))
 }
 
 impl<T> Clone for Shared<T> {

@@ -2,13 +2,18 @@
 
 use core::fmt;
 use core::panic::Location;
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::rc::Rc;
 
 use rm_core::id::ResourceKey;
 
 /// Maximum number of lines to print. Earlier lines are omitted.
 const LINES_MAX: usize = 60;
+
+/// The numbers of lines that remain at the start and at the end of a run of repeated steps.
+const RUN_START: usize = 8;
+const RUN_END: usize = 16;
 
 /// Maximum width to which an action is padded.
 const ACTION_WIDTH_MAX: usize = 56;
@@ -22,6 +27,10 @@ pub(super) struct StepTrace {
     omitted: usize,
     /// The omitted faults, which still explain the failure.
     omitted_faults: Vec<String>,
+    /// The [patterns](pattern_of) of all lines so far.
+    patterns: HashSet<u64>,
+    /// The number of lines at the end whose patterns had occurred before.
+    repeated: usize,
 }
 
 #[derive(Debug)]
@@ -31,6 +40,18 @@ struct TraceLine {
     site: Site,
     /// The lock whose outcome can still be appended to this line.
     open_for: Option<ResourceKey>,
+    /// The number of repeated steps that are omitted after this line.
+    folded: usize,
+}
+
+/// Returns a hash of a line without its values and numbers.
+fn pattern_of(actor: &str, action: &str) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    actor.hash(&mut hasher);
+    let text = action.split_once(" = ").map_or(action, |(text, _)| text);
+    text.split(|it: char| it.is_ascii_digit())
+        .for_each(|words| hasher.write(words.as_bytes()));
+    hasher.finish()
 }
 
 /// The origin of a line.
@@ -50,10 +71,21 @@ impl From<Option<CallSite>> for Site {
 
 impl StepTrace {
     pub(super) fn push(&mut self, actor: Rc<str>, action: String, site: Site) {
+        // Fold the middle of a long loop, so that it does not displace the steps before it.
+        let is_new =
+            self.patterns.insert(pattern_of(&actor, &action)) || matches!(site, Site::Fault);
+        self.repeated = if is_new { 0 } else { self.repeated + 1 };
+        if self.repeated > RUN_START + RUN_END {
+            let index = self.lines.len() - RUN_END;
+            self.lines.remove(index);
+            self.lines[index - 1].folded += 1;
+            self.repeated -= 1;
+        }
+
         if self.lines.len() == LINES_MAX
             && let Some(oldest) = self.lines.pop_front()
         {
-            self.omitted += 1;
+            self.omitted += 1 + oldest.folded;
             if matches!(oldest.site, Site::Fault) {
                 self.omitted_faults.push(oldest.action);
             }
@@ -63,15 +95,8 @@ impl StepTrace {
             action,
             site,
             open_for: None,
+            folded: 0,
         });
-    }
-
-    /// Returns the location of the panic that ended the execution.
-    pub(super) fn panic_site(&self) -> Option<String> {
-        match &self.lines.back()?.site {
-            Site::Panic(site) => Some(site.clone()),
-            Site::Unknown | Site::Call(_) | Site::Fault => None,
-        }
     }
 
     /// Marks the last line as an operation on `lock` whose outcome is not known yet.
@@ -115,6 +140,7 @@ impl fmt::Display for StepTrace {
             actor,
             action,
             site,
+            folded,
             ..
         } in &self.lines
         {
@@ -123,6 +149,9 @@ impl fmt::Display for StepTrace {
                 Site::Call(at) => writeln!(f, "{action:width$}  {}:{}", at.file(), at.line())?,
                 Site::Panic(at) => writeln!(f, "{action:width$}  {at}")?,
                 Site::Unknown | Site::Fault => writeln!(f, "{action}")?,
+            }
+            if *folded > 0 {
+                writeln!(f, "  ({folded} similar steps omitted)")?;
             }
         }
         Ok(())

@@ -4,12 +4,24 @@ use std::collections::BTreeSet;
 
 use rm_core::id::ResourceKey;
 
+/// A task, and a lock that it holds or waits for.
+pub(super) type TaskLock = (u8, ResourceKey);
+
 #[derive(Debug, Default)]
 pub(super) struct Waits {
-    holds: Vec<(u8, ResourceKey)>,
+    holds: Vec<TaskLock>,
     requests: Vec<OpenRequest>,
     /// The requests that were deadlocked when time last passed.
-    cycle: Vec<(u8, ResourceKey)>,
+    cycle: Vec<TaskLock>,
+    suspects: Vec<SuspectedCycle>,
+}
+
+/// A cycle that was real unless one of its guards had moved to another task.
+#[derive(Debug)]
+struct SuspectedCycle {
+    message: String,
+    /// The holds that have not been released yet.
+    holds: Vec<TaskLock>,
 }
 
 #[derive(Debug)]
@@ -50,6 +62,60 @@ impl Waits {
             self.holds.remove(index);
         }
         self.take_cycle(lock);
+
+        // A task that releases a guard which it did not acquire refutes the cycles of that lock.
+        self.suspects.retain_mut(|suspect| {
+            let known = suspect
+                .holds
+                .iter()
+                .position(|hold| (hold.0, &hold.1) == (task, lock));
+            if let Some(index) = known {
+                suspect.holds.remove(index);
+            }
+            known.is_some() || own.is_some() || suspect.holds.iter().all(|hold| hold.1 != *lock)
+        });
+    }
+
+    /// Records a cycle of `waits` that a timeout has ended.
+    pub(super) fn suspect(&mut self, waits: &[TaskLock], message: String) {
+        let is_awaited = |hold: &&TaskLock| waits.iter().any(|(_, lock)| *lock == hold.1);
+        let holds = self.holds.iter().filter(is_awaited).cloned().collect();
+        self.suspects.push(SuspectedCycle { message, holds });
+    }
+
+    /// Returns a suspected cycle whose holds were all released by the tasks that acquired them.
+    pub(super) fn confirmed_cycle(&self) -> Option<String> {
+        let confirmed = self
+            .suspects
+            .iter()
+            .find(|suspect| suspect.holds.is_empty());
+        confirmed.map(|suspect| suspect.message.clone())
+    }
+
+    /// Returns a suspected cycle that no release has refuted.
+    pub(super) fn unrefuted_cycle(&self) -> Option<String> {
+        self.suspects.first().map(|suspect| suspect.message.clone())
+    }
+
+    /// Follows the waits that start with a request. Returns them, and the holders at their ends,
+    /// which wait for no lock.
+    pub(super) fn blockers_of(&self, task: u8, lock: &ResourceKey) -> (Vec<TaskLock>, Vec<u8>) {
+        let (mut waits, mut ends) = (vec![(task, lock.clone())], Vec::new());
+        let mut seen = BTreeSet::from([task]);
+        let mut next = 0;
+        while let Some((_, awaited)) = waits.get(next).cloned() {
+            next += 1;
+            let holds = self.holds.iter().filter(|hold| hold.1 == awaited);
+            for holder in holds
+                .map(|hold| hold.0)
+                .filter(|&holder| seen.insert(holder))
+            {
+                let known = waits.len();
+                waits.extend(self.awaited_by(holder).map(|lock| (holder, lock.clone())));
+                ends.extend((waits.len() == known).then_some(holder));
+            }
+        }
+        (waits, ends)
     }
 
     /// Ends the holds of the tasks whose lease has expired.
@@ -71,9 +137,14 @@ impl Waits {
         new.map(|request| request.lock.clone()).collect()
     }
 
-    /// Records the requests that can never be granted, because all holders of their locks wait in
-    /// the same way. A holder that can continue excuses a request, so modes need not be compared.
+    /// Records the [stuck](Self::stuck) requests, because time is about to pass.
     pub(super) fn find_cycle(&mut self, is_blocked: impl Fn(u8) -> bool) {
+        self.cycle = self.stuck(is_blocked);
+    }
+
+    /// Returns the requests that can never be granted, because all holders of their locks wait in
+    /// the same way. A holder that can continue excuses a request, so modes need not be compared.
+    pub(super) fn stuck(&self, is_blocked: impl Fn(u8) -> bool) -> Vec<TaskLock> {
         let mut stuck: Vec<_> = self
             .requests
             .iter()
@@ -94,11 +165,11 @@ impl Waits {
                 break;
             }
         }
-        self.cycle = stuck.iter().map(|it| (it.task, it.lock.clone())).collect();
+        stuck.iter().map(|it| (it.task, it.lock.clone())).collect()
     }
 
     /// Removes and returns the recorded cycle if `lock` is part of it.
-    pub(super) fn take_cycle(&mut self, lock: &ResourceKey) -> Option<Vec<(u8, ResourceKey)>> {
+    pub(super) fn take_cycle(&mut self, lock: &ResourceKey) -> Option<Vec<TaskLock>> {
         let is_part = self.cycle.iter().any(|(_, awaited)| awaited == lock);
         is_part.then(|| core::mem::take(&mut self.cycle))
     }

@@ -1,6 +1,7 @@
 //! The API for writing a scenario: its nodes, tasks and final checks.
 
 use core::fmt::Debug;
+use core::future::poll_fn;
 use core::panic::Location;
 use core::time::Duration;
 use std::error::Error;
@@ -8,6 +9,7 @@ use std::rc::Rc;
 
 use rm_core::resource::ResourceType;
 use rm_core::runtime::{Domain, LockTransaction};
+use rm_node::Client;
 use rm_rwlock::RwLock;
 use rm_rwlock::all::{LockAll, Named, lock_all};
 use rm_types::{ByteRange, Lock, PathLock, Semaphore};
@@ -29,8 +31,8 @@ impl World {
     #[must_use]
     #[track_caller]
     pub fn node(&self, name: &str) -> Node {
-        let (index, domain) = self.0.node(name);
-        Node { index, domain }
+        let (index, client) = self.0.node(name);
+        Node { index, client }
     }
 
     /// Creates data that all nodes can access, such as a row in a database. `name` identifies the
@@ -50,7 +52,7 @@ impl World {
 #[derive(Clone, Debug)]
 pub struct Node {
     index: u8,
-    domain: Domain,
+    client: Client,
 }
 
 impl Node {
@@ -59,7 +61,7 @@ impl Node {
     /// A task may return an error, for example after a timeout. That fails the model only if it
     /// happens in every execution. Use `unwrap` for an error that must never occur.
     ///
-    /// A task can call this method too, in place of `tokio::spawn`.
+    /// A task can call this method too. Unlike a task of `tokio::spawn`, the new task must end.
     ///
     /// # Panics
     ///
@@ -86,7 +88,8 @@ impl Node {
         task: impl AsyncFnOnce(Self) -> Result<(), Box<dyn Error>> + 'static,
     ) {
         let node = self.clone();
-        execution().add_task(self.index, lifetime, Box::pin(async { task(node).await }));
+        let future = Box::pin(async { task(node).await });
+        execution().add_task(self.index, lifetime, Some(future));
     }
 
     /// Like `tokio::time::sleep`, but the call appears in traces. This method is cancel safe.
@@ -94,53 +97,62 @@ impl Node {
     pub fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + Send + use<> {
         let site = Location::caller();
         async move {
-            execution().step(Pause::Open);
+            poll_fn(|cx| execution().poll_turn(cx)).await;
             execution().record("sleep", format!("sleeps for {duration:?}"), Some(site));
             tokio::time::sleep(duration).await;
         }
+    }
+
+    /// Returns the node's `rm_net::Client`, for code that takes one.
+    ///
+    /// Its locks, `close` and `shut_down_gracefully` work as in production. A method that needs a
+    /// real server, such as `inspect` or `transaction`, fails the model with its name.
+    #[must_use]
+    pub const fn client(&self) -> &Client {
+        &self.client
     }
 
     /// Returns the node's domain, from which you can create a handle of any registered type. Code
     /// that takes a `Domain` runs unchanged with `Client::domain` in production.
     #[must_use]
     pub const fn domain(&self) -> &Domain {
-        &self.domain
+        self.client.domain()
     }
 
     /// Returns a handle to the read-write lock called `name`.
     #[must_use]
     pub fn rw_lock(&self, name: impl AsRef<[u8]>) -> RwLock {
-        RwLock::new(&self.domain, name)
+        RwLock::new(self.domain(), name)
     }
 
     /// Returns a handle to the resource of type `T` called `name`.
     #[must_use]
     pub fn resource<T: ResourceType>(&self, name: impl AsRef<[u8]>) -> Lock<T> {
-        Lock::new(&self.domain, name)
+        Lock::new(self.domain(), name)
     }
 
     /// Returns a handle to the semaphore called `name`.
     #[must_use]
     pub fn semaphore(&self, name: impl AsRef<[u8]>, units: u64) -> Semaphore {
-        Semaphore::new(&self.domain, name, units)
+        Semaphore::new(self.domain(), name, units)
     }
 
     /// Returns a handle to the byte-range lock called `name`.
     #[must_use]
     pub fn byte_range(&self, name: impl AsRef<[u8]>) -> ByteRange {
-        ByteRange::new(&self.domain, name)
+        ByteRange::new(self.domain(), name)
     }
 
     /// Returns a handle to the path lock called `name`.
     #[must_use]
     pub fn path_lock(&self, name: impl AsRef<[u8]>) -> PathLock {
-        PathLock::new(&self.domain, name)
+        PathLock::new(self.domain(), name)
     }
 
     /// Acquires several read-write locks in name order, either all of them or none.
     #[track_caller]
     pub fn lock_all(&self, names: impl IntoIterator<Item = Named>) -> LockAll {
-        lock_all(&self.domain, names)
+        lock_all(self.domain(), names)
     }
 
     /// Creates a lock transaction, which enables deadlock detection for the requests that join it.
@@ -148,7 +160,7 @@ impl Node {
     pub fn lock_transaction(&self) -> LockTransaction {
         // The order of creation decides which transaction is the victim of a deadlock.
         execution().step(Pause::Exclusive);
-        self.domain.transaction()
+        self.domain().transaction()
     }
 }
 

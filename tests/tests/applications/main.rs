@@ -3,4 +3,6 @@
 //! A plain `cargo test` leaves this target out. Run `cargo xtask verify --only applications`.
 
 mod bank;
+mod budget;
 mod lock_type;
+mod resize;

@@ -1,8 +1,11 @@
 //! Tests of `rm_loom::app`, which model-checks application code, and the code of its tutorial.
 
+mod model_client;
 mod model_faults;
 mod model_search;
+mod model_spawn;
 mod model_store;
 mod model_tokio;
 mod model_tutorial;
+mod model_verdicts;
 mod models;

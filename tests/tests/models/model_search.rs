@@ -57,9 +57,10 @@ fn exhaustive_search_visits_each_order_once() {
 }
 
 #[test]
-fn eight_tasks_are_sampled() {
+fn time_limit_that_ends_the_search_is_reported() {
     let report = Model::new().time_limit(SHORT).explore(increments(8, false));
-    assert!(report.unwrap().to_string().contains("sampled"));
+    let report = report.unwrap().to_string();
+    assert!(report.starts_with("the time limit ended") && report.contains("sampled"));
 }
 
 #[test]

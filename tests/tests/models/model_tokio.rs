@@ -122,33 +122,6 @@ fn timers_of_tokio_and_of_requests_share_one_order() {
 }
 
 #[test]
-fn spawn_is_reported_with_its_line_and_its_replacement() {
-    let line = line!() + 4;
-    let failure = Model::new().explore(|world| {
-        world.node("web").spawn(async |node| {
-            let _guard = node.rw_lock("x").write_owned().await?;
-            Ok(tokio::spawn(async {}).await?)
-        });
-    });
-    let message = failure.unwrap_err().message;
-    for part in [
-        "`tokio::spawn`",
-        &format!("{}:{line}", file!()),
-        "`Node::spawn`",
-    ] {
-        assert!(message.contains(part), "{message}");
-    }
-}
-
-#[test]
-fn spawn_blocking_is_reported() {
-    assert_fails("spawn_blocking", |world| {
-        let node = world.node("web");
-        node.spawn(async |_| Ok(tokio::task::spawn_blocking(|| ()).await?));
-    });
-}
-
-#[test]
 fn loop_on_a_closed_channel_is_reported() {
     assert_fails("still running", |world| {
         world.node("web").spawn(async |_| {

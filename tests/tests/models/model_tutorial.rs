@@ -150,7 +150,7 @@ fn lock_transaction_resolves_the_deadlock() -> Result<(), Failure> {
 fn tutorials_show_the_code_as_it_is() {
     let code = [
         include_str!("model_tutorial.rs"),
-        include_str!("model_faults.rs"),
+        include_str!("../../integrations/tests/service_model.rs"),
         include_str!("../applications/lock_type.rs"),
         include_str!("../../../rm-net/examples/paths.rs"),
     ]

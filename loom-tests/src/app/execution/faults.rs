@@ -8,20 +8,18 @@ use core::time::Duration;
 use std::sync::Arc;
 use std::task::Wake as _;
 
-use super::{Cancellation, Execution, ModelTask, Pause, Stop, TaskStatus};
+use rm_core::testing::trial::Deployment;
+
+use super::{Cancellation, Execution, ModelTask, Stop, TaskStatus};
 use crate::app::choice::Fault;
 use crate::app::trace::Site;
 
-/// How much time may pass before blocked tasks count as deadlocked.
-const STALL_MAX: Duration = Duration::from_secs(366 * 24 * 3_600);
-
-/// Maximum number of lock timers to fire one by one while all tasks are blocked. A blocked lock
-/// transaction sends deadlock probes forever, so its timers never run out.
-const STALL_TIMERS_MAX: usize = 1_000;
-
-/// The corresponding limits for a timer that fires early.
+/// Maximum delay until a timer that fires early, and maximum number of lock timers within it.
 const DELAY_MAX: Duration = Duration::from_secs(24 * 3_600);
 const DELAY_TIMERS_MAX: usize = 80;
+
+/// How many of tokio's timers may fire for each lock timer that may.
+const TOKIO_TIMERS_PER_TIMER: usize = 100;
 
 /// Number of steps that take one second, so that a task that polls lets other tasks' timers fire.
 const STEPS_PER_SECOND: usize = 4_096;
@@ -39,6 +37,7 @@ impl Execution {
                 Some(Fault::EarlyTimer) => self.stop(Stop::Redundant),
                 Some(Fault::LeaseLoss(node)) => self.expire_lease(node),
                 Some(Fault::Cancel(task)) => self.cancel(task),
+                Some(Fault::Crash(node)) => self.crash(node),
                 Some(Fault::Unavailable | Fault::Timeout) | None => return,
             }
             self.settle();
@@ -47,17 +46,24 @@ impl Execution {
 
     fn possible_faults(&self) -> Vec<Fault> {
         let (model, mut faults) = (&self.setup.model, Vec::new());
-        let is_stalled = self.count(|it| matches!(it.status, TaskStatus::Ready(_))) == 0;
-        if model.fires_timers_early && !is_stalled && self.count(can_be_woken) > 0 {
+        let is_stalled = self.count(ModelTask::is_ready) == 0;
+        let may_have_timer = self.count(ModelTask::can_be_woken) + self.clock.alive_tasks() > 0;
+        if model.fires_timers_early && !is_stalled && may_have_timer {
             faults.push(Fault::EarlyTimer);
         }
-        for (node, (_, domain)) in (0..).zip(self.nodes.borrow().iter()) {
-            if model.loses_leases && domain.totals().holds > 0 {
+        for (node, client) in (0..).zip(self.nodes.borrow().iter()) {
+            if self.crashed_nodes.borrow().contains(&node) {
+                continue;
+            }
+            if model.loses_leases && client.totals().holds > 0 {
                 faults.push(Fault::LeaseLoss(node));
+            }
+            if model.crashes_nodes && self.count(|it| it.node == node && !it.has_ended()) > 0 {
+                faults.push(Fault::Crash(node));
             }
         }
         for (index, task) in (0..).zip(self.tasks.borrow().iter()) {
-            if task.cancellation == Cancellation::Possible && is_blocked(task) {
+            if task.cancellation == Cancellation::Possible && task.is_blocked() {
                 faults.push(Fault::Cancel(index));
             }
         }
@@ -69,18 +75,17 @@ impl Execution {
         let Some(task) = self.current_task() else {
             return Poll::Ready(());
         };
-        if self.with_task(task, |it| it.cancellation == Cancellation::Possible)
-            && !self.has_stopped()
-            && (self
-                .chooser
-                .borrow_mut()
-                .fault(|| vec![Fault::Cancel(task)]))
-            .is_some()
-        {
+
+        // The point exists with any options, so that enabling a fault changes no other execution.
+        let is_possible = self.with_task(task, |it| it.cancellation == Cancellation::Possible);
+        let possible = || Vec::from_iter(is_possible.then_some(Fault::Cancel(task)));
+        if !self.has_stopped() && self.chooser.borrow_mut().fault(possible).is_some() {
             self.cancel(task);
         }
         if self.must_end(task) {
-            cx.waker().wake_by_ref();
+            if !self.is_spawned(task) {
+                cx.waker().wake_by_ref();
+            }
             return Poll::Pending;
         }
         Poll::Ready(())
@@ -97,13 +102,32 @@ impl Execution {
 
     fn expire_lease(&self, node: u8) {
         self.trace_fault(format!("the lease of {} expires", self.node_name(node)));
+        self.end_session(node, Deployment::expire_lease);
+    }
+
+    fn crash(&self, node: u8) {
+        self.trace_fault(format!("{} crashes", self.node_name(node)));
+        self.crashed_nodes.borrow_mut().insert(node);
+        for task in self.tasks.borrow_mut().iter_mut() {
+            if task.node == node && !task.has_ended() {
+                task.status = TaskStatus::Crashed;
+            }
+        }
+        self.end_session(node, Deployment::crash);
+    }
+
+    /// Ends the holds of `node` with `end`, and advances tokio's clock by the time that this takes.
+    pub(super) fn end_session(&self, node: u8, end: fn(&mut Deployment, usize)) {
         (self.waits.borrow_mut()).lose(|task| self.with_task(task, |it| it.node == node));
         let mut deployment = self.deployment.borrow_mut();
         let start = deployment.now();
-        deployment.expire_lease(node.into());
+        end(&mut deployment, node.into());
         let mut remaining = deployment.now().since(start);
         drop(deployment);
+
         while !remaining.is_zero() {
+            self.was_stalled.set(false);
+            self.clock.allow_timers(usize::MAX);
             remaining = remaining.saturating_sub(self.clock.advance(remaining));
         }
     }
@@ -112,16 +136,6 @@ impl Execution {
         self.trace
             .borrow_mut()
             .push("*".into(), action, Site::Fault);
-    }
-
-    /// Handles a state in which no task is ready: advances the clock, or stops the execution.
-    pub(in crate::app) fn on_stall(&self) {
-        if !self.has_foreground_task() {
-            self.stop(Stop::Finished);
-        } else if !self.advance_clock(STALL_MAX, STALL_TIMERS_MAX) {
-            self.fail(format!("deadlock: {}", self.blocked()));
-        }
-        self.settle();
     }
 
     /// Wakes the tasks that wait for something other than a lock.
@@ -136,10 +150,29 @@ impl Execution {
 
     /// Advances both clocks until a blocked task is woken. Returns `false` if none is woken within
     /// `limit`. After `timers_max` lock timers, only tokio's timers stop the clocks.
-    fn advance_clock(&self, limit: Duration, timers_max: usize) -> bool {
+    pub(super) fn advance_clock(&self, limit: Duration, timers_max: usize) -> bool {
+        let (blocked, calls) = (
+            self.count(ModelTask::can_be_woken),
+            self.spawned.calls.get(),
+        );
+        self.advance_clock_until(limit, timers_max, || {
+            self.count(ModelTask::can_be_woken) < blocked || self.spawned.calls.get() > calls
+        })
+    }
+
+    /// Like `advance_clock`, but stops when `is_done` returns `true`.
+    pub(super) fn advance_clock_until(
+        &self,
+        limit: Duration,
+        timers_max: usize,
+        is_done: impl Fn() -> bool,
+    ) -> bool {
         self.time_passed_at.set(self.steps.get());
-        (self.waits.borrow_mut()).find_cycle(|task| self.with_task(task, |it| is_blocked(it)));
-        let (blocked, mut elapsed) = (self.count(can_be_woken), Duration::ZERO);
+        self.was_stalled.set(self.count(ModelTask::is_ready) == 0);
+        (self.waits.borrow_mut()).find_cycle(|task| self.with_task(task, |it| it.is_blocked()));
+        self.clock.allow_timers(TOKIO_TIMERS_PER_TIMER * timers_max);
+
+        let mut elapsed = Duration::ZERO;
         for timers in 0.. {
             let (now, next) = {
                 let deployment = self.deployment.borrow();
@@ -151,14 +184,16 @@ impl Execution {
             };
             let passed = self.clock.advance(until_timer.min(limit - elapsed));
             elapsed += passed;
+            self.check_spawned_panic();
             self.deployment.borrow_mut().pass_until(now.after(passed));
             self.settle();
-            if self.count(can_be_woken) < blocked || elapsed >= limit {
+            if is_done() || elapsed >= limit || !self.clock.may_fire_timer() || self.has_stopped() {
                 break;
             }
         }
-        let has_woken = self.count(can_be_woken) < blocked;
-        if has_woken {
+
+        let has_woken = is_done();
+        if has_woken && !self.has_stopped() {
             let action = format!("{:.3} s pass", elapsed.as_secs_f64());
             self.trace
                 .borrow_mut()
@@ -166,13 +201,4 @@ impl Execution {
         }
         has_woken
     }
-}
-
-fn is_blocked(task: &ModelTask) -> bool {
-    task.status == TaskStatus::Blocked
-}
-
-fn can_be_woken(task: &ModelTask) -> bool {
-    is_blocked(task)
-        || (task.status == TaskStatus::Ready(Pause::Interruptible) && !task.wake_flag.is_set())
 }

@@ -1,19 +1,29 @@
 //! The steps that lock operations take, and the faults of requests.
 
 use core::fmt;
+use core::future::poll_fn;
 use core::task::{Context, Poll, ready};
 use core::time::Duration;
 
-use rm_core::id::ResourceKey;
+use rm_core::id::{NodeId, ResourceKey, TypeId};
+use rm_core::inspect::{EntryKind, ResourceView};
 use rm_core::monitor::{Monitor, Operation, RequestEnd};
-use rm_core::runtime::{AcquireError, Domain, WaitMode};
+use rm_core::runtime::{AcquireError, Domain, Observation, ObserveAt, WaitMode};
+use rm_core::testing::trial::Deployment;
 
-use super::{Cancellation, Execution, Pause};
+use super::{Execution, Pause};
 use crate::app::choice::Fault;
+use crate::app::report::BlindSpot;
 use crate::app::trace::CallSite;
 
 /// The start of the name of each process-local lock.
 const LOCAL_LOCK: &str = "local lock ";
+
+/// The interval at which a client polls the holders of a lock.
+const OBSERVATION_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Minimum time between two attempts of a loop that may have a time limit.
+const RETRY_PAUSE_MIN: Duration = Duration::from_millis(1);
 
 impl Execution {
     fn record_operation(&self, task: u8, lock: &ResourceKey, operation: Operation<'_>) {
@@ -43,10 +53,9 @@ impl Execution {
 
     /// Returns the error with which the search makes a request fail, if any.
     fn injected_error(&self, lock: &ResourceKey, wait_mode: WaitMode) -> Option<AcquireError> {
-        if !self.setup.model.fails_requests || lock.as_bytes().starts_with(LOCAL_LOCK.as_bytes()) {
-            return None;
-        }
+        let is_local = lock.as_bytes().starts_with(LOCAL_LOCK.as_bytes());
         let (possible, waited) = match wait_mode {
+            _ if is_local || !self.setup.model.fails_requests => (Vec::new(), Duration::ZERO),
             WaitMode::AtMost(timeout) => (vec![Fault::Unavailable, Fault::Timeout], timeout),
             _ => (vec![Fault::Unavailable], Duration::ZERO),
         };
@@ -60,33 +69,32 @@ impl Execution {
         })
     }
 
-    /// Handles the end of a request that may have been part of a cycle of waits.
-    fn check_wait_cycle(&self, task: u8, lock: &ResourceKey, end: RequestEnd<'_>) {
-        let cycle = self.waits.borrow_mut().take_cycle(lock);
-        let has_timed_out = match end {
-            RequestEnd::Granted(_) => false,
-            RequestEnd::Failed(error) => matches!(error, AcquireError::Timeout { .. }),
-            // This is the effect of `tokio::time::timeout`.
-            RequestEnd::Dropped => {
-                self.with_task(task, |it| it.cancellation != Cancellation::Requested)
-            }
-        };
-        let Some(cycle) = cycle else {
-            return;
-        };
-        if !has_timed_out || self.has_stopped() {
-            return;
+    /// Records the start of a request, and whether it repeats one that failed some time ago.
+    fn note_attempt(&self, task: u8, lock: &ResourceKey) {
+        let now = self.deployment.borrow().now();
+        let earlier = self.with_task(task, |it| it.ungranted.replace((lock.clone(), now)));
+        if earlier.is_some_and(|(failed, at)| failed == *lock && now.since(at) >= RETRY_PAUSE_MIN) {
+            self.note_blind_spot(BlindSpot::RetryLoop);
         }
-        let describe = |(task, lock): &(u8, ResourceKey)| {
-            self.with_task(*task, |it| format!("{} waits for `{lock}`", it.name))
-        };
-        let waits: Vec<_> = cycle.iter().map(describe).collect();
-        let message = format!("a timeout ends a deadlock: {}", waits.join(", and "));
-        if self.setup.model.forbids_wait_cycles {
-            self.fail(message);
-        } else {
-            self.wait_cycle.borrow_mut().get_or_insert(message);
-        }
+    }
+
+    /// Returns the holds of a lock on all running nodes.
+    fn show_holds(&self, type_id: TypeId, lock: &ResourceKey) -> Option<ResourceView> {
+        self.record("observe", format!("looks up the holders of `{lock}`"), None);
+        let (nodes, crashed) = (self.nodes.borrow(), self.crashed_nodes.borrow());
+        let running = (0..)
+            .zip(nodes.iter())
+            .filter(|(node, _)| !crashed.contains(node));
+        let no_names = |_| (String::new(), NodeId::default());
+        let views =
+            running.filter_map(|(_, client)| client.domain().show(type_id, lock, &no_names));
+
+        let mut all = views.map(|(view, _)| view).reduce(|mut all, mut view| {
+            all.entries.append(&mut view.entries);
+            all
+        })?;
+        all.entries.retain(|entry| entry.kind == EntryKind::Holds);
+        Some(all)
     }
 }
 
@@ -105,6 +113,7 @@ impl Monitor for Execution {
         self.record_operation(task, lock, operation);
         if matches!(operation, Operation::Release) {
             self.waits.borrow_mut().release(task, lock);
+            self.report_cycle(self.waits.borrow().confirmed_cycle());
         }
     }
 
@@ -118,9 +127,10 @@ impl Monitor for Execution {
         let Some(task) = self.current_task() else {
             return Poll::Ready(Ok(()));
         };
-        self.step(Pause::Open);
+        ready!(self.poll_turn(cx));
         ready!(self.poll_await(cx));
         self.record_operation(task, lock, operation);
+        self.note_attempt(task, lock);
         if let Some(error) = self.injected_error(lock, wait_mode) {
             self.after(lock, format_args!("fails (injected): {error}"));
             return Poll::Ready(Err(error));
@@ -142,11 +152,12 @@ impl Monitor for Execution {
         self.check_wait_cycle(task, lock, end);
         let request = self.waits.borrow_mut().end_request(task, lock);
         if let RequestEnd::Granted(_) = end {
+            self.with_task(task, |it| it.ungranted = None);
             if request.as_ref().is_none_or(|it| !it.is_conversion) {
                 self.waits.borrow_mut().hold(task, lock);
             }
             if request.is_some() {
-                self.step_within_node();
+                self.step_within_node(Pause::WithinPoll);
             }
         }
     }
@@ -159,5 +170,36 @@ impl Monitor for Execution {
         self.local_locks.update(|count| count + 1);
         let name = format!("{LOCAL_LOCK}{}", self.local_locks.get());
         (self.deployment.borrow().server().clone(), name)
+    }
+
+    fn on_node(&self, name: &str) {
+        if let Some((task, node)) = self.current_spawned_task().zip(self.find_node(name)) {
+            self.correct_node(task, node);
+        }
+    }
+
+    fn observe(
+        &self,
+        type_id: TypeId,
+        lock: &ResourceKey,
+        at: ObserveAt,
+    ) -> Option<Observation<'static>> {
+        let lock = lock.clone();
+        Some(Box::pin(async move {
+            if at == ObserveAt::NextPoll {
+                tokio::time::sleep(OBSERVATION_INTERVAL).await;
+            }
+            poll_fn(|cx| Self::current().map_or(Poll::Ready(()), |it| it.poll_turn(cx))).await;
+            let execution = Self::current().ok_or(AcquireError::ShuttingDown)?;
+            Ok(execution.show_holds(type_id, &lock))
+        }))
+    }
+
+    fn close(&self, name: &str) {
+        self.step(Pause::WithinPoll);
+        self.record("close", "closes its client".into(), None);
+        if let Some(node) = self.find_node(name) {
+            self.end_session(node, Deployment::close);
+        }
     }
 }

@@ -6,8 +6,9 @@
 use core::task::{Context, Poll, ready};
 use std::sync::Arc;
 
-use super::{Execution, Pause, TaskStatus};
+use super::{Execution, Lifetime, Pause, STORE_NODE, TASKS_MAX, TaskStatus, TurnState};
 use crate::app::clock::WakeFlag;
+use crate::app::trace::CallSite;
 
 /// Maximum number of polls for which a slow message waits for the other messages of its task.
 const DELAY_POLLS_MAX: usize = 16;
@@ -20,7 +21,7 @@ pub(in crate::app) enum Leg {
 }
 
 /// The progress of a message.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::app) enum Transit {
     Unsent,
     Sent,
@@ -39,6 +40,8 @@ pub(super) struct Traffic {
     arriving: usize,
     /// Whether the task has taken no step since other tasks could last run.
     pub(super) is_rested: bool,
+    /// Whether a timer or another task has caused the current poll.
+    is_interrupted: bool,
 }
 
 impl Execution {
@@ -52,14 +55,21 @@ impl Execution {
         let Some(task) = self.current_task() else {
             return Poll::Ready(());
         };
-        let arriving = self.with_task(task, |it| it.traffic.arriving);
+        if self.is_spawned(task) {
+            return self.poll_spawned_message(task, cx, transit);
+        }
+
+        // A request may be slower than the task's other messages, or than a timeout.
+        let (arriving, is_interrupted) =
+            self.with_task(task, |it| (it.traffic.arriving, it.traffic.is_interrupted));
+        let may_be_slow = arriving > 1 || is_interrupted && leg == Leg::Request;
         *transit = match *transit {
             Transit::Unsent => {
                 ready!(self.poll_await(cx));
                 self.with_task(task, |it| it.traffic.sent += 1);
                 Transit::Sent
             }
-            Transit::Sent if arriving > 1 && self.chooser.borrow_mut().delay() => {
+            Transit::Sent if may_be_slow && self.chooser.borrow_mut().delay() => {
                 Transit::Slow(DELAY_POLLS_MAX)
             }
             Transit::Slow(polls @ 1..) if arriving > 0 => Transit::Slow(polls - 1),
@@ -72,11 +82,52 @@ impl Execution {
         Poll::Pending
     }
 
+    /// Delivers a message of a spawned task in one of the task's later turns.
+    fn poll_spawned_message(&self, task: u8, cx: &Context<'_>, transit: &mut Transit) -> Poll<()> {
+        let is_new = core::mem::replace(transit, Transit::Sent) == Transit::Unsent;
+        let has_rival = self.with_task(task, |it| {
+            it.turn.is_contended && it.turn.state == TurnState::Granted
+        });
+        if is_new || has_rival && self.chooser.borrow_mut().delay() {
+            self.request_turn(task, cx);
+            return Poll::Pending;
+        }
+        self.poll_turn(cx)
+    }
+
+    /// Decides whether a request still reaches the store, although its future has been dropped.
+    pub(in crate::app) fn abandoned_request_arrives(&self, site: CallSite) -> bool {
+        if self.has_stopped() || self.current_task().is_none() {
+            return false;
+        }
+        let is_lost = self.chooser.borrow_mut().lose();
+        let outcome = if is_lost { "is lost" } else { "is in flight" };
+        self.record(
+            "abandon",
+            format!("drops a request that {outcome}"),
+            Some(site),
+        );
+        !is_lost
+    }
+
+    /// Lets the search run `apply` at any later step.
+    pub(in crate::app) fn deliver_later(&self, apply: impl FnOnce() + 'static) {
+        // A loop of timeouts must not use up the tasks.
+        if self.count(|_| true) >= TASKS_MAX / 2 {
+            return apply();
+        }
+        let delivery = Box::pin(async {
+            apply();
+            Ok(())
+        });
+        self.add_task(STORE_NODE, Lifetime::Foreground, Some(delivery));
+    }
+
     /// Lets other tasks run before a request reaches the store, unless they just have.
     pub(in crate::app) fn step_unless_rested(&self) {
         let take = |task| self.with_task(task, |it| core::mem::take(&mut it.traffic.is_rested));
         if !self.current_task().is_some_and(take) {
-            self.step(Pause::Open);
+            self.step(Pause::WithinPoll);
         }
     }
 
@@ -84,6 +135,7 @@ impl Execution {
     pub(super) fn pause_in_transit(&self, task: u8, flag: &Arc<WakeFlag>) -> bool {
         let leg = self.with_task(task, |it| {
             it.traffic.arriving = core::mem::take(&mut it.traffic.sent);
+            it.traffic.is_interrupted = false;
             it.traffic.pending.take()
         });
         let Some(leg) = leg else {
@@ -94,10 +146,11 @@ impl Execution {
         if Arc::strong_count(flag) > 3 {
             flag.clear();
             self.suspend(task, TaskStatus::Ready(Pause::Interruptible));
+            self.with_task(task, |it| it.traffic.is_interrupted = flag.is_set());
         } else if leg == Leg::Request {
             self.suspend(task, TaskStatus::Ready(Pause::Open));
         } else {
-            self.step_within_node();
+            self.step_within_node(Pause::Open);
             return true;
         }
         self.with_task(task, |it| it.traffic.is_rested = true);

@@ -5,13 +5,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Instant;
 
-use crate::app::choice::{Alternative, Budget, Chooser, Plan};
+use crate::app::choice::{Alternative, Chooser, FaultClass, Plan};
 use crate::app::coroutines::Coroutines;
 use crate::app::execution::{Execution, Setup, Stop};
+use crate::app::report::BlindSpot;
 use crate::app::{Coverage, Failure, Report, loom_threads};
 
-/// Number of attempts to repeat an execution in order to locate a call of `tokio::spawn`.
-const LOCATE_ATTEMPTS: usize = 20;
+/// Number of steps that cost as much as one more execution.
+const STEPS_PER_COST: usize = 64;
+
+/// The point at which loom's exploration of one plan is cut short.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct LoomLimit {
+    pub(super) cost: u64,
+    pub(super) end: Option<Instant>,
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Engine {
@@ -44,9 +52,11 @@ pub(super) struct Run {
     pub(super) plan: Plan,
     pub(super) alternatives: Vec<Alternative>,
     pub(super) fingerprint: u64,
+    /// The number of points, unless the execution was redundant.
+    pub(super) points: Option<u32>,
     /// See [`Chooser::prefix`]. `None` under loom.
     pub(super) prefix: Option<u64>,
-    /// Whether the time limit has ended loom's exploration.
+    /// Whether a limit has ended loom's exploration.
     pub(super) is_cut: bool,
 }
 
@@ -60,11 +70,15 @@ pub(super) struct Runner {
 #[derive(Default)]
 struct SearchTotals {
     executions: Cell<u64>,
+    /// The number of executions, in which a long one counts as several.
+    cost: Cell<u64>,
     /// The length of the last execution that was not redundant.
     points: Cell<u32>,
-    /// For each task, `None` if it has succeeded in any execution, and otherwise its first failure.
+    /// For each task, `None` if it has succeeded without a fault, and otherwise its first failure.
     errors: RefCell<BTreeMap<Rc<str>, Option<Failure>>>,
     wait_cycle: RefCell<Option<String>>,
+    blind_spots: RefCell<BTreeSet<BlindSpot>>,
+    has_used_store: Cell<bool>,
 }
 
 impl Runner {
@@ -85,6 +99,10 @@ impl Runner {
         self.totals.executions.get()
     }
 
+    pub(super) fn cost(&self) -> u64 {
+        self.totals.cost.get()
+    }
+
     pub(super) fn set_executions(&self, executions: u64) {
         self.totals.executions.set(executions);
     }
@@ -97,24 +115,25 @@ impl Runner {
         self.totals.errors.take();
     }
 
-    /// Runs a plan. Under loom, this explores all its schedules with up to `preemptions`, until
-    /// `end`.
+    /// Runs a plan. Under loom, this explores all its schedules with up to `preemptions`, within
+    /// `limit`.
     pub(super) fn run(
         &self,
         chooser: Chooser,
         preemptions: u8,
-        end: Option<Instant>,
+        limit: LoomLimit,
     ) -> Result<Run, Halt> {
         if self.engine != Engine::LoomThreads {
             return self.run_once(chooser);
         }
         let state = Rc::new(RefCell::new((BTreeSet::new(), Ok(false))));
         let (totals, shared) = (Rc::clone(&self.totals), Rc::clone(&state));
+        let cost_max = self.cost().saturating_add(limit.cost);
         let on_end = move |execution: &Execution| {
             let (deviations, is_cut) = &mut *shared.borrow_mut();
             *is_cut = totals.add(execution).map(|run| {
                 deviations.extend(run.alternatives.iter().map(|it| it.deviation));
-                end.is_some_and(|end| Instant::now() >= end)
+                totals.cost.get() >= cost_max || limit.end.is_some_and(|end| Instant::now() >= end)
             });
             matches!(is_cut, Ok(false))
         };
@@ -124,6 +143,7 @@ impl Runner {
         let alternative = |deviation| Alternative {
             deviation,
             fingerprint: 0,
+            follows_fault: false,
         };
         Ok(Run {
             alternatives: deviations.into_iter().map(alternative).collect(),
@@ -134,44 +154,18 @@ impl Runner {
 
     /// Runs one execution with coroutines.
     pub(super) fn run_once(&self, chooser: Chooser) -> Result<Run, Halt> {
-        let execution = self.execute(chooser, None)?;
-        match execution.outcome() {
-            Stop::Escaped(function, resumption) => {
-                let site = self.locate(&execution, resumption);
-                let failure = escape(function, site, execution.trace.borrow().to_string());
-                Err(Halt::Failed(failure, None))
-            }
-            _ => self.totals.add(&execution),
-        }
-    }
-
-    fn execute(&self, chooser: Chooser, unassisted: Option<usize>) -> Result<Rc<Execution>, Halt> {
         let (setup, coroutines) = (Rc::clone(&self.setup), Rc::clone(&self.coroutines));
-        let execute = move || coroutines.execute(&setup, chooser, unassisted);
+        let execute = move || coroutines.execute(&setup, chooser);
         if self.engine == Engine::Coroutines {
-            return Ok(execute());
+            return self.totals.add(&execute());
         }
+
         let execution = Rc::new(Cell::new(None));
         let output = Rc::clone(&execution);
         let hosted = loom_threads::host(move || output.set(Some(execute())));
         hosted.or_else(|stop| halt(stop, String::new(), None))?;
-        execution.take().ok_or(Halt::BlocksInLoom)
-    }
-
-    /// Returns the first line that uses tokio's runtime in one resumption of an execution.
-    fn locate(&self, execution: &Execution, resumption: usize) -> Option<String> {
-        let plan = execution.chooser.borrow().made.clone();
-        let budget = Budget {
-            preemptions: u32::MAX,
-            faults: u8::MAX,
-        };
-        (0..LOCATE_ATTEMPTS).find_map(|_| {
-            let again = self
-                .execute(Chooser::follow(&plan, budget), Some(resumption))
-                .ok()?;
-            let is_found = matches!(again.outcome(), Stop::Failed(it) if it.contains("Tokio 1.x"));
-            is_found.then(|| again.trace.borrow().panic_site())?
-        })
+        self.totals
+            .add(&*execution.take().ok_or(Halt::BlocksInLoom)?)
     }
 
     pub(super) fn blocks_in_loom(&self) -> Failure {
@@ -186,16 +180,35 @@ impl Runner {
         Failure::new(message, String::new())
     }
 
+    /// Returns the blind spots of all executions so far.
+    pub(super) fn blind_spots(&self) -> Vec<BlindSpot> {
+        // The other engines run only if the tasks have data in loom's types.
+        let has_no_data = !self.totals.has_used_store.get() && self.engine == Engine::Coroutines;
+        let no_data = has_no_data.then_some(BlindSpot::NoSharedData);
+        no_data
+            .into_iter()
+            .chain(self.totals.blind_spots.borrow().iter().copied())
+            .collect()
+    }
+
     /// Returns the verdict of a search in which no execution has failed.
-    pub(super) fn report(&self, coverage: Coverage) -> Result<Report, Failure> {
-        match self.totals.errors.take().into_values().flatten().next() {
-            Some(never_succeeded) => Err(never_succeeded),
-            None => Ok(Report {
-                coverage,
-                executions: self.executions(),
-                wait_cycle: self.totals.wait_cycle.take(),
-            }),
+    pub(super) fn report(
+        &self,
+        coverage: Coverage,
+        is_out_of_time: bool,
+    ) -> Result<Report, Failure> {
+        if let Some(never_succeeded) = self.totals.errors.take().into_values().flatten().next() {
+            return Err(never_succeeded);
         }
+
+        Ok(Report {
+            coverage,
+            executions: self.executions(),
+            wait_cycle: self.totals.wait_cycle.take(),
+            faults: self.setup.model.fault_kinds(),
+            blind_spots: self.blind_spots(),
+            is_out_of_time,
+        })
     }
 }
 
@@ -204,28 +217,39 @@ impl SearchTotals {
     fn add(&self, execution: &Execution) -> Result<Run, Halt> {
         let (mut chooser, stop) = (execution.chooser.borrow_mut(), execution.outcome());
         let trace = || execution.trace.borrow().to_string();
-        if stop != Stop::Redundant {
+        let cost = 1 + execution.steps.get() / STEPS_PER_COST;
+        self.cost.update(|total| total + cost as u64);
+        let is_redundant = stop == Stop::Redundant;
+        if !is_redundant {
             self.executions.update(|count| count + 1);
             self.points.set(chooser.points);
         }
         if !matches!(stop, Stop::Finished | Stop::Redundant) {
             halt(stop, trace(), Some(chooser.made.clone()))?;
         }
+
+        // A result that follows a fault says nothing about the other executions.
+        let is_faultless = chooser.made.class() == FaultClass::Faultless;
         let mut errors = self.errors.borrow_mut();
         for task in execution.tasks.borrow().iter() {
             let name = Rc::clone(&task.name);
             match &task.result {
-                // An error that follows a fault says nothing about the other executions.
-                Some(Err(error)) if !chooser.made.has_fault() => {
+                Some(Err(error)) if is_faultless => {
                     let message = format!("{name} returns an error in every execution: {error}");
                     errors
                         .entry(name)
                         .or_insert_with(|| Some(Failure::new(message, trace())));
                 }
-                Some(Ok(())) => drop(errors.insert(name, None)),
-                Some(Err(_)) | None => {}
+                Some(Ok(())) if is_faultless => drop(errors.insert(name, None)),
+                Some(_) | None => {}
             }
         }
+
+        self.blind_spots
+            .borrow_mut()
+            .append(&mut execution.blind_spots.take());
+        self.has_used_store
+            .update(|has_used| has_used || execution.has_used_store.get());
         if let Some(cycle) = execution.wait_cycle.take() {
             self.wait_cycle.borrow_mut().get_or_insert(cycle);
         }
@@ -233,6 +257,7 @@ impl SearchTotals {
             plan: chooser.made.clone(),
             alternatives: core::mem::take(&mut chooser.alternatives),
             fingerprint: chooser.fingerprint(),
+            points: (!is_redundant).then_some(chooser.points),
             prefix: Some(chooser.prefix),
             is_cut: false,
         })
@@ -244,19 +269,8 @@ fn halt(stop: Stop, trace: String, plan: Option<Plan>) -> Result<(), Halt> {
     Err(match stop {
         Stop::Finished | Stop::Redundant => return Ok(()),
         Stop::Failed(message) => Halt::Failed(Failure::new(message, trace), plan),
-        Stop::Escaped(function, _) => Halt::Failed(escape(function, None, trace), None),
         Stop::NeedsLoom => Halt::Use(Engine::LoomThreads),
         Stop::ExceedsLoom(reason) => Halt::Use(Engine::Hosted(reason)),
         Stop::BlocksInLoom => Halt::BlocksInLoom,
     })
-}
-
-fn escape(function: &str, site: Option<String>, trace: String) -> Failure {
-    let site = site.map_or(String::new(), |site| format!(" at or just after {site}"));
-    let remedy = match function {
-        "tokio::spawn" => "use `Node::spawn` or `Node::spawn_background`, or `tokio::join!`",
-        _ => "call the function directly, or replace it with `Shared` data",
-    };
-    let message = format!("`{function}` is called{site}, but a model cannot schedule it; {remedy}");
-    Failure::new(message, trace)
 }

@@ -1,0 +1,126 @@
+//! The tasks that application code starts with `tokio::spawn`.
+//!
+//! Tokio polls these tasks, so the model can suspend them only where it returns `Pending`: at a lock
+//! request, and at each leg of an asynchronous access to a store. A woken task runs up to the next
+//! such point, and waits there for its [turn](super::turns).
+//!
+//! Tokio does not report a spawn. A task is added at its first call of the model, to the node whose
+//! turn has started it. Its lock requests correct that guess.
+
+use core::cell::{Cell, RefCell};
+use std::collections::HashMap;
+
+use rm_core::testing::quiet::take_panic_text;
+
+use super::{Execution, Lifetime, UNKNOWN_NODE};
+use crate::app::report::BlindSpot;
+
+const NESTED: &str = "`tokio::spawn` needs the thread that runs this async test; call the model \
+    from a plain `#[test]`";
+
+const BLOCKING: &str = "a closure of `spawn_blocking` does not end; it cannot wait for a task or a \
+    lock of the model";
+
+#[derive(Debug, Default)]
+pub(super) struct SpawnedTasks {
+    indices: RefCell<HashMap<tokio::task::Id, u8>>,
+    /// The node of the task whose turn it is.
+    running_node: Cell<Option<u8>>,
+    /// The node whose turn last increased the number of tasks.
+    spawning_node: Cell<Option<u8>>,
+    /// The number of times that these tasks have called the model.
+    pub(super) calls: Cell<u64>,
+}
+
+impl Execution {
+    /// Returns the task that tokio is polling, if any.
+    pub(super) fn current_spawned_task(&self) -> Option<u8> {
+        if self.clock.is_nested() {
+            return None;
+        }
+        let id = tokio::task::try_id()?;
+
+        // The clock must stop, because the call may send messages or make the task ready.
+        self.spawned.calls.update(|calls| calls + 1);
+        self.clock.interrupt();
+
+        let known = self.spawned.indices.borrow().get(&id).copied();
+        known.or_else(|| {
+            let parent = self
+                .spawned
+                .running_node
+                .get()
+                .or(self.spawned.spawning_node.get());
+            let task = self.add_task(parent.unwrap_or(UNKNOWN_NODE), Lifetime::Spawned, None);
+            self.spawned.indices.borrow_mut().insert(id, task);
+            Some(task)
+        })
+    }
+
+    pub(in crate::app) fn is_spawned(&self, task: u8) -> bool {
+        self.with_task(task, |task| task.lifetime == Lifetime::Spawned)
+    }
+
+    /// Runs `turn`, and attributes the tasks that it spawns to the node of `task`.
+    pub(in crate::app) fn on_behalf_of(&self, task: u8, turn: impl FnOnce()) {
+        let (node, alive) = (
+            self.with_task(task, |task| task.node),
+            self.clock.alive_tasks(),
+        );
+        self.spawned.running_node.set(Some(node));
+        turn();
+        self.spawned.running_node.set(None);
+        if self.clock.alive_tasks() > alive {
+            self.spawned.spawning_node.set(Some(node));
+        }
+    }
+
+    /// Moves a spawned task to the node whose client it uses.
+    pub(super) fn correct_node(&self, task: u8, node: u8) {
+        if self.is_spawned(task) && self.with_task(task, |task| task.node != node) {
+            let name = self.next_task_name(node);
+            self.with_task(task, |task| (task.node, task.name) = (node, name));
+        }
+    }
+
+    /// Runs the woken tasks and delivers their messages, until the tasks make no further call.
+    pub(super) fn run_spawned_tasks(&self) {
+        while self.clock.alive_tasks() > 0 && !self.has_stopped() {
+            if self.clock.is_nested() {
+                return self.fail(NESTED.into());
+            }
+
+            let calls = self.spawned.calls.get();
+            self.wait_for_blocking_closures();
+            self.clock.run_woken_tasks();
+            self.check_spawned_panic();
+            self.deployment.borrow_mut().settle();
+            if self.spawned.calls.get() == calls {
+                break;
+            }
+        }
+
+        // The requests that are still open have to wait.
+        let tasks: Vec<_> = self.spawned.indices.borrow().values().copied().collect();
+        for task in (0..self.count(|_| true) as u8).filter(|task| tasks.contains(task)) {
+            self.trace_waits(task);
+        }
+    }
+
+    /// Reports a panic that tokio has caught.
+    pub(in crate::app) fn check_spawned_panic(&self) {
+        if let Some(text) = take_panic_text() {
+            self.on_panic("a spawned task", &text);
+        }
+    }
+
+    /// Blocks until the closures of `spawn_blocking` have ended, so that they take no time.
+    pub(super) fn wait_for_blocking_closures(&self) {
+        if self.clock.has_blocking_thread() {
+            self.note_blind_spot(BlindSpot::BlockingClosure);
+            if !self.clock.wait_for_blocking_thread() {
+                self.fail(BLOCKING.into());
+            }
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! The state of one task of a model.
+
+use core::pin::Pin;
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use rm_core::id::ResourceKey;
+use rm_core::time::Time;
+
+use super::cycles::TimedOutRequest;
+use super::round_trip::Traffic;
+use super::turns::Turn;
+use crate::app::clock::WakeFlag;
+use crate::app::trace::CallSite;
+
+pub(in crate::app) type TaskFuture = Pin<Box<dyn Future<Output = Result<(), Box<dyn Error>>>>>;
+
+pub(in crate::app) struct ModelTask {
+    pub(in crate::app) name: Rc<str>,
+    pub(in crate::app) node: u8,
+    pub(in crate::app) status: TaskStatus,
+    /// The value that the task returned, if it has.
+    pub(in crate::app) result: Option<Result<(), String>>,
+    pub(super) lifetime: Lifetime,
+    pub(super) cancellation: Cancellation,
+    /// The future, until the task starts. A spawned task's future belongs to tokio.
+    pub(super) future: Option<TaskFuture>,
+    pub(super) wake_flag: Arc<WakeFlag>,
+    pub(super) traffic: Traffic,
+    pub(super) turn: Turn,
+    pub(super) timed_out: Option<TimedOutRequest>,
+    /// The lock and the start of the latest request, unless it was granted.
+    pub(super) ungranted: Option<(ResourceKey, Time)>,
+    /// The call site of the next operation on each lock. The key `None` applies to all locks.
+    pub(super) sites: BTreeMap<Option<ResourceKey>, CallSite>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::app) enum Lifetime {
+    Foreground,
+    Background,
+    /// The task comes from `tokio::spawn`. It may end, but it need not.
+    Spawned,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Cancellation {
+    Never,
+    Possible,
+    /// The future is dropped the next time that it is pending.
+    Requested,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::app) enum TaskStatus {
+    Ready(Pause),
+    /// The future is pending. A spawned task also has this status after it has ended.
+    Blocked,
+    /// The task's node has crashed. The future is dropped only after the final checks.
+    Crashed,
+    Done,
+}
+
+/// The tasks that may run while a task is paused before a step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::app) enum Pause {
+    /// All tasks.
+    Open,
+    /// All tasks. The paused task awaits a store, and a timer or another task may wake it.
+    Interruptible,
+    /// All tasks, unless another task is also paused [within a poll](Self::is_within_poll).
+    WithinPoll,
+    /// Like `WithinPoll`, but only the tasks of other nodes. Applications check and drop guards while
+    /// they hold a mutex from `std`, and a task of the same node that locked that mutex would block
+    /// all tasks.
+    Exclusive,
+}
+
+impl Pause {
+    /// Returns `true` if shipped code can pause like this while its `task_local!` values are in
+    /// place. The polls of other tasks must then be nested, or the tasks would swap those values.
+    pub(in crate::app) const fn is_within_poll(self) -> bool {
+        matches!(self, Self::WithinPoll | Self::Exclusive)
+    }
+}
+
+impl ModelTask {
+    pub(super) fn is_blocked(&self) -> bool {
+        self.status == TaskStatus::Blocked
+    }
+
+    pub(super) const fn is_ready(&self) -> bool {
+        matches!(self.status, TaskStatus::Ready(_))
+    }
+
+    pub(super) const fn has_ended(&self) -> bool {
+        matches!(self.status, TaskStatus::Crashed | TaskStatus::Done)
+    }
+
+    /// Returns `true` if a timer may wake the task.
+    pub(super) fn can_be_woken(&self) -> bool {
+        let awaits_store = self.status == TaskStatus::Ready(Pause::Interruptible);
+        let is_waiting = self.is_blocked() || awaits_store && !self.wake_flag.is_set();
+        is_waiting && self.lifetime != Lifetime::Spawned
+    }
+}

@@ -1,0 +1,173 @@
+//! Tasks that the code under test starts itself, and task-local values.
+
+use std::time::Duration;
+
+use rm_loom::app::{Model, Shared, World};
+use rm_net::{AcquireError, Client};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use crate::models::assert_fails;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Moves one unit between two accounts in two updates, with a pause between them.
+async fn transfer(client: Client, accounts: Shared<[i32; 2]>) -> Result<(), AcquireError> {
+    let _guard = client.rw_lock("accounts").write_owned().await?;
+    accounts.send_update(|accounts| accounts[0] -= 1).await;
+    sleep(SECOND).await;
+    accounts.send_update(|accounts| accounts[1] += 1).await;
+    Ok(())
+}
+
+fn one_transfer(world: &World, handler: impl AsyncFnOnce(Client, Shared<[i32; 2]>) + 'static) {
+    let accounts = world.shared("accounts", [0, 0]);
+    let store = accounts.clone();
+    world.node("web").spawn(async move |node| {
+        handler(node.client().clone(), store).await;
+        Ok(())
+    });
+    world.finally(move || assert!(accounts.get().iter().sum::<i32>() == 0, "half finished"));
+}
+
+#[test]
+fn spawned_task_outlives_its_canceled_parent() {
+    let report = Model::strict().explore(|world| {
+        one_transfer(world, async |client, store| {
+            drop(tokio::spawn(transfer(client, store)).await)
+        });
+    });
+    assert!(report.unwrap().is_exhaustive());
+}
+
+#[test]
+fn join_set_aborts_its_tasks_when_the_parent_is_canceled() {
+    let failure = Model::new().cancellation().explore(|world| {
+        one_transfer(world, async |client, store| {
+            drop(
+                JoinSet::from_iter([transfer(client, store)])
+                    .join_all()
+                    .await,
+            );
+        });
+    });
+    assert!(failure.unwrap_err().message.contains("half finished"));
+}
+
+#[test]
+fn spawned_task_crashes_with_its_node() {
+    let failure = Model::new().crashes().explore(|world| {
+        one_transfer(world, async |client, store| {
+            drop(tokio::spawn(transfer(client, store)))
+        });
+    });
+    assert!(failure.unwrap_err().trace.contains("web crashes"));
+}
+
+#[test]
+fn race_between_spawned_tasks_is_found() {
+    let failure = Model::new().explore(|world| {
+        let count = world.shared("count", 0);
+        for (name, count) in [("a", count.clone()), ("b", count)] {
+            world.node(name).spawn(async move |_| {
+                tokio::spawn(async move {
+                    let old = count.read_async(|count| *count).await;
+                    count
+                        .send_update(move |count| {
+                            assert!(std::mem::replace(count, old + 1) == old, "lost")
+                        })
+                        .await;
+                });
+                Ok(())
+            });
+        }
+    });
+    let failure = failure.unwrap_err();
+    assert!(
+        failure.message.contains("lost") && failure.replay.is_some(),
+        "{failure}"
+    );
+    assert!(
+        failure.trace.contains("a#2") && failure.trace.contains("b#2"),
+        "{failure}"
+    );
+}
+
+#[test]
+fn deadlock_between_spawned_tasks_is_found() {
+    assert_fails(
+        "deadlock: a#2 waits for `y`, and b#2 waits for `x`",
+        |world| {
+            for (name, locks) in [("a", ["x", "y"]), ("b", ["y", "x"])] {
+                world.node(name).spawn(async move |node| {
+                    tokio::spawn(async move {
+                        let _first = node.rw_lock(locks[0]).write_owned().await;
+                        let _second = node.rw_lock(locks[1]).write_owned().await;
+                    });
+                    Ok(())
+                });
+            }
+        },
+    );
+}
+
+#[test]
+fn spawned_heartbeat_need_not_end() {
+    Model::new().exhaustive().check(|world| {
+        world.node("web").spawn(async |node| {
+            tokio::spawn(async {
+                loop {
+                    sleep(SECOND).await;
+                }
+            });
+            Ok(node.rw_lock("x").write().await.map(drop)?)
+        });
+    });
+}
+
+#[test]
+fn pass_with_a_blocking_closure_carries_a_warning() {
+    let report = Model::new().explore(|world| {
+        let answer = world.shared("answer", 0);
+        world.node("web").spawn(async move |_| {
+            answer.set(tokio::task::spawn_blocking(|| 6 * 7).await?);
+            Ok(())
+        });
+    });
+    let report = report.unwrap();
+    assert!(!report.is_exhaustive() && report.to_string().contains("`spawn_blocking`"));
+}
+
+#[tokio::test]
+async fn spawn_within_an_async_test_names_the_remedy() {
+    assert_fails("plain `#[test]`", |world| {
+        world
+            .node("web")
+            .spawn(async |_| Ok(tokio::spawn(async {}).await?));
+    });
+}
+
+#[test]
+fn each_task_sees_its_own_task_local_value() {
+    tokio::task_local!(static TENANT: u8);
+
+    Model::new().preemptions(3).exhaustive().check(|world| {
+        let row = world.shared("row", 0);
+        for (tenant, name) in (0..).zip(["a", "a", "b"]) {
+            let row = row.clone();
+            world.node(name).spawn(async move |node| {
+                let handler = async {
+                    let guard = node.rw_lock("config").read_owned().await?;
+                    assert_eq!(TENANT.get(), tenant);
+                    if tenant == 0 {
+                        row.read_async(|_| assert_eq!(TENANT.get(), tenant)).await;
+                    }
+                    drop(guard);
+                    assert_eq!(TENANT.get(), tenant);
+                    Ok(())
+                };
+                TENANT.scope(tenant, handler).await
+            });
+        }
+    });
+}
