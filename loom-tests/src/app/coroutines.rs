@@ -8,7 +8,9 @@ use rm_core::testing::quiet::take_panic_text;
 
 use super::choice::{Choice, Chooser};
 use super::clock::Clock;
-use super::execution::{Execution, Pause, STACK_WORDS, Scheduler, Setup, Stop, TaskStatus};
+use super::execution::{
+    Activity, Execution, Pause, STACK_WORDS, Scheduler, Setup, Stop, TaskStatus,
+};
 
 /// Number of consecutive steps after which a task lets the others run, without a preemption.
 const SLICE: usize = 256;
@@ -89,9 +91,10 @@ impl Driver<'_> {
         execution.settle();
         while !execution.has_stopped() {
             execution.inject_faults();
+            execution.delay_requests();
             self.start_new_tasks();
             if !execution.must_continue() && background_steps.next().is_none() {
-                execution.stop(Stop::Finished);
+                execution.finish(Activity::Ongoing);
             }
             if execution.has_stopped() {
                 return;

@@ -37,9 +37,11 @@ use rm_core::testing::trial::Deployment;
 use rm_node::Client;
 use rm_node::internal::client_in_model;
 
+use self::cycles::TimedOutRequest;
 use self::round_trip::Traffic;
-pub(super) use self::round_trip::{Leg, Transit};
+pub(super) use self::round_trip::{Leg, SentUpdate, Transit};
 use self::spawned::SpawnedTasks;
+pub(super) use self::stalls::Activity;
 use self::task::Cancellation;
 pub(super) use self::task::{Lifetime, ModelTask, Pause, TaskFuture, TaskStatus};
 use self::turns::{Turn, TurnState};
@@ -108,6 +110,8 @@ pub(super) struct Execution {
     crashed_nodes: RefCell<BTreeSet<u8>>,
     spawned: SpawnedTasks,
     waits: RefCell<Waits>,
+    /// The requests that have timed out since time last passed.
+    timed_out: RefCell<Vec<TimedOutRequest>>,
     local_locks: Cell<usize>,
     /// The value of `steps` when time last passed.
     time_passed_at: Cell<usize>,
@@ -164,6 +168,7 @@ impl Execution {
             crashed_nodes: RefCell::default(),
             spawned: SpawnedTasks::default(),
             waits: RefCell::default(),
+            timed_out: RefCell::default(),
             local_locks: Cell::new(0),
             time_passed_at: Cell::new(0),
             was_stalled: Cell::new(false),
@@ -240,7 +245,7 @@ impl Execution {
             wake_flag: self.clock.wake_flag(),
             traffic: Traffic::default(),
             turn: Turn::default(),
-            timed_out: None,
+            calls: 0,
             ungranted: None,
             sites: BTreeMap::new(),
         });
@@ -332,7 +337,6 @@ impl Execution {
             (self.stop.borrow_mut()).take_if(|it| it.0 == Stop::Finished && !panic.is::<()>());
             self.on_panic(&name, &*panic);
         }
-        self.check_woken_holders(task);
         self.with_task(task, |it| it.status = TaskStatus::Done);
     }
 
@@ -353,7 +357,6 @@ impl Execution {
     /// Suspends a pending task until it is woken.
     fn wait(&self, task: u8, flag: &Arc<WakeFlag>) {
         let has_yielded = flag.is_set();
-        self.check_woken_holders(task);
         self.wait_for_blocking_closures();
         self.deployment.borrow_mut().settle();
         if flag.is_set() && !has_yielded {
@@ -439,6 +442,7 @@ impl Execution {
     pub(super) fn settle(&self) {
         self.deployment.borrow_mut().settle();
         self.run_spawned_tasks();
+        self.check_woken_holders();
 
         let has_stopped = self.has_stopped();
         for task in self.tasks.borrow_mut().iter_mut() {

@@ -29,6 +29,8 @@ pub(super) enum BlindSpot {
     SynchronousAccess,
     BlockingClosure,
     RetryLoop,
+    EndlessSpawnedTask,
+    UnfinishedRequest,
 }
 
 impl BlindSpot {
@@ -46,6 +48,14 @@ impl BlindSpot {
                  cannot be preempted; use `read_async` and `send_update`"
             }
             Self::BlockingClosure => "the closures of `spawn_blocking` ran without being preempted",
+            Self::EndlessSpawnedTask => {
+                "a task of `tokio::spawn` was still working when an execution ended, so its later \
+                 steps did not run"
+            }
+            Self::UnfinishedRequest => {
+                "a task that need not end was still waiting for a lock when an execution ended; \
+                 unless it is a standby, it may be deadlocked"
+            }
             Self::RetryLoop => {
                 "a task retried a lock while simulated time passed, and a time limit on a clock of \
                  `std` would not have expired; use `tokio::time::Instant` for such a limit"
@@ -119,8 +129,8 @@ impl fmt::Display for Report {
             .iter()
             .try_for_each(|fault| write!(f, ", {}", fault.name()))?;
         f.write_str(
-            "\nnot explored: your own memory, uncontended tokio mutexes, the clocks of `std`, rare \
-             random choices",
+            "\nnot explored: your own memory, uncontended tokio mutexes, the order of spawned tasks \
+             between their steps, the clocks of `std`, rare random choices",
         )?;
 
         for blind_spot in &self.blind_spots {

@@ -6,7 +6,7 @@ use core::panic::Location;
 use core::task::{Context, Poll};
 use std::sync::{Arc, Mutex, TryLockError};
 
-use super::execution::{Execution, Leg, Pause, Transit};
+use super::execution::{Execution, Leg, Pause, SentUpdate, Transit};
 use super::report::BlindSpot;
 use super::trace::CallSite;
 
@@ -97,8 +97,8 @@ impl<T: Debug> Shared<T> {
     /// Like [`update`](Self::update), but the request travels to the store, and the reply travels
     /// back.
     ///
-    /// The first poll sends the request. If the future is dropped after that, the request is either
-    /// lost or applied at any later step.
+    /// The first poll sends the request. If the future is dropped or the node crashes after that,
+    /// the request is either lost or applied at any later step.
     #[track_caller]
     pub fn send_update<R: 'static, F>(&self, change: F) -> impl Future<Output = R> + use<T, R, F>
     where
@@ -107,11 +107,19 @@ impl<T: Debug> Shared<T> {
     {
         let (store, site) = (self.clone(), Location::caller());
         let access = move || store.apply("updates", site, change);
-        round_trip(
-            access,
-            site,
-            Some(|execution, access| execution.deliver_later(|| drop(access()))),
-        )
+        let update = Arc::new(DetachedUpdate(Mutex::new(Some(access))));
+        async move {
+            if let Some(execution) = Execution::current() {
+                execution.note_update(Arc::downgrade(&update) as _);
+            }
+            let access = move || update.take().map(|access| access());
+            let reply = round_trip(
+                access,
+                site,
+                Some(|execution, access| execution.deliver_later(move || drop(access()))),
+            );
+            reply.await.expect("only a crash takes the update away")
+        }
     }
 
     /// Like [`send_update`](Self::send_update), but `change` may borrow.
@@ -168,6 +176,25 @@ impl<T: Debug> Shared<T> {
             execution.record((verb, &self.0.name), action, Some(site));
         }
         output
+    }
+}
+
+/// The closure of [`Shared::send_update`], until it is applied.
+struct DetachedUpdate<F>(Mutex<Option<F>>);
+
+impl<F> DetachedUpdate<F> {
+    fn take(&self) -> Option<F> {
+        self.0.lock().ok()?.take()
+    }
+}
+
+impl<R, F: FnOnce() -> R> SentUpdate for DetachedUpdate<F> {
+    fn is_pending(&self) -> bool {
+        self.0.lock().is_ok_and(|access| access.is_some())
+    }
+
+    fn apply(&self) {
+        self.take().map(|access| access());
     }
 }
 

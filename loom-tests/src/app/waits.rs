@@ -124,6 +124,16 @@ impl Waits {
         self.cycle.clear();
     }
 
+    pub(super) fn holds_any(&self, task: u8) -> bool {
+        self.holds.iter().any(|hold| hold.0 == task)
+    }
+
+    /// Returns `true` if `task` holds a lock that is being requested.
+    pub(super) fn blocks_request(&self, task: u8) -> bool {
+        let is_held = |request: &OpenRequest| self.holds.contains(&(task, request.lock.clone()));
+        self.requests.iter().any(is_held)
+    }
+
     /// Returns the locks that `task` waits for.
     pub(super) fn awaited_by(&self, task: u8) -> impl Iterator<Item = &ResourceKey> {
         let own = self.requests.iter().filter(move |it| it.task == task);

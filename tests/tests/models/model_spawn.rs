@@ -112,6 +112,41 @@ fn deadlock_between_spawned_tasks_is_found() {
 }
 
 #[test]
+fn cycle_through_a_mutex_of_spawned_tasks_is_found() {
+    let failure = Model::new().forbid_wait_cycles().explore(|world| {
+        world.node("web").spawn(async |node| {
+            let (mutex, lock) = (
+                std::sync::Arc::new(tokio::sync::Mutex::new(())),
+                node.rw_lock("x"),
+            );
+            let (other_mutex, other_lock) = (mutex.clone(), lock.clone());
+            tokio::spawn(async move {
+                let _connection = mutex.lock().await;
+                drop(lock.write().timeout(SECOND).await);
+            });
+            tokio::spawn(async move {
+                let _guard = other_lock.write().await;
+                drop(other_mutex.lock().await);
+            });
+            Ok(())
+        });
+    });
+    assert!(failure.unwrap_err().message.contains("such as a mutex"));
+}
+
+#[test]
+fn spawned_task_that_waits_for_its_own_lock_qualifies_the_pass() {
+    let report = Model::new().explore(|world| {
+        world.node("web").spawn(async |node| {
+            let lock = node.rw_lock("x");
+            tokio::spawn(async move { drop((lock.write().await, lock.write().await)) });
+            Ok(())
+        });
+    });
+    assert!(report.unwrap().to_string().contains("may be deadlocked"));
+}
+
+#[test]
 fn spawned_heartbeat_need_not_end() {
     Model::new().exhaustive().check(|world| {
         world.node("web").spawn(async |node| {

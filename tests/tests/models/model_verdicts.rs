@@ -61,6 +61,7 @@ fn undo_after_timeout(
         let (store, answer) = (flag.clone(), is_saved.clone());
         world.node("web").spawn(async move |_| {
             if timeout(SECOND, save(&store, true)).await.is_err() {
+                sleep(SECOND).await;
                 save(&store, false).await;
                 answer.set(false);
             }
@@ -83,6 +84,28 @@ fn dropped_request_that_borrows_qualifies_the_pass() {
         undo_after_timeout(async |store, new| store.update_async(|flag| *flag = new).await);
     let report = report.unwrap();
     assert!(!report.is_exhaustive() && report.to_string().contains("use `send_update`"));
+}
+
+#[test]
+fn write_of_a_canceled_or_crashed_task_can_arrive_late() {
+    for model in [Model::new().cancellation(), Model::new().crashes()] {
+        let failure = model.explore(|world| {
+            let highest = world.shared("highest", 0);
+            for (name, highest) in [("a", highest.clone()), ("b", highest)] {
+                world.node(name).spawn(async move |node| {
+                    let guard = node.rw_lock("x").write_owned().await?;
+                    let token = guard.fence();
+                    highest
+                        .send_update(move |old| {
+                            assert!(std::mem::replace(old, token) < token, "late")
+                        })
+                        .await;
+                    Ok(())
+                });
+            }
+        });
+        assert!(failure.unwrap_err().message.contains("late"));
+    }
 }
 
 fn lock_in_opposite_orders(world: &World, is_background: bool) {

@@ -7,16 +7,17 @@ use rm_core::id::ResourceKey;
 use rm_core::monitor::RequestEnd;
 use rm_core::runtime::AcquireError;
 
-use super::{Cancellation, Execution, Lifetime, ModelTask, TaskStatus};
+use super::{Cancellation, Execution, Lifetime};
 use crate::app::waits::TaskLock;
 
-/// A request that has timed out while its holders were waiting for something other than a lock. If
-/// the request's task now wakes those holders, for example through a mutex, they formed a cycle.
+/// A request that has timed out while its holders were waiting for something other than a lock. All
+/// tasks were blocked, so if those holders now wake before time passes, they formed a cycle with it.
 #[derive(Debug)]
 pub(super) struct TimedOutRequest {
     /// The waits for locks, starting with the request itself.
     waits: Vec<TaskLock>,
-    sleepers: Vec<u8>,
+    /// The holders, each with the number of its calls so far.
+    sleepers: Vec<(u8, u64)>,
 }
 
 impl Execution {
@@ -37,47 +38,52 @@ impl Execution {
 
         match cycle {
             Some(waits) => self.suspect_cycle(&waits, Vec::new()),
-            None => self.find_sleeping_holders(task, lock),
+            None => self.find_sleeping_holders(task, lock, end),
         }
     }
 
     /// Records the holders that block a timed-out request, if only its task can have blocked them.
-    fn find_sleeping_holders(&self, task: u8, lock: &ResourceKey) {
+    fn find_sleeping_holders(&self, task: u8, lock: &ResourceKey, end: RequestEnd<'_>) {
         let (waits, sleepers) = self.waits.borrow().blockers_of(task, lock);
+
+        // A spawned holder whose timer expires together with a timeout of tokio may not have run yet.
+        let is_in_timer_batch = self.is_spawned(task) && matches!(end, RequestEnd::Dropped);
 
         // A mutex or a semaphore of tokio connects only tasks of one process.
         let node = self.with_task(task, |task| task.node);
-        let is_stuck = |holder: &mut ModelTask| {
-            let is_asleep = holder.status == TaskStatus::Blocked && !holder.wake_flag.is_set();
-            is_asleep && holder.node == node && holder.lifetime != Lifetime::Spawned
+        let as_sleeper = |index: u8| {
+            self.with_task(index, |holder| {
+                let is_unknown = is_in_timer_batch && holder.lifetime == Lifetime::Spawned;
+                let is_asleep = holder.is_blocked() && !holder.wake_flag.is_set() && !is_unknown;
+                (is_asleep && holder.node == node).then_some((index, holder.calls))
+            })
         };
-        let are_stuck = sleepers
-            .iter()
-            .all(|&holder| self.with_task(holder, is_stuck));
-        if self.was_stalled.get() && are_stuck && !sleepers.is_empty() {
-            let request = TimedOutRequest { waits, sleepers };
-            self.with_task(task, |task| task.timed_out = Some(request));
+        let sleepers: Option<Vec<_>> = sleepers.into_iter().map(as_sleeper).collect();
+        if let Some(sleepers) = sleepers.filter(|all| !all.is_empty() && self.was_stalled.get()) {
+            self.timed_out
+                .borrow_mut()
+                .push(TimedOutRequest { waits, sleepers });
         }
     }
 
-    /// Checks whether the poll in which a request of `task` timed out has woken the holders.
-    pub(super) fn check_woken_holders(&self, task: u8) {
-        let Some(request) = self.with_task(task, |task| task.timed_out.take()) else {
-            return;
+    /// Checks whether the end of a request has woken the holders for which it was waiting.
+    pub(super) fn check_woken_holders(&self) {
+        let is_woken = |&(holder, calls): &(u8, u64)| {
+            self.with_task(holder, |holder| {
+                !holder.is_blocked() || holder.wake_flag.is_set() || holder.calls > calls
+            })
         };
-        let is_woken = |holder: &mut ModelTask| {
-            holder.status != TaskStatus::Blocked || holder.wake_flag.is_set()
-        };
-        let TimedOutRequest { waits, sleepers } = request;
-        if sleepers
-            .iter()
-            .all(|&holder| self.with_task(holder, is_woken))
-        {
-            let describe = |&holder: &u8| {
-                let (holder, waker) = (self.task_name(holder), self.task_name(task));
+        let mut requests = self.timed_out.borrow_mut();
+        for request in requests.extract_if(.., |request| request.sleepers.iter().all(is_woken)) {
+            let waker = self.task_name(request.waits[0].0);
+            let describe = |&(holder, _): &(u8, u64)| {
+                let holder = self.task_name(holder);
                 format!("{holder} waits for something that {waker} holds, such as a mutex")
             };
-            self.suspect_cycle(&waits, sleepers.iter().map(describe).collect());
+            self.suspect_cycle(
+                &request.waits,
+                request.sleepers.iter().map(describe).collect(),
+            );
         }
     }
 

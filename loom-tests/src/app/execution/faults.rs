@@ -5,12 +5,12 @@
 
 use core::task::{Context, Poll};
 use core::time::Duration;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::Wake as _;
 
 use rm_core::testing::trial::Deployment;
 
-use super::{Cancellation, Execution, ModelTask, Stop, TaskStatus};
+use super::{Cancellation, Execution, ModelTask, STORE_NODE, Stop, TaskStatus};
 use crate::app::choice::Fault;
 use crate::app::trace::Site;
 
@@ -44,11 +44,28 @@ impl Execution {
         }
     }
 
+    /// Lets the search delay the requests in flight until a timer fires, if nothing else can run.
+    pub(in crate::app) fn delay_requests(&self) {
+        let is_ready_request = |task: &ModelTask| task.is_ready() && task.node == STORE_NODE;
+        let requests = self.count(is_ready_request);
+        if requests > 0
+            && requests == self.count(ModelTask::is_ready)
+            && self.may_have_timer()
+            && self.chooser.borrow_mut().delay()
+            && !self.advance_clock(DELAY_MAX, DELAY_TIMERS_MAX)
+        {
+            self.stop(Stop::Redundant);
+        }
+    }
+
+    fn may_have_timer(&self) -> bool {
+        self.count(ModelTask::can_be_woken) + self.clock.alive_tasks() > 0
+    }
+
     fn possible_faults(&self) -> Vec<Fault> {
         let (model, mut faults) = (&self.setup.model, Vec::new());
         let is_stalled = self.count(ModelTask::is_ready) == 0;
-        let may_have_timer = self.count(ModelTask::can_be_woken) + self.clock.alive_tasks() > 0;
-        if model.fires_timers_early && !is_stalled && may_have_timer {
+        if model.fires_timers_early && !is_stalled && self.may_have_timer() {
             faults.push(Fault::EarlyTimer);
         }
         for (node, client) in (0..).zip(self.nodes.borrow().iter()) {
@@ -63,7 +80,8 @@ impl Execution {
             }
         }
         for (index, task) in (0..).zip(self.tasks.borrow().iter()) {
-            if task.cancellation == Cancellation::Possible && task.is_blocked() {
+            let is_at_await = task.is_blocked() || task.traffic.has_request_in_flight;
+            if task.cancellation == Cancellation::Possible && is_at_await && !task.has_ended() {
                 faults.push(Fault::Cancel(index));
             }
         }
@@ -108,9 +126,18 @@ impl Execution {
     fn crash(&self, node: u8) {
         self.trace_fault(format!("{} crashes", self.node_name(node)));
         self.crashed_nodes.borrow_mut().insert(node);
+        let mut updates = Vec::new();
         for task in self.tasks.borrow_mut().iter_mut() {
             if task.node == node && !task.has_ended() {
                 task.status = TaskStatus::Crashed;
+                updates.append(&mut task.traffic.updates);
+            }
+        }
+
+        // The requests that the node has sent are still on their way.
+        for update in updates.iter().filter_map(Weak::upgrade) {
+            if update.is_pending() && !self.chooser.borrow_mut().lose() {
+                self.deliver_later(move || update.apply());
             }
         }
         self.end_session(node, Deployment::crash);
@@ -127,6 +154,7 @@ impl Execution {
 
         while !remaining.is_zero() {
             self.was_stalled.set(false);
+            self.timed_out.borrow_mut().clear();
             self.clock.allow_timers(usize::MAX);
             remaining = remaining.saturating_sub(self.clock.advance(remaining));
         }
@@ -182,6 +210,7 @@ impl Execution {
                 Some(next) if timers < timers_max => next.since(now),
                 Some(_) | None => Duration::MAX,
             };
+            self.timed_out.borrow_mut().clear();
             let passed = self.clock.advance(until_timer.min(limit - elapsed));
             elapsed += passed;
             self.check_spawned_panic();

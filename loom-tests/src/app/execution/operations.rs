@@ -112,6 +112,7 @@ impl Monitor for Execution {
         self.step(Pause::Exclusive);
         self.record_operation(task, lock, operation);
         if matches!(operation, Operation::Release) {
+            self.check_woken_holders();
             self.waits.borrow_mut().release(task, lock);
             self.report_cycle(self.waits.borrow().confirmed_cycle());
         }
@@ -151,6 +152,9 @@ impl Monitor for Execution {
         }
         self.check_wait_cycle(task, lock, end);
         let request = self.waits.borrow_mut().end_request(task, lock);
+        if matches!(end, RequestEnd::Failed(error) if !error.is_temporary()) {
+            self.with_task(task, |it| it.ungranted = None);
+        }
         if let RequestEnd::Granted(_) = end {
             self.with_task(task, |it| it.ungranted = None);
             if request.as_ref().is_none_or(|it| !it.is_conversion) {

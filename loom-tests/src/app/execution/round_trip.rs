@@ -4,7 +4,7 @@
 //! therefore interrupt the access on either side, and `join!` can interleave several accesses.
 
 use core::task::{Context, Poll, ready};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use super::{Execution, Lifetime, Pause, STORE_NODE, TASKS_MAX, TaskStatus, TurnState};
 use crate::app::clock::WakeFlag;
@@ -30,7 +30,7 @@ pub(in crate::app) enum Transit {
 }
 
 /// The messages of one task.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct Traffic {
     /// The direction of the messages that are pending in the current poll. A request prevails.
     pending: Option<Leg>,
@@ -42,6 +42,18 @@ pub(super) struct Traffic {
     pub(super) is_rested: bool,
     /// Whether a timer or another task has caused the current poll.
     is_interrupted: bool,
+    /// Whether the task is paused while a request travels.
+    pub(super) has_request_in_flight: bool,
+    /// The updates that the task has sent, which survive a crash of its node.
+    pub(super) updates: Vec<Weak<dyn SentUpdate>>,
+}
+
+/// An update of a store that can be applied without its future.
+pub(in crate::app) trait SentUpdate {
+    fn is_pending(&self) -> bool;
+
+    /// Applies the update, unless that has happened already.
+    fn apply(&self);
 }
 
 impl Execution {
@@ -97,7 +109,11 @@ impl Execution {
 
     /// Decides whether a request still reaches the store, although its future has been dropped.
     pub(in crate::app) fn abandoned_request_arrives(&self, site: CallSite) -> bool {
-        if self.has_stopped() || self.current_task().is_none() {
+        if self.has_stopped()
+            || self
+                .current_task()
+                .is_none_or(|task| self.has_crashed(task))
+        {
             return false;
         }
         let is_lost = self.chooser.borrow_mut().lose();
@@ -108,6 +124,18 @@ impl Execution {
             Some(site),
         );
         !is_lost
+    }
+
+    /// Records an update that the current task is about to send.
+    pub(in crate::app) fn note_update(&self, update: Weak<dyn SentUpdate>) {
+        if let Some(task) = self.current_task() {
+            self.with_task(task, |task| {
+                task.traffic
+                    .updates
+                    .retain(|older| older.strong_count() > 0);
+                task.traffic.updates.push(update);
+            });
+        }
     }
 
     /// Lets the search run `apply` at any later step.
@@ -141,6 +169,10 @@ impl Execution {
         let Some(leg) = leg else {
             return false;
         };
+        self.with_task(task, |it| {
+            it.traffic.has_request_in_flight = leg == Leg::Request
+        });
+
         // The task, `run_task` and its waker own three references. Another one is a waker that a
         // timer or a channel has stored.
         if Arc::strong_count(flag) > 3 {
@@ -153,7 +185,9 @@ impl Execution {
             self.step_within_node(Pause::Open);
             return true;
         }
-        self.with_task(task, |it| it.traffic.is_rested = true);
+        self.with_task(task, |it| {
+            (it.traffic.is_rested, it.traffic.has_request_in_flight) = (true, false);
+        });
         true
     }
 }

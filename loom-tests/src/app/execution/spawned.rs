@@ -45,7 +45,7 @@ impl Execution {
         self.clock.interrupt();
 
         let known = self.spawned.indices.borrow().get(&id).copied();
-        known.or_else(|| {
+        let task = known.unwrap_or_else(|| {
             let parent = self
                 .spawned
                 .running_node
@@ -53,8 +53,10 @@ impl Execution {
                 .or(self.spawned.spawning_node.get());
             let task = self.add_task(parent.unwrap_or(UNKNOWN_NODE), Lifetime::Spawned, None);
             self.spawned.indices.borrow_mut().insert(id, task);
-            Some(task)
-        })
+            task
+        });
+        self.with_task(task, |task| task.calls += 1);
+        Some(task)
     }
 
     pub(in crate::app) fn is_spawned(&self, task: u8) -> bool {

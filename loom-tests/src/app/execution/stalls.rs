@@ -3,6 +3,8 @@
 use core::time::Duration;
 
 use super::{Execution, Lifetime, ModelTask, STEPS_MAX, Stop};
+use crate::app::report::BlindSpot;
+use crate::app::trace::Site;
 use crate::app::waits::TaskLock;
 
 /// How much time may pass before blocked tasks count as deadlocked.
@@ -13,12 +15,22 @@ const STALL_MAX: Duration = Duration::from_secs(366 * 24 * 3_600);
 const STALL_TIMERS_MAX: usize = 1_000;
 
 /// How long and how often to wait for spawned tasks after the foreground tasks have ended. A task
-/// that needs more is taken to be an endless loop.
-const FINAL_WAIT: Duration = Duration::from_secs(60);
+/// that needs more is taken to be an endless loop. A task that holds a lock gets twice as many waits.
+const FINAL_WAIT: Duration = Duration::from_secs(24 * 3_600);
 const FINAL_WAITS_MAX: usize = 8;
+
+/// Maximum number of lock timers to fire one by one in each of those waits.
+const FINAL_TIMERS_MAX: usize = 2;
 
 /// Number of steps without a foreground task after which other tasks count as mere heartbeats.
 const HEARTBEAT_STEPS: usize = 4_096;
+
+/// What the remaining tasks do when an execution ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::app) enum Activity {
+    Idle,
+    Ongoing,
+}
 
 impl Execution {
     /// Returns `true` if a foreground task has not ended, or other tasks wait for each other.
@@ -31,21 +43,46 @@ impl Execution {
     /// Handles a state in which no task is ready: advances the clock, or stops the execution.
     pub(in crate::app) fn on_stall(&self) {
         if !self.must_continue() {
-            if !self.wait_for_spawned_tasks() {
-                self.stop(Stop::Finished);
-            }
+            self.wait_for_spawned_tasks();
         } else if !self.wait_for_timer() {
             self.fail(format!("deadlock: {}", self.describe_waits()));
         }
         self.settle();
     }
 
-    /// Lets a spawned task finish its work. Returns `false` if none has any left.
-    fn wait_for_spawned_tasks(&self) -> bool {
+    /// Lets the spawned tasks finish their work, or ends the execution.
+    fn wait_for_spawned_tasks(&self) {
+        let holds_lock = |task| self.is_spawned(task) && self.waits.borrow().holds_any(task);
+        let is_locked = (0..self.count(|_| true) as u8).any(holds_lock);
         self.final_waits.update(|count| count + 1);
-        self.clock.alive_tasks() > 0
-            && self.final_waits.get() <= FINAL_WAITS_MAX
-            && self.advance_clock(FINAL_WAIT, STALL_TIMERS_MAX)
+
+        if self.clock.alive_tasks() == 0 {
+            self.finish(Activity::Idle);
+        } else if self.final_waits.get() > FINAL_WAITS_MAX * (1 + usize::from(is_locked)) {
+            self.finish(Activity::Ongoing);
+        } else if !self.advance_clock(FINAL_WAIT, FINAL_TIMERS_MAX) {
+            self.finish(Activity::Idle);
+        }
+    }
+
+    /// Ends an execution whose foreground tasks have ended, and records what it cuts short.
+    pub(in crate::app) fn finish(&self, activity: Activity) {
+        if activity == Activity::Ongoing && self.clock.alive_tasks() > 0 {
+            self.note_blind_spot(BlindSpot::EndlessSpawnedTask);
+            let action = "the tasks that are still running are dropped".into();
+            self.trace
+                .borrow_mut()
+                .push("*".into(), action, Site::Unknown);
+        }
+
+        let is_waiting = |task| {
+            self.with_task(task, |task| task.is_blocked())
+                && self.waits.borrow().awaited_by(task).next().is_some()
+        };
+        if activity == Activity::Idle && (0..self.count(|_| true) as u8).any(is_waiting) {
+            self.note_blind_spot(BlindSpot::UnfinishedRequest);
+        }
+        self.stop(Stop::Finished);
     }
 
     /// Advances the clock until a timer lets the execution make progress, if one does.
@@ -97,7 +134,9 @@ impl Execution {
         let (tasks, waits) = (self.tasks.borrow(), self.waits.borrow());
         let describe = |(index, task): (u8, &ModelTask)| {
             let lock = waits.awaited_by(index).last();
-            let is_idle = task.lifetime != Lifetime::Foreground && lock.is_none();
+            let is_idle = task.lifetime != Lifetime::Foreground
+                && lock.is_none()
+                && !waits.blocks_request(index);
             let cause = lock.map_or("a wakeup".into(), |lock| format!("`{lock}`"));
             (task.is_blocked() && !is_idle).then(|| format!("{} waits for {cause}", task.name))
         };

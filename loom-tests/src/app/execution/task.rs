@@ -9,7 +9,6 @@ use std::sync::Arc;
 use rm_core::id::ResourceKey;
 use rm_core::time::Time;
 
-use super::cycles::TimedOutRequest;
 use super::round_trip::Traffic;
 use super::turns::Turn;
 use crate::app::clock::WakeFlag;
@@ -30,7 +29,8 @@ pub(in crate::app) struct ModelTask {
     pub(super) wake_flag: Arc<WakeFlag>,
     pub(super) traffic: Traffic,
     pub(super) turn: Turn,
-    pub(super) timed_out: Option<TimedOutRequest>,
+    /// How often a spawned task has called the model.
+    pub(super) calls: u64,
     /// The lock and the start of the latest request, unless it was granted.
     pub(super) ungranted: Option<(ResourceKey, Time)>,
     /// The call site of the next operation on each lock. The key `None` applies to all locks.
