@@ -4,6 +4,7 @@
 //! although no request ever asked for them.
 
 use core::fmt;
+use core::ops::RangeInclusive;
 
 use proptest::strategy::Just;
 
@@ -110,14 +111,20 @@ fn alternate_draws<C: Credit, L: Level<C>>(level: &L, capital: &C) -> Vec<C> {
     pieces
 }
 
-/// Returns the parts of the capital whose encoding is that of `ask` with one byte value replaced.
-/// All occurrences are replaced, so that both ends of a range move together.
+/// Returns the parts of the capital whose encoding is that of `ask` with one byte value replaced,
+/// or with two consecutive values. All occurrences are replaced, so that both ends of an inclusive
+/// or half-open range move together.
 fn substitutions<C: Credit>(ask: &C, capital: &C) -> Vec<C> {
     let bytes = bytes_of(ask);
     let present = (0..=u8::MAX).filter(|value| bytes.contains(value));
-    let pairs = present.flat_map(|old| (0..=u8::MAX).step_by(2).map(move |new| (old, new)));
-    let substitute = |(old, new)| {
-        let replace = |&byte: &u8| if byte == old { new } else { byte };
+    let replaced = present.flat_map(|old| [old..=old, old..=old.saturating_add(1)]);
+    let new_values = (0..=u8::MAX).step_by(2);
+    let pairs = replaced.flat_map(|old| new_values.clone().map(move |new| (old.clone(), new)));
+    let substitute = |(old, new): (RangeInclusive<u8>, u8)| {
+        let replace = |byte: &u8| match old.contains(byte) {
+            true => new + (byte - old.start()),
+            false => *byte,
+        };
         C::decode(&bytes.iter().map(replace).collect::<Vec<_>>()).ok()
     };
     let valid = pairs.filter_map(substitute).filter(|it| capital.covers(it));
