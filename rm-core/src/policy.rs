@@ -28,10 +28,10 @@ use core::num::NonZeroU32;
 #[non_exhaustive]
 pub enum Policy {
     /// Learns from recalls which resources are shared. If a resource has only one debtor, that
-    /// debtor gets all of the credit. Debtors that take turns get and keep `1/n` of the spare
-    /// credit, as with [`Slice`](Self::Slice). If a debtor's cached credit is repeatedly recalled
-    /// without having been reused, the debtor returns it on release instead of waiting for a
-    /// recall, until caching becomes worthwhile again.
+    /// debtor gets all of the credit, unless it only reads a lock. Readers, and debtors that take
+    /// turns, get and keep `1/n` of the spare credit, as with [`Slice`](Self::Slice). If a debtor's
+    /// cached credit is repeatedly recalled without having been reused, the debtor returns it on
+    /// release instead of waiting for a recall, until caching becomes worthwhile again.
     Adaptive(NonZeroU32),
     /// Grants exactly the requested credit. A debtor returns only what is recalled.
     Exact,

@@ -49,6 +49,23 @@ pub struct Workload {
     clients: Vec<VecDeque<Job>>,
 }
 
+impl Workload {
+    /// Returns the number of locks that only one client uses, first to read and later to write.
+    #[must_use]
+    pub fn private_locks_read_first(&self) -> u64 {
+        let is_read_first = |&lock: &usize| {
+            let uses = |jobs: &&VecDeque<Job>| jobs.iter().any(|job| job.lock == lock);
+            let [jobs] = self.clients.iter().filter(uses).collect::<Vec<_>>()[..] else {
+                return false;
+            };
+            let mut asks = jobs.iter().filter(|job| job.lock == lock);
+            let first_write = asks.position(|job| job.ask.shares == rm_rwlock::credit::SHARES);
+            first_write.is_some_and(|position| position > 0)
+        };
+        (0..self.locks).filter(is_read_first).count() as u64
+    }
+}
+
 /// The cost of a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
