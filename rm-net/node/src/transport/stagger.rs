@@ -9,7 +9,7 @@ use std::time::Duration;
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
 /// Runs `attempts` until one succeeds, and drops the others. Each attempt starts when the previous
-/// one has failed or has been pending for [`ATTEMPT_DELAY`]. If all attempts fail, returns their
+/// one has failed or has been pending for `ATTEMPT_DELAY`. If all attempts fail, returns their
 /// errors in the order of their occurrence. Cancel safe.
 pub async fn first_success<T, E, F: Future<Output = Result<T, E>>>(
     attempts: Vec<F>,
