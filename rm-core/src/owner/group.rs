@@ -66,7 +66,7 @@ impl<T: ResourceType> Owner<T> {
 
     /// Ends a hold and caches its credit, except for the part that its group still needs. Returns
     /// `true` if the hold existed.
-    #[inline]
+    #[inline(always)]
     pub(super) fn end_hold(&mut self, token: Token) -> bool {
         let Some(hold) = self.holds.remove(token) else {
             return false;

@@ -35,9 +35,9 @@ const WORKLOADS: [Workload; 5] = [
 const CEILINGS: [(Workload, Cost); 5] = [
     (Workload::Read, Cost::new(152.0, 2.0)),
     (Workload::Write, Cost::new(155.0, 2.0)),
-    (Workload::ReadByMutex, Cost::new(915.0, 4.0)),
-    (Workload::Labeled, Cost::new(1_414.0, 6.0)),
-    (Workload::Upgrade, Cost::new(1_620.0, 6.0)),
+    (Workload::ReadByMutex, Cost::new(902.0, 4.0)),
+    (Workload::Labeled, Cost::new(1_402.0, 6.0)),
+    (Workload::Upgrade, Cost::new(1_574.0, 6.0)),
 ];
 
 /// Maximum instruction count of a conflict table's fast path, relative to the read-write lock's.

@@ -243,6 +243,7 @@ impl DomainContext {
 
     /// Returns an approximate current time. If an observer is measuring durations, returns the
     /// exact time instead.
+    #[inline]
     pub(super) fn recent(&self) -> Time {
         match self.observer {
             None => self.host.recent(),

@@ -447,6 +447,7 @@ impl<T: ResourceType> ResourceState<T> {
     }
 
     /// Returns the details to report to the observer for a hold that is about to end.
+    #[inline(always)]
     fn ending_hold(&self, resource: &Resource<T>, token: Token) -> Option<EndingHold> {
         resource.context.observer.as_ref()?;
         if self.slots.is_shared(token) {

@@ -171,7 +171,7 @@ impl<T: ResourceType> Resource<T> {
 
     /// Locks the resource for an operation that affects no other request. The fast path stays closed
     /// until the next request that can use it reopens it.
-    #[inline]
+    #[inline(always)]
     pub(super) fn lock_for_use(&self) -> LockedLedger<'_, T> {
         let mut inner = self.lock();
         inner.leave_closed();
