@@ -7,22 +7,20 @@
 //! affects.
 //!
 //! A mutant is *caught* if the patched tree builds and its test fails. It is *stale* if it does not
-//! apply or compile, and it has *survived* if its test passes. The run fails if a mutant is stale
-//! or survives, or if a test fails without any patch.
+//! apply or compile, and it has *survived* if its test passes. It is *untested* if its test does
+//! not pass without the patch. The run tries every mutant, and fails unless all are caught.
 
 mod lookup;
 mod patch;
 mod tree;
 
-use std::collections::BTreeSet;
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Instant;
 
 use crate::cargo::Cargo;
 use crate::packages;
-use crate::report::Tally;
 use crate::workspace::Workspace;
 use patch::{Patch, Test};
 use tree::Tree;
@@ -77,7 +75,7 @@ pub(crate) fn run(workspace: &Workspace, names: &[String]) -> Result<(), String>
     patches.sort_by(|a, b| a.header.caught_by.cmp(&b.header.caught_by));
 
     let yard = MutantWorkspace::new(workspace)?;
-    yard.require_green(&patches)?;
+    let untestable = yard.untestable(&patches)?;
 
     let width = patches
         .iter()
@@ -87,7 +85,11 @@ pub(crate) fn run(workspace: &Workspace, names: &[String]) -> Result<(), String>
     let mut escaped = Vec::new();
     for patch in &patches {
         let started = Instant::now();
-        let verdict = yard.try_patch(patch)?;
+        let verdict = if untestable.contains(&patch) {
+            Verdict::Untested
+        } else {
+            yard.try_patch(patch)?
+        };
         println!(
             "{:<width$}  {:<8}  {:>6.1} s",
             patch.name,
@@ -141,6 +143,8 @@ enum Verdict {
     Stale,
     /// The mutant's test passes.
     Survived,
+    /// The mutant's test fails without the patch, or its filter matches no test.
+    Untested,
 }
 
 impl Verdict {
@@ -149,6 +153,7 @@ impl Verdict {
             Self::Caught => "caught",
             Self::Stale => "STALE",
             Self::Survived => "SURVIVED",
+            Self::Untested => "UNTESTED",
         }
     }
 }
@@ -179,30 +184,25 @@ impl MutantWorkspace {
         self.logs.join(name).with_extension("log")
     }
 
-    /// Checks that every named test passes without a patch. Each filter must also match a test,
-    /// because a misspelled name would run nothing.
-    fn require_green(&self, patches: &[Patch]) -> Result<(), String> {
+    /// Returns whether `test` passes without a patch. The filter must also match a test, because a
+    /// misspelled name would run nothing.
+    fn passes_unpatched(&self, test: &Test, log: &Path) -> Result<bool, String> {
         self.tree.restore()?;
-        let tests: BTreeSet<&Test> = patches
-            .iter()
-            .map(|patch| &patch.header.caught_by)
-            .collect();
-        let log = self.log("unpatched");
-        for test in tests {
-            println!("unpatched: cargo {}", test.run().join(" "));
-            let (success, report) = self.cargo(test.run()).logged(&log)?;
-            let fault = match (success, report.tally) {
-                (true, Tally { passed: 0, .. }) => "runs no test",
-                (true, _) => continue,
-                (false, _) => "fails without any patch",
-            };
-            return Err(format!(
-                "`cargo {}` {fault}; see {}",
-                test.run().join(" "),
-                log.display()
-            ));
+        println!("unpatched: cargo {}", test.run().join(" "));
+        let (success, report) = self.cargo(test.run()).logged(log)?;
+        Ok(success && report.tally.passed > 0)
+    }
+
+    /// Returns the mutants whose test cannot judge them, because it does not pass without a patch.
+    fn untestable<'a>(&self, patches: &'a [Patch]) -> Result<Vec<&'a Patch>, String> {
+        let mut untestable = Vec::new();
+        for same_test in patches.chunk_by(|a, b| a.header.caught_by == b.header.caught_by) {
+            let first = &same_test[0];
+            if !self.passes_unpatched(&first.header.caught_by, &self.log(&first.name))? {
+                untestable.extend(same_test);
+            }
         }
-        Ok(())
+        Ok(untestable)
     }
 
     fn try_patch(&self, patch: &Patch) -> Result<Verdict, String> {
