@@ -9,7 +9,7 @@ use core::time::Duration;
 use std::sync::Arc;
 
 use crate::error::{Denied, LostReason};
-use crate::id::{Note, Order, PeerId, Token};
+use crate::id::{LoanId, Note, Order, PeerId, Token};
 use crate::message::{Blockers, Message};
 use crate::policy::Decision;
 use crate::resource::ResourceType;
@@ -93,7 +93,15 @@ pub struct Counts {
     /// The denials that may be due to an outage, as indices into the list of effects.
     undecided: Vec<(usize, Undecided)>,
     /// The debtors of a relay that has lost the credit that it lent to them.
-    stranded: Vec<PeerId>,
+    stranded: Vec<StrandedDebtor>,
+}
+
+/// A debtor whose loan was part of the credit that its relay has lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct StrandedDebtor {
+    pub(crate) debtor: PeerId,
+    /// The debtor's loan, if the relay's lease has reached its deadline.
+    pub(crate) expired_loan: Option<LoanId>,
 }
 
 /// A debtor whose loan blocked a denied request. The owner knows only the debtor's session, so the
@@ -245,13 +253,14 @@ impl<T: ResourceType> Effects<T> {
     }
 
     /// Records that this relay has lost credit that `debtor` still considers valid.
-    pub(crate) fn strand(&mut self, debtor: PeerId) {
+    pub(crate) fn strand(&mut self, debtor: StrandedDebtor) {
         self.counts.get_or_insert_default().stranded.push(debtor);
     }
 
-    /// Returns the debtors passed to [`strand`](Self::strand).
-    pub(crate) fn stranded(&self) -> &[PeerId] {
-        self.counts.as_ref().map_or(&[], |counts| &counts.stranded)
+    /// Takes the next debtor that was passed to [`strand`](Self::strand).
+    #[inline]
+    pub(crate) fn next_stranded(&mut self) -> Option<StrandedDebtor> {
+        self.counts.as_mut()?.stranded.pop()
     }
 
     /// Returns the blockers listed in the effect at index `denial`, if that effect is a denial with

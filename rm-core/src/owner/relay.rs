@@ -7,9 +7,10 @@
 
 use super::walk::{RecallCause, Walk};
 use super::{Owner, RecallStep, Spare};
-use crate::effect::Effects;
+use crate::credit::Credit as _;
+use crate::effect::{Effects, StrandedDebtor};
 use crate::error::LostReason;
-use crate::id::{Class, Order, PeerId, Stamp};
+use crate::id::{Class, LoanId, Order, PeerId, Stamp};
 use crate::message::Refusal;
 use crate::resource::ResourceType;
 use crate::time::Time;
@@ -77,8 +78,27 @@ impl<T: ResourceType> Owner<T> {
     /// Reports the debtors whose loans are lost with this owner's loan. Their leases must not be
     /// renewed. Debtors that were sent a revocation learn of the loss from that message instead.
     pub(super) fn strand_debtors(&self, why: LostReason, fx: &mut Effects<T>) {
-        if !(self.is_revoked && why == LostReason::Revoked) {
-            self.loans().for_each(|(debtor, _)| fx.strand(debtor));
+        if self.is_revoked && why == LostReason::Revoked {
+            return;
         }
+
+        for (debtor, entry) in self.debtors.loan_holders() {
+            let expired_loan = entry.id.filter(|_| why == LostReason::LeaseExpired);
+            fx.strand(StrandedDebtor {
+                debtor,
+                expired_loan,
+            });
+        }
+    }
+
+    /// Returns `true` if a debtor has the loan `loan`, and the creditor has not revoked its credit.
+    pub(crate) fn backs(&self, loan: LoanId) -> bool {
+        let mut debtors = self.debtors.loan_holders();
+        !self.is_revoked && debtors.any(|(_, debtor)| debtor.id == Some(loan))
+    }
+
+    /// Returns the ID of the loan from the creditor, unless nothing is borrowed.
+    pub(crate) fn borrowed_loan(&self) -> Option<LoanId> {
+        self.present_loan().filter(|_| !self.borrowed.is_empty())
     }
 }

@@ -16,9 +16,9 @@ use std::sync::Arc;
 
 use super::{Debtor, Owner, RecallStep, Requester, Spare, Upstream, sum};
 use crate::access::Access;
-use crate::credit::Credit;
+use crate::credit::{Credit, Level as _};
 use crate::effect::Effects;
-use crate::id::{LoanId, PeerId};
+use crate::id::{LoanId, Note, PeerId, Token};
 use crate::message::{Grant, Message, Steps, Want};
 use crate::resource::{Lending, ResourceType};
 use crate::time::Time;
@@ -125,6 +125,24 @@ impl<T: ResourceType> Owner<T> {
         }
         self.balance(now, Spare::Keep, fx);
         true
+    }
+
+    /// Takes a hold that the previous process had from the loaded credit. The hold keeps `fence`,
+    /// or else gets the current token. Returns the token, or `None` if the credit is not cached.
+    pub(crate) fn load_hold(
+        &mut self,
+        token: Token,
+        level: &T::Level,
+        fence: Option<u64>,
+        since: Time,
+        note: Arc<Note>,
+    ) -> Option<u64> {
+        let credit = level.draw_all(&self.cached)?;
+        self.cached = self.cached.less(&credit);
+
+        let fence = fence.unwrap_or_else(|| self.fence.now());
+        self.holds.insert(token, credit, fence, since, Some(note));
+        Some(fence)
     }
 
     fn load_borrowed(&mut self, grant: Grant<T::Credit>) {

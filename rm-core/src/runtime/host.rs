@@ -95,6 +95,15 @@ pub trait Host: Send + Sync + 'static {
         let _ = debtor;
     }
 
+    /// Returns `true` if `debtor` is a proxy in this relay's process, which checks the validity of
+    /// each loan with [`Domain::lent_until`](super::Domain::lent_until). Called under a resource's
+    /// lock.
+    #[doc(hidden)]
+    fn is_proxy(&self, debtor: PeerId) -> bool {
+        let _ = debtor;
+        false
+    }
+
     /// Returns `true` if this root may lend a resource whose type
     /// [protects its value](crate::resource::ResourceType::PROTECTS_VALUE). A host that must first
     /// record the name returns `false`, and later calls [`Domain::resume`](super::Domain::resume).

@@ -301,6 +301,16 @@ impl DebtorLease {
         renewed
     }
 
+    /// Schedules the next renewal after a quarter of the usual interval, unless a renewal is
+    /// unanswered.
+    pub(super) fn renew_early(&mut self) {
+        if let Some(validity) = self.trust.filter(|_| self.unanswered.is_empty()) {
+            let duration = LeaseTerms::local_validity(self.every * 4);
+            let sent = Time::ZERO.after(validity.deadline.since(Time::ZERO.after(duration)));
+            self.renew_at = self.renew_at.min(sent.after((self.every / 4).max(GUARD)));
+        }
+    }
+
     /// Returns `true` if the current lease is an idle lease.
     pub(super) const fn is_idle(&self) -> bool {
         self.is_idle

@@ -1,14 +1,15 @@
 //! A caller without a session, for which the debtor holds a lock as a proxy.
 //!
 //! The caller has its own clock and pauses. Its requests and their answers are delayed, reordered
-//! and lost. An operator revokes the lock, and the proxy is stopped, killed, or loses its session.
+//! and lost. An operator revokes the lock, and the proxy is stopped, killed, replaced by a successor,
+//! or loses its session.
 //!
 //! A rival takes the lock as soon as the proxy's credit is free. The invariant is that the caller
 //! never relies on a hold that the rival has interrupted.
 
 use std::time::Duration;
 
-use rm_core::session::{LeaseTerms, ProxyLease, SessionEffects};
+use rm_core::session::{DebtorSession, LeaseTerms, ProxyLease, SessionEffects, Window};
 use rm_core::testing::random::Random;
 use rm_core::time::Time;
 
@@ -37,6 +38,12 @@ pub(crate) enum ProxyRules {
     NextSessionEarly,
     /// The proxy is the root, whose successor assumes that its holds have ended.
     ProxyIsRoot,
+    /// A successor resumes the session although it could not restore the hold.
+    ResumesWithoutHold,
+    /// A successor loads the state that an earlier successor has already loaded.
+    LoadsTwice,
+    /// The proxy answers a renewal after it has saved its holds.
+    AnswersAfterSave,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -81,6 +88,7 @@ pub(crate) struct Caller {
     terms: LeaseTerms,
     /// Whether the caller accepts an answer after its deadline, as a simple script does.
     is_lax: bool,
+    is_disturbed: bool,
     events: Vec<(u64, CallerEvent)>,
     requests: u64,
     /// The ID of the caller's current hold, and its deadline once it is granted.
@@ -91,7 +99,11 @@ pub(crate) struct Caller {
     /// The highest ID that the proxy has granted, and the highest that the rival has interrupted.
     granted: u64,
     interrupted: u64,
+    /// The hold and the deadline in the first handover of that hold.
+    first_saved: Option<(u64, Time)>,
     pub(crate) renewals: u32,
+    /// The least validity that the caller had left when a renewal was answered.
+    pub(crate) least_reserve: Duration,
 }
 
 impl Caller {
@@ -102,6 +114,7 @@ impl Caller {
             process: Process::new(random),
             terms: LeaseTerms::new(lease).expect("the lease is in range"),
             is_lax: random.one_in(2),
+            is_disturbed: true,
             events: vec![(0, CallerEvent::Send(0)), (L, CallerEvent::Fault)],
             requests: 0,
             current: (1, None),
@@ -109,8 +122,24 @@ impl Caller {
             credit: None,
             granted: 0,
             interrupted: 0,
+            first_saved: None,
             renewals: 0,
+            least_reserve: Duration::MAX,
         }
+    }
+
+    /// Returns a caller with the lease `length` that suffers no faults, and never releases its lock.
+    pub(crate) fn undisturbed(length: Duration, random: &mut Random) -> Self {
+        Self {
+            terms: LeaseTerms::new(length).expect("the lease is in range"),
+            is_disturbed: false,
+            events: vec![(L, CallerEvent::Send(0))],
+            ..Self::new(ProxyRules::AsTheyAre, random)
+        }
+    }
+
+    fn new_lease(&self, received: Time) -> ProxyLease {
+        ProxyLease::within(self.terms, LeaseTerms::default(), received)
     }
 
     /// Returns `true` if the proxy holds a guard for the caller.
@@ -147,8 +176,8 @@ impl Caller {
     /// Delays or loses a request or an answer.
     fn transmit(&mut self, now: u64, event: CallerEvent, random: &mut Random) {
         let delay = match random.below(20) {
-            0 => return,
-            1 => random.below(L),
+            0 if self.is_disturbed => return,
+            1 if self.is_disturbed => random.below(L),
             _ => random.below(5 * MS),
         };
         self.events.push((now + delay, event));
@@ -159,7 +188,9 @@ impl Caller {
         let has_expired = deadline.is_some_and(|deadline| sent >= deadline) && !self.is_lax;
         let kind = match deadline {
             None => RequestKind::Put,
-            Some(_) if has_expired || random.one_in(12) => RequestKind::Delete,
+            Some(_) if has_expired || (self.is_disturbed && random.one_in(12)) => {
+                RequestKind::Delete
+            }
             Some(_) => RequestKind::Renew,
         };
         if kind == RequestKind::Delete {
@@ -188,12 +219,16 @@ impl Caller {
             _ => request.sent,
         };
         self.renewals += u32::from(validity.is_some());
+        if let Some(deadline) = deadline {
+            self.least_reserve = self.least_reserve.min(deadline.since(local));
+        }
         self.current = match validity {
             Some(validity) => (hold, deadline.max(Some(start.after(validity)))),
             None => (hold + 1, None),
         };
+        let pause = if self.is_disturbed { 50 * MS } else { 0 };
         self.events
-            .push((now + 50 * MS, CallerEvent::Send(request.number)));
+            .push((now + pause, CallerEvent::Send(request.number)));
     }
 }
 
@@ -256,7 +291,7 @@ impl World {
             caller.at_proxy = Some(ProxyHold {
                 id,
                 session,
-                lease: ProxyLease::new(caller.terms, local),
+                lease: caller.new_lease(local),
                 is_revoked: false,
             });
         }
@@ -300,7 +335,7 @@ impl World {
                 .push((self.now + self.random.below(L), CallerEvent::Fault));
         }
         let (rules, local) = (caller.rules, self.debtor_local());
-        match (self.random.below(6), &mut caller.at_proxy) {
+        match (self.random.below(8), &mut caller.at_proxy) {
             (0 | 1, _) => (caller.process).pause(self.now, self.random.below(2 * L), InPause::Runs),
             (2, Some(_)) if rules == ProxyRules::CloseReleases => caller.release(),
             (3, Some(_)) if rules == ProxyRules::RevocationReturns => caller.release(),
@@ -327,8 +362,61 @@ impl World {
                 }
                 self.abandon_session(self.now + 2 * L);
             }
+            (6 | 7, Some(_)) => self.hand_over(caller),
             _ => {}
         }
+    }
+
+    /// Replaces the proxy with a successor, which loads the session and the hold.
+    fn hand_over(&mut self, caller: &mut Caller) {
+        let saved_session = self.debtor.as_ref().and_then(DebtorSession::save);
+        let (Some(session), Some(hold)) = (saved_session, &caller.at_proxy) else {
+            return;
+        };
+        let mut saved = (hold.id, hold.lease.kept_until());
+        match caller.first_saved {
+            Some(first) if first.0 != hold.id => caller.first_saved = Some(saved),
+            Some(first) if caller.rules == ProxyRules::LoadsTwice => saved = first,
+            Some(_) => {}
+            None => caller.first_saved = Some(saved),
+        }
+
+        // The requests that wait for an answer end with the process.
+        for (at, event) in std::mem::take(&mut caller.events) {
+            match event {
+                CallerEvent::Answer(request, received) => {
+                    if caller.rules == ProxyRules::AnswersAfterSave {
+                        let validity = self.grant(caller, request, received);
+                        let answer = CallerEvent::Receive(request, validity);
+                        caller.events.push((self.now, answer));
+                    }
+                }
+                _ => caller.events.push((at, event)),
+            }
+        }
+
+        let started_at = self.now + self.random.below(L / 3);
+        self.break_off();
+        if self.random.one_in(4) && caller.rules != ProxyRules::ResumesWithoutHold {
+            // The successor cannot restore the hold, so it leaves the session to expire.
+            caller.at_proxy = None;
+            return self.abandon_session(self.now + 2 * L);
+        }
+        let timeout = Duration::from_secs(10);
+        self.debtor = DebtorSession::restore(session, Window::default(), timeout).ok();
+        self.connect_at = Some(started_at);
+        if caller.rules == ProxyRules::ResumesWithoutHold {
+            return caller.release();
+        }
+
+        let lease = caller.new_lease(self.debtor_local()).restored(saved.1);
+        assert_eq!(lease.kept_until(), saved.1, "a deadline has moved");
+        caller
+            .at_proxy
+            .iter_mut()
+            .for_each(|hold| hold.lease = lease);
+        let expiry = self.debtor_process.true_time(saved.1).max(self.now);
+        caller.events.push((expiry, CallerEvent::Expire));
     }
 
     /// Drops the session without notifying the creditor, and opens the next one at `connect_at`.

@@ -404,6 +404,9 @@ impl World {
                     return Err("an item arrived under an idle lease".to_owned());
                 }
                 SessionEffect::Extended { .. } if self.options.idles => self.go_idle(),
+                SessionEffect::Extended { .. } if self.options.renews_early => {
+                    self.debtor.iter_mut().for_each(DebtorSession::renew_early);
+                }
                 SessionEffect::Deliver(item) => {
                     talk::hear(&mut self.heard.entry(n).or_default()[1], &item)?
                 }

@@ -10,6 +10,8 @@ use super::{Connection, Faults, MS, Verdict, World, creditor_config};
 /// The features that a run uses.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Options {
+    /// Whether the debtor renews as often as a proxy does.
+    pub(crate) renews_early: bool,
     /// The lease that the debtor asks for.
     pub(crate) lease: Option<Duration>,
     /// Whether the messages pause for long enough that the session becomes idle.
@@ -62,7 +64,8 @@ impl World {
 
     pub(crate) fn new_connection(&self) -> Connection {
         // Without other traffic, a renewal whose round trip takes seconds is a fault.
-        let is_prompt = self.options.idles && self.faults == Faults::None;
+        let is_prompt =
+            (self.options.idles || self.options.renews_early) && self.faults == Faults::None;
         let mut connection = Connection::default();
         (connection.up.is_prompt, connection.down.is_prompt) = (is_prompt, is_prompt);
         for pipe in [&mut connection.up, &mut connection.down] {

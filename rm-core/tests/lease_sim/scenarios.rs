@@ -160,6 +160,7 @@ fn each_broken_rule_is_caught() {
 
 fn run_with_caller(seed: u64, rules: ProxyRules) -> Result<u32, String> {
     let mut world = World::new(seed, Rules::AsTheyAre, Faults::All);
+    world.options.renews_early = true;
     world.caller = Some(Caller::new(rules, &mut world.random));
     world.run()?;
     Ok(world.caller.map_or(0, |caller| caller.renewals))
@@ -175,6 +176,24 @@ fn caller_of_a_proxy_never_overlaps_with_a_rival() {
 }
 
 #[test]
+fn caller_of_a_proxy_can_always_pause_for_most_of_its_lease() {
+    for seed in seeds().take(30) {
+        let lease = Duration::from_secs([2, 10, 15][seed as usize % 3]);
+        let mut world = World::new(seed, Rules::AsTheyAre, Faults::None);
+        world.options.renews_early = true;
+        world.caller = Some(Caller::undisturbed(lease, &mut world.random));
+        world.run().unwrap();
+
+        let reserve = world.caller.unwrap().least_reserve;
+        let expected = lease * 73 / 100..lease;
+        assert!(
+            expected.contains(&reserve),
+            "{reserve:?} with RM_SEED={seed}"
+        );
+    }
+}
+
+#[test]
 fn each_broken_rule_of_a_proxy_causes_two_holders() {
     for rules in [
         ProxyRules::ValidityFromAnswer,
@@ -186,6 +205,9 @@ fn each_broken_rule_of_a_proxy_causes_two_holders() {
         ProxyRules::RevocationReturns,
         ProxyRules::NextSessionEarly,
         ProxyRules::ProxyIsRoot,
+        ProxyRules::ResumesWithoutHold,
+        ProxyRules::LoadsTwice,
+        ProxyRules::AnswersAfterSave,
     ] {
         let has_two =
             |seed| run_with_caller(seed, rules).is_err_and(|it| it.contains("two holders"));

@@ -35,7 +35,7 @@ use super::stats::totals::DomainCounters;
 use crate::access::Forbidden;
 use crate::cluster::{History, OwnList};
 use crate::deadlock::schedule::ProbeSchedule;
-use crate::effect::{Borrower, Effects};
+use crate::effect::{Borrower, Effects, StrandedDebtor};
 use crate::id::{Class, Note, Order, PeerId, ResourceKey, Stamp, TypeId};
 use crate::inspect::HotResource;
 use crate::message::{BLOCKERS_MAX, Blocker, BlockerKind, Blockers, Message, Refusal, Unclaimed};
@@ -274,9 +274,22 @@ impl DomainContext {
     }
 
     /// Tells the host which debtors have credit that this relay has lost.
-    pub(super) fn report_stranded<T: ResourceType>(&self, fx: &Effects<T>) {
-        for &debtor in fx.stranded() {
-            self.host.on_debtor_stranded(debtor);
+    #[inline]
+    pub(super) fn report_stranded<T: ResourceType>(&self, fx: &mut Effects<T>) {
+        while let Some(stranded) = fx.next_stranded() {
+            self.strand(stranded, fx);
+        }
+    }
+
+    #[cold]
+    fn strand<T: ResourceType>(&self, stranded: StrandedDebtor, fx: &mut Effects<T>) {
+        match stranded.expired_loan {
+            // No caller of a proxy relies on an expired loan, so the proxy keeps its other loans.
+            Some(loan) if self.host.is_proxy(stranded.debtor) => {
+                let reason = "the relay's lease has expired".into();
+                fx.send(stranded.debtor, Message::Revoke { loan, reason });
+            }
+            Some(_) | None => self.host.on_debtor_stranded(stranded.debtor),
         }
     }
 

@@ -11,13 +11,17 @@
 //!
 //! The relay starts to withhold credit when a lease *lags*, which means that the lease has less
 //! than half as much time left as the relay's longest lease.
+//!
+//! A *proxy* in the relay's own process is exempt from the invariant, because the proxy asks for the
+//! validity of each loan before it promises that loan to a caller. A lease that expires therefore
+//! ends only the proxy's loans under that lease.
 
 use core::time::Duration;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::Domain;
-use crate::id::{LoanId, PeerId, TypeId};
+use crate::id::{LoanId, PeerId, ResourceKey, TypeId};
 use crate::runtime::routing::routes::CreditorLink;
 use crate::runtime::settings::Role;
 use crate::session::packet::Item;
@@ -61,6 +65,27 @@ impl Domain {
         let deadline = deadline.unwrap_or(Time::ZERO).min(now.after(most));
         routes.promised = routes.promised.max(Some(deadline));
         Some(deadline.since(now))
+    }
+
+    /// Returns the ID of the loan under which this node has credit of a resource.
+    #[must_use]
+    pub fn borrowed_loan(&self, type_id: TypeId, key: &ResourceKey) -> Option<LoanId> {
+        self.table(type_id)?.borrowed_loan(key)
+    }
+
+    /// Returns the time until which a proxy may rely on its loan `loan` from this relay. Returns
+    /// `None` if the relay has lost the loan's credit, or must return that credit.
+    #[must_use]
+    pub fn lent_until(&self, type_id: TypeId, key: &ResourceKey, loan: LoanId) -> Option<Time> {
+        let table = self.table(type_id)?;
+        let deadline = table.lent_until(key, loan)?;
+
+        // A refused claim waits for every promise, so record this one before the final check.
+        let mut routes = self.context().routes();
+        routes.promised = routes.promised.max(Some(deadline));
+        drop(routes);
+
+        Some(table.lent_until(key, loan)?.min(deadline))
     }
 
     /// Decides which credit this relay withholds, and finds the debtors that have any of it. Call

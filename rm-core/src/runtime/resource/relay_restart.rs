@@ -1,10 +1,13 @@
 //! The encoding and decoding of one resource's state for a relay's successor.
 
-use super::Resource;
+use super::slots::SlotState;
+use super::{HoldKey, Resource, ResourceRef};
 use crate::id::PeerId;
 use crate::resource::ResourceType;
+use crate::runtime::Held;
 use crate::runtime::routing::fragments::{Reassembly, escape_of};
 use crate::session::packet::Item;
+use crate::time::Time;
 
 impl<T: ResourceType> Resource<T> {
     /// Shuts the resource down and returns its state, or `None` if the state cannot be saved.
@@ -56,5 +59,31 @@ impl<T: ResourceType> Resource<T> {
             self.input(|inner, now| is_loaded = inner.owner.load(now, saved, &mut inner.fx));
         }
         is_loaded
+    }
+}
+
+impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
+    /// Recreates a hold that the previous process has had since `since`. The hold keeps `fence`, or
+    /// else gets the current token. Returns `None` if the loaded credit does not cover `level`.
+    ///
+    /// The saved recalls must be delivered only after all holds are restored.
+    #[doc(hidden)]
+    pub fn restore(
+        resource: R,
+        level: &T::Level,
+        label: &str,
+        fence: Option<u64>,
+        since: Time,
+    ) -> Option<Self> {
+        let note = resource.note(level, label, None);
+        let mut restored = None;
+        resource.input(|inner, _| {
+            let token = inner.slots.vacant();
+            let fence = inner.owner.load_hold(token, level, fence, since, note);
+            restored = fence.map(|fence| (inner.slots.insert(SlotState::Held(fence)), fence));
+        });
+
+        let (token, fence) = restored?;
+        Some(Self::new(resource, HoldKey::Slot(token), fence))
     }
 }

@@ -186,7 +186,7 @@ impl<T: ResourceType> Resource<T> {
             ..
         } = transition;
         let inner = &mut **inner;
-        self.context.report_stranded(&inner.fx);
+        self.context.report_stranded(&mut inner.fx);
         inner.settle_link(*now);
         if inner.fx.is_blank() {
             return self.set_timer(inner, after);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::transition::ClockPrecision;
 use super::{Resource, ResourceState};
-use crate::id::PeerId;
+use crate::id::{LoanId, PeerId};
 use crate::owner::Owner;
 use crate::resource::ResourceType;
 use crate::runtime::routing::routes::CreditorLink;
@@ -28,6 +28,16 @@ impl<T: ResourceType> Resource<T> {
         let valid_for = deadline.map(|deadline| deadline.since(transition.now));
         self.leave(transition);
         valid_for
+    }
+
+    /// Returns the deadline of the lease that covers the loan `loan` to a relay's debtor.
+    pub(in crate::runtime) fn lent_until(&self, loan: LoanId) -> Option<Time> {
+        let mut deadline = None;
+        self.input_unused(|inner, _| {
+            let link = inner.link.as_ref().filter(|_| inner.owner.backs(loan));
+            deadline = link.and_then(|link| link.lease.deadline());
+        });
+        deadline
     }
 
     /// Returns `true` if the resource has credit, a request or a claim at `creditor`.

@@ -162,6 +162,10 @@ pub(in crate::runtime) trait AnyLeases {
     /// Applies the state of `link` to a relay's resources, and collects the debtors that depend on
     /// that link.
     fn review_loans(&self, link: &Arc<CreditorLink>, debtors: &mut BTreeSet<PeerId>);
+    /// Returns the ID of the loan under which this node has credit of the resource `key`.
+    fn borrowed_loan(&self, key: &ResourceKey) -> Option<LoanId>;
+    /// Returns the deadline of the lease that covers the loan `loan` to a relay's debtor.
+    fn lent_until(&self, key: &ResourceKey, loan: LoanId) -> Option<Time>;
     /// Calls `f` with each resource that is lent to `debtor`, and with the number of other nodes'
     /// requests that wait for it.
     fn each_lent_to(&self, debtor: PeerId, f: &mut dyn FnMut(&ResourceKey, usize));

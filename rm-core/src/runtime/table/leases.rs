@@ -17,6 +17,7 @@ use crate::runtime::routing::routes::CreditorLink;
 use crate::runtime::table::erased::AnyTable as _;
 use crate::session::packet::Item;
 use crate::sync::Mutex;
+use crate::time::Time;
 
 impl<T: ResourceType> AnyLeases for Table<T> {
     fn needs(&self, creditor: PeerId) -> bool {
@@ -58,6 +59,14 @@ impl<T: ResourceType> AnyLeases for Table<T> {
                 resource.review_loans(link, debtors);
             }
         }
+    }
+
+    fn borrowed_loan(&self, key: &ResourceKey) -> Option<LoanId> {
+        self.find(key)?.with_owner(Owner::borrowed_loan)
+    }
+
+    fn lent_until(&self, key: &ResourceKey, loan: LoanId) -> Option<Time> {
+        self.find(key)?.lent_until(loan)
     }
 
     fn each_lent_to(&self, debtor: PeerId, f: &mut dyn FnMut(&ResourceKey, usize)) {

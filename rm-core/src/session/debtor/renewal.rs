@@ -67,6 +67,15 @@ impl DebtorSession {
         }
     }
 
+    /// Sends the next renewal after a sixteenth of the lease. Call this after each extension, to
+    /// keep 0.9 of the lease available for the callers of a proxy.
+    #[doc(hidden)]
+    pub fn renew_early(&mut self) {
+        if let DebtorState::Live(live) = &mut self.state {
+            live.lease.renew_early();
+        }
+    }
+
     /// Schedules a renewal if one is due, without running the session's other timers.
     #[doc(hidden)]
     pub fn renew_if_due(&mut self, now: Time) {
