@@ -151,8 +151,8 @@ pub(crate) async fn run(
         output.print(&event, || event.describe())?;
     }
     #[cfg(feature = "http")]
-    let _socket_file = match lock_api {
-        Some(listener) => listener.serve(&node, output).await?,
+    let lock_api = match lock_api {
+        Some(listener) => Some(listener.serve(&node, settings.args.lease, output).await?),
         None => None,
     };
     notify::ready(&status);
@@ -182,6 +182,10 @@ pub(crate) async fn run(
     if let Some(page) = &page {
         page.note_stopping();
     }
+    #[cfg(feature = "http")]
+    if let Some(lock_api) = &lock_api {
+        lock_api.note_stopping();
+    }
     #[cfg(target_os = "linux")]
     if let Some(programs) = &programs {
         notify::stopping(within + dlm::DlmServer::END_MAX + SHUTDOWN_MARGIN);
@@ -190,7 +194,14 @@ pub(crate) async fn run(
     // A service manager sends SIGTERM for both a stop and a restart.
     if signal == Some(Signal::TERM) && stop::may_have_successor(&node, &settings.args) {
         let started = Instant::now();
-        if let Some(stopped) = stop::leave_to_successor(&node, within, &mut signals).await {
+        stop::recall_idle_loans(&node, within, &mut signals).await;
+        #[cfg(feature = "http")]
+        let proxy = lock_api
+            .as_ref()
+            .and_then(http::locks::LockServer::suspend_if_used);
+        #[cfg(not(feature = "http"))]
+        let proxy = None;
+        if let Some(stopped) = stop::leave_to_successor(&node, proxy).await {
             output.print(&stopped, || stopped.describe())?;
             return Ok(Exit::OK);
         }

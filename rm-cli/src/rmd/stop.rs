@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
-use rm_node::Node;
 use rm_node::internal::NodeExt as _;
+use rm_node::{Client, Node};
 
 use super::event::ServeEvent;
 use crate::args::Rmd;
@@ -45,22 +45,26 @@ pub(super) fn may_have_successor(node: &Node, args: &Rmd) -> bool {
     args.agent && node.can_hand_over()
 }
 
-/// Waits up to `within` for the agent's clients to release their locks. If any lock is still held,
-/// stops the agent, saves its sessions and returns the event to print.
-pub(super) async fn leave_to_successor(
-    node: &Node,
-    within: Duration,
-    signals: &mut Signals,
-) -> Option<ServeEvent> {
+/// Waits up to `within` for the agent's clients to release their locks.
+pub(super) async fn recall_idle_loans(node: &Node, within: Duration, signals: &mut Signals) {
     tokio::select! {
         _ = tokio::time::timeout(within.max(RECALL_MIN), node.recall_idle_loans()) => {}
         _ = signals.next() => {}
     }
+}
+
+/// If any lock is still held, or `proxy` has callers, stops the agent, saves its sessions and
+/// returns the event to print.
+pub(super) async fn leave_to_successor(
+    node: &Node,
+    proxy: Option<(&Client, Vec<u8>)>,
+) -> Option<ServeEvent> {
     let loans = node.totals().loans;
-    if loans == 0 {
+    if loans == 0 && proxy.is_none() {
         return None;
     }
-    match node.hand_over().await {
+    match node.hand_over(proxy).await {
+        Ok(()) if loans == 0 => {}
         Ok(()) => {
             tracing::warn!(target: LOG_TARGET, loans, "locks are still held: their holders keep them if the agent restarts before their leases expire")
         }
@@ -68,7 +72,7 @@ pub(super) async fn leave_to_successor(
             tracing::error!(target: LOG_TARGET, %error, loans, "cannot save the sessions for the next agent: the holders lose their locks when their leases expire")
         }
     }
-    let clean = false;
+    let clean = loans == 0;
     Some(ServeEvent::Stopped { clean, loans })
 }
 

@@ -4,6 +4,8 @@
 mod cluster;
 #[cfg(all(feature = "etcd", feature = "http"))]
 mod http_cluster;
+#[cfg(all(feature = "etcd", feature = "http"))]
+mod http_locks;
 #[cfg(feature = "etcd")]
 mod other_services;
 #[cfg(feature = "objects")]

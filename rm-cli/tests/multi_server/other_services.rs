@@ -38,16 +38,16 @@ fn member(etcd: &Etcd, name: &str, lease: &str, more: &[&str]) -> Daemon {
 }
 
 /// A cluster of the members `a` and `b`.
-struct Pair {
+pub(crate) struct Pair {
     a: Daemon,
-    b: Daemon,
+    pub(crate) b: Daemon,
     etcd: Etcd,
-    proxy: Proxy,
+    pub(crate) proxy: Proxy,
     runtime: Runtime,
 }
 
 impl Pair {
-    fn start(lease: &str) -> Option<Self> {
+    pub(crate) fn start(lease: &str) -> Option<Self> {
         let (etcd, runtime) = (Etcd::start()?, Runtime::new().expect("a runtime"));
         let proxy = runtime.block_on(Proxy::bind()).expect("a port");
 
@@ -91,7 +91,7 @@ impl Pair {
     }
 
     /// Returns the name of a lock whose root is `member`. Each `index` gives another lock.
-    fn lock_of(&self, member: &str, index: usize) -> String {
+    pub(crate) fn lock_of(&self, member: &str, index: usize) -> String {
         let state = state_of(&self.runtime, &self.b.address).expect("b answers");
         let view = state.view.expect("b has a view");
         let has_root = |name: &String| {

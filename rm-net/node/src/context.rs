@@ -49,6 +49,7 @@ use crate::context::operator_state::OperatorState;
 use crate::context::peer_table::PeerTable;
 use crate::context::queries::PendingQueries;
 use crate::context::warnings::Warnings;
+use crate::data_dir::relay_restart::SavedProxy;
 use crate::peer::DISCONNECT_MAX;
 use crate::peer::node_state::SharedNodeState;
 use crate::peer::self_connections::SelfConnections;
@@ -90,6 +91,8 @@ pub(crate) struct NodeContext {
     pub(crate) last_session: AtomicU64,
     /// The options of a client. Relays and cluster members have none.
     pub(crate) client: OnceLock<ClientOptions>,
+    /// The proxy of a relay's predecessor, until this relay starts its own.
+    pub(crate) former_proxy: Mutex<Option<Box<SavedProxy>>>,
     /// Set for a standalone server.
     pub(crate) first_loans: OnceLock<FirstLoans>,
     /// Notified when a relay should review its leases.
@@ -186,6 +189,7 @@ impl NodeContext {
             peers: PeerTable::default(),
             last_session: AtomicU64::new(0),
             client: OnceLock::new(),
+            former_proxy: Mutex::default(),
             first_loans: OnceLock::new(),
             lease_review: Notify::new(),
             lender_changed: Notify::new(),

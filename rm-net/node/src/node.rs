@@ -10,14 +10,11 @@ use rm_core::runtime::{Domain, Role, Scope, ShutdownReport, Totals};
 use rm_core::wait_histogram::Waits;
 use tokio::sync::watch;
 
-use crate::client::{Client, ClientBuilder};
 use crate::context::domain::{DomainLimits, start, start_with_host};
 use crate::context::locks::lock_constructors;
-use crate::context::promises::Proxy;
 use crate::context::runtime_clock::RuntimeClock;
 use crate::context::types::TypeList;
 use crate::context::{NodeContext, maintenance};
-use crate::error::ConnectError;
 #[cfg(feature = "etcd")]
 use crate::node::member::ClusterMember;
 use crate::server::Server;
@@ -30,6 +27,7 @@ mod builder;
 mod management;
 #[cfg(feature = "etcd")]
 pub(crate) mod member;
+mod proxy;
 mod relay_restart;
 
 pub use self::builder::NodeBuilder;
@@ -398,21 +396,6 @@ impl Node {
         if let Some(server) = &self.server {
             server.enforce();
         }
-    }
-
-    /// Returns a client that borrows from this relay, in order to hold locks for callers without a
-    /// session. The client connects in the background.
-    pub(crate) async fn proxy(&self, builder: ClientBuilder) -> Result<Client, ConnectError> {
-        let relay = self.server.as_ref().filter(|_| self.relay.is_some());
-        let relay = Arc::downgrade(relay.expect("only a relay can serve a proxy"));
-        let connect = move || {
-            relay
-                .upgrade()
-                .ok_or(std::io::ErrorKind::NotConnected)?
-                .connect_within_process()
-        };
-        let builder = builder.endpoint(self.addresses[0].to_string());
-        builder.start_proxy(Proxy::new(connect)).await
     }
 
     /// Returns the executor that runs the node's sessions.

@@ -5,7 +5,8 @@
 //! have the holder's node or label. Labels are needed because one task may use two nodes, as with
 //! nested `rmctl lock` commands. One node may also run unrelated tasks, which a server cannot
 //! distinguish. A cycle is therefore confirmed only if the node and a non-empty label match for
-//! every holder on it.
+//! every holder on it. The HTTP callers of an agent are separate programs with one node, so only
+//! their labels connect them.
 //!
 //! **Limits.** The search queries at most [`NAMES_MAX`] resources, to a depth of [`DEPTH_MAX`], in
 //! at most [`STEPS_MAX`] steps. It reports at most [`PATHS_MAX`] paths.
@@ -18,6 +19,9 @@ use rm_core::inspect::{LongWait, NodeRef, TOP_MAX};
 use super::graph::{Graph, GraphHolder, Possession};
 use crate::io::exit::{Exit, Failure};
 use crate::remote::servers::Servers;
+
+/// The suffix of the node that stands for all HTTP callers of an agent.
+pub(crate) const HTTP_CALLERS: &str = "/http";
 
 /// Maximum number of resources to query.
 const NAMES_MAX: usize = 16;
@@ -65,10 +69,11 @@ fn is_confirmed_same(node: NodeRef<'_>, label: &str, wait: &LongWait) -> bool {
     node.is(wait.owner()) && !label.is_empty() && label == wait.label
 }
 
-/// Returns `true` if the holder and the request have the same node or the same non-empty label.
+/// Returns `true` if the holder and the request have the same program or the same non-empty label.
 fn is_same(holder: &GraphHolder, wait: &LongWait) -> bool {
     let by_label = !holder.label.is_empty() && holder.label == wait.label;
-    holder.owner().is(wait.owner()) || by_label
+    let by_node = holder.owner().is(wait.owner()) && !holder.node.ends_with(HTTP_CALLERS);
+    by_node || by_label
 }
 
 /// Returns `true` if the holder may have made the request, which closes a cycle. Different
@@ -191,7 +196,10 @@ impl PathSearch<'_> {
         let is_elsewhere = |wait: &&LongWait| {
             is_same(holder, wait) && (wait.type_id, &wait.key) != (name.0, &name.1)
         };
-        let mut waits: Vec<_> = self.waits.iter().filter(is_elsewhere).cloned().collect();
+        // Tasks with different labels close no cycle, but can lead back to the same request.
+        let is_new = |wait: &&LongWait| way.iter().all(|link| link.wait.order != wait.order);
+        let waits = self.waits.iter().filter(is_elsewhere).filter(is_new);
+        let mut waits: Vec<_> = waits.cloned().collect();
         // Follow requests with the holder's label first.
         waits.sort_by_key(|wait| wait.label != holder.label);
         let is_deep = way.len() >= DEPTH_MAX;
@@ -347,6 +355,13 @@ mod tests {
         assert!(is_closing(&holder("n", "a"), &wait("n", "a")));
         assert!(is_closing(&holder("n", ""), &wait("n", "b")));
         assert!(is_closing(&holder("m", "a"), &wait("n", "a")));
+    }
+
+    #[test]
+    fn http_callers_of_one_agent_are_connected_only_by_labels() {
+        assert!(!is_same(&holder("a/http", "x"), &wait("a/http", "y")));
+        assert!(!is_same(&holder("a/http", ""), &wait("a/http", "")));
+        assert!(is_same(&holder("a/http", "x"), &wait("a/http", "x")));
     }
 
     #[test]

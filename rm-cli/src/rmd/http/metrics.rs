@@ -93,7 +93,7 @@ const WAITS: ServerMetric = ServerMetric {
 };
 
 /// All metrics that this file defines.
-pub(crate) const ALL: [ServerMetric; 42] = [
+pub(crate) const ALL: [ServerMetric; 45] = [
     gauge_of(
         "rmd_info",
         "",
@@ -233,6 +233,19 @@ pub(crate) const ALL: [ServerMetric; 42] = [
         "1 while the server refuses to use a blank, outdated or foreign object database",
     ),
     counter_of("rmd_http_requests_total", "HTTP responses, by status code"),
+    gauge_of(
+        "rmd_lock_api_holds",
+        "",
+        "number of holds and waiting requests of HTTP callers",
+    ),
+    counter_of(
+        "rmd_lock_api_lost_total",
+        "locks that HTTP callers have lost, by cause",
+    ),
+    counter_of(
+        "rmd_lock_api_refused_total",
+        "requests that the lock API has refused, by status code",
+    ),
     counter_of(
         "rmd_log_lines_dropped_total",
         "log lines that were dropped because standard error was not being read",

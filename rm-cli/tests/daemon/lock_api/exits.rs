@@ -18,23 +18,42 @@ use super::fixture::{Api, JSON, new_hold};
 /// A server, and an agent whose lock API is on a Unix socket.
 struct LocalApi {
     server: Daemon,
-    _api: Api,
+    api: Api,
     dir: TempDir,
 }
 
 impl LocalApi {
     fn start() -> Self {
-        let (server, dir) = (Daemon::start(), tempfile::tempdir().expect("a directory"));
-        let address = format!("unix:{}/api", dir.path().display());
-        let api = Api::start(&server, &dir, &["--lock-api", &address]);
+        let (server, dir) = (
+            Daemon::start_with_lease("1h"),
+            tempfile::tempdir().expect("a directory"),
+        );
+        let api = Self::start_agent(&[], &server, &dir);
 
         // A try request needs the agent to be connected to the server.
         server.run(&["--endpoints", &api.agent.address, "lock", "a", "--", "true"]);
-        Self {
-            server,
-            _api: api,
-            dir,
-        }
+        Self { server, api, dir }
+    }
+
+    fn start_agent(wrapper: &[&str], server: &Daemon, dir: &TempDir) -> Api {
+        let address = format!("unix:{}/api", dir.path().display());
+        let flags = [
+            "--lock-api",
+            &address,
+            "--lease",
+            "1h",
+            "--drain-timeout",
+            "0",
+        ];
+        Api::wrapped(wrapper, server, dir, &flags)
+    }
+
+    /// Starts a process that holds the lock until it exits.
+    fn start_holder(&self) -> ChildGuard {
+        let stream = self.connect();
+        let sender = send_from_child(&stream, &request(&new_hold()));
+        assert_eq!(status(&stream), "200");
+        sender
     }
 
     fn connect(&self) -> UnixStream {
@@ -74,13 +93,54 @@ fn status(stream: &UnixStream) -> String {
 #[test]
 fn exit_of_the_sender_releases_the_lock_although_another_process_connected() {
     let api = LocalApi::start();
-    let stream = api.connect();
-    let mut sender = send_from_child(&stream, &request(&new_hold()));
-    assert_eq!(status(&stream), "200");
+    let mut sender = api.start_holder();
     assert!(!api.is_granted("0.1"));
 
     sender.kill_and_wait();
     assert!(api.is_granted("20"));
+}
+
+#[test]
+fn next_agent_watches_the_sender() {
+    let mut api = LocalApi::start();
+    let mut sender = api.start_holder();
+    api.api.terminate();
+    api.api = LocalApi::start_agent(&[], &api.server, &api.dir);
+    assert!(!api.is_granted("0.5"));
+
+    sender.kill_and_wait();
+    assert!(api.is_granted("20"));
+}
+
+#[test]
+fn exit_between_two_agents_releases_the_lock() {
+    let mut api = LocalApi::start();
+    let mut sender = api.start_holder();
+    api.api.terminate();
+    sender.kill_and_wait();
+
+    api.api = LocalApi::start_agent(&[], &api.server, &api.dir);
+    assert!(api.is_granted("20"));
+}
+
+#[test]
+fn process_id_from_another_namespace_is_ignored() {
+    let isolated = ["unshare", "--pid", "--fork", "--kill-child", "--mount-proc"];
+    let can = Command::new(isolated[0])
+        .args(&isolated[1..])
+        .arg("true")
+        .output();
+    if !can.is_ok_and(|output| output.status.success()) {
+        eprintln!("skipped: this user cannot create a PID namespace");
+        return;
+    }
+    let mut api = LocalApi::start();
+    let _sender = api.start_holder();
+    api.api.terminate();
+
+    // No process has the sender's ID in the new namespace.
+    api.api = LocalApi::start_agent(&isolated, &api.server, &api.dir);
+    assert!(!api.is_granted("1"));
 }
 
 #[test]

@@ -18,6 +18,8 @@ pub(super) static OPENAPI: LazyLock<Value> = LazyLock::new(|| {
 pub(super) struct Api {
     pub(super) agent: Listening,
     pub(super) address: String,
+    /// The address of `--http`.
+    pub(super) page: Option<String>,
 }
 
 impl Api {
@@ -31,15 +33,33 @@ impl Api {
         dir: &TempDir,
         flags: &[&str],
     ) -> Self {
+        Self::at(wrapper, &server.address, dir, flags)
+    }
+
+    pub(super) fn at(wrapper: &[&str], creditor: &str, dir: &TempDir, flags: &[&str]) -> Self {
         let mut command = wrapped_agent(wrapper, dir);
-        command.args(["--creditor", &server.address]).args(flags);
+        command.args(["--creditor", creditor]).args(flags);
         if !flags.contains(&"--lock-api") {
             command.args(["--lock-api", "127.0.0.1:0"]);
         }
         let agent = Listening::start(&mut command).expect("the agent starts");
-        let event: Value = serde_json::from_str(&agent.lines.next().expect("a line")).unwrap();
-        let address = event["address"].as_str().expect("an address").into();
-        Self { agent, address }
+        let next_address = || {
+            let event: Value = serde_json::from_str(&agent.lines.next().expect("a line")).unwrap();
+            event["address"].as_str().expect("an address").to_owned()
+        };
+        let page = flags.contains(&"--http").then(next_address);
+        let address = next_address();
+        Self {
+            agent,
+            address,
+            page,
+        }
+    }
+
+    /// Stops the agent as a service manager does before a restart.
+    pub(super) fn terminate(&mut self) {
+        self.agent.child.signal(rustix::process::Signal::TERM);
+        assert!(self.agent.child.wait().expect("a child").success());
     }
 
     /// Sends a request, and returns its status and its body.

@@ -3,10 +3,13 @@
 #[cfg(target_os = "linux")]
 mod exits;
 mod fixture;
+#[cfg(target_os = "linux")]
+mod handover;
+mod leases;
 
 use std::time::{Duration, Instant};
 
-use rm_test_support::cli::{Daemon, rmd};
+use rm_test_support::cli::{Daemon, http, rmd};
 use rm_test_support::process::{Running, code, finish, stderr};
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -80,6 +83,52 @@ fn refusal_names_the_holder() {
 }
 
 #[test]
+fn timeout_names_a_holder_behind_another_agent() {
+    let (server, api, _dir) = start(&[]);
+    let other_dir = tempfile::tempdir().unwrap();
+    let other = Api::start(&server, &other_dir, &[]);
+    other.hold(&json!({"name": "a", "label": "resize"}));
+
+    let (_, (status, answer)) = api.decide(&json!({"name": "a", "timeout_ms": 300}));
+    let holder = &answer["holders"][0];
+    assert_eq!(
+        (status, &holder["label"], &holder["mode"]),
+        (409, &json!("resize"), &json!("write"))
+    );
+}
+
+#[test]
+fn plus_sign_never_hides_a_writer() {
+    let (_server, api, _dir) = start(&[]);
+    api.hold(&json!({"name": "a b"}));
+    api.hold(&json!({"name": "c++"}));
+
+    let ask = |name| api.send("GET", &format!("/v1/writer?name={name}"), "", "");
+    assert_eq!(ask("a+b").0, 400);
+    assert!(ask("a%20b").1["writer"].is_object());
+    assert!(ask("c++").1["writer"].is_object());
+    assert_eq!(ask("d+e"), (200, json!({"writer": null})));
+}
+
+#[test]
+fn losses_and_refusals_are_counted() {
+    let (server, api, _dir) = start(&["--http", "127.0.0.1:0"]);
+    assert_eq!(api.delete(&api.hold(&json!({"name": "a"})).0), 204);
+    let (_, deadline) = hold_with_deadline(&api, 1_000);
+    assert_granted_only_after(&server, deadline);
+    assert_eq!(api.put(&new_hold(), &json!({"name": ""})).0, 400);
+
+    let metrics = http::request(api.page.as_ref().unwrap(), "GET", "/metrics", "", "").body;
+    for line in [
+        "rmd_lock_api_holds 0\n",
+        "rmd_lock_api_lost_total{cause=\"expired\"} 1\n",
+        "rmd_lock_api_refused_total{code=\"400\"} 1\n",
+    ] {
+        assert!(metrics.contains(line), "{line} is not in {metrics}");
+    }
+}
+
+#[test]
 fn repeated_put_finds_the_same_hold_unless_its_body_differs() {
     let (_server, api, _dir) = start(&[]);
     let (hold, first) = api.hold(&json!({"name": "a"}));
@@ -132,7 +181,7 @@ fn revoked_lock_is_freed_at_its_deadline_despite_a_long_lease() {
 
 #[test]
 fn lock_outlasts_the_agent_until_its_deadline() {
-    for signal in [Signal::KILL, Signal::TERM, Signal::INT] {
+    for signal in [Signal::KILL, Signal::INT] {
         let (server, mut api, dir) =
             start_at(Daemon::start_with_lease("3s"), &["--drain-timeout", "0"]);
         let (hold, deadline) = hold_with_deadline(&api, 60_000);

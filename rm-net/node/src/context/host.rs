@@ -124,6 +124,10 @@ impl Host for NodeContext {
         }
     }
 
+    fn is_proxy(&self, debtor: PeerId) -> bool {
+        (self.peers.get(debtor)).is_some_and(|peer| self.node_state.is_proxy(&peer.identity))
+    }
+
     fn record_name(&self, type_id: TypeId, key: &ResourceKey) -> bool {
         (self.counters(type_id)).is_none_or(|list| list.record(self.now(), key))
     }

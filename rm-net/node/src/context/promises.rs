@@ -13,8 +13,9 @@ use std::{fmt, io};
 
 use rm_core::id::{PeerId, ResourceKey, TypeId};
 use rm_core::message::Message;
-use rm_core::runtime::Domain;
+use rm_core::runtime::{Domain, WeakDomain};
 use rm_core::session::packet::Item;
+use rm_core::time::Time;
 use rm_process::Unpoisoned as _;
 use tokio::sync::{Notify, watch};
 
@@ -26,6 +27,8 @@ const LOG_TARGET: &str = "rm_net::promises";
 pub(crate) struct Proxy {
     /// Opens a connection to the relay in this process.
     pub(crate) connect: Box<dyn Fn() -> io::Result<Stream> + Send + Sync>,
+    /// The domain of that relay.
+    relay: WeakDomain,
     resources: Mutex<HashMap<(TypeId, ResourceKey), PromisedResource>>,
     /// Notified when a resource's last promise ends.
     ended: Notify,
@@ -49,8 +52,12 @@ pub struct Promise {
 }
 
 impl Proxy {
-    pub(crate) fn new(connect: impl Fn() -> io::Result<Stream> + Send + Sync + 'static) -> Self {
+    pub(crate) fn new(
+        relay: &Domain,
+        connect: impl Fn() -> io::Result<Stream> + Send + Sync + 'static,
+    ) -> Self {
         Self {
+            relay: relay.downgrade(),
             connect: Box::new(connect),
             resources: Mutex::default(),
             ended: Notify::new(),
@@ -93,6 +100,13 @@ impl Proxy {
         domain.deliver(from, item).map_err(|why| why.to_string())
     }
 
+    /// Returns the deferred messages, for a successor.
+    pub(crate) fn deferred(&self) -> Vec<Item> {
+        let resources = self.resources();
+        let deferred = resources.values().flat_map(|promised| &promised.deferred);
+        deferred.map(|(_, item)| item.clone()).collect()
+    }
+
     /// Discards the deferred messages of a session that has terminated.
     pub(crate) fn on_session_end(&self) {
         self.resources()
@@ -113,6 +127,21 @@ impl Proxy {
 }
 
 impl Promise {
+    /// Returns the time until which the relay's own lease covers the resource, or `None` if the
+    /// relay has lost the credit. The proxy's guard does not reflect this limit. Check the guard
+    /// after this call.
+    #[must_use]
+    pub fn backed_until(&self) -> Option<Time> {
+        let (type_id, key) = &self.resource;
+        let Some(loan) = self.domain.borrowed_loan(*type_id, key) else {
+            // Either the guard is lost, or its mode needs no credit.
+            return Some(Time::MAX);
+        };
+
+        // The relay may already have replaced a lost loan, so the IDs must match.
+        self.proxy.relay.upgrade()?.lent_until(*type_id, key, loan)
+    }
+
     /// Returns the operator and the reason if the lock has been revoked. The caller must then get no
     /// further validity.
     #[must_use]

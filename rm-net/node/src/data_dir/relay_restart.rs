@@ -24,7 +24,7 @@ use rm_core::access::Identity;
 use rm_core::id::{LoanId, PeerId, Stamp};
 use rm_core::runtime::SavedDomain;
 use rm_core::session::packet::{Body, Item, Packet};
-use rm_core::session::{SavedSequences, SavedSession};
+use rm_core::session::{SavedSequences, SavedSession, Ticket};
 use rm_core::time::Time;
 use rm_core::view::View;
 use rustix::fs::OFlags;
@@ -45,6 +45,25 @@ pub(crate) struct Handover {
     pub(crate) creditors: Vec<SavedPeer>,
     pub(crate) debtors: Vec<SavedPeer>,
     pub(crate) domain: SavedDomain,
+    pub(crate) proxy: Option<Box<SavedProxy>>,
+}
+
+/// The state of a relay's proxy. A successor that ignores it leaves the proxy's locks blocked.
+#[derive(Debug)]
+pub(crate) struct SavedProxy {
+    /// The proxy's session with the relay, and its credit.
+    pub(crate) handover: Handover,
+    /// The messages that the proxy has deferred.
+    pub(crate) deferred: Vec<Item>,
+    /// The holds and requests of the proxy's callers, in the format of the proxy's user.
+    pub(crate) callers: Vec<u8>,
+}
+
+impl SavedProxy {
+    /// Returns the ticket of the proxy's incarnation.
+    pub(crate) fn ticket(&self) -> Option<Ticket> {
+        Some(self.handover.creditors.first()?.session.hello.ticket)
+    }
 }
 
 /// A saved session and its peer.
@@ -85,6 +104,18 @@ struct StoredHandover {
     loan_counter: u32,
     #[prost(uint64, tag = "12")]
     promised: u64,
+    #[prost(message, optional, boxed, tag = "13")]
+    proxy: Option<Box<StoredProxy>>,
+}
+
+#[derive(prost::Message)]
+struct StoredProxy {
+    #[prost(message, required, tag = "1")]
+    handover: StoredHandover,
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    deferred: Vec<Bytes>,
+    #[prost(bytes = "vec", tag = "3")]
+    callers: Vec<u8>,
 }
 
 #[derive(prost::Message)]
@@ -115,12 +146,22 @@ impl Handover {
         let mut options = OpenOptions::new();
         options.write(true).create_new(true).mode(PRIVATE_MODE);
         let mut file = options.open(path_for(socket))?;
+        let stored = StoredHandover {
+            seal: seal(&file, socket)?,
+            ..self.encode()?
+        };
+        let mut bytes = stored.encode_to_vec();
+        bytes.extend(xxh3_64(&bytes).to_le_bytes());
+        file.write_all(&bytes)
+    }
+
+    fn encode(self) -> io::Result<StoredHandover> {
         let (entry_peers, entries) = (self.domain.entries.into_iter())
             .map(|(peer, item)| (peer.0, item))
             .unzip();
-        let stored = StoredHandover {
+        Ok(StoredHandover {
             format: FORMAT,
-            seal: seal(&file, socket)?,
+            seal: String::new(),
             endpoints: self.endpoints,
             view: self.view.map(Body::View).map(encode).transpose()?,
             last_session: self.last_session,
@@ -131,10 +172,8 @@ impl Handover {
             loan_epoch: self.domain.last_loan.epoch,
             loan_counter: self.domain.last_loan.counter,
             promised: self.domain.promised.as_nanos(),
-        };
-        let mut bytes = stored.encode_to_vec();
-        bytes.extend(xxh3_64(&bytes).to_le_bytes());
-        file.write_all(&bytes)
+            proxy: self.proxy.map(|proxy| encode_proxy(*proxy)).transpose()?,
+        })
     }
 
     /// Removes the file that belongs to `socket` and returns its content, if it exists.
@@ -190,6 +229,7 @@ impl Handover {
             creditors: convert(stored.creditors, decode_peer)?,
             debtors: convert(stored.debtors, decode_peer)?,
             domain,
+            proxy: stored.proxy.map(|proxy| decode_proxy(*proxy)).transpose()?,
         })
     }
 }
@@ -223,6 +263,22 @@ fn seal(file: &File, socket: &Path) -> io::Result<String> {
     ))?)
 }
 
+fn encode_proxy(proxy: SavedProxy) -> io::Result<Box<StoredProxy>> {
+    Ok(Box::new(StoredProxy {
+        handover: proxy.handover.encode()?,
+        deferred: convert(proxy.deferred, encode_item)?,
+        callers: proxy.callers,
+    }))
+}
+
+fn decode_proxy(stored: StoredProxy) -> io::Result<Box<SavedProxy>> {
+    Ok(Box::new(SavedProxy {
+        handover: Handover::decode(stored.handover)?,
+        deferred: convert(stored.deferred, decode_item)?,
+        callers: stored.callers,
+    }))
+}
+
 fn encode_peer(peer: SavedPeer) -> io::Result<StoredPeer> {
     let sequences = peer.session.sequences;
     Ok(StoredPeer {
@@ -252,6 +308,7 @@ fn decode_peer(stored: StoredPeer) -> io::Result<SavedPeer> {
     let user = stored.identity.strip_prefix("unix:uid=");
     let identity = match user.and_then(|user| user.parse().ok()) {
         Some(user) => Identity::unix(user),
+        None if stored.identity == Identity::own_process().as_str() => Identity::own_process(),
         None => Identity::certified(&stored.identity).unwrap_or_else(|_| Identity::anonymous()),
     };
     Ok(SavedPeer {

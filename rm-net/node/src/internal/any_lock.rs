@@ -10,6 +10,7 @@ use rm_core::id::{ResourceKey, TypeId};
 use rm_core::modes::{DeclaredType, TypeDescription};
 use rm_core::resource::{FIRST_CUSTOM_ID, ResourceType};
 use rm_core::runtime::{AcquireError, Domain, Handle, Held, LossSignal};
+use rm_core::time::Time;
 use rm_dlm::{DlmLock, DlmType};
 use rm_rwlock::{LockMode, OwnedReadGuard, OwnedWriteGuard, RwLock, RwLockType};
 use rm_types::path::PathMode;
@@ -75,6 +76,57 @@ any_guard!(
     Held<T, Handle<T>> where T,
     OwnedLockGuard<DeclaredType>
 );
+
+/// The guards of a path and its ancestors, starting with the path.
+impl AnyGuard for Vec<Box<dyn AnyGuard>> {
+    fn fence(&self) -> u64 {
+        self[0].fence()
+    }
+
+    fn valid_for(&self) -> Option<Duration> {
+        self.iter().filter_map(|guard| guard.valid_for()).min()
+    }
+
+    fn why_lost(&self) -> Option<LostReason> {
+        self.iter().find_map(|guard| guard.why_lost())
+    }
+
+    fn loss_signal(&self) -> LossSignal {
+        LossSignal::any(self.iter().map(|guard| guard.loss_signal()))
+    }
+
+    fn release_reason(&self) -> Option<Arc<str>> {
+        self[0].release_reason()
+    }
+}
+
+/// A hold that the previous process of a proxy had.
+#[derive(Clone, Copy, Debug)]
+#[expect(
+    clippy::exhaustive_structs,
+    reason = "only this project's crates use it"
+)]
+pub struct FormerHold<'a> {
+    /// The label of the hold.
+    pub label: &'a str,
+    /// The fencing token, or `None` for the ancestor of a path.
+    pub fence: Option<u64>,
+    /// The time of the grant.
+    pub since: Time,
+}
+
+impl FormerHold<'_> {
+    fn restore<T: ResourceType>(
+        self,
+        resource: Result<Handle<T>, AcquireError>,
+        level: impl FnOnce(&T::Credit) -> T::Level,
+    ) -> Option<Box<dyn AnyGuard>> {
+        let resource = resource.ok()?;
+        let level = level(resource.capital());
+        let held = Held::restore(resource, &level, self.label, self.fence, self.since)?;
+        Some(Box::new(held))
+    }
+}
 
 /// Declares those of a server's types that are custom conflict tables.
 #[must_use]
@@ -199,6 +251,39 @@ impl AnyMode {
         Ok(vec![(name.clone(), access)])
     }
 
+    /// Recreates the guard of `former` from the credit that a proxy has loaded. Returns `None` if
+    /// that credit does not cover the lock.
+    #[must_use]
+    pub fn restore(
+        self,
+        domain: &Domain,
+        name: &ResourceKey,
+        former: FormerHold<'_>,
+    ) -> Option<Box<dyn AnyGuard>> {
+        match self {
+            Self::ReadWrite(mode) => {
+                former.restore::<RwLockType>(domain.resource(name), |capital| mode.ask(capital))
+            }
+            Self::SixModes(mode) => {
+                former.restore::<DlmType>(domain.resource(name), |capital| mode.level(capital))
+            }
+            Self::Declared(declared, mode) => {
+                let resource = domain.resource_of(declared.id(), name);
+                former.restore::<DeclaredType>(resource, |_| declared.level(mode))
+            }
+            Self::Path(mode) => {
+                let steps = PathType::steps(name.as_bytes(), mode != LockMode::Read).ok()?;
+                let (mut guards, mut step) = (Vec::new(), former);
+                for (name, mode) in steps.into_iter().rev() {
+                    let resource = domain.resource(&ResourceKey::new(&name).ok()?);
+                    guards.push(step.restore::<PathType>(resource, |_| mode.into())?);
+                    step.fence = None;
+                }
+                Some(Box::new(guards))
+            }
+        }
+    }
+
     /// Acquires the lock called `name`. A `timeout` of zero makes a try request. Cancel safe.
     ///
     /// # Errors
@@ -211,6 +296,23 @@ impl AnyMode {
         label: Option<&str>,
         timeout: Option<Duration>,
     ) -> Result<Box<dyn AnyGuard>, AcquireError> {
+        self.acquire_backdated(domain, name, label, timeout, Duration::ZERO)
+            .await
+    }
+
+    /// Like [`acquire`](Self::acquire), in the place of a request that was made `age` ago.
+    ///
+    /// # Errors
+    ///
+    /// Fails as the type's own request does.
+    pub async fn acquire_backdated(
+        self,
+        domain: &Domain,
+        name: &ResourceKey,
+        label: Option<&str>,
+        timeout: Option<Duration>,
+        age: Duration,
+    ) -> Result<Box<dyn AnyGuard>, AcquireError> {
         // The requests have the same options, but no common trait.
         macro_rules! acquire {
             ($waiting:expr, $trying:expr) => {{
@@ -219,7 +321,12 @@ impl AnyMode {
                     Some(timeout) => $waiting.timeout(timeout),
                     None => $waiting,
                 };
-                Box::new(request.label(label.unwrap_or_default()).await?)
+                Box::new(
+                    request
+                        .label(label.unwrap_or_default())
+                        .priority(age)
+                        .await?,
+                )
             }};
         }
         Ok(match self {

@@ -37,18 +37,27 @@ pub trait NodeExt {
     /// Makes a relay stop lending, and waits until its clients have returned all credit.
     fn recall_idle_loans(&self) -> impl Future<Output = ()> + Send;
 
-    /// Stops a relay and saves its sessions for its successor. The process must then exit.
-    fn hand_over(&self) -> impl Future<Output = io::Result<()>> + Send;
+    /// Stops a relay and saves its sessions for its successor. `proxy` is the relay's proxy, with a
+    /// description of its callers. The process must then exit.
+    fn hand_over(
+        &self,
+        proxy: Option<(&Client, Vec<u8>)>,
+    ) -> impl Future<Output = io::Result<()>> + Send;
 
     /// Returns `true` if this node is a cluster member that grants at least part of its share.
     fn is_granting_member(&self) -> bool;
 
     /// Returns a client that borrows from this relay, in order to hold locks for callers without a
     /// session. The client connects in the background. Panics unless the node is a relay.
-    fn proxy(
+    ///
+    /// If the previous relay has left a proxy, `restore_holds` gets the description of its callers,
+    /// and must restore all of their holds or return `None`. Its result is returned if that proxy
+    /// is continued.
+    fn proxy<R>(
         &self,
         builder: ClientBuilder,
-    ) -> impl Future<Output = Result<Client, ConnectError>> + Send;
+        restore_holds: impl FnOnce(&Client, &[u8]) -> Option<R>,
+    ) -> impl Future<Output = Result<(Client, Option<R>), ConnectError>>;
 
     /// Returns `true` if access rules are configured.
     fn has_rules(&self) -> bool;
@@ -92,19 +101,23 @@ impl NodeExt for Node {
         Self::recall_idle_loans(self)
     }
 
-    fn hand_over(&self) -> impl Future<Output = io::Result<()>> + Send {
-        Self::hand_over(self)
+    fn hand_over(
+        &self,
+        proxy: Option<(&Client, Vec<u8>)>,
+    ) -> impl Future<Output = io::Result<()>> + Send {
+        Self::hand_over(self, proxy)
     }
 
     fn is_granting_member(&self) -> bool {
         Self::is_granting_member(self)
     }
 
-    fn proxy(
+    fn proxy<R>(
         &self,
         builder: ClientBuilder,
-    ) -> impl Future<Output = Result<Client, ConnectError>> + Send {
-        Self::proxy(self, builder)
+        restore_holds: impl FnOnce(&Client, &[u8]) -> Option<R>,
+    ) -> impl Future<Output = Result<(Client, Option<R>), ConnectError>> {
+        Self::proxy(self, builder, restore_holds)
     }
 
     fn has_rules(&self) -> bool {

@@ -16,8 +16,10 @@ use rm_core::id::{Incarnation, NodeId, TypeId};
 use rm_core::runtime::Domain;
 use rm_core::session::{BadLease, DebtorSession, Session, Ticket};
 use rm_core::view::RootId;
+use rm_process::Unpoisoned as _;
 
 use super::Node;
+use crate::client::Client;
 use crate::context::NodeContext;
 use crate::data_dir::relay_restart::{Handover, SavedPeer, path_for};
 use crate::peer::{Extended, Peer, WINDOW};
@@ -82,40 +84,54 @@ impl Node {
         self.relay.is_some() && socket(&self.addresses).is_some() && cfg!(target_os = "linux")
     }
 
-    /// Stops a relay and saves its sessions for the next relay on the same Unix socket. The process
-    /// must exit afterward, even after an error.
-    pub(crate) async fn hand_over(&self) -> io::Result<()> {
+    /// Stops a relay and saves its sessions for the next relay on the same Unix socket. `proxy` is
+    /// the relay's proxy, with a description of its callers. The process must exit afterward, even
+    /// after an error.
+    pub(crate) async fn hand_over(&self, proxy: Option<(&Client, Vec<u8>)>) -> io::Result<()> {
         let (Some(cluster), Some(socket)) = (&self.relay, socket(&self.addresses)) else {
             return Err(io::Error::other(
                 "the node is not a relay with a Unix socket",
             ));
         };
-        let (context, executor) = (&self.context, &self.context.executor);
-        context.return_idle_credit(STEP_TIMEOUT).await;
-        context.node_state.begin_handover();
-        // A session that starts after this point never reads a packet.
-        let peers = context.peers.all();
-        peers.iter().for_each(|peer| peer.check_clock());
-        let has_stopped =
-            |peer: &Arc<Peer>| peer.is_parked() || context.peers.get(peer.id).is_none();
-        let stopped = async {
-            while !peers.iter().all(has_stopped) || cluster.is_adopting() {
-                executor.pause(POLL_INTERVAL).await;
-            }
+
+        // The proxy is a debtor of the relay, so it returns its idle credit first.
+        let proxy = match proxy {
+            Some((client, callers)) => super::proxy::save(client, callers).await,
+            None => None,
         };
-        let stopped = executor.within(STEP_TIMEOUT, stopped).await;
-        let written = match stopped.and_then(|()| save(&self.domain, cluster, &peers)) {
-            Some(handover) => handover.write(socket),
+        let written = match stop_and_save(&self.domain, cluster).await {
+            Some(handover) => Handover { proxy, ..handover }.write(socket),
             None => Err(io::Error::other(
                 "a failover is in progress, or a session is ending",
             )),
         };
+
         // The listener releases the socket's lock only now, when the file is complete.
-        context.stopping.cancel();
-        context.ended.cancel();
+        self.context.stopping.cancel();
+        self.context.ended.cancel();
         self.close_objects().await;
         written
     }
+}
+
+/// Stops the sessions of a relay or a proxy. Returns its state, if the state can be continued.
+pub(super) async fn stop_and_save(domain: &Domain, cluster: &ClusterSessions) -> Option<Handover> {
+    let (context, executor) = (cluster.context(), &cluster.context().executor);
+    context.return_idle_credit(STEP_TIMEOUT).await;
+
+    // A session that starts after this point never reads a packet.
+    context.node_state.begin_handover();
+    let peers = context.peers.all();
+    peers.iter().for_each(|peer| peer.check_clock());
+
+    let has_stopped = |peer: &Arc<Peer>| peer.is_parked() || context.peers.get(peer.id).is_none();
+    let stopped = async {
+        while !peers.iter().all(has_stopped) || cluster.is_adopting() {
+            executor.pause(POLL_INTERVAL).await;
+        }
+    };
+    executor.within(STEP_TIMEOUT, stopped).await?;
+    save(domain, cluster, &peers)
 }
 
 /// Returns the state of a relay whose sessions have stopped, if the state can be continued.
@@ -142,6 +158,7 @@ fn save(domain: &Domain, cluster: &ClusterSessions, peers: &[Arc<Peer>]) -> Opti
         creditors,
         debtors,
         domain: resources,
+        proxy: None,
     })
 }
 
@@ -196,6 +213,7 @@ pub(super) fn restore(
     if !domain.load(&handover.domain) {
         return Err(RestoreError::Resources);
     }
+    *context.former_proxy.lock().unpoisoned() = handover.proxy;
     // This process may have other access rules than its predecessor.
     server.enforce();
     tracing::info!(target: LOG_TARGET, clients = debtors.len(), "continuing the sessions of the previous agent");
@@ -209,7 +227,7 @@ pub(super) fn restore(
     Ok(creditors)
 }
 
-fn restore_creditor(
+pub(super) fn restore_creditor(
     context: &NodeContext,
     domain: &Domain,
     saved: SavedPeer,

@@ -6,7 +6,8 @@
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, RwLock};
 
-use rm_core::id::{PeerId, Stamp};
+use rm_core::access::Identity;
+use rm_core::id::Stamp;
 use rm_core::runtime::{Domain, WeakDomain};
 use rm_core::session::packet::{Body, Packet};
 use rm_core::session::{LeaseTerms, Membership};
@@ -16,6 +17,7 @@ use rm_core::view::View;
 use rm_process::Unpoisoned as _;
 use tokio::sync::watch;
 
+use super::Peer;
 use crate::sys::clock::{read_lease_clock, stamp_now};
 
 /// The state of a node, shared by all of its sessions.
@@ -24,6 +26,9 @@ pub(crate) struct SharedNodeState {
     /// Whether this node is a client that may read on the application's runtime. All accesses are
     /// relaxed, because the flag is set before the first session starts.
     pub(crate) reads_directly: AtomicBool,
+    /// Whether this node is a proxy, or the relay of one. Such a node renews its leases early. All
+    /// accesses are relaxed, because the flag is set before the proxy connects.
+    pub(crate) serves_callers: AtomicBool,
     /// The epoch sent in the header of each packet to a creditor.
     epoch: AtomicU32,
     /// The epoch of the newest adopted view, or `None` if this node does not use views.
@@ -48,6 +53,7 @@ impl Default for SharedNodeState {
         Self {
             domain: OnceLock::new(),
             reads_directly: AtomicBool::new(false),
+            serves_callers: AtomicBool::new(false),
             epoch: AtomicU32::new(0),
             adopted: watch::Sender::new(None),
             view: RwLock::default(),
@@ -159,13 +165,25 @@ impl SharedNodeState {
             || read_lease_clock().as_nanos() >= self.good_until.load(Ordering::Acquire)
     }
 
+    /// Returns `true` if a debtor with this identity is the proxy of this relay.
+    pub(crate) fn is_proxy(&self, debtor: &Identity) -> bool {
+        self.serves_callers.load(Ordering::Relaxed) && debtor.is_own_process()
+    }
+
     /// Decides whether and for how long this node may renew the lease of `debtor`.
-    pub(crate) fn membership(&self, debtor: PeerId, terms: LeaseTerms) -> Membership {
+    pub(crate) fn membership(&self, debtor: &Peer, terms: LeaseTerms) -> Membership {
         if self.is_suspended() {
             return Membership::Suspended;
         }
+        if self.is_proxy(&debtor.identity) {
+            // The proxy limits each caller by the lease that covers the caller's own lock.
+            return Membership::Good;
+        }
         let most = LeaseTerms::wait(terms.length());
-        match self.domain().map(|domain| domain.lease_for(debtor, most)) {
+        match self
+            .domain()
+            .map(|domain| domain.lease_for(debtor.id, most))
+        {
             Some(None) => Membership::Good,
             Some(Some(duration)) => Membership::Within(duration),
             // The domain is no longer used, so the node is stopping.

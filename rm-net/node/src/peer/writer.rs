@@ -222,7 +222,7 @@ impl Peer {
                 let terms = session.terms();
                 // Release the session lock first, because `membership` takes domain locks.
                 drop(state);
-                membership = self.node_state.membership(self.id, terms);
+                membership = self.node_state.membership(self, terms);
                 // Check this last. A relay dismisses a debtor before it forgets the lost lease.
                 if self.is_dismissed() {
                     membership = Membership::Suspended;

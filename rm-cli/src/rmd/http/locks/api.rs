@@ -7,21 +7,15 @@ use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
 use hyper::body::Incoming;
 use hyper::header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
-use rm_core::access::{Action, Target};
-use rm_core::id::ResourceKey;
-use rm_core::resource::ResourceType as _;
 use rm_core::runtime::AcquireError;
-use rm_node::internal::NodeExt as _;
-use rm_rwlock::RwLockType;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::holds::{HoldEnd, HoldStatus, KnownState, NotStarted, now};
+use super::holds::{HoldEnd, HoldKey, HoldStatus, KnownState, NotStarted};
 use super::request::HoldRequest;
-use super::{ApiCaller, LockApi};
+use super::{ApiCaller, LockApi, now};
 use crate::io::output::millis;
-use crate::rmd::http::query::QueryFields;
 use crate::rmd::http::routes::HttpReply;
 use crate::rmd::http::{BODY_BYTES_MAX, REQUEST_TIME, access};
 
@@ -29,10 +23,8 @@ use crate::rmd::http::{BODY_BYTES_MAX, REQUEST_TIME, access};
 const ID_LENGTHS: std::ops::RangeInclusive<usize> = 22..=64;
 /// How long a `PUT` waits for its grant, unless it is a try request.
 const FIRST_WAIT: Duration = Duration::from_millis(100);
-/// How long a request waits for a change of writer.
-const WATCH_TIME: Duration = Duration::from_secs(25);
 
-type Answered = Result<HttpReply, HttpReply>;
+pub(super) type Answered = Result<HttpReply, HttpReply>;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -48,20 +40,20 @@ enum StateBody<'a> {
     Lost { reason: &'a str },
 }
 
-/// A path, with the ID that it contains.
+/// A path, with the hold that it names.
 #[derive(Clone, Copy)]
-enum LockRoute<'a> {
-    Hold(&'a str),
-    Renew(&'a str),
+enum LockRoute {
+    Hold(HoldKey),
+    Renew(HoldKey),
     Writer,
 }
 
-impl<'a> LockRoute<'a> {
-    fn of(path: &'a str) -> Result<Self, HttpReply> {
+impl LockRoute {
+    fn of(path: &str) -> Result<Self, HttpReply> {
         let rest = path.strip_prefix("/v1/holds/");
         let (id, route) = match rest.map(|rest| (rest, rest.split_once('/'))) {
-            Some((id, None)) => (id, Self::Hold(id)),
-            Some((_, Some((id, "renew")))) => (id, Self::Renew(id)),
+            Some((id, None)) => (id, Self::Hold(HoldKey::of(id))),
+            Some((_, Some((id, "renew")))) => (id, Self::Renew(HoldKey::of(id))),
             None if path == "/v1/writer" => return Ok(Self::Writer),
             _ => {
                 let hint = "the paths are /v1/holds/ID, /v1/holds/ID/renew and /v1/writer";
@@ -96,10 +88,11 @@ impl LockApi {
         caller: &ApiCaller,
         request: Request<Incoming>,
     ) -> Response<Full<Bytes>> {
-        let uri = request.uri().clone();
-        let route = LockRoute::of(uri.path());
+        let route = LockRoute::of(request.uri().path());
         let methods = route.as_ref().map_or("", |route| route.methods());
         let (Ok(reply) | Err(reply)) = self.route(caller, route, request).await;
+        self.refusals.report(&reply);
+
         let mut response = Response::new(Full::new(reply.body));
         *response.status_mut() = reply.status;
         let headers = response.headers_mut();
@@ -114,7 +107,7 @@ impl LockApi {
     async fn route(
         &'static self,
         caller: &ApiCaller,
-        route: Result<LockRoute<'_>, HttpReply>,
+        route: Result<LockRoute, HttpReply>,
         request: Request<Incoming>,
     ) -> Answered {
         if let &ApiCaller::Tcp { local, peer } = caller {
@@ -123,30 +116,28 @@ impl LockApi {
         }
         let (route, received) = (route?, now());
         match (request.method().clone(), route) {
-            (Method::PUT, LockRoute::Hold(id)) => {
+            (Method::PUT, LockRoute::Hold(key)) => {
                 let request = HoldRequest::new(self, caller, read_json(request).await?)?;
                 let is_try = request.timeout == Some(Duration::ZERO);
                 let longest = if is_try { Duration::MAX } else { FIRST_WAIT };
                 let hold = self
-                    .start(id, request, received)
+                    .start(key, request, received)
                     .map_err(|why| self.not_started(why))?;
-                Ok(status(
+                Ok(self.status(
                     self.renew(&hold, received, Some(KnownState::Waiting), longest)
                         .await,
                 ))
             }
-            (Method::POST, LockRoute::Renew(id)) => {
+            (Method::POST, LockRoute::Renew(key)) => {
                 let RenewBody { known } = read_json(request).await?;
-                let hold = self.holds.find(id).map_err(ended)?;
-                Ok(status(
-                    self.renew(&hold, received, known, Duration::MAX).await,
-                ))
+                let hold = self.holds.find(key).map_err(|end| self.ended(end))?;
+                Ok(self.status(self.renew(&hold, received, known, Duration::MAX).await))
             }
-            (Method::DELETE, LockRoute::Hold(id)) => Ok(match self.holds.release(id) {
+            (Method::DELETE, LockRoute::Hold(key)) => Ok(match self.holds.release(key) {
                 HoldEnd::Released | HoldEnd::Refused(_) => {
                     HttpReply::text(StatusCode::NO_CONTENT, "")
                 }
-                lost @ HoldEnd::Lost(_) => ended(lost),
+                lost @ HoldEnd::Lost(_) => self.ended(lost),
             }),
             (Method::GET, LockRoute::Writer) => self.writer(caller, request.uri().query()).await,
             _ => Err(HttpReply::refuse(
@@ -159,7 +150,7 @@ impl LockApi {
 
     fn not_started(&self, why: NotStarted) -> HttpReply {
         match why {
-            NotStarted::Ended(end) => ended(end),
+            NotStarted::Ended(end) => self.ended(end),
             NotStarted::OtherBody => HttpReply::refuse(
                 StatusCode::CONFLICT,
                 "this ID belongs to a different request",
@@ -180,55 +171,31 @@ impl LockApi {
         }
     }
 
-    async fn writer(&self, caller: &ApiCaller, query: Option<&str>) -> Answered {
-        let hint = "use /v1/writer?name=NAME, and add &known=FENCE or &known=none to wait";
-        let bad = |error: &dyn ToString| invalid(&error.to_string(), hint);
-        let fields = QueryFields::parse(query, &["name", "known"]).map_err(|error| bad(&error))?;
-        let key = ResourceKey::new(fields.bytes("name")).map_err(|error| bad(&error))?;
-        let target = Target::Resource(RwLockType::ID, &key);
-        if let Err(why) = self
-            .node
-            .rules()
-            .check(&caller.identity(), Action::Inspect, target)
-        {
-            let why = why.to_string();
-            return Err(refused(&AcquireError::NotAllowed { why }));
+    fn status(&self, status: HoldStatus) -> HttpReply {
+        match status {
+            HoldStatus::Waiting => HttpReply::found(&StateBody::Waiting),
+            HoldStatus::Held { fence, validity } => HttpReply::found(&StateBody::Held {
+                fence: fence.to_string(),
+                valid_ms: millis(validity),
+            }),
+            HoldStatus::Over(end) => self.ended(end),
         }
-        let lock = self.proxy.rw_lock(key.as_bytes());
-        let known = match &*String::from_utf8_lossy(fields.bytes("known")) {
-            "" => None,
-            "none" => Some(None),
-            fence => Some(Some(
-                fence.parse().map_err(|_| bad(&"`known` is not a token"))?,
-            )),
+    }
+
+    fn ended(&self, end: HoldEnd) -> HttpReply {
+        let reason = match &end {
+            HoldEnd::Released => "the hold was released",
+            HoldEnd::Lost(loss) => &loss.reason,
+            HoldEnd::Refused(error) => {
+                let reply = refused(error);
+                if reply.status == StatusCode::SERVICE_UNAVAILABLE && self.stopping.is_cancelled() {
+                    let hint = "try again after its restart, with a new ID";
+                    return HttpReply::refuse(reply.status, "the agent is stopping", hint);
+                }
+                return reply;
+            }
         };
-        let _permit = self.watchers.try_acquire().map_err(|_| {
-            let error = "too many requests wait for a writer";
-            HttpReply::refuse(StatusCode::TOO_MANY_REQUESTS, error, "try again later")
-        })?;
-        let changed = match known {
-            Some(known) => tokio::time::timeout(WATCH_TIME, lock.writer_after(known))
-                .await
-                .ok(),
-            None => None,
-        };
-        let writer = match changed {
-            Some(writer) => writer,
-            None => lock.writer().await,
-        };
-        let writer = writer.map_err(|error| match error {
-            AcquireError::Unavailable => unknown_writer(),
-            error => refused(&error),
-        })?;
-        if writer
-            .as_ref()
-            .is_some_and(|writer| Some(writer.fence) < known.flatten())
-        {
-            return Err(unknown_writer());
-        }
-        let writer = writer
-            .map(|it| json!({"label": it.label, "node": it.node, "fence": it.fence.to_string()}));
-        Ok(HttpReply::found(&json!({ "writer": writer })))
+        HttpReply::json(StatusCode::GONE, &StateBody::Lost { reason })
     }
 }
 
@@ -274,36 +241,11 @@ async fn read_json<T: DeserializeOwned>(request: Request<Incoming>) -> Result<T,
     serde_json::from_slice(text).map_err(|error| invalid(&error.to_string(), hint))
 }
 
-fn unknown_writer() -> HttpReply {
-    let error = "the writer is unknown, because the server or a possible holder does not answer";
-    HttpReply::refuse(StatusCode::SERVICE_UNAVAILABLE, error, "try again")
-}
-
-fn invalid(error: &str, hint: &str) -> HttpReply {
+pub(super) fn invalid(error: &str, hint: &str) -> HttpReply {
     HttpReply::refuse(StatusCode::BAD_REQUEST, error, hint)
 }
 
-fn status(status: HoldStatus) -> HttpReply {
-    match status {
-        HoldStatus::Waiting => HttpReply::found(&StateBody::Waiting),
-        HoldStatus::Held { fence, validity } => HttpReply::found(&StateBody::Held {
-            fence: fence.to_string(),
-            valid_ms: millis(validity),
-        }),
-        HoldStatus::Over(end) => ended(end),
-    }
-}
-
-fn ended(end: HoldEnd) -> HttpReply {
-    let reason = match &end {
-        HoldEnd::Released => "the hold was released",
-        HoldEnd::Lost(reason) => reason,
-        HoldEnd::Refused(error) => return refused(error),
-    };
-    HttpReply::json(StatusCode::GONE, &StateBody::Lost { reason })
-}
-
-fn refused(error: &AcquireError) -> HttpReply {
+pub(super) fn refused(error: &AcquireError) -> HttpReply {
     let again = "try again, with a new ID for a hold";
     let (status, hint) = match error {
         AcquireError::Busy { .. }

@@ -4,24 +4,25 @@
 //! of its [`ProxyLease`]. The table owns the guard, so the end of the runtime does not drop it.
 
 use std::collections::{HashMap, VecDeque};
-use std::future::{pending, poll_fn};
+use std::future::pending;
 use std::io;
-use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::task::Poll;
 use std::time::Duration;
 
+use metrics::gauge;
 use rm_core::runtime::AcquireError;
-use rm_core::session::ProxyLease;
+use rm_core::session::{LeaseTerms, ProxyLease};
 use rm_core::time::Time;
-use rm_node::clock::BootClock;
-use rm_node::internal::any_lock::AnyGuard;
-use rm_node::internal::{ClientExt as _, Promise, task};
 use rm_process::Unpoisoned as _;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
 use tokio::sync::Notify;
 
-use super::LockApi;
+use super::exits::CallerExit;
+use super::losses::{HoldLoss, LossCause};
+use super::proxied::ProxiedLock;
 use super::request::HoldRequest;
+use super::{LockApi, now};
 
 /// How long the ID of an ended hold is remembered, and the maximum number of such IDs. If a delayed
 /// `PUT` arrives later, its hold only expires.
@@ -33,46 +34,58 @@ const NAP_MAX: Duration = Duration::from_secs(1);
 
 const UNKNOWN: &str = "the hold is unknown: it has expired, or it belongs to another agent";
 
+/// A hash of a hold's ID. The agent keeps no ID, so a handover file reveals none.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Deserialize, Serialize)]
+pub(super) struct HoldKey(u64, u64);
+
+impl HoldKey {
+    pub(super) fn of(id: &str) -> Self {
+        let hash = Sha256::digest(id);
+        let word = |start: usize| u64::from_le_bytes(std::array::from_fn(|at| hash[start + at]));
+        Self(word(0), word(8))
+    }
+}
+
 pub(super) struct ApiHolds {
     pub(super) most: usize,
     table: Mutex<HoldTable>,
 }
 
 #[derive(Default)]
-struct HoldTable {
-    live: HashMap<Arc<str>, Arc<ApiHold>>,
-    ended: HashMap<Arc<str>, HoldEnd>,
-    ended_order: VecDeque<(Time, Arc<str>)>,
+pub(super) struct HoldTable {
+    pub(super) live: HashMap<HoldKey, Arc<ApiHold>>,
+    pub(super) ended: HashMap<HoldKey, HoldEnd>,
+    ended_order: VecDeque<(Time, HoldKey)>,
 }
 
 pub(super) struct ApiHold {
-    id: Arc<str>,
+    pub(super) key: HoldKey,
     pub(super) request: HoldRequest,
-    state: Mutex<(ApiHoldState, ProxyLease)>,
+    /// The arrival of the first `PUT`, which determines the request's place and its timeout.
+    pub(super) received: Time,
+    progress: Mutex<HoldProgress>,
     changed: Notify,
 }
 
-enum ApiHoldState {
+pub(super) struct HoldProgress {
+    pub(super) state: ApiHoldState,
+    pub(super) lease: ProxyLease,
+}
+
+pub(super) enum ApiHoldState {
     Waiting,
     Held(ProxiedLock),
     /// The caller may not know of the loss yet, so the credit is kept.
-    Lost(
-        Arc<str>,
-        #[expect(dead_code, reason = "it is only kept")] ProxiedLock,
-    ),
+    Lost(HoldLoss, ProxiedLock),
     Ended(HoldEnd),
 }
 
-/// The promises come first, so that a deferred revocation takes effect before the release.
-struct ProxiedLock {
-    promises: Vec<Promise>,
-    guard: Box<dyn AnyGuard>,
-}
-
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Deserialize, Serialize)]
+#[serde(rename_all = "lowercase")]
 pub(super) enum HoldEnd {
     Released,
-    Lost(Arc<str>),
+    Lost(HoldLoss),
+    #[serde(skip)]
     Refused(Arc<AcquireError>),
 }
 
@@ -84,7 +97,7 @@ pub(super) enum HoldStatus {
 }
 
 /// The state that a caller knows, and that it need not be told immediately.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum KnownState {
     Waiting,
@@ -99,65 +112,57 @@ pub(super) enum NotStarted {
     Unwatchable(io::Error),
 }
 
-pub(super) fn now() -> Time {
-    BootClock::new().now()
-}
-
 impl ApiHolds {
     pub(super) fn new(most: usize) -> Self {
         let table = Mutex::default();
         Self { most, table }
     }
 
-    fn table(&self) -> MutexGuard<'_, HoldTable> {
+    pub(super) fn table(&self) -> MutexGuard<'_, HoldTable> {
         self.table.lock().unpoisoned()
     }
 
-    /// Returns the hold with this ID, or how it has ended.
-    pub(super) fn find(&self, id: &str) -> Result<Arc<ApiHold>, HoldEnd> {
+    /// Returns the hold with this key, or how it has ended.
+    pub(super) fn find(&self, key: HoldKey) -> Result<Arc<ApiHold>, HoldEnd> {
         let table = self.table();
-        let ended = || {
-            table
-                .ended
-                .get(id)
-                .cloned()
-                .unwrap_or_else(|| HoldEnd::Lost(UNKNOWN.into()))
-        };
-        table.live.get(id).cloned().ok_or_else(ended)
+        let unknown = || HoldEnd::Lost(HoldLoss::new(LossCause::Expired, UNKNOWN));
+        let ended = || table.ended.get(&key).cloned().unwrap_or_else(unknown);
+        table.live.get(&key).cloned().ok_or_else(ended)
     }
 
     /// Ends a hold at its caller's request. An unknown ID is remembered, in case its `PUT` is late.
-    pub(super) fn release(&self, id: &str) -> HoldEnd {
-        let end = match self.find(id) {
+    pub(super) fn release(&self, key: HoldKey) -> HoldEnd {
+        let end = match self.find(key) {
             Ok(hold) => return self.end(&hold, HoldEnd::Released),
             Err(end) => end,
         };
-        self.table().remember(id.into(), end.clone());
+        self.table().remember(key, end.clone());
         end
     }
 
     /// Ends a hold, and returns the first cause. That is a loss if the lock had been lost.
     fn end(&self, hold: &ApiHold, cause: HoldEnd) -> HoldEnd {
-        let mut state = hold.state();
-        let end = match &state.0 {
+        hold.lose_if(|lock| match &cause {
+            HoldEnd::Lost(loss) => lock.loss().or_else(|| Some(loss.clone())),
+            HoldEnd::Released | HoldEnd::Refused(_) => lock.loss(),
+        });
+        let end = match &hold.progress().state {
             ApiHoldState::Ended(earlier) => return earlier.clone(),
-            ApiHoldState::Lost(reason, _) => HoldEnd::Lost(Arc::clone(reason)),
-            ApiHoldState::Held(lock) => lock.loss().map_or(cause, HoldEnd::Lost),
-            ApiHoldState::Waiting => cause,
+            ApiHoldState::Lost(loss, _) => HoldEnd::Lost(loss.clone()),
+            ApiHoldState::Held(_) | ApiHoldState::Waiting => cause,
         };
-        let released = std::mem::replace(&mut state.0, ApiHoldState::Ended(end.clone()));
-        drop(state);
-        drop(released);
-        hold.changed.notify_waiters();
+        hold.change(|_| ApiHoldState::Ended(end.clone()));
+
         let mut table = self.table();
-        table.live.remove(&hold.id);
-        table.remember(Arc::clone(&hold.id), end.clone());
+        table.live.remove(&hold.key);
+        table.remember(hold.key, end.clone());
+        table.publish_size();
         end
     }
 }
 
 impl HoldTable {
-    fn remember(&mut self, id: Arc<str>, end: HoldEnd) {
+    pub(super) fn remember(&mut self, key: HoldKey, end: HoldEnd) {
         let now = now();
         while let Some((since, oldest)) = self.ended_order.front()
             && (self.ended_order.len() >= ENDED_MAX || now.since(*since) > ENDED_TIME)
@@ -165,123 +170,80 @@ impl HoldTable {
             self.ended.remove(oldest);
             self.ended_order.pop_front();
         }
-        if self.ended.insert(Arc::clone(&id), end).is_none() {
-            self.ended_order.push_back((now, id));
+        if self.ended.insert(key, end).is_none() {
+            self.ended_order.push_back((now, key));
         }
+    }
+
+    pub(super) fn publish_size(&self) {
+        gauge!("rmd_lock_api_holds").set(self.live.len() as f64);
     }
 }
 
 impl LockApi {
-    /// Returns the hold with this ID, and starts it if it is new.
+    /// Returns the hold with this key, and starts it if it is new.
     pub(super) fn start(
         &'static self,
-        id: &str,
+        key: HoldKey,
         request: HoldRequest,
         received: Time,
     ) -> Result<Arc<ApiHold>, NotStarted> {
-        let mut table = self.holds.table();
-        match (table.live.get(id), table.ended.get(id)) {
+        let table = self.holds.table();
+        match (table.live.get(&key), table.ended.get(&key)) {
             (Some(hold), _) if request.repeats(&hold.request) => return Ok(Arc::clone(hold)),
             (Some(_), _) => return Err(NotStarted::OtherBody),
             (None, Some(end)) => return Err(NotStarted::Ended(end.clone())),
             (None, None) if table.live.len() >= self.holds.most => return Err(NotStarted::TooMany),
-            (None, None) => {}
+            (None, None) => drop(table),
         }
-        let exit = watch_exit(request.process).map_err(NotStarted::Unwatchable)?;
-        let hold = Arc::new(ApiHold {
-            id: id.into(),
-            state: Mutex::new((
-                ApiHoldState::Waiting,
-                ProxyLease::new(request.terms, received),
-            )),
-            request,
-            changed: Notify::new(),
-        });
-        table.live.insert(Arc::clone(&hold.id), Arc::clone(&hold));
-        let driven = Arc::clone(&hold);
-        task::spawn(async move {
-            let cause = tokio::select! {
-                biased;
-                () = driven.wait_for(|state| matches!(state, ApiHoldState::Ended(_))) => return,
-                error = self.acquire_and_watch(&driven) => HoldEnd::Refused(error.into()),
-                () = exit => HoldEnd::Lost("the caller's process has exited".into()),
-                () = driven.expired() => HoldEnd::Lost("the hold was not renewed in time".into()),
-            };
-            self.holds.end(&driven, cause);
-        });
+
+        let exit = CallerExit::watch(request.process).map_err(NotStarted::Unwatchable)?;
+        let progress = HoldProgress {
+            state: ApiHoldState::Waiting,
+            lease: ProxyLease::within(request.terms, self.longest_lease(), received),
+        };
+        let hold = ApiHold::new(key, request, received, progress);
+        self.drive(Arc::clone(&hold), exit);
         Ok(hold)
     }
 
-    /// Acquires the lock and records its loss. Returns only if the request fails.
-    async fn acquire_and_watch(&self, hold: &ApiHold) -> AcquireError {
-        let lock = match self.acquire(&hold.request).await {
-            Ok(lock) => lock,
-            Err(error) => return error,
-        };
-        let lost = lock.guard.loss_signal();
-        let revoked = lock.promises.iter().map(|it| Box::pin(it.revoked()));
-        let mut revoked: Vec<_> = revoked.collect();
-        hold.change(|state| match state {
-            ApiHoldState::Waiting => ApiHoldState::Held(lock),
-            ended => ended,
+    /// Adds a hold to the table, and starts its task.
+    pub(super) fn drive(&'static self, hold: Arc<ApiHold>, exit: CallerExit) {
+        let mut table = self.holds.table();
+        table.live.insert(hold.key, Arc::clone(&hold));
+        table.publish_size();
+
+        self.spawn(async move {
+            let lost = |cause, reason| HoldEnd::Lost(HoldLoss::new(cause, reason));
+            let cause = tokio::select! {
+                biased;
+                () = hold.wait_for(|state| matches!(state, ApiHoldState::Ended(_))) => return,
+                error = self.acquire_and_watch(&hold) => HoldEnd::Refused(error.into()),
+                () = exit.wait() => lost(LossCause::Exited, "the caller's process has exited"),
+                () = hold.expired() => lost(LossCause::Expired, "the hold was not renewed in time"),
+            };
+            self.holds.end(&hold, cause);
         });
-        let revoked = poll_fn(|cx| {
-            let is_revoked = revoked
-                .iter_mut()
-                .any(|it| Pin::new(it).poll(cx).is_ready());
-            if is_revoked {
-                Poll::Ready(())
-            } else {
-                Poll::Pending
-            }
-        });
-        tokio::select! {
-            _ = lost => {}
-            () = revoked => {}
-        }
-        hold.lose_if(ProxiedLock::loss);
-        pending().await
     }
 
-    async fn acquire(&self, request: &HoldRequest) -> Result<ProxiedLock, AcquireError> {
-        let (started, label) = (now(), request.body.label.as_deref());
-        let mut timeout = request.timeout;
-        loop {
-            let asked = request
-                .mode
-                .acquire(self.proxy.domain(), &request.name, label, timeout);
-            match asked.await {
-                Ok(guard) => {
-                    let promise = |(key, _): &(_, _)| {
-                        self.proxy
-                            .promise(request.mode.type_id(), Clone::clone(key))
-                    };
-                    let promises = request.resources.iter().map(promise).collect();
-                    let lock = ProxiedLock { promises, guard };
-                    if lock.loss().is_none() {
-                        return Ok(lock);
-                    }
-                    // A revoked lock stays cached until its earlier holders have ended.
-                    let revoked = lock
-                        .promises
-                        .into_iter()
-                        .find(|it| it.revocation().is_some());
-                    drop(lock.guard);
-                    if let Some(ended) = revoked.map(Promise::end) {
-                        let ended = tokio::time::timeout(timeout.unwrap_or(Duration::MAX), ended);
-                        ended.await.map_err(|_| AcquireError::Busy {
-                            holders: Vec::new(),
-                        })?;
-                    }
-                }
-                Err(AcquireError::SessionLost(_)) => {}
-                Err(error) => return Err(error),
+    /// Acquires the lock unless it is held, and records its loss. Returns only if the request fails.
+    async fn acquire_and_watch(&self, hold: &ApiHold) -> AcquireError {
+        if matches!(hold.progress().state, ApiHoldState::Waiting) {
+            match ProxiedLock::acquire(&self.proxy, &hold.request, hold.received).await {
+                Ok(lock) => hold.on_acquired(lock),
+                Err(error) => return error,
             }
-            timeout = request
-                .timeout
-                .map(|it| it.saturating_sub(now().since(started)));
-            tokio::task::yield_now().await;
         }
+
+        let ended = match &hold.progress().state {
+            ApiHoldState::Held(lock) => Some(lock.ended()),
+            ApiHoldState::Waiting | ApiHoldState::Lost(..) | ApiHoldState::Ended(_) => None,
+        };
+        if let Some(ended) = ended {
+            ended.await;
+            hold.lose_if(ProxiedLock::loss);
+        }
+        pending().await
     }
 
     /// Renews a hold for a request that arrived at `received`. If the hold's state is `known`, first
@@ -294,7 +256,7 @@ impl LockApi {
         longest: Duration,
     ) -> HoldStatus {
         let answer_at = {
-            let (state, lease) = &mut *hold.state();
+            let HoldProgress { state, lease } = &mut *hold.progress();
             if matches!(state, ApiHoldState::Waiting) {
                 lease.keep_waiting(received);
             }
@@ -306,52 +268,86 @@ impl LockApi {
             ApiHoldState::Lost(..) | ApiHoldState::Ended(_) => true,
         });
         let _ = tokio::time::timeout(answer_at.since(received).min(longest), has_changed).await;
-        let forbidden = hold.request.check_rules(&self.node).err().map(Arc::from);
+
+        // The access rules may have changed since the grant.
+        let forbidden = hold.request.check_rules(&self.node).err();
+        let forbidden = forbidden.map(|reason| HoldLoss::new(LossCause::Revoked, reason));
         hold.lose_if(|lock| lock.loss().or(forbidden));
-        let (state, lease) = &mut *hold.state();
+
+        let HoldProgress { state, lease } = &mut *hold.progress();
         match state {
             ApiHoldState::Waiting => HoldStatus::Waiting,
-            ApiHoldState::Held(ProxiedLock { guard, .. }) => HoldStatus::Held {
-                fence: guard.fence(),
+            ApiHoldState::Held(lock) => HoldStatus::Held {
+                fence: lock.fence(),
                 // The clock is read first, so that a pause here cannot extend the validity.
-                validity: lease.grant(received, now(), guard.valid_for().unwrap_or_default()),
+                validity: lease.grant(received, now(), lock.valid_for()),
             },
-            ApiHoldState::Lost(reason, _) => HoldStatus::Over(HoldEnd::Lost(Arc::clone(reason))),
+            ApiHoldState::Lost(loss, _) => HoldStatus::Over(HoldEnd::Lost(loss.clone())),
             ApiHoldState::Ended(end) => HoldStatus::Over(end.clone()),
         }
+    }
+
+    /// Returns the shorter one of the agent's lease and its server's lease.
+    pub(super) fn longest_lease(&self) -> LeaseTerms {
+        let of_server = self.node.domain().view().map(|view| view.lease().length());
+        self.lease.at_most(of_server.unwrap_or(Duration::MAX))
     }
 }
 
 impl ApiHold {
-    fn state(&self) -> MutexGuard<'_, (ApiHoldState, ProxyLease)> {
-        self.state.lock().unpoisoned()
+    pub(super) fn new(
+        key: HoldKey,
+        request: HoldRequest,
+        received: Time,
+        progress: HoldProgress,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            key,
+            request,
+            received,
+            progress: Mutex::new(progress),
+            changed: Notify::new(),
+        })
+    }
+
+    pub(super) fn progress(&self) -> MutexGuard<'_, HoldProgress> {
+        self.progress.lock().unpoisoned()
     }
 
     fn change(&self, change: impl FnOnce(ApiHoldState) -> ApiHoldState) {
-        let state = &mut self.state().0;
+        let state = &mut self.progress().state;
         *state = change(std::mem::replace(state, ApiHoldState::Waiting));
         self.changed.notify_waiters();
     }
 
-    /// Marks a held lock as lost if `reason` returns one.
-    fn lose_if(&self, reason: impl FnOnce(&ProxiedLock) -> Option<Arc<str>>) {
-        let reason = match &self.state().0 {
-            ApiHoldState::Held(lock) => reason(lock),
+    fn on_acquired(&self, mut lock: ProxiedLock) {
+        self.progress().lease.on_acquired(now(), lock.valid_for());
+        self.change(|state| match state {
+            ApiHoldState::Waiting => ApiHoldState::Held(lock),
+            ended => ended,
+        });
+    }
+
+    /// Marks a held lock as lost if `find_loss` returns a loss.
+    fn lose_if(&self, find_loss: impl FnOnce(&ProxiedLock) -> Option<HoldLoss>) {
+        let loss = match &self.progress().state {
+            ApiHoldState::Held(lock) => find_loss(lock),
             _ => None,
         };
-        if let Some(reason) = reason {
-            self.change(|state| match state {
-                ApiHoldState::Held(lock) => ApiHoldState::Lost(reason, lock),
-                other => other,
-            });
-            self.state().1.on_loss();
-        }
+        let Some(loss) = loss else { return };
+
+        loss.report(&self.request);
+        self.change(|state| match state {
+            ApiHoldState::Held(lock) => ApiHoldState::Lost(loss, lock),
+            other => other,
+        });
+        self.progress().lease.on_loss();
     }
 
     async fn wait_for(&self, is_reached: impl Fn(&ApiHoldState) -> bool) {
         loop {
             let changed = self.changed.notified();
-            if is_reached(&self.state().0) {
+            if is_reached(&self.progress().state) {
                 return;
             }
             changed.await;
@@ -362,41 +358,11 @@ impl ApiHold {
     /// between this and the end of the hold.
     async fn expired(&self) {
         loop {
-            let left = self.state().1.kept_until().since(now());
+            let left = self.progress().lease.kept_until().since(now());
             if left.is_zero() {
                 return;
             }
             tokio::time::sleep(left.min(NAP_MAX)).await;
         }
     }
-}
-
-impl ProxiedLock {
-    fn loss(&self) -> Option<Arc<str>> {
-        let revocation = self.promises.iter().find_map(Promise::revocation);
-        let revoked = revocation.map(|reason| format!("it was released by force: {reason}"));
-        let lost = || self.guard.why_lost().map(|why| why.to_string());
-        revoked.or_else(lost).map(Arc::from)
-    }
-}
-
-/// Returns a future that completes when `process` has exited.
-#[cfg(target_os = "linux")]
-fn watch_exit(process: Option<i32>) -> io::Result<impl Future<Output = ()> + use<>> {
-    use rm_node::internal::ExitWatch;
-    use rustix::process::{Pid, PidfdFlags, pidfd_open};
-
-    let open = |pid| ExitWatch::new(pidfd_open(pid, PidfdFlags::empty())?);
-    let watch = process.and_then(Pid::from_raw).map(open).transpose()?;
-    Ok(async move {
-        match &watch {
-            Some(watch) if watch.exited().await => {}
-            Some(_) | None => pending().await,
-        }
-    })
-}
-
-#[cfg(not(target_os = "linux"))]
-fn watch_exit(process: Option<i32>) -> io::Result<impl Future<Output = ()> + use<>> {
-    process.map_or(Ok(pending()), |_| Err(io::ErrorKind::Unsupported.into()))
 }

@@ -4,9 +4,14 @@
 //! | Module | Contents |
 //! |---|---|
 //! | `api` | The routes and their responses |
+//! | `writer` | The route that returns the writer of a lock |
 //! | `request` | The validation of a request for a lock |
 //! | `sender` | The identification of the process that writes to a Unix socket |
 //! | `holds` | The table of holds, and the task that drives each one |
+//! | `proxied` | The acquisition, validity and loss of one lock |
+//! | `exits` | The watch for a caller's exit |
+//! | `handover` | The transfer of the table to the next agent |
+//! | `losses` | The log lines and metrics for lost holds and refused requests |
 //!
 //! The holds belong to a *proxy*: a client within the agent's process that borrows from the agent
 //! like any other. The agent's rules for its debtors therefore protect the callers when the agent
@@ -24,25 +29,36 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use rm_core::access::Identity;
 use rm_core::modes::DeclaredType;
+use rm_core::session::LeaseTerms;
+use rm_core::time::Time;
+use rm_node::clock::BootClock;
 use rm_node::internal::any_lock::declare_tables;
 use rm_node::internal::{NodeExt as _, SocketFile, place, task};
 use rm_node::{Address, Client, ClientBuilder, Node};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, UnixListener, UnixSocket};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio_util::sync::CancellationToken;
 
 use self::holds::ApiHolds;
+use self::losses::{LossCause, RefusalLog};
 use self::sender::{SenderRecord, SenderStream};
 use super::{ACCEPT_RETRY_DELAY, HEAD_BYTES_MAX, HEADERS_MAX, LOG_TARGET};
 use crate::args::Rmd;
 use crate::io::exit::Failure;
 use crate::io::output::Output;
+use crate::report::why::paths::HTTP_CALLERS;
 use crate::rmd::event::ServeEvent;
 
 mod api;
+mod exits;
+mod handover;
 mod holds;
+mod losses;
+mod proxied;
 mod request;
 mod sender;
+mod writer;
 
 /// Maximum number of holds, held or waiting. It is at most a quarter of the limit of open files.
 const HOLDS_MAX: u64 = 16_384;
@@ -75,12 +91,21 @@ enum ApiCaller {
 }
 
 impl ApiCaller {
-    fn identity(&self) -> Identity {
+    const fn user(&self) -> Option<u32> {
         match self {
-            Self::Tcp { .. } => Identity::anonymous(),
-            Self::Unix { uid, .. } => Identity::unix(*uid),
+            Self::Tcp { .. } => None,
+            Self::Unix { uid, .. } => Some(*uid),
         }
     }
+}
+
+/// Returns the identity under which the access rules know a caller.
+fn identity_of(user: Option<u32>) -> Identity {
+    user.map_or_else(Identity::anonymous, Identity::unix)
+}
+
+fn now() -> Time {
+    BootClock::new().now()
 }
 
 /// The state of the API. It is never dropped, because that would free locks that are in use.
@@ -90,6 +115,46 @@ struct LockApi {
     declared: Vec<DeclaredType>,
     holds: ApiHolds,
     watchers: Semaphore,
+    /// The lease that the agent grants to the proxy.
+    lease: LeaseTerms,
+    refusals: RefusalLog,
+    /// Canceled when the agent stops lending.
+    stopping: CancellationToken,
+    /// Canceled when the table is saved for the next agent.
+    suspended: CancellationToken,
+}
+
+impl LockApi {
+    /// Spawns a task that is never polled after the API is suspended.
+    fn spawn(&'static self, future: impl Future<Output = ()> + Send + 'static) {
+        task::spawn(async move {
+            tokio::select! {
+                biased;
+                () = self.suspended.cancelled() => {}
+                () = future => {}
+            }
+        });
+    }
+}
+
+/// A running lock API. The file of its Unix socket is removed on drop.
+pub(crate) struct LockServer {
+    api: &'static LockApi,
+    _file: Option<SocketFile>,
+}
+
+impl LockServer {
+    /// Records that the agent is stopping, so that a refusal does not blame the server.
+    pub(crate) fn note_stopping(&self) {
+        self.api.stopping.cancel();
+    }
+
+    /// Stops the API if a caller holds a lock or waits for one. Returns the proxy and its callers,
+    /// which must then be handed over.
+    pub(crate) fn suspend_if_used(&self) -> Option<(&'static Client, Vec<u8>)> {
+        let is_used = !self.api.holds.table().live.is_empty();
+        is_used.then(|| (&self.api.proxy, self.api.suspend()))
+    }
 }
 
 impl LockListener {
@@ -128,12 +193,13 @@ impl LockListener {
         })
     }
 
-    /// Serves requests until the process exits. Returns the socket's file, which is removed on drop.
+    /// Continues the holds of the previous agent, and serves requests until the process exits.
     pub(crate) async fn serve(
         self,
         node: &Node,
+        lease: Duration,
         output: Output,
-    ) -> Result<Option<SocketFile>, Failure> {
+    ) -> Result<LockServer, Failure> {
         let declared = declare_tables(&node.domain().describe_types());
         let mut name = node.status().name;
         name.truncate(
@@ -141,25 +207,41 @@ impl LockListener {
                 .rfind(|&end| name.is_char_boundary(end))
                 .unwrap_or(0),
         );
-        let builder = Client::builder().name(format!("{name}/http"));
+        let builder = Client::builder().name(format!("{name}{HTTP_CALLERS}"));
         let builder = declared
             .iter()
             .copied()
             .fold(builder, ClientBuilder::register);
+        let restore = |proxy: &Client, saved: &[u8]| handover::restore(proxy, &declared, saved);
+        let (proxy, restored) = node.proxy(builder, restore).await?;
+
         let holds_max = HOLDS_MAX.min(crate::host::raise_file_limit() / 4) as usize;
-        let api = Box::leak(Box::new(LockApi {
+        let api: &LockApi = Box::leak(Box::new(LockApi {
             node: node.clone(),
-            proxy: node.proxy(builder).await?,
+            proxy,
             declared,
             holds: ApiHolds::new(holds_max),
             watchers: Semaphore::new(holds_max / HOLDS_PER_WATCHER),
+            lease: LeaseTerms::new(lease).unwrap_or_default(),
+            refusals: RefusalLog::default(),
+            stopping: CancellationToken::new(),
+            suspended: CancellationToken::new(),
         }));
-        task::spawn(accept(self.socket, api, holds_max));
+        LossCause::register_counters();
+        api.holds.table().publish_size();
+        if let Some(table) = restored {
+            api.resume(table);
+        }
+        api.spawn(accept(self.socket, api, holds_max));
+
         let event = ServeEvent::LockApi {
             address: self.address,
         };
         output.print(&event, || event.describe())?;
-        Ok(self.file)
+        Ok(LockServer {
+            api,
+            _file: self.file,
+        })
     }
 }
 
@@ -173,22 +255,16 @@ async fn accept(socket: LockSocket, api: &'static LockApi, holds_max: usize) {
             LockSocket::Tcp(listener) => listener.accept().await.and_then(|(stream, peer)| {
                 stream.set_nodelay(true)?;
                 let local = stream.local_addr()?;
-                Ok(task::spawn(converse(
-                    stream,
-                    ApiCaller::Tcp { local, peer },
-                    api,
-                    admitted,
-                )))
+                let caller = ApiCaller::Tcp { local, peer };
+                api.spawn(converse(stream, caller, api, admitted));
+                Ok(())
             }),
             LockSocket::Unix(listener) => listener.accept().await.and_then(|(stream, _)| {
                 let uid = stream.peer_cred()?.uid();
                 let (stream, sender) = SenderStream::new(stream);
-                Ok(task::spawn(converse(
-                    stream,
-                    ApiCaller::Unix { uid, sender },
-                    api,
-                    admitted,
-                )))
+                let caller = ApiCaller::Unix { uid, sender };
+                api.spawn(converse(stream, caller, api, admitted));
+                Ok(())
             }),
         };
         if let Err(error) = accepted {

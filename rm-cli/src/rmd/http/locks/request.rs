@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use hyper::StatusCode;
-use rm_core::access::{Access, Allowance, Identity};
+use rm_core::access::{Access, Allowance};
 use rm_core::id::ResourceKey;
+use rm_core::modes::DeclaredType;
 use rm_core::resource::ResourceType as _;
 use rm_core::session::LeaseTerms;
 use rm_node::Node;
@@ -12,20 +13,20 @@ use rm_node::internal::NodeExt as _;
 use rm_node::internal::any_lock::AnyMode;
 use rm_rwlock::RwLockType;
 use rm_types::PathType;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use super::sender::Sender;
-use super::{ApiCaller, LockApi};
+use super::{ApiCaller, LockApi, identity_of};
 use crate::rmd::http::routes::HttpReply;
 
 /// The default lease, in milliseconds.
 const LEASE_MS: u64 = 10_000;
 
 /// The body of `PUT /v1/holds/ID`.
-#[derive(Debug, Deserialize, PartialEq, Eq)]
+#[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
 #[serde(deny_unknown_fields)]
 pub(super) struct HoldBody {
-    name: String,
+    pub(super) name: String,
     r#type: Option<String>,
     mode: Option<String>,
     pub(super) label: Option<String>,
@@ -46,7 +47,8 @@ pub(super) struct HoldRequest {
     pub(super) resources: Vec<(ResourceKey, Access)>,
     /// The process whose exit releases the lock.
     pub(super) process: Option<i32>,
-    identity: Identity,
+    /// The caller's user ID, if the caller is on a Unix socket.
+    pub(super) user: Option<u32>,
 }
 
 impl HoldRequest {
@@ -55,34 +57,46 @@ impl HoldRequest {
         caller: &ApiCaller,
         body: HoldBody,
     ) -> Result<Self, HttpReply> {
+        let process = match body.release_on_exit {
+            Some(true) => Some(sending_process(caller)?),
+            Some(false) | None => None,
+        };
+        let request = Self::parse(&api.declared, body, caller.user(), process)?;
+
+        request.check_rules(&api.node).map_err(|error| {
+            let hint = "change the agent's access rules; a caller on TCP is `anonymous`";
+            HttpReply::refuse(StatusCode::FORBIDDEN, &error, hint)
+        })?;
+        Ok(request)
+    }
+
+    /// Validates the fields of a request, without consulting the access rules.
+    pub(super) fn parse(
+        declared: &[DeclaredType],
+        body: HoldBody,
+        user: Option<u32>,
+        process: Option<i32>,
+    ) -> Result<Self, HttpReply> {
         let invalid = |error: &dyn ToString, hint| {
             HttpReply::refuse(StatusCode::BAD_REQUEST, &error.to_string(), hint)
         };
         let bad_name = |error: &dyn ToString| invalid(error, "correct `name`");
         let name = ResourceKey::new(body.name.as_bytes()).map_err(|error| bad_name(&error))?;
         let kind = body.r#type.as_deref().unwrap_or(RwLockType::NAME);
-        let mode = AnyMode::named(&api.declared, kind, body.mode.as_deref().unwrap_or("write"));
+        let mode = AnyMode::named(declared, kind, body.mode.as_deref().unwrap_or("write"));
         let mode = mode.map_err(|error| invalid(&error, "correct `type` or `mode`"))?;
         let terms = LeaseTerms::new(Duration::from_millis(body.lease_ms.unwrap_or(LEASE_MS)));
-        let process = match body.release_on_exit {
-            Some(true) => Some(sending_process(caller)?),
-            Some(false) | None => None,
-        };
-        let request = Self {
+
+        Ok(Self {
             resources: mode.resources(&name).map_err(|error| bad_name(&error))?,
             terms: terms.map_err(|error| invalid(&error, "correct `lease_ms`"))?,
             timeout: body.timeout_ms.map(Duration::from_millis),
-            identity: caller.identity(),
+            user,
             body,
             name,
             mode,
             process,
-        };
-        request.check_rules(&api.node).map_err(|error| {
-            let hint = "change the agent's access rules; a caller on TCP is `anonymous`";
-            HttpReply::refuse(StatusCode::FORBIDDEN, &error, hint)
-        })?;
-        Ok(request)
+        })
     }
 
     /// Returns `true` if this request is a retry of `earlier`. With `release_on_exit`, it must come
@@ -97,8 +111,9 @@ impl HoldRequest {
             return Ok(());
         }
         let (rules, type_id) = (node.rules(), self.mode.type_id());
+        let identity = identity_of(self.user);
         self.resources.iter().try_for_each(|(key, access)| {
-            let allowance = match rules.allowance(&self.identity, type_id, key) {
+            let allowance = match rules.allowance(&identity, type_id, key) {
                 // Every path lock takes an intention lock on the root.
                 Allowance::Nothing(why)
                     if (type_id, key.as_bytes()) == (PathType::ID, PathType::ROOT) =>

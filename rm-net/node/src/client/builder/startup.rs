@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use rm_core::id::BadName;
 use rm_core::runtime::{Domain, Role};
+use rm_core::session::Ticket;
 use rm_core::session::lease::{LEASE_MAX, LEASE_MIN};
 use rm_core::session::packet::{HelloOptions, Predecessor};
 
@@ -24,7 +25,7 @@ use crate::objects::ObjectClient;
 #[cfg(feature = "txn")]
 use crate::objects::operation::PendingBegins;
 use crate::sys::executor::{Executor, Threads};
-use crate::sys::process_identity::host_name;
+use crate::sys::process_identity::{fresh_ticket, host_name};
 use crate::transport::Address;
 use crate::transport::exit_proof::ExitProof;
 use crate::upstream::cluster_sessions::ClusterSessions;
@@ -40,13 +41,22 @@ const REFUSAL_TIMEOUT: Duration = Duration::from_millis(250);
 const FIRST_USE_TIME: Duration = Duration::from_secs(2);
 
 impl ClientBuilder {
-    /// Starts a client that holds locks for others, and that connects in the background.
-    pub(crate) async fn start_proxy(self, proxy: Proxy) -> Result<Client, ConnectError> {
+    /// Creates a client that holds locks for others, as the incarnation that `ticket` identifies.
+    /// The client has no session yet.
+    pub(crate) async fn create_proxy(
+        self,
+        proxy: Proxy,
+        ticket: Ticket,
+    ) -> Result<Client, ConnectError> {
         let builder = self.reclaim_on_exit(false).without_exit_handler();
-        builder.start(Some(proxy)).await
+        builder.create(Some(proxy), ticket).await
     }
 
-    async fn start(mut self, proxy: Option<Proxy>) -> Result<Client, ConnectError> {
+    async fn create(
+        mut self,
+        proxy: Option<Proxy>,
+        ticket: Ticket,
+    ) -> Result<Client, ConnectError> {
         let default_name = || format!("{}/{}", host_name(), std::process::id());
         let name = self.name.take().unwrap_or_else(default_name);
         BadName::check(name.as_bytes())?;
@@ -63,7 +73,7 @@ impl ClientBuilder {
             let why = error.to_string();
             ConnectError::NoThread { why }
         })?;
-        let context = NodeContext::new(&name, executor);
+        let context = NodeContext::with_ticket(&name, executor, ticket);
         let _ = context.client.set(self.options(&context, proxy).await?);
         if self.reads_on_runtime && self.threads == Threads::Own {
             let reads_directly = &context.node_state.reads_directly;
@@ -83,7 +93,6 @@ impl ClientBuilder {
         );
         let (cluster, phase) =
             ClusterSessions::new(Arc::clone(&context), self.transport, self.endpoints, None);
-        context.executor.spawn(Arc::clone(&cluster).run());
         let backend = ClientBackend::Network(ClientSessions {
             context,
             cluster,
@@ -102,9 +111,10 @@ impl ClientBuilder {
             ClientStartup::Connected => self.connect_timeout,
             ClientStartup::FromEnvironment => self.connect_timeout.min(REFUSAL_TIMEOUT),
         };
-        let client = self.start(None).await?;
+        let client = self.create(None, fresh_ticket()).await?;
         let sessions = client.sessions("connect");
         let (executor, mut phase) = (sessions.context.executor.clone(), sessions.phase.clone());
+        executor.spawn(Arc::clone(&sessions.cluster).run());
         let ready = phase.wait_for(ClientPhase::is_decided);
         let outcome = match executor.within(timeout, ready).await {
             Some(Ok(phase)) => phase.clone(),
@@ -206,6 +216,8 @@ impl ClientBuilder {
     fn start_domain(&self, context: &Arc<NodeContext>) -> Domain {
         let limits = DomainLimits {
             value_bytes_max: self.value_bytes_max,
+            // A proxy backdates the requests that it has taken over, so that they keep their places.
+            priority_max: context.proxy().map(|_| Duration::MAX),
             ..DomainLimits::default()
         };
         let mut settings = limits.settings(context);

@@ -1,6 +1,7 @@
 //! Handles the events of a client's session with a creditor.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rm_core::cluster::Route;
@@ -84,6 +85,15 @@ impl ClientHandler {
     }
 
     fn on_extended(&mut self, domain: &Domain, deadline: Time) {
+        if self
+            .context
+            .node_state
+            .serves_callers
+            .load(Ordering::Relaxed)
+        {
+            self.peer.as_debtor(DebtorSession::renew_early);
+        }
+
         match self.peer.extend_lease(deadline) {
             Extended::First(lease) => {
                 self.outcome = SessionOutcome::Established;

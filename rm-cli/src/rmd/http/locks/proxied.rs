@@ -1,0 +1,188 @@
+//! A lock that the proxy holds for a caller: its acquisition, its validity and its loss.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use rm_core::runtime::AcquireError;
+use rm_core::time::Time;
+use rm_node::Client;
+use rm_node::internal::any_lock::{AnyGuard, FormerHold};
+use rm_node::internal::{ClientExt as _, Promise};
+
+use super::losses::{HoldLoss, LossCause};
+use super::now;
+use super::request::HoldRequest;
+
+/// How long to wait for the revocation of cached credit that the agent has lost.
+const STALE_CREDIT_PAUSE: Duration = Duration::from_millis(10);
+
+/// The promises come first, so that a deferred revocation takes effect before the release.
+pub(super) struct ProxiedLock {
+    promises: Vec<Promise>,
+    guard: Box<dyn AnyGuard>,
+    /// The time of the grant.
+    pub(super) since: Time,
+    /// The latest known deadline of the agent's leases that cover the lock.
+    backed_until: Time,
+}
+
+impl ProxiedLock {
+    fn new(proxy: &Client, request: &HoldRequest, guard: Box<dyn AnyGuard>, since: Time) -> Self {
+        let keys = request.resources.iter().map(|(key, _)| key.clone());
+        let promises = keys.map(|key| proxy.promise(request.mode.type_id(), key));
+        Self {
+            promises: promises.collect(),
+            guard,
+            since,
+            backed_until: Time::ZERO,
+        }
+    }
+
+    /// Acquires the lock of a request that first arrived at `received`. Cancel safe.
+    pub(super) async fn acquire(
+        proxy: &Client,
+        request: &HoldRequest,
+        received: Time,
+    ) -> Result<Self, AcquireError> {
+        match Self::acquire_within(proxy, request, received, request.timeout).await {
+            // A timeout names a holder behind a relay only as that relay. A try request asks.
+            Err(timeout @ AcquireError::Timeout { .. })
+                if timeout
+                    .holders()
+                    .iter()
+                    .any(|holder| holder.mode.is_empty()) =>
+            {
+                match Self::acquire_within(proxy, request, now(), Some(Duration::ZERO)).await {
+                    Err(busy) if busy.holders().is_empty() => Err(timeout),
+                    decided => decided,
+                }
+            }
+            decided => decided,
+        }
+    }
+
+    async fn acquire_within(
+        proxy: &Client,
+        request: &HoldRequest,
+        received: Time,
+        timeout: Option<Duration>,
+    ) -> Result<Self, AcquireError> {
+        let (name, label) = (&request.name, request.body.label.as_deref());
+        loop {
+            let age = now().since(received);
+            let left = timeout.map(|timeout| timeout.saturating_sub(age));
+            let asked = (request.mode).acquire_backdated(proxy.domain(), name, label, left, age);
+            let mut lock = match asked.await {
+                Ok(guard) => Self::new(proxy, request, guard, now()),
+                Err(AcquireError::SessionLost(_)) => {
+                    tokio::task::yield_now().await;
+                    continue;
+                }
+                Err(error) => return Err(error),
+            };
+
+            // The proxy's cache can still have credit that was revoked, or that the agent has lost.
+            if !lock.valid_for().is_zero() && lock.loss().is_none() {
+                return Ok(lock);
+            }
+            lock.discard(left).await?;
+        }
+    }
+
+    /// Releases a lock that cannot be used, and waits up to `timeout` until a retry can succeed.
+    async fn discard(self, timeout: Option<Duration>) -> Result<(), AcquireError> {
+        let mut promises = self.promises.into_iter();
+        let revoked = promises.find(|promise| promise.revocation().is_some());
+        drop((promises, self.guard));
+
+        match revoked {
+            // A revoked lock stays cached until its earlier holders have ended.
+            Some(promise) => {
+                let ended = tokio::time::timeout(timeout.unwrap_or(Duration::MAX), promise.end());
+                let holders = Vec::new();
+                ended.await.map_err(|_| AcquireError::Busy { holders })
+            }
+            None if timeout == Some(Duration::ZERO) => Err(AcquireError::Unavailable),
+            None => {
+                tokio::time::sleep(STALE_CREDIT_PAUSE).await;
+                Ok(())
+            }
+        }
+    }
+
+    /// Recreates a lock that the previous agent has held since `since`.
+    pub(super) fn restore(
+        proxy: &Client,
+        request: &HoldRequest,
+        fence: u64,
+        since: Time,
+    ) -> Option<Self> {
+        let former = FormerHold {
+            label: request.body.label.as_deref().unwrap_or_default(),
+            fence: Some(fence),
+            since,
+        };
+        let guard = request
+            .mode
+            .restore(proxy.domain(), &request.name, former)?;
+        let mut lock = Self::new(proxy, request, guard, since);
+        lock.valid_for();
+        Some(lock)
+    }
+
+    pub(super) fn fence(&self) -> u64 {
+        self.guard.fence()
+    }
+
+    /// Returns how long both the proxy's lease and the agent's leases cover the lock.
+    pub(super) fn valid_for(&mut self) -> Duration {
+        let Some(backed_until) = self.current_backing() else {
+            return Duration::ZERO;
+        };
+        self.backed_until = backed_until;
+
+        let guarded_for = self.guard.valid_for().unwrap_or_default();
+        guarded_for.min(backed_until.since(now()))
+    }
+
+    fn current_backing(&self) -> Option<Time> {
+        // `None` is the least value, so one lost resource decides the result.
+        self.promises.iter().map(Promise::backed_until).min()?
+    }
+
+    /// Returns the loss of the lock, if it was lost.
+    pub(super) fn loss(&self) -> Option<HoldLoss> {
+        // The agent reports the expiry of its own lease to the proxy as a revocation.
+        if self.backed_until <= now() && self.current_backing().is_none() {
+            let reason = "the agent could not renew its lease with the lock's server";
+            return Some(HoldLoss::new(LossCause::Outage, reason));
+        }
+
+        if let Some(reason) = self.promises.iter().find_map(Promise::revocation) {
+            let reason = format!("it was released by force: {reason}");
+            return Some(HoldLoss::new(LossCause::Revoked, reason));
+        }
+
+        let reason: Arc<str> = self.guard.why_lost()?.to_string().into();
+        Some(HoldLoss::new(LossCause::Outage, reason))
+    }
+
+    /// Returns a future that completes when the lock is lost or released.
+    pub(super) fn ended(&self) -> impl Future<Output = ()> + use<> {
+        let mut lost = self.guard.loss_signal();
+        let revocations = self.promises.iter().map(Promise::revoked);
+        let mut revocations: Vec<_> = revocations.map(Box::pin).collect();
+
+        poll_fn(move |cx| {
+            let mut revocations = revocations.iter_mut();
+            let is_revoked = revocations.any(|revoked| revoked.as_mut().poll(cx).is_ready());
+            if is_revoked {
+                return Poll::Ready(());
+            }
+            Pin::new(&mut lost).poll(cx).map(drop)
+        })
+    }
+}

@@ -1,0 +1,145 @@
+//! The start of a relay's *proxy*, which is a client that holds locks for callers without a session.
+//!
+//! A proxy is handed over with its relay. Its successor continues the proxy's session only if every
+//! hold has been restored, because the session would otherwise return credit that is in use. A
+//! session that is not continued blocks its locks until its lease expires.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use rm_core::message::Message;
+use rm_core::runtime::SavedDomain;
+use rm_core::session::packet::Item;
+use rm_core::session::{DebtorSession, Ticket};
+use rm_process::Unpoisoned as _;
+
+use super::Node;
+use super::relay_restart::{restore_creditor, stop_and_save};
+use crate::client::{Client, ClientBuilder};
+use crate::context::promises::Proxy;
+use crate::data_dir::relay_restart::SavedProxy;
+use crate::error::ConnectError;
+use crate::sys::process_identity::fresh_ticket;
+use crate::upstream::supervisor::RestoredSession;
+
+const LOG_TARGET: &str = "rm_net::node::handover";
+
+impl Node {
+    /// Starts this relay's proxy, which connects in the background.
+    ///
+    /// If the previous relay has left a proxy, `restore_holds` gets the description of its callers.
+    /// The result of `restore_holds` is returned if that proxy is continued.
+    pub(crate) async fn proxy<R>(
+        &self,
+        builder: ClientBuilder,
+        restore_holds: impl FnOnce(&Client, &[u8]) -> Option<R>,
+    ) -> Result<(Client, Option<R>), ConnectError> {
+        // The callers depend on what is left of the relay's leases, so keep those leases fresh.
+        let state = &self.context.node_state;
+        state.serves_callers.store(true, Ordering::Relaxed);
+        for peer in self.context.peers.all() {
+            peer.as_debtor(DebtorSession::renew_now);
+            peer.flush();
+        }
+
+        let former = self.context.former_proxy.lock().unpoisoned().take();
+        if let Some((ticket, saved)) = former.and_then(|saved| Some((saved.ticket()?, saved))) {
+            let client = self.create_proxy(builder.clone(), ticket).await?;
+            if let Some((session, holds)) = restore(&client, *saved, restore_holds) {
+                return Ok((connect(client, vec![session]), Some(holds)));
+            }
+            tracing::warn!(target: LOG_TARGET, "cannot continue the HTTP holds of the previous agent: their locks stay blocked until their leases expire");
+        }
+
+        let client = self.create_proxy(builder, fresh_ticket()).await?;
+        Ok((connect(client, Vec::new()), None))
+    }
+
+    async fn create_proxy(
+        &self,
+        builder: ClientBuilder,
+        ticket: Ticket,
+    ) -> Result<Client, ConnectError> {
+        let relay = self.server.as_ref().filter(|_| self.relay.is_some());
+        let relay = Arc::downgrade(relay.expect("only a relay can serve a proxy"));
+        let proxy = Proxy::new(&self.domain, move || {
+            let relay = relay.upgrade().ok_or(std::io::ErrorKind::NotConnected)?;
+            relay.connect_within_process()
+        });
+
+        let builder = builder.endpoint(self.addresses[0].to_string());
+        let client = builder.create_proxy(proxy, ticket).await?;
+        let state = &client.sessions("proxy").context.node_state;
+        state.serves_callers.store(true, Ordering::Relaxed);
+        Ok(client)
+    }
+}
+
+fn connect(client: Client, restored: Vec<RestoredSession>) -> Client {
+    let sessions = client.sessions("proxy");
+    let cluster = Arc::clone(&sessions.cluster);
+    sessions.context.executor.spawn(cluster.resume(restored));
+    client
+}
+
+/// Stops a proxy and returns its state, if the state can be continued. `callers` describes the
+/// proxy's holds, which must not change any more.
+pub(super) async fn save(client: &Client, callers: Vec<u8>) -> Option<Box<SavedProxy>> {
+    let sessions = client.sessions("hand_over");
+    let saved = stop_and_save(client.domain(), &sessions.cluster).await;
+    let Some(handover) = saved.filter(|handover| !handover.creditors.is_empty()) else {
+        tracing::warn!(target: LOG_TARGET, "cannot save the HTTP holds for the next agent, because their session is ending");
+        return None;
+    };
+
+    Some(Box::new(SavedProxy {
+        handover,
+        deferred: sessions.context.proxy()?.deferred(),
+        callers,
+    }))
+}
+
+/// Loads a saved proxy into a client that has no session. Nothing is sent until the returned
+/// session runs, so a failure has no effect.
+fn restore<R>(
+    client: &Client,
+    saved: SavedProxy,
+    restore_holds: impl FnOnce(&Client, &[u8]) -> Option<R>,
+) -> Option<(RestoredSession, R)> {
+    let (context, domain) = (&client.sessions("proxy").context, client.domain());
+    let mut handover = saved.handover;
+    let last_session = handover.last_session;
+    context.last_session.store(last_session, Ordering::Relaxed);
+    let session = restore_creditor(context, domain, handover.creditors.pop()?).ok()?;
+
+    // Until the holds are restored, their credit is cached, and a recall would return it.
+    let recalls = take_recalls(&mut handover.domain);
+    if !domain.load(&handover.domain) {
+        return None;
+    }
+    let holds = restore_holds(client, &saved.callers)?;
+
+    for item in recalls.into_iter().chain(saved.deferred) {
+        let delivered = context.proxy()?.deliver(domain, session.peer.id, item);
+        delivered.ok()?;
+    }
+    Some((session, holds))
+}
+
+/// Removes the pending recalls from the saved loans, and returns them as messages.
+fn take_recalls(domain: &mut SavedDomain) -> Vec<Item> {
+    let mut recalls = Vec::new();
+    for (_, item) in &mut domain.entries {
+        if let Message::Grant(grant) = &mut item.message
+            && !grant.steps.is_empty()
+        {
+            let (loan, steps) = (grant.loan, std::mem::take(&mut grant.steps));
+            recalls.push(Item {
+                message: Message::Recall { loan, steps },
+                capital: None,
+                ..item.clone()
+            });
+        }
+    }
+    recalls
+}
