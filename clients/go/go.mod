@@ -1,3 +1,3 @@
-module rmlock
+module example.org/rm/clients/go
 
 go 1.19

@@ -1,102 +1,254 @@
-// Takes locks through the HTTP API of the host's rm agent. Copy this file into your project. It
-// needs Node.js 18 or later.
+// Takes distributed locks through the HTTP API of the host's rm agent. rmlock.d.mts documents the
+// API. This file has no dependencies, so you can also copy it. It needs Node.js 18 or later.
 
 import { randomUUID } from "node:crypto";
 import http from "node:http";
-import { setTimeout as sleep } from "node:timers/promises";
 
-// The delay before a retry, and before the first renewal. A brief hold needs no renewal.
+const DEFAULT_ADDRESS = "127.0.0.1:7690";
+// The delay before the first retry, and before the first renewal. A brief hold needs no renewal.
 const PAUSE_MS = 50;
 // The time beyond its timeout in which a working agent decides a request.
-const ANSWER_MS = 3000;
-const connections = new http.Agent({ keepAlive: true });
+const DECISION_MS = 3000;
+// The least time that a request gets for an immediate answer.
+const ANSWER_MS = 1000;
+// The time in which a working agent answers a follower.
+const FOLLOW_MS = 30_000;
 
-/** An error whose `code` is "busy", "lost", "network" or "refused". */
+const OPTION_TYPES = {
+  type: "string",
+  mode: "string",
+  label: "string",
+  leaseMs: "number",
+  timeoutMs: "number",
+  releaseOnExit: "boolean",
+  signal: "AbortSignal",
+};
+
+// Each hold keeps one connection busy.
+const connections = new http.Agent({ keepAlive: true, maxFreeSockets: 1024 });
+
 export class LockError extends Error {
-  constructor(code, message) {
+  constructor(code, message, status) {
     super(message);
     this.name = "LockError";
     this.code = code;
+    this.status = status;
+    this.retryable = code !== "refused" || status === 429 || status === 503;
   }
 }
 
-/**
- * Waits for the lock at `agent`, such as "http://127.0.0.1:7690".
- *
- * `mode` is "read", "write" or a mode of `type`. A crash blocks the lock for `leaseMs`. With a
- * `timeoutMs` of 0, the request waits for no holder. `signal` withdraws a waiting request.
- */
-export async function acquire(agent, name, options = {}) {
-  if (!agent.startsWith("http://")) throw new TypeError(`the agent ${agent} is not an http:// URL`);
-  for (let { timeoutMs } = options, end = performance.now() + timeoutMs; ; await sleep(PAUSE_MS)) {
+export class Client {
+  #agent;
+
+  constructor(options = {}) {
+    checkOptions(options, { address: "string" });
+    this.#agent = parseAddress(options.address || process.env.RM_LOCK_API || DEFAULT_ADDRESS);
+  }
+
+  async acquire(name, options = {}) {
+    checkName(name);
+    checkOptions(options, OPTION_TYPES);
+    const { path, grant } = await new LockRequest(this.#agent, name, options).acquire();
+    return new Hold(this.#agent, path, grant, { isBackground: true });
+  }
+
+  async withLock(name, ...rest) {
+    const [work, options] = rest.reverse();
+    if (typeof work !== "function") throw new TypeError("the last argument must be a function");
+    const hold = await this.acquire(name, options);
+
+    let result;
     try {
-      return await request(agent, name, { ...options, timeoutMs });
+      result = await work(hold);
     } catch (error) {
-      // A restarted agent has forgotten the request, so make a new one.
-      if (error.code !== "lost") throw error;
-      timeoutMs &&= Math.max(0, Math.ceil(end - performance.now()));
+      await hold.release().catch(() => {});
+      throw error;
     }
+    await hold.release();
+    return result;
   }
-}
 
-async function request(agent, name, options) {
-  const { type, mode, label, leaseMs = 10_000, timeoutMs, signal } = options;
-  const url = new URL(`/v1/holds/${randomUUID()}`, agent).href;
-  const patience = Math.min(leaseMs, (timeoutMs ?? Infinity) + ANSWER_MS);
-  let next = ["PUT", url, { name, type, mode, label, lease_ms: leaseMs, timeout_ms: timeoutMs }];
-  for (let heard = performance.now(); ; ) {
-    try {
-      const answer = await call(...next, Math.min(leaseMs / 2, patience), signal);
-      if (performance.now() < answer.deadline) return new Hold(url, answer);
-      next = ["POST", `${url}/renew`, { known: "waiting" }];
-      heard = performance.now();
-    } catch (error) {
-      if (error.code !== "network") throw error;
-      if (signal?.aborted || !(performance.now() - heard < patience)) {
-        await call("DELETE", url, undefined, 1000).catch(() => {});
-        throw signal?.aborted ? signal.reason : error;
+  async writer(name, options = {}) {
+    checkName(name);
+    checkOptions(options, { signal: "AbortSignal" });
+    return this.#writerAfter(name, "", options.signal);
+  }
+
+  async *follow(name, options = {}) {
+    checkName(name);
+    checkOptions(options, { signal: "AbortSignal" });
+    for (let known = "", failures = 0; ; ) {
+      let writer;
+      try {
+        writer = await this.#writerAfter(name, known, options.signal);
+      } catch (error) {
+        if (options.signal?.aborted || !error.retryable) throw error;
+        await sleep(backoff(++failures, Infinity), options);
+        continue;
       }
-      await sleep(PAUSE_MS);
+
+      const current = String(writer?.fence ?? "none");
+      if (current !== known) yield writer;
+      [known, failures] = [current, 0];
     }
+  }
+
+  async #writerAfter(name, known, signal) {
+    const path = `/v1/writer?name=${encodeURIComponent(name)}&known=${known}`;
+    const { writer } = await call(this.#agent, "GET", path, undefined, FOLLOW_MS, { signal });
+    return writer && { ...writer, fence: BigInt(writer.fence) };
+  }
+}
+
+export async function acquire(agent, name, options = {}) {
+  if (!/^(http:\/\/|unix:)/.test(agent)) {
+    throw new TypeError(`the agent ${agent} is not an http:// URL or unix:PATH`);
+  }
+  const address = parseAddress(agent);
+  const request = new LockRequest(address, name, options);
+  request.requireFirstAnswer();
+  const { path, grant } = await request.acquire();
+  return new Hold(address, path, grant, { isBackground: false });
+}
+
+/** A wait for one lock. It takes a new ID if the agent has forgotten the previous one. */
+class LockRequest {
+  #agent;
+  #fields;
+  #signal;
+  #leaseMs;
+  #timeoutMs;
+  /** The end of the wait. */
+  #end;
+  /** The time at which to give up if the agent does not answer. */
+  #silentUntil;
+
+  constructor(agent, name, { type, mode, label, leaseMs, timeoutMs, releaseOnExit, signal }) {
+    this.#agent = agent;
+    this.#signal = signal;
+    this.#leaseMs = Math.ceil(clamp(leaseMs || 10_000, 1000, 3_600_000));
+    this.#timeoutMs = (timeoutMs ?? Infinity) < 2 ** 53 ? Math.max(timeoutMs, 0) : Infinity;
+    this.#end = this.#silentUntil = performance.now() + (this.#timeoutMs || DECISION_MS);
+    this.#fields = { name, type, mode, label, lease_ms: this.#leaseMs };
+    if (releaseOnExit) this.#fields.release_on_exit = true;
+  }
+
+  /** Makes a request without a timeout fail if the agent gives no first answer within the lease. */
+  requireFirstAnswer() {
+    if (this.#timeoutMs === Infinity) this.#silentUntil = performance.now() + this.#leaseMs;
+  }
+
+  async acquire() {
+    for (let attempts = 1; ; attempts++) {
+      this.#signal?.throwIfAborted();
+      const path = `/v1/holds/${randomUUID()}`;
+      try {
+        return { path, grant: await this.#wait(path) };
+      } catch (error) {
+        // A stopping agent refuses the request, and a killed agent forgets it.
+        const left = this.#end - performance.now();
+        const mayPass = error?.status === 503 && this.#timeoutMs > 0 && left > 0;
+        if (!mayPass && error?.code !== "lost") throw error;
+        await sleep(backoff(attempts, left), { signal: this.#signal });
+      }
+    }
+  }
+
+  /** Requests the lock under one ID, and withdraws the request unless the agent has ended it. */
+  async #wait(path) {
+    try {
+      return await this.#renewUntilDecided(path);
+    } catch (error) {
+      if (!(error instanceof LockError && error.status)) await this.#withdraw(path);
+      throw error;
+    }
+  }
+
+  async #renewUntilDecided(path) {
+    if (this.#timeoutMs !== Infinity) {
+      this.#fields.timeout_ms = Math.ceil(clamp(this.#end - performance.now(), 0, this.#timeoutMs));
+    }
+    const options = { signal: this.#signal };
+    let [method, target, body] = ["PUT", path, this.#fields];
+    let decideBy = this.#end + DECISION_MS;
+
+    for (let failures = 0; ; ) {
+      const left = clamp(decideBy - performance.now(), 1, this.#leaseMs / 2);
+      const limit = body.known ? left : Math.max(left, ANSWER_MS);
+      try {
+        const answer = await call(this.#agent, method, target, body, limit, options);
+        if (performance.now() < answer.deadline) return answer;
+        if (performance.now() > decideBy) throw new LockError("busy", "the lock is busy");
+        [method, target, body] = ["POST", `${path}/renew`, { known: "waiting" }];
+        [failures, this.#silentUntil] = [0, this.#end];
+      } catch (error) {
+        // One failure may be due to an old connection.
+        if (error?.code !== "network") throw error;
+        if (++failures > 1 && performance.now() > this.#silentUntil) throw error;
+
+        // The agent counts the timeout from a later PUT, so the client must enforce it.
+        if (method === "PUT" && this.#timeoutMs > 0) decideBy = this.#end;
+        if (method === "POST") body = {};
+        const time = Math.min(this.#end - performance.now(), this.#leaseMs);
+        await sleep(backoff(failures, time), options);
+      }
+    }
+  }
+
+  /** Ends a request that may be waiting. Retries run in the background. */
+  async #withdraw(path) {
+    const error = await remove(this.#agent, path, 0).catch((error) => error);
+    if (error?.code !== "network") return;
+    const deadline = performance.now() + this.#leaseMs;
+    remove(this.#agent, path, deadline, { isBackground: true }).catch(() => {});
   }
 }
 
 /** A held lock. It is renewed until you call `release`, unless the event loop is blocked. */
 class Hold {
-  #url;
+  #agent;
+  #path;
   #deadline;
+  #options;
   #ended = new AbortController();
   #expiry;
   #renewal;
+  #release;
 
-  constructor(url, { fence, deadline }) {
-    /** The fencing token, which your storage must compare with earlier ones. */
+  /** With `isBackground`, the renewals do not keep the process alive. */
+  constructor(agent, path, { fence, deadline }, options) {
     this.fence = BigInt(fence);
-    /** A signal that is aborted when the lock is lost or released. */
     this.signal = this.#ended.signal;
-    this.#url = url;
-    this.#deadline = deadline;
+    [this.#agent, this.#path, this.#deadline, this.#options] = [agent, path, deadline, options];
+
     this.#expire();
     this.#renewal = setTimeout(() => this.#renew(), PAUSE_MS);
+    if (options.isBackground) this.#renewal.unref();
   }
 
-  /** Returns the milliseconds for which the lock stays held without a renewal, or 0. */
   validFor() {
     const left = this.#deadline - performance.now();
     if (left <= 0) this.#ended.abort(new LockError("lost", "the lock was not renewed in time"));
     return this.signal.aborted ? 0 : left;
   }
 
-  /** Releases the lock. Stop working first. Rejects with "lost" if the lock had been lost. */
-  async release() {
+  release() {
+    return (this.#release ??= this.#end());
+  }
+
+  [Symbol.asyncDispose ?? Symbol.for("Symbol.asyncDispose")]() {
+    return this.release();
+  }
+
+  async #end() {
     this.validFor();
     this.#ended.abort();
     clearTimeout(this.#expiry);
     clearTimeout(this.#renewal);
-    // If the agent does not answer, the lease frees the lock.
-    const error = await call("DELETE", this.#url, undefined, 1000).catch((error) => error);
-    const loss = [this.signal.reason, error].find((cause) => cause.code === "lost");
-    if (loss) throw loss;
+
+    const failure = await remove(this.#agent, this.#path, this.#deadline).catch((error) => error);
+    if (this.signal.reason instanceof LockError) throw this.signal.reason;
+    if (failure) throw failure;
   }
 
   #expire() {
@@ -105,42 +257,151 @@ class Hold {
   }
 
   async #renew() {
-    for (let known = "held", left; (left = this.validFor()) > 0; ) {
+    const path = `${this.#path}/renew`;
+    for (let failures = 0, left; (left = this.validFor()) > 0; ) {
       try {
-        const answer = await call("POST", `${this.#url}/renew`, { known }, left * 0.75);
+        // After a failure, the agent must answer immediately.
+        const body = failures === 0 ? { known: "held" } : {};
+        const answer = await call(this.#agent, "POST", path, body, left * 0.75, this.#options);
         if (answer.fence !== String(this.fence)) throw new Error("the token has changed");
         if (this.validFor() > 0) this.#deadline = Math.max(this.#deadline, answer.deadline);
-        known = "held";
+        failures = 0;
       } catch (error) {
-        if (error.code !== "network") return this.#ended.abort(new LockError("lost", error.message));
-        known = undefined;
-        await sleep(PAUSE_MS);
+        if (error.code === "network") {
+          await sleep(backoff(++failures, this.validFor()), this.#options);
+        } else {
+          this.#ended.abort(new LockError("lost", error.message, error.status));
+        }
       }
     }
   }
 }
 
-function call(method, url, body, timeout, signal) {
+/** Sends DELETE at least once, and repeats it until the agent answers or until `deadline`. */
+async function remove(agent, path, deadline, options) {
+  for (let failures = 1; ; failures++) {
+    try {
+      const limit = Math.max((deadline - performance.now()) / 2, ANSWER_MS);
+      await call(agent, "DELETE", path, undefined, limit, options);
+      return;
+    } catch (error) {
+      const left = deadline - performance.now();
+      if (error.code !== "network" || left <= 0) throw error;
+      await sleep(backoff(failures, left), options);
+    }
+  }
+}
+
+function call(agent, method, path, body, limit, { signal, isBackground } = {}) {
   const text = JSON.stringify(body) ?? "";
   const headers = { "Content-Type": "application/json", "Content-Length": Buffer.byteLength(text) };
   const sent = performance.now(); // The validity counts from before the request.
-  return new Promise((resolve, reject) => {
-    const fail = (error) => reject(new LockError("network", `no answer from the agent: ${error}`));
-    const options = { method, headers, signal, agent: connections, timeout: Math.ceil(timeout) };
-    const request = http.request(url, options, async (response) => {
-      const status = response.statusCode;
-      try {
-        const answer = JSON.parse((await response.setEncoding("utf8").toArray()).join("") || "{}");
-        if (status === 204 || (status === 200 && answer.state)) {
-          return resolve({ ...answer, deadline: sent + (answer.valid_ms ?? 0) });
-        }
-        const message = answer.reason ?? `${answer.error} (${answer.hint})`;
-        reject(new LockError({ 409: "busy", 410: "lost" }[status] ?? "refused", message));
-      } catch (error) {
-        fail(error);
-      }
+
+  return abortable(signal, (resolve, reject) => {
+    const request = http.request({ ...agent, method, path, headers, agent: connections });
+    const timer = setTimeout(() => request.destroy(new Error("timed out")), limit).unref();
+    const fail = (error) => {
+      clearTimeout(timer);
+      reject(new LockError("network", `no answer from the agent: ${error.message || error.code}`));
+    };
+
+    if (isBackground) request.once("socket", (socket) => socket.unref());
+    request.on("error", fail).once("response", (response) => {
+      let received = "";
+      response.setEncoding("utf8").on("data", (chunk) => (received += chunk));
+      response.on("error", fail).once("end", () => {
+        clearTimeout(timer);
+        const answer = decode(response.statusCode, received, sent);
+        (answer instanceof LockError ? reject : resolve)(answer);
+      });
     });
-    request.on("timeout", () => request.destroy(new Error("timed out")));
-    request.on("error", fail).end(text);
+    request.end(text);
+    return () => request.destroy();
   });
+}
+
+/** Returns the answer with its deadline, or the error that the response stands for. */
+function decode(status, text, sent) {
+  let answer;
+  try {
+    answer = JSON.parse(text) ?? {};
+  } catch {
+    answer = {};
+  }
+  if (status === 204 || (status === 200 && (answer.state || answer.writer !== undefined))) {
+    return { ...answer, deadline: sent + (answer.valid_ms ?? 0) };
+  }
+
+  const message = answer.reason ?? (answer.error && `${answer.error} (${answer.hint})`);
+  const code = (message && { 409: "busy", 410: "lost" }[status]) || "refused";
+  return new LockError(code, message ?? "the response is not from the lock API", status);
+}
+
+/** The operations that each signal aborts. One listener serves them all, without a warning. */
+const operations = new WeakMap();
+
+/** Like `new Promise(start)`. If `signal` is aborted first, calls the function that `start` returns. */
+function abortable(signal, start) {
+  if (!signal) return new Promise(start);
+  signal.throwIfAborted();
+  if (!operations.has(signal)) {
+    operations.set(signal, new Set());
+    signal.addEventListener("abort", () => operations.get(signal).forEach((abort) => abort()));
+  }
+
+  let abort;
+  const settled = new Promise((resolve, reject) => {
+    const cancel = start(resolve, reject);
+    abort = () => {
+      reject(signal.reason);
+      cancel();
+    };
+    operations.get(signal).add(abort);
+  });
+  return settled.finally(() => operations.get(signal).delete(abort));
+}
+
+function sleep(duration, { signal, isBackground } = {}) {
+  return abortable(signal, (resolve) => {
+    const timer = setTimeout(resolve, duration);
+    if (isBackground) timer.unref();
+    return () => clearTimeout(timer);
+  });
+}
+
+/** Returns the pause after some failures, which leaves time for more attempts within `left`. */
+function backoff(failures, left) {
+  return clamp(left / 4, PAUSE_MS / 5, PAUSE_MS * 2 ** (Math.min(failures, 5) - 1));
+}
+
+function clamp(value, least, most) {
+  return Math.min(Math.max(value, least), most);
+}
+
+function parseAddress(address) {
+  if (/^unix:./.test(address)) return { socketPath: address.slice("unix:".length) };
+  if (/^http:\/\/.|^[^/]+:\d+$/.test(address)) {
+    const { hostname, port } = new URL(`http://${address.replace("http://", "")}`);
+    return { host: hostname.replace(/^\[|\]$/g, ""), port };
+  }
+  throw new TypeError(`the address ${address} is not HOST:PORT or unix:PATH`);
+}
+
+function checkName(name) {
+  if (typeof name !== "string" || /\p{Surrogate}/u.test(name)) {
+    throw new TypeError("the name of a lock must be a string that UTF-8 can encode");
+  }
+}
+
+function checkOptions(options, types) {
+  if (typeof options !== "object" || !options) throw new TypeError("the options must be an object");
+  for (const [key, value] of Object.entries(options)) {
+    if (!Object.hasOwn(types, key)) {
+      throw new TypeError(`unknown option ${key}; the options are ${Object.keys(types).join(", ")}`);
+    }
+    const type = value instanceof AbortSignal ? "AbortSignal" : typeof value;
+    if (value !== undefined && (type !== types[key] || Number.isNaN(value))) {
+      throw new TypeError(`the option ${key} must be a valid ${types[key]}`);
+    }
+  }
 }

@@ -1,53 +1,150 @@
 import java.io.IOException;
 import java.time.Duration;
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
 import java.util.Random;
+import java.util.Scanner;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
 
-/** A participant of test_clients.py, which describes its commands and its output. */
+/** A participant of conftest.py, which describes its commands and its output. */
 public final class Contender {
-  public static void main(String[] arguments) throws Exception {
-    String command = arguments[0];
-    while (command.equals("contend")) {
-      contend(arguments[1], arguments[2], new Random());
+  private final String address;
+  private final String name;
+  private final Map<String, String> settings = new HashMap<>();
+
+  private Contender(String[] arguments) {
+    address = arguments[1];
+    name = arguments[2];
+    for (String argument : List.of(arguments).subList(3, arguments.length)) {
+      settings.put(argument.split("=")[0], argument.split("=")[1]);
     }
-    String name = command.equals("malformed") ? arguments[2] + "\ud800" : arguments[2];
-    RmLock.Request request = new RmLock.Request(name).label(arguments[2]);
-    request.lease(Duration.ofSeconds(2));
-    if (command.equals("try")) {
-      request.timeout(Duration.ZERO);
-    } else if (command.equals("cancel")) {
-      Thread main = Thread.currentThread();
-      CompletableFuture.delayedExecutor(1, TimeUnit.SECONDS).execute(main::interrupt);
-    }
+  }
+
+  public static void main(String[] arguments) {
+    Contender contender = new Contender(arguments);
     String outcome = "released";
-    try (RmLock lock = request.acquire(arguments[1])) {
-      System.out.println("held " + lock.fence());
-      if (command.equals("hold")) {
-        lock.ended().join();
+    try {
+      switch (arguments[0]) {
+        case "contend" -> contender.contend();
+        case "follow" -> contender.follow();
+        case "many" -> contender.many();
+        default -> contender.request(arguments[0]);
       }
+    } catch (RmLock.BusyException busy) {
+      outcome = "busy";
+    } catch (RmLock.LostException loss) {
+      outcome = "lost";
     } catch (RmLock.LockException error) {
-      outcome = error.status == 409 ? "busy" : error.status == 410 ? "lost" : "error " + error;
+      outcome = error.isRetryable() ? "unavailable" : "refused " + error;
+    } catch (IOException silence) {
+      outcome = "unavailable";
+    } catch (IllegalArgumentException error) {
+      outcome = "refused " + error;
     } catch (InterruptedException interrupt) {
       outcome = "canceled";
     }
     System.out.println(outcome);
   }
 
-  private static void contend(String agent, String name, Random random) throws Exception {
-    String mode = random.nextBoolean() ? "read" : "write";
-    RmLock.Request request = new RmLock.Request(name).mode(mode).lease(Duration.ofSeconds(1));
-    try (RmLock lock = request.acquire(agent)) {
-      int rounds = new int[] {1, 2, 3, 4, 5, 60}[random.nextInt(6)];
-      for (; rounds > 0 && !lock.validFor().isZero(); rounds--) {
-        long now = System.nanoTime();
-        System.out.println(
-            "held " + mode + " " + lock.fence() + " " + now + " " + lock.validFor().toNanos());
-        Thread.sleep(5);
+  private Duration duration(String key) {
+    return Duration.ofNanos((long) (Double.parseDouble(settings.get(key)) * 1e6));
+  }
+
+  private RmLock.Client client() {
+    return address.isEmpty() ? new RmLock.Client() : new RmLock.Client(address);
+  }
+
+  private RmLock acquire(RmLock.Request request) throws IOException, InterruptedException {
+    boolean usesFunction = "function".equals(settings.get("api"));
+    return usesFunction ? request.acquire(address) : client().acquire(request);
+  }
+
+  private void request(String command) throws IOException, InterruptedException {
+    RmLock.Request request = new RmLock.Request(name + (settings.containsKey("name") ? "\ud800" : ""));
+    request.label("replaced").label(name).releaseOnExit(command.equals("exit"));
+    request.mode(settings.getOrDefault("mode", "write"));
+    if (settings.containsKey("lease_ms")) {
+      request.lease(duration("lease_ms"));
+    }
+    if (settings.containsKey("timeout_ms")) {
+      request.timeout(duration("timeout_ms"));
+    }
+    if (settings.containsKey("cancel_ms")) {
+      CompletableFuture.delayedExecutor(duration("cancel_ms").toMillis(), TimeUnit.MILLISECONDS)
+          .execute(Thread.currentThread()::interrupt);
+    }
+
+    try (RmLock lock = acquire(request)) {
+      System.out.println("held " + lock.fence());
+      if (command.equals("exit")) {
+        System.exit(0);
+      } else if (command.equals("hold")) {
+        CompletableFuture.anyOf(lock.ended(), told()).join();
       }
-      System.out.println("end " + System.nanoTime());
-    } catch (IOException error) {
-      Thread.sleep(20);
+    }
+  }
+
+  private static CompletableFuture<Void> told() {
+    CompletableFuture<Void> told = new CompletableFuture<>();
+    Thread reader =
+        new Thread(
+            () -> {
+              new Scanner(System.in).hasNextLine();
+              told.complete(null);
+            });
+    reader.setDaemon(true);
+    reader.start();
+    return told;
+  }
+
+  private void follow() throws IOException, InterruptedException {
+    client()
+        .follow(
+            name,
+            writer ->
+                System.out.println(
+                    writer.map(found -> found.fence() + " " + found.label()).orElse("none")));
+  }
+
+  private void many() throws IOException, InterruptedException {
+    List<RmLock> locks = new ArrayList<>();
+    while (locks.size() < Integer.parseInt(settings.get("count"))) {
+      locks.add(acquire(new RmLock.Request(name + locks.size())));
+    }
+    System.out.println("held " + locks.size());
+    told().join();
+
+    System.out.println("kept " + locks.parallelStream().filter(Contender::wasKept).count());
+  }
+
+  private static boolean wasKept(RmLock lock) {
+    try {
+      lock.close();
+      return true;
+    } catch (RmLock.LockException error) {
+      return false;
+    }
+  }
+
+  private void contend() throws InterruptedException {
+    for (Random random = new Random(); ; ) {
+      String mode = random.nextBoolean() ? "read" : "write";
+      RmLock.Request request = new RmLock.Request(name).mode(mode).lease(Duration.ofSeconds(1));
+      try (RmLock lock = acquire(request)) {
+        int rounds = new int[] {1, 2, 3, 4, 5, 60}[random.nextInt(6)];
+        for (; rounds > 0 && !lock.validFor().isZero(); rounds--) {
+          long now = System.nanoTime();
+          System.out.println(
+              "held " + mode + " " + lock.fence() + " " + now + " " + lock.validFor().toNanos());
+          Thread.sleep(5);
+        }
+        System.out.println("end " + System.nanoTime());
+      } catch (IOException error) {
+        Thread.sleep(20);
+      }
     }
   }
 }

@@ -1,36 +1,74 @@
-// A participant of test_clients.py, which describes its commands and its output.
+// A participant of conftest.py, which describes its commands and its output.
 
 import { writeSync } from "node:fs";
 import { once } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
-import { acquire } from "../node/rmlock.mjs";
+import * as rmlock from "../node/rmlock.mjs";
 
-const [command, agent, name] = process.argv.slice(2);
+const [command, address, name, ...rest] = process.argv.slice(2);
+const settings = Object.fromEntries(rest.map((argument) => argument.split("=")));
+const number = (key) => settings[key] && Number(settings[key]);
 const print = (...words) => writeSync(1, `${words.join(" ")}\n`);
 const pick = (choices) => choices[Math.floor(Math.random() * choices.length)];
+const told = () => once(process.stdin, "data");
 
-while (command === "contend") {
-  const mode = pick(["read", "write"]);
-  const hold = await acquire(agent, name, { mode, leaseMs: 1000 }).catch(() => sleep(20));
-  if (!hold) continue;
-  for (let rounds = pick([1, 2, 3, 4, 5, 60]); rounds > 0 && !hold.signal.aborted; rounds--) {
-    print("held", mode, hold.fence, process.hrtime.bigint(), Math.floor(hold.validFor() * 1e6));
-    await sleep(5);
+function acquire(name, options) {
+  if (settings.api === "function") return rmlock.acquire(address, name, options);
+  return new rmlock.Client({ address }).acquire(name, options);
+}
+
+async function contend() {
+  for (;;) {
+    const mode = pick(["read", "write"]);
+    const hold = await acquire(name, { mode, leaseMs: 1000 }).catch(() => sleep(20));
+    if (!hold) continue;
+    for (let rounds = pick([1, 2, 3, 4, 5, 60]); rounds > 0 && !hold.signal.aborted; rounds--) {
+      print("held", mode, hold.fence, process.hrtime.bigint(), Math.floor(hold.validFor() * 1e6));
+      await sleep(5);
+    }
+    print("end", process.hrtime.bigint());
+    await hold.release().catch(() => {});
   }
-  print("end", process.hrtime.bigint());
-  await hold.release().catch(() => {});
+}
+
+async function request() {
+  const hold = await acquire(settings.name === "malformed" ? `${name}\ud800` : name, {
+    mode: settings.mode,
+    label: name,
+    leaseMs: number("lease_ms"),
+    timeoutMs: number("timeout_ms"),
+    releaseOnExit: command === "exit",
+    signal: settings.cancel_ms && AbortSignal.timeout(number("cancel_ms")),
+  });
+
+  print("held", hold.fence);
+  if (command === "exit") process.exit();
+  if (command === "hold") await Promise.race([once(hold.signal, "abort"), told()]);
+  await hold.release();
+}
+
+async function follow() {
+  for await (const writer of new rmlock.Client({ address }).follow(name)) {
+    print(writer ? `${writer.fence} ${writer.label}` : "none");
+  }
+}
+
+async function many() {
+  const names = Array.from({ length: number("count") }, (_, index) => name + index);
+  const holds = await Promise.all(names.map((name) => acquire(name)));
+  print("held", holds.length);
+  await told();
+
+  const releases = await Promise.allSettled(holds.map((hold) => hold.release()));
+  print("kept", releases.filter(({ status }) => status === "fulfilled").length);
 }
 
 try {
-  const signal = AbortSignal.timeout(command === "cancel" ? 300 : 60_000);
-  const timeoutMs = command === "try" ? 0 : undefined;
-  const key = command === "malformed" ? `${name}\ud800` : name;
-  const hold = await acquire(agent, key, { label: name, leaseMs: 2000, timeoutMs, signal });
-  print("held", hold.fence);
-  if (command === "hold") await once(hold.signal, "abort");
-  await hold.release();
+  await ({ contend, follow, many }[command] ?? request)();
   print("released");
 } catch (error) {
-  const word = { busy: "busy", lost: "lost" }[error.code] ?? `error ${error}`;
-  print(error.name === "TimeoutError" ? "canceled" : word);
+  if (error.name === "TimeoutError") print("canceled");
+  else if (["busy", "lost"].includes(error.code)) print(error.code);
+  else print(error.retryable ? "unavailable" : `refused ${error}`);
 }
+process.exit();

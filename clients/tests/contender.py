@@ -1,4 +1,4 @@
-"""The Python participant of test_clients.py, which describes its output."""
+"""The Python participant of conftest.py, which describes its output."""
 
 import random
 import sys

@@ -7,12 +7,43 @@ import (
 	"fmt"
 	"math/rand"
 	"os"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 	"unsafe"
 
-	"rmlock"
+	rmlock "example.org/rm/clients/go"
 )
+
+var (
+	command, address, name = os.Args[1], os.Args[2], os.Args[3]
+	client                 = rmlock.Client{Address: address}
+)
+
+// setting returns the value of an argument KEY=VALUE.
+func setting(key string) string {
+	for _, argument := range os.Args[4:] {
+		if strings.HasPrefix(argument, key+"=") {
+			return argument[len(key)+1:]
+		}
+	}
+	return ""
+}
+
+func duration(key string) time.Duration {
+	milliseconds, _ := strconv.ParseFloat(setting(key), 64)
+	return time.Duration(milliseconds * float64(time.Millisecond))
+}
+
+func acquire(ctx context.Context, name string, options rmlock.Options) (*rmlock.Hold, error) {
+	if setting("api") == "function" {
+		return rmlock.Acquire(ctx, address, name, options)
+	}
+	return client.Acquire(ctx, name, options)
+}
 
 // now reads CLOCK_MONOTONIC, which all participants share.
 func now() int64 {
@@ -21,9 +52,9 @@ func now() int64 {
 	return reading.Nano()
 }
 
-func contend(agent, name string) {
+func contend() {
 	mode := []string{"read", "write"}[rand.Intn(2)]
-	hold, err := rmlock.Acquire(context.Background(), agent, name, rmlock.Options{Mode: mode, Lease: time.Second})
+	hold, err := acquire(context.Background(), name, rmlock.Options{Mode: mode, Lease: time.Second})
 	if err != nil {
 		time.Sleep(20 * time.Millisecond)
 		return
@@ -36,42 +67,105 @@ func contend(agent, name string) {
 	_ = hold.Release()
 }
 
-func once(agent, name string) error {
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-	if os.Args[1] == "cancel" {
-		time.AfterFunc(300*time.Millisecond, cancel)
-	}
+func once() error {
+	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	options := rmlock.Options{Label: name, Lease: 2 * time.Second, Try: os.Args[1] == "try"}
-	if os.Args[1] == "malformed" {
-		name += "\xe9"
+	if setting("cancel_ms") != "" {
+		time.AfterFunc(duration("cancel_ms"), cancel)
 	}
-	hold, err := rmlock.Acquire(ctx, agent, name, options)
+	options := rmlock.Options{
+		Mode:          setting("mode"),
+		Label:         name,
+		Lease:         duration("lease_ms"),
+		Timeout:       duration("timeout_ms"),
+		Try:           setting("timeout_ms") == "0",
+		ReleaseOnExit: command == "exit",
+	}
+	key := name
+	if setting("name") == "malformed" {
+		key += "\xe9"
+	}
+	hold, err := acquire(ctx, key, options)
 	if err != nil {
 		return err
 	}
+
 	fmt.Println("held", hold.Fence())
-	if os.Args[1] == "hold" {
-		<-hold.Context().Done()
+	switch command {
+	case "exit":
+		os.Exit(0)
+	case "hold":
+		told := make(chan struct{})
+		go func() { fmt.Scanln(); close(told) }()
+		select {
+		case <-hold.Context().Done():
+		case <-told:
+		}
 	}
 	return hold.Release()
 }
 
+func follow() error {
+	return client.Follow(context.Background(), name, func(writer *rmlock.Writer) {
+		if writer == nil {
+			fmt.Println("none")
+		} else {
+			fmt.Println(writer.Fence, writer.Label)
+		}
+	})
+}
+
+// each runs work concurrently for each index, and returns the number of successes.
+func each(count int, work func(int) error) int32 {
+	var successes atomic.Int32
+	var all sync.WaitGroup
+	for index := 0; index < count; index++ {
+		all.Add(1)
+		go func(index int) {
+			defer all.Done()
+			if work(index) == nil {
+				successes.Add(1)
+			}
+		}(index)
+	}
+	all.Wait()
+	return successes.Load()
+}
+
+func many() error {
+	count, _ := strconv.Atoi(setting("count"))
+	holds := make([]*rmlock.Hold, count)
+	fmt.Println("held", each(count, func(index int) (err error) {
+		holds[index], err = acquire(context.Background(), fmt.Sprint(name, index), rmlock.Options{})
+		return err
+	}))
+	fmt.Scanln()
+	fmt.Println("kept", each(count, func(index int) error { return holds[index].Release() }))
+	return nil
+}
+
 func main() {
 	rand.Seed(now())
-	for os.Args[1] == "contend" {
-		contend(os.Args[2], os.Args[3])
+	for command == "contend" {
+		contend()
 	}
-	switch err := once(os.Args[2], os.Args[3]); {
+	run := map[string]func() error{"follow": follow, "many": many}[command]
+	if run == nil {
+		run = once
+	}
+
+	switch err := run(); {
+	case err == nil:
+		fmt.Println("released")
 	case errors.Is(err, rmlock.ErrBusy):
 		fmt.Println("busy")
 	case errors.Is(err, rmlock.ErrLost):
 		fmt.Println("lost")
 	case errors.Is(err, context.Canceled):
 		fmt.Println("canceled")
-	case err != nil:
-		fmt.Println("error", err)
+	case rmlock.Retryable(err):
+		fmt.Println("unavailable")
 	default:
-		fmt.Println("released")
+		fmt.Println("refused", err)
 	}
 }

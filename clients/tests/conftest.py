@@ -1,0 +1,99 @@
+"""A server, two agents and the participants in each language. Run the tests with `clients/check`.
+
+A participant takes a command, an address, a lock name and settings of the form KEY=VALUE:
+
+    once      takes the lock, prints "held FENCE" and releases it
+    hold      does the same, but waits for a loss or a line of input before the release
+    exit      takes the lock with `release_on_exit`, and exits without a release
+    many      takes `count` locks, prints "held COUNT", waits for a line of input, releases them all
+              and prints "kept COUNT"
+    follow    prints "FENCE LABEL" or "none" for each writer
+    contend   takes the lock forever. While it holds the lock, it prints
+              "held MODE FENCE NOW VALID_FOR", and "end NOW" before the release
+
+It then prints its outcome: released, busy, lost, canceled, unavailable or "refused ERROR". The
+settings are `mode`, `lease_ms`, `timeout_ms`, `cancel_ms`, `name=malformed`, which appends invalid
+Unicode to the name, and `api=function`, which avoids the client object.
+
+Times are nanoseconds of CLOCK_MONOTONIC. Python and Rust have only the command `contend`.
+"""
+
+import contextlib
+import os
+import signal
+import sys
+import tempfile
+import uuid
+from pathlib import Path
+
+import pytest
+
+import rmlock
+from processes import free_port, running
+
+HERE = Path(__file__).parent
+BUILD = Path(os.environ["CLIENTS_BUILD"])
+COMMANDS = {
+    "go": [BUILD / "contender"],
+    "java": ["java", "-XX:TieredStopAtLevel=1", "-cp", BUILD, "Contender"],
+    "node": ["node", HERE / "contender.mjs"],
+    "python": [sys.executable, HERE / "contender.py"],
+    "rust": [BUILD.parent / "debug/examples/contender"],
+}
+OVER_HTTP = ["go", "java", "node"]
+
+
+class Deployment:
+    """A server and two agents, which keep their addresses when they restart.
+
+    The first agent serves HTTP on TCP, and the second one on a Unix socket.
+    """
+
+    def __init__(self, stack, lease):
+        self.stack, self.processes = stack, {}
+        folder = stack.enter_context(tempfile.TemporaryDirectory())
+        self.server = f"127.0.0.1:{free_port()}"
+        self.flags = {"server": ["--listen", self.server, "--data-dir", folder, "--lease", lease]}
+        self.sockets = [f"unix:{folder}/{index}" for index in range(2)]
+        self.apis = [f"http://127.0.0.1:{free_port()}", f"unix:{folder}/api"]
+        for index, api in enumerate(self.apis):
+            self.flags[f"agent-{index}"] = [
+                *("--agent", "--name", f"agent-{index}", "--creditor", self.server),
+                *("--listen", self.sockets[index], "--lock-api", api.removeprefix("http://")),
+                *("--lease", lease, "--drain-timeout", "200ms"),
+            ]
+        for name in self.flags:
+            self.start(name)
+
+    def start(self, name):
+        command = running("rmd", "--json", "--log", "off", *self.flags[name])
+        self.processes[name] = self.stack.enter_context(command)
+        assert self.processes[name].stdout.readline()
+
+    def stop(self, name, how=signal.SIGTERM):
+        self.processes[name].send_signal(how)
+        self.processes[name].wait()
+
+    def participant(self, language, command, name, *settings, agent=0, address=None, **options):
+        if address is None:
+            addresses = {"python": self.sockets[agent], "rust": self.server}
+            address = addresses.get(language, self.apis[agent])
+        started = running(*COMMANDS[language], command, address, name, *settings, **options)
+        return self.stack.enter_context(started)
+
+
+@pytest.fixture
+def lease():
+    return "3s"
+
+
+@pytest.fixture
+def deployment(lease):
+    with contextlib.ExitStack() as stack:
+        yield Deployment(stack, lease)
+
+
+@pytest.fixture
+def lock(deployment):
+    with rmlock.Client(deployment.server) as client:
+        yield client.rw_lock(f'"\\/\t+ {uuid.uuid4().hex}')

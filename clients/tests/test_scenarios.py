@@ -1,0 +1,209 @@
+"""The scenarios that the Go, Java and Node clients must all pass."""
+
+import os
+import signal
+import time
+from pathlib import Path
+
+import pytest
+from conftest import OVER_HTTP
+
+import rmlock
+from processes import is_granted, rmctl, until
+
+both_apis = pytest.mark.parametrize("api", ["api=object", "api=function"])
+default_lease = pytest.mark.parametrize("lease", ["15s"])
+
+
+@pytest.fixture(params=OVER_HTTP)
+def run(request, deployment, lock):
+    def start(command, *settings, **options):
+        name = lock.name.decode()
+        return deployment.participant(request.param, command, name, *settings, **options)
+
+    return start
+
+
+def outcome(participant):
+    return participant.stdout.readlines()[-1].strip()
+
+
+def held(participant):
+    word, number = participant.stdout.readline().split()
+    assert word == "held"
+    return int(number)
+
+
+def tell(participant):
+    print(file=participant.stdin, flush=True)
+
+
+def until_waiting(deployment, lock):
+    until(lambda: '"waits"' in rmctl(deployment.server, "show", lock.name.decode()))
+
+
+@both_apis
+def test_try_is_refused_only_while_the_lock_is_held(run, lock, api):
+    with lock.write() as guard:
+        assert outcome(run("once", "timeout_ms=0", api)) == "busy"
+    attempt = run("once", "timeout_ms=0", api)
+    assert held(attempt) > guard.fence
+    assert outcome(attempt) == "released"
+
+
+@both_apis
+def test_name_that_is_not_unicode_is_refused(run, api):
+    refusal = outcome(run("once", "name=malformed", api))
+    assert refusal.startswith("refused")
+    assert "UTF-8" in refusal or "hex escape" in refusal
+
+
+@both_apis
+def test_canceled_request_is_withdrawn(run, lock, api):
+    with lock.read():
+        assert outcome(run("once", "cancel_ms=1000", api)) == "canceled"
+        assert is_granted(lock.read, timeout=1)
+
+
+@both_apis
+def test_hold_outlasts_its_lease_until_the_agent_stops_answering(deployment, run, lock, api):
+    holder = run("hold", "lease_ms=2000", api)
+    fence = held(holder)
+    assert (lock.writer().label, lock.writer().fence) == (lock.name.decode(), fence)
+    with pytest.raises(rmlock.Timeout):
+        lock.write(timeout=2.5).acquire()
+    assert holder.poll() is None
+    deployment.processes["agent-0"].send_signal(signal.SIGSTOP)
+    assert outcome(holder) == "lost"
+
+
+@both_apis
+def test_any_duration_is_accepted(run, api):
+    for timeout, lease in ("4999.7", "1500.5"), ("-5", "1"), ("9e12", "9e12"):
+        settings = f"timeout_ms={timeout}", f"lease_ms={lease}", api
+        assert outcome(run("once", *settings)) == "released"
+
+
+@both_apis
+def test_exit_frees_the_lock_on_a_unix_socket(run, lock, api):
+    held(run("exit", api, agent=1))
+    assert is_granted(lock.write, timeout=1.5)
+
+
+def test_default_address_comes_from_the_environment(deployment, run):
+    address = deployment.apis[0].removeprefix("http://")
+    assert outcome(run("once", address="", env=os.environ | {"RM_LOCK_API": address})) == "released"
+
+
+def test_invalid_address_is_refused(run):
+    assert outcome(run("once", address="https://localhost:7690")).startswith("refused")
+
+
+def test_outage_differs_from_an_invalid_request(deployment, run):
+    deployment.stop("server")
+    assert outcome(run("once", "timeout_ms=300")) == "unavailable"
+    assert outcome(run("once", "mode=unknown")).startswith("refused")
+    deployment.stop("agent-0")
+    assert outcome(run("once", "timeout_ms=300")) == "unavailable"
+
+
+def test_waiter_outlasts_an_agent_that_is_down_for_longer_than_the_lease(deployment, run, lock):
+    with lock.write():
+        waiter = run("once", "lease_ms=1000", "timeout_ms=60000")
+        until_waiting(deployment, lock)
+        deployment.stop("agent-0", signal.SIGKILL)
+        time.sleep(2)  # The outage.
+        deployment.start("agent-0")
+    assert outcome(waiter) == "released"
+
+
+def test_timeout_includes_the_time_without_an_agent(deployment, run, lock):
+    deployment.stop("agent-0")
+    with lock.write():
+        waiter, started = run("once", "timeout_ms=4000"), time.monotonic()
+        time.sleep(3)  # The outage.
+        deployment.start("agent-0")
+        assert outcome(waiter) == "busy"
+    assert 4 < time.monotonic() - started < 6.5
+
+
+@default_lease
+@pytest.mark.parametrize("agent", [0, 1])
+def test_hold_survives_a_restart_of_the_agent(deployment, run, lock, agent):
+    holder = run("hold", agent=agent)
+    fence = held(holder)
+    deployment.stop(f"agent-{agent}")
+    deployment.start(f"agent-{agent}")
+    until(lambda: not is_granted(lock.write) and lock.writer().fence == fence)
+    tell(holder)
+    assert outcome(holder) == "released"
+    assert is_granted(lock.write, timeout=1)
+
+
+def test_hold_survives_a_pause_of_most_of_its_lease(deployment, run):
+    holder = run("hold", "lease_ms=3000")
+    held(holder)
+    for how, seconds in (signal.SIGCONT, 0.5), (signal.SIGSTOP, 2.1), (signal.SIGCONT, 1):
+        holder.send_signal(how)
+        time.sleep(seconds)
+    tell(holder)
+    assert outcome(holder) == "released"
+
+
+@default_lease
+def test_release_waits_for_the_next_agent(deployment, run, lock):
+    holder = run("hold")
+    held(holder)
+    deployment.stop("agent-0")
+    tell(holder)
+    time.sleep(1.5)  # The outage.
+    deployment.start("agent-0")
+    assert outcome(holder) == "released"
+    assert is_granted(lock.write, timeout=1)
+
+
+def test_failed_release_is_reported(deployment, run):
+    holder = run("hold")
+    held(holder)
+    deployment.stop("agent-0", signal.SIGKILL)
+    tell(holder)
+    assert outcome(holder) == "unavailable"
+
+
+def test_follower_sees_each_writer_across_a_restart(deployment, run, lock):
+    follower = run("follow")
+    assert follower.stdout.readline() == "none\n"
+    for label in 'a "b"', "c\\d":
+        with lock.write(label=label) as guard:
+            assert follower.stdout.readline() == f"{guard.fence} {label}\n"
+            deployment.stop("agent-0")
+            deployment.start("agent-0")
+        assert follower.stdout.readline() == "none\n"
+
+
+def cpu_seconds(process):
+    fields = Path(f"/proc/{process.pid}/stat").read_text().rpartition(")")[2].split()
+    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+
+@default_lease
+def test_thousands_of_holds_survive_a_restart_of_the_agent(deployment, run, lock):
+    holder = run("many", "count=3000")
+    assert held(holder) == 3000
+    deployment.stop("agent-0")
+    deployment.start("agent-0")
+
+    # One lease shows that every hold is renewed.
+    users = holder, deployment.processes["agent-0"]
+    before = [cpu_seconds(process) for process in users]
+    time.sleep(11)
+    loads = [(cpu_seconds(process) - used) / 11 for process, used in zip(users, before, strict=True)]
+    threads = len(os.listdir(f"/proc/{holder.pid}/task"))
+    print(f"{threads} threads; CPU: client {loads[0]:.0%}, agent {loads[1]:.0%}")
+    assert threads < 100
+
+    tell(holder)
+    assert holder.stdout.readline() == "kept 3000\n"
+    with rmlock.Client(deployment.server) as client:
+        names = [lock.name.decode() + str(index) for index in range(0, 3000, 30)]
+        assert all(is_granted(client.rw_lock(name).write, timeout=1) for name in names)
