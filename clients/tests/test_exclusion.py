@@ -10,8 +10,8 @@ import uuid
 from typing import NamedTuple
 
 import pytest
-from conftest import COMMANDS, OVER_HTTP
 
+from conftest import COMMANDS, OVER_HTTP
 from processes import until
 
 

@@ -4,7 +4,6 @@ import os
 import subprocess
 
 from conftest import HERE
-
 from processes import DEADLINE
 
 

@@ -4,9 +4,9 @@ import os
 import subprocess
 
 import pytest
-from conftest import HERE
 
 import rmlock
+from conftest import HERE
 from processes import finish, is_granted, running
 
 GO_MODULE = (HERE.parent / "go/go.mod").read_text().split()[1]

@@ -6,9 +6,9 @@ import time
 from pathlib import Path
 
 import pytest
-from conftest import OVER_HTTP
 
 import rmlock
+from conftest import OVER_HTTP
 from processes import is_granted, rmctl, until
 
 both_apis = pytest.mark.parametrize("api", ["api=object", "api=function"])
@@ -197,7 +197,7 @@ def test_thousands_of_holds_survive_a_restart_of_the_agent(deployment, run, lock
     users = holder, deployment.processes["agent-0"]
     before = [cpu_seconds(process) for process in users]
     time.sleep(11)
-    loads = [(cpu_seconds(process) - used) / 11 for process, used in zip(users, before, strict=True)]
+    loads = [(cpu_seconds(user) - used) / 11 for user, used in zip(users, before, strict=True)]
     threads = len(os.listdir(f"/proc/{holder.pid}/task"))
     print(f"{threads} threads; CPU: client {loads[0]:.0%}, agent {loads[1]:.0%}")
     assert threads < 100
