@@ -7,6 +7,11 @@ tests:
     interval: 1m
     input_series:
       - {series: 'up{job="rmd", instance="a"}', values: '1x30'}
+      - {series: 'up{job="etcd", instance="e"}', values: '1x30'}
+      - {series: 'etcd_server_has_leader{job="etcd", instance="e"}', values: '1x30'}
+      - {series: 'etcd_mvcc_db_total_size_in_bytes{job="etcd", instance="e"}', values: '10x30'}
+      - {series: 'etcd_server_quota_backend_bytes{job="etcd", instance="e"}', values: '100x30'}
+      - {series: 'rmd_client_certificate_expires_soon{job="rmd", instance="a"}', values: '0x30'}
       - {series: 'rmd_ready{job="rmd", instance="a"}', values: '1x30'}
       - {series: 'rmd_coordinator_connected{job="rmd", instance="a"}', values: '1x30'}
       - {series: 'rmd_coordinator_warnings{job="rmd", instance="a"}', values: '0x30'}
@@ -43,6 +48,11 @@ tests:
     interval: 1m
     input_series:
       - {series: 'up{job="rmd", instance="down"}', values: '0x10'}
+      - {series: 'up{job="etcd", instance="etcd down"}', values: '0x10'}
+      - {series: 'etcd_server_has_leader{job="rmd-etcd", instance="etcd alone"}', values: '0x10'}
+      - {series: 'etcd_mvcc_db_total_size_in_bytes{job="etcd", instance="etcd full"}', values: '90x10'}
+      - {series: 'etcd_server_quota_backend_bytes{job="etcd", instance="etcd full"}', values: '100x10'}
+      - {series: 'rmd_client_certificate_expires_soon{job="rmd", instance="old client"}', values: '1x10'}
       - {series: 'rmd_ready{job="rmd", instance="suspended"}', values: '0x10'}
       - {series: 'rmd_coordinator_connected{job="rmd", instance="cut off"}', values: '0x10'}
       - {series: 'rmd_coordinator_warnings{job="rmd", instance="full etcd"}', values: '1x10'}
@@ -68,6 +78,10 @@ tests:
         eval_time: 10m
         exp_samples:
           - {labels: '{alertname="RmdDown", instance="down"}', value: 1}
+          - {labels: '{alertname="RmdEtcdDown", instance="etcd down"}', value: 1}
+          - {labels: '{alertname="RmdEtcdDown", instance="etcd alone"}', value: 1}
+          - {labels: '{alertname="RmdEtcdNearlyFull", instance="etcd full"}', value: 1}
+          - {labels: '{alertname="RmdClientCertificateExpiresSoon", instance="old client"}', value: 1}
           - {labels: '{alertname="RmdNotReady", instance="suspended"}', value: 1}
           - {labels: '{alertname="RmdCoordinatorAway", instance="cut off"}', value: 1}
           - {labels: '{alertname="RmdCoordinatorWarns", instance="full etcd"}', value: 1}

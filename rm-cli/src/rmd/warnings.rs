@@ -94,7 +94,11 @@ impl SettingWarnings<'_> {
         }
         if !args.creditor.is_empty() {
             let why = "with a creditor: a relay stores nothing";
-            self.unused(&["data-dir", "wait-if-empty"], why);
+            self.unused(&["data-dir"], why);
+            // The systemd unit and the image set this variable for every role.
+            if !self.settings.is_from_environment("wait-if-empty") {
+                self.unused(&["wait-if-empty"], why);
+            }
         }
         if args.capacity.session_resources_max > args.capacity.resources_max {
             self.unused(&["session-resources-max"], "above resources-max");

@@ -33,6 +33,7 @@ use crate::transport::Listeners;
 mod accept;
 mod access;
 mod admission;
+mod client_certificates;
 mod clock_rate;
 pub(crate) mod clock_skew;
 pub(crate) mod commands;
@@ -156,6 +157,7 @@ pub(crate) struct Server {
     /// Tracks how long there has been no session.
     quiet: Mutex<Quiet>,
     wrong_clocks: WrongClocks,
+    client_certificates: client_certificates::ClientCertificates,
     semaphores: SemaphoreWatch,
     /// Limits the number of concurrent queries that visit all resources.
     long_queries: Semaphore,
@@ -228,6 +230,7 @@ impl Server {
             heap: Mutex::default(),
             quiet: Mutex::default(),
             wrong_clocks: WrongClocks::default(),
+            client_certificates: client_certificates::ClientCertificates::default(),
             semaphores: SemaphoreWatch::default(),
             long_queries: Semaphore::new(queries::LONG_QUERIES_MAX),
             rules_settle_at: Mutex::default(),

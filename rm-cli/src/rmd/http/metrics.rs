@@ -15,7 +15,8 @@ use rm_core::inspect::{HealthView, MembersView, NodeState, StatusView};
 use rm_core::policy::Decision;
 use rm_core::wait_histogram::Waits;
 use rm_node::internal::{
-    AWAITED, CERTIFICATE_EXPIRY, KEEPS_OBJECTS, OBJECTS_SUSPENDED, REFUSED, for_clients,
+    AWAITED, CERTIFICATE_EXPIRY, CLIENT_CERTIFICATE_EXPIRY, KEEPS_OBJECTS, OBJECTS_SUSPENDED,
+    REFUSED, for_clients,
 };
 use rm_node::telemetry;
 
@@ -93,7 +94,7 @@ const WAITS: ServerMetric = ServerMetric {
 };
 
 /// All metrics that this file defines.
-pub(crate) const ALL: [ServerMetric; 45] = [
+pub(crate) const ALL: [ServerMetric; 46] = [
     gauge_of(
         "rmd_info",
         "",
@@ -182,6 +183,11 @@ pub(crate) const ALL: [ServerMetric; 45] = [
         "rmd_certificate_expiry_seconds",
         "seconds",
         "earliest certificate expiry in a file, as Unix time; the labels are the file and its role",
+    ),
+    gauge_of(
+        "rmd_client_certificate_expires_soon",
+        "",
+        "1 if a recent client's certificate expires within 30 days; rmctl doctor names the client",
     ),
     counter_of(
         "rmd_policy_decisions_total",
@@ -454,6 +460,10 @@ fn of_cluster(members: &MembersView, is_ready: bool) {
     let is_counted = |text: &&String| !uncounted.iter().any(|prefix| text.starts_with(prefix));
     let warnings = coordinator.warnings.iter().filter(is_counted);
     set("rmd_coordinator_warnings", warnings.count() as u64);
+
+    let is_of_client = |text: &String| text.starts_with(CLIENT_CERTIFICATE_EXPIRY);
+    let expires_soon = coordinator.warnings.iter().any(is_of_client);
+    set_switch("rmd_client_certificate_expires_soon", expires_soon);
 }
 
 fn of_machine(health: &HealthView) {

@@ -21,6 +21,8 @@ pub const OBJECTS_SUSPENDED: &str = "objects_suspended";
 
 /// The start of a warning about a certificate that has expired or expires soon.
 pub const CERTIFICATE_EXPIRY: &str = "the certificate ";
+/// The start of such a warning if the certificate belongs to a client.
+pub const CLIENT_CERTIFICATE_EXPIRY: &str = "the certificate of the client ";
 /// Prefix of the warning about an etcd endpoint that fails while another endpoint works.
 pub const ETCD_SERVER_LOST: &str = "etcd runs without its server ";
 /// A certificate that expires within this time should be renewed.

@@ -31,7 +31,8 @@
 //! `4 M` if that is longer). No membership depends on these leases or on the clocks of etcd's
 //! machines. The reason is that etcd before 3.5.13 may revoke a lease that was renewed, and etcd
 //! before 3.5.23 and 3.6.5 may confirm the renewal of a lease that was revoked.
-//! [`EtcdCoordinator::check`] reports such versions. The record of a member that uses promises has
+//! [`EtcdCoordinator::check`] reports only the first bug. After the second one, the next heartbeat
+//! finds the record missing, as after any revocation. The record of a member that uses promises has
 //! no etcd lease, because the member keeps running without etcd.
 //!
 //! # Why gRPC

@@ -36,7 +36,8 @@ pub mod objects {
 // Names and limits that are needed to interpret a server's status and health reports.
 pub use crate::context::BEFORE_RESTART;
 pub use crate::context::operator_state::{
-    CERTIFICATE_EXPIRY, ETCD_SERVER_LOST, KEEPS_OBJECTS, OBJECTS_SUSPENDED, RENEW_WITHIN,
+    CERTIFICATE_EXPIRY, CLIENT_CERTIFICATE_EXPIRY, ETCD_SERVER_LOST, KEEPS_OBJECTS,
+    OBJECTS_SUSPENDED, RENEW_WITHIN,
 };
 pub use crate::server::clock_skew::WARNING as WRONG_CLOCK;
 pub use crate::server::fd_budget::{for_clients, is_short};

@@ -48,6 +48,14 @@ impl Server {
         let Some((stream, identity)) = self.handshake(caller, until).await else {
             return;
         };
+
+        if let Some((_, expires)) = stream.certificate() {
+            let (now, client) = (self.context.now(), (identity.clone(), from.host()));
+            if let Some(warning) = self.client_certificates.note(now, client, expires) {
+                tracing::warn!(target: LOG_TARGET, "{warning}: renew it");
+            }
+        }
+
         self.serve_stream((stream, identity), from, until, permit)
             .await;
     }

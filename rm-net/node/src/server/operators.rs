@@ -54,6 +54,16 @@ impl Server {
             .filter(|it| lender.is_none() || !it.may_pass());
         warnings.extend(reported.map(|error| format!("{REFUSED}{name} cannot connect: {error}")));
         warnings.extend(self.refused_callers.warnings(now, name));
+        warnings.extend(self.client_certificates.warnings(now, || {
+            let peers = self.context.peers.all();
+            let connected = peers.iter().filter_map(|peer| {
+                Some((
+                    peer.identity.clone(),
+                    peer.remote_address()?.ip().to_string(),
+                ))
+            });
+            connected.collect()
+        }));
         warnings.truncate(WARNINGS_MAX);
         match lender {
             Some(lender) => {

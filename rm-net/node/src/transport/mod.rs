@@ -270,6 +270,15 @@ impl Transport {
         let _ = (executor, ended);
     }
 
+    /// Waits until the TLS files have been reloaded. Never completes without TLS.
+    pub(crate) async fn certificates_reloaded(&self) {
+        #[cfg(feature = "tls")]
+        if let Some(tls) = &self.tls {
+            return tls.reloaded().await;
+        }
+        std::future::pending().await
+    }
+
     /// Returns `true` if TCP callers must present a certificate.
     pub(crate) fn knows_callers(&self) -> bool {
         #[cfg(feature = "tls")]

@@ -457,6 +457,7 @@ impl Supervisor {
             () = has_left(left.clone()) => {}
             () = self.redial(peer, &connectivity, backoff) => {}
             () = self.check_while_waiting(peer) => {}
+            () = self.cluster.present_renewed_certificates(&peer.name) => {}
             () = self.watch(peer, connectivity.subscribe(), left, &mut departure) => {}
         }
         self.context.peers.remove(peer.id);

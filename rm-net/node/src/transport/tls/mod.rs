@@ -27,6 +27,7 @@ use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{ClientConfig, ServerConfig};
 use thiserror::Error;
 use tokio::net::TcpStream;
+use tokio::sync::Notify;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 use tokio_util::sync::CancellationToken;
 
@@ -138,6 +139,7 @@ struct TlsState {
     loaded: RwLock<Arc<Loaded>>,
     /// The lock is held while the files are read, so only blocking tasks take it.
     attempt: Mutex<LoadAttempt>,
+    reloaded: Notify,
 }
 
 /// The outcome of the last attempt to load the files.
@@ -245,6 +247,7 @@ impl TlsConfig {
             name,
             loaded: RwLock::new(Arc::new(loaded)),
             attempt: Mutex::new(LoadAttempt::Succeeded(stamps)),
+            reloaded: Notify::new(),
         });
         Ok(Self { shared })
     }
@@ -269,7 +272,13 @@ impl TlsConfig {
         *place.unpoisoned() = loaded;
         drop(attempt);
         self.remark();
+        self.shared.reloaded.notify_waiters();
         Ok(())
+    }
+
+    /// Waits for the next successful reload.
+    pub(super) async fn reloaded(&self) {
+        self.shared.reloaded.notified().await;
     }
 
     /// Returns the certificates in use, with their expiry times.

@@ -35,6 +35,16 @@ impl ClusterSessions {
             .await
     }
 
+    /// Shows each renewed certificate to the server at `endpoint`, which would otherwise keep warning
+    /// about the old one. The session's own connection stays open, in case the server rejects the
+    /// new certificate. Never returns.
+    pub(crate) async fn present_renewed_certificates(&self, endpoint: &str) {
+        loop {
+            self.transport.certificates_reloaded().await;
+            let _ = timeout(ATTEMPT, self.transport.dial(endpoint)).await;
+        }
+    }
+
     /// Asks the addresses of `endpoint` for a view until one returns it. Cancel safe.
     pub(super) async fn view_at(&self, endpoint: &str) -> Option<Arc<View>> {
         let ask = |route: Transport| async move {
