@@ -74,6 +74,9 @@ pub(crate) enum SetupCommand {
         dir: PathBuf,
         /// Host name or IP address of the machine
         host: SetupHost,
+        /// Retire this member. The new machine takes over its settings and its etcd server
+        #[arg(long, value_name = "OLD")]
+        replace: Option<SetupHost>,
     },
     /// Renew the certificates of all members and clients, and keep their keys
     Renew {

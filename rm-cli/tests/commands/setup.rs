@@ -1,4 +1,4 @@
-//! Tests of `rmctl setup`. The target `promises` installs its files on simulated machines.
+//! Tests of `rmctl setup`. The target `production` installs its files on Debian machines.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -8,7 +8,7 @@ use std::process::Output;
 
 use rm_test_support::cli::schema::{check, schemas};
 use rm_test_support::cli::{Daemon, objects, rmctl};
-use rm_test_support::process::{Running, code, finish, stderr};
+use rm_test_support::process::{Running, TIMEOUT, code, finish, stderr, stdout};
 use tempfile::TempDir;
 
 const MEMBER: &str = "members/127.0.0.1";
@@ -362,4 +362,86 @@ fn secrets_hold_the_certificates_but_no_ca_key() {
         }
     }
     assert_eq!(secrets.matches("BEGIN PRIVATE KEY").count(), 4);
+}
+
+#[test]
+fn replaced_member_disappears_from_all_settings() {
+    let files = SetupFiles::empty();
+    files.run("cluster", &["n1", "n2", "n3"]);
+    files.run("client", &["web"]);
+    let old = files.read("members/n2/rmd.toml");
+    fs::write(
+        files.path("members/n2/rmd.toml"),
+        format!("lease = 30\n{old}"),
+    )
+    .unwrap();
+
+    files.run("member", &["n4", "--replace", "n2"]);
+    files.run("renew", &[]);
+    assert!(
+        files
+            .read("members/n4/rmd.toml")
+            .starts_with("lease = 30\n")
+    );
+    assert!(
+        files
+            .read("members/n4/etcd.env")
+            .contains("n4=https://n4:2380")
+    );
+    for (path, text) in files.files("") {
+        let is_retired = path.starts_with(files.path("retired"));
+        assert!(
+            is_retired || !(text.contains("n2:") || text.contains("\"n2\"")),
+            "{path:?}"
+        );
+    }
+}
+
+#[test]
+fn replacement_needs_a_member_and_an_unused_machine() {
+    let files = SetupFiles::empty();
+    files.run("cluster", &["n1", "n2", "n3"]);
+    files.refuse(
+        "member",
+        &["n4", "--replace", "n5"],
+        64,
+        "n5 is not a member",
+    );
+    files.refuse(
+        "member",
+        &["n1", "--replace", "n2"],
+        64,
+        "n1 is already in use",
+    );
+}
+
+#[test]
+fn deploy_refuses_two_packages() {
+    let files = SetupFiles::new();
+    let mut deploy = std::process::Command::new(files.path("deploy"));
+    deploy.args(["--package", "rmd_1.deb", "rmd_2.deb"]);
+    assert!(stderr(&finish(deploy)).contains("two packages"));
+}
+
+#[test]
+fn server_reports_an_expiring_client_until_that_client_has_reloaded_its_certificate() {
+    let files = SetupFiles::new();
+    files.run("client", &["web", "--days", "1"]);
+    let server = files.serve_as_member();
+    let mut holder = server.rmctl(&["hold", "x"]);
+    holder.args(files.flags("tls", "ca.pem", "clients/web/client"));
+    let holder = Running::start(holder);
+    assert!(holder.lines.find("held").is_some());
+
+    let is_reported = || {
+        let doctor = files.call(&server, "admin/admin", &["doctor"]);
+        stdout(&doctor).contains("the certificate of the client rm://client/web at 127.0.0.1")
+    };
+    assert!(is_reported());
+
+    files.run("renew", &[]);
+    let started = std::time::Instant::now();
+    while is_reported() {
+        assert!(started.elapsed() < TIMEOUT, "the warning remains");
+    }
 }

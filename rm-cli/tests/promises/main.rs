@@ -15,13 +15,6 @@ mod messages;
 mod objects;
 #[cfg(feature = "objects")]
 mod operations;
-#[cfg(all(
-    target_os = "linux",
-    feature = "etcd",
-    feature = "http",
-    feature = "tls"
-))]
-mod production;
 mod shell;
 
 use std::time::{Duration, Instant};

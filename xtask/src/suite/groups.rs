@@ -90,9 +90,11 @@ const AREAS: [(Group, &[&str]); 6] = [
         &[
             "README.md",
             "docs/operations/kubernetes.md",
+            "docs/operations/production.md",
             "packaging",
             "rm-cli/src/rmctl/setup",
             "rm-cli/src/rmd/http",
+            "rm-cli/tests/production",
             "tests/browser",
         ],
     ),

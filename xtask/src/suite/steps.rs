@@ -89,6 +89,8 @@ pub(crate) enum Step {
     /// The Go, Java and Node clients work under faults; needs their toolchains and the step python
     Clients,
 
+    /// The production setup works on Debian machines with the real systemd, ssh and apt; needs root
+    Machines,
     /// The Helm chart installs, and its pods keep locks under faults; needs Helm and Kubernetes
     Chart,
     /// The web page of rmd works in a browser; needs chromium
@@ -109,7 +111,7 @@ pub(crate) enum Step {
     Advisories,
     /// The oldest supported Rust builds the libraries and programs
     OldestRust,
-    /// The optimized rmd and rmctl build and take a lock
+    /// The optimized programs and the artifacts of a release build and take a lock
     Binaries,
     /// The programs, the library and the Python package install from a git URL
     Git,
@@ -164,7 +166,9 @@ impl Step {
                 Tier::Long(Group::Load)
             }
             Self::Python | Self::Clients => Tier::Long(Group::Languages),
-            Self::Chart | Self::Browser | Self::Packages => Tier::Long(Group::Deploy),
+            Self::Machines | Self::Chart | Self::Browser | Self::Packages => {
+                Tier::Long(Group::Deploy)
+            }
             Self::Alone | Self::Targets | Self::Doc | Self::Integrations => {
                 Tier::Long(Group::Features)
             }
@@ -187,12 +191,14 @@ impl Step {
             | Self::Proto
             | Self::Crashes
             | Self::Stress
+            | Self::Machines
             | Self::Browser
             | Self::Integrations => targets::run(self, workspace, report),
             Self::Fmt => lints::fmt(workspace, report),
             Self::Purity => layers::run(workspace)
                 .and(sizes::run(workspace))
                 .and(names::run(workspace))
+                .and(release::manifests::check(workspace))
                 .and(purity::run(workspace)),
             Self::Wording => {
                 wording::retired_words(workspace).and(wording::spelling(workspace, report))

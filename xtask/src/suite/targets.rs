@@ -71,7 +71,7 @@ enum Tests {
 }
 
 /// The tests that run in the `dev` profile. [`crate::explore`] and [`crate::loom`] run the others.
-const TESTS: [(Step, Selection, Tests); 13] = [
+const TESTS: [(Step, Selection, Tests); 14] = [
     (Step::Tests, LIBRARIES, Tests::Default),
     (Step::Servers, SERVERS, Tests::Default),
     (
@@ -92,6 +92,7 @@ const TESTS: [(Step, Selection, Tests); 13] = [
     (Step::Stress, LIBRARIES, Tests::Slow),
     (Step::Stress, SERVERS, Tests::Slow),
     (Step::Stress, SERVERS, Tests::Targets(&["crowds", "stress"])),
+    (Step::Machines, SERVERS, Tests::Waiting(&["production"])),
     (Step::Browser, BROWSER, Tests::Default),
     (Step::Integrations, INTEGRATIONS, Tests::Default),
 ];

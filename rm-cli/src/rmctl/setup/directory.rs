@@ -115,6 +115,15 @@ impl SetupDirectory {
         written.map_err(|error| unusable("write", &path, &error))
     }
 
+    /// Moves the folder `from` to `to`, and removes any earlier folder there.
+    pub(super) fn move_folder(&self, from: &str, to: &str) -> Result<(), Failure> {
+        let (from, to) = (self.path(from), self.path(to));
+        let _ = fs::remove_dir_all(&to);
+        let moved = create_folder(to.parent().unwrap_or(&self.root));
+        let moved = moved.and_then(|()| fs::rename(&from, &to));
+        moved.map_err(|error| unusable("move", &from, &error))
+    }
+
     /// Removes all permissions that are not in `allowed`. A copy may have added some.
     pub(super) fn restrict(&self, file: &str, allowed: u32) -> Result<(), Failure> {
         let path = self.path(file);

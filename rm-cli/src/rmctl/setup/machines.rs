@@ -2,10 +2,12 @@
 //!
 //! ```text
 //! rules.toml       the access rules of all members
+//! lock-types.toml  the declared lock types of all members and agents, if the user adds this file
 //! prometheus.yml   scrapes all members, agents and etcd servers
 //! deploy, install  the scripts that install the folders below
 //! members/HOST/    certificates, rmd.toml, and etcd.env if the machine runs etcd
 //! clients/NAME/    a certificate, and agent.env if the machine runs an agent
+//! retired/HOST/    the files of a member that was replaced
 //! admin/           the administrator's certificate, and the variables for rmctl
 //! ```
 //!
@@ -19,9 +21,9 @@ use super::directory::{EXECUTABLE, PUBLIC, SetupDirectory, unusable};
 use crate::args::SetupHost;
 use crate::io::exit::{Exit, Failure};
 
-const RMD_PORT: u16 = 7600;
+pub(super) const RMD_PORT: u16 = 7600;
 const MONITORING_PORT: u16 = 7681;
-const ETCD_CLIENT_PORT: u16 = 2379;
+pub(super) const ETCD_CLIENT_PORT: u16 = 2379;
 const ETCD_PEER_PORT: u16 = 2380;
 const ETCD_METRICS_PORT: u16 = 2381;
 
@@ -136,9 +138,18 @@ impl Machines {
     }
 
     /// Returns the comma-separated addresses of `port` on the first members.
-    fn addresses(&self, port: u16) -> String {
+    pub(super) fn addresses(&self, port: u16) -> String {
         let addresses: Vec<_> = self.etcd.iter().map(|it| it.with_port(port)).collect();
         addresses.join(",")
+    }
+
+    /// Returns the names and addresses of the etcd servers, in etcd's format.
+    pub(super) fn etcd_peers(&self) -> String {
+        let peer = |host: &SetupHost| {
+            let (name, address) = (host.node_name(), host.with_port(ETCD_PEER_PORT));
+            format!("{name}=https://{address}")
+        };
+        self.etcd.iter().map(peer).collect::<Vec<_>>().join(",")
     }
 
     /// Writes `FOLDER/env`, which makes `rmctl` use the certificate `FOLDER/STEM.pem`.
@@ -198,10 +209,6 @@ key = "/run/credentials/rmd.service/rmd-etcd.key"
     /// Returns the environment of Debian's `etcd.service`. The data directory differs from the
     /// default, because the package starts a single etcd there when it is installed.
     fn etcd_settings(&self, host: &SetupHost, token: &str) -> String {
-        let peer = |it: &SetupHost| {
-            let (name, address) = (it.node_name(), it.with_port(ETCD_PEER_PORT));
-            format!("{name}=https://{address}")
-        };
         format!(
             "{HEADER}
 ETCD_NAME={name}
@@ -227,7 +234,7 @@ ETCD_PEER_CERT_FILE=/etc/rm/etcd.pem
 ETCD_PEER_KEY_FILE=/etc/rm/etcd.key
 ",
             name = host.node_name(),
-            peers = self.etcd.iter().map(peer).collect::<Vec<_>>().join(","),
+            peers = self.etcd_peers(),
             metrics = host.wildcard(ETCD_METRICS_PORT),
             listen_client = host.wildcard(ETCD_CLIENT_PORT),
             client = host.with_port(ETCD_CLIENT_PORT),
@@ -306,7 +313,7 @@ scrape_configs:
     directory.replace("prometheus.yml", &text, PUBLIC)
 }
 
-fn has_agent(directory: &SetupDirectory, host: &SetupHost) -> bool {
+pub(super) fn has_agent(directory: &SetupDirectory, host: &SetupHost) -> bool {
     directory.has(&format!("clients/{host}/agent.env"))
 }
 

@@ -5,6 +5,7 @@
 //! record        the deployment that they belong to
 //! certificates  keys, the two CAs and the certificates that they issue
 //! machines      the files for plain machines
+//! replacement   the retirement of a member
 //! kubernetes    the Secrets for the Helm chart
 //! deploy.sh     copies each machine's files to it over SSH
 //! install.sh    installs those files on the machine, and starts its services
@@ -27,6 +28,7 @@ mod directory;
 mod kubernetes;
 mod machines;
 mod record;
+mod replacement;
 
 use self::certificates::CertificateIssuer;
 pub(crate) use self::certificates::IssuedLine;
@@ -117,7 +119,10 @@ fn write_machines(
             };
             machines.add_clients(names, kind, issuer)?;
         }
-        SetupCommand::Member { host, .. } => machines.add_member(host, issuer)?,
+        SetupCommand::Member { host, replace, .. } => match replace {
+            Some(old) => machines.replace_member(old, host, issuer)?,
+            None => machines.add_member(host, issuer)?,
+        },
         SetupCommand::Cluster { .. }
         | SetupCommand::Kubernetes { .. }
         | SetupCommand::Renew { .. } => machines.write_all(issuer)?,

@@ -90,6 +90,15 @@ impl SetupDirectory {
         self.write_once(RECORD, &(crate::io::output::json(&record) + "\n"), PUBLIC)
     }
 
+    /// Records a change of the deployment.
+    pub(super) fn update_record(&self, deployment: Deployment) -> Result<(), Failure> {
+        let record = SetupRecord {
+            deployment,
+            ..self.record()?
+        };
+        self.replace(RECORD, &(crate::io::output::json(&record) + "\n"), PUBLIC)
+    }
+
     pub(super) fn record(&self) -> Result<SetupRecord, Failure> {
         serde_json::from_str(&self.read(RECORD)?).map_err(|error| {
             unusable("read", &self.path(RECORD), &error).hint("restore the file from a backup")

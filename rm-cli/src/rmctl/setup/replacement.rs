@@ -1,0 +1,101 @@
+//! `rmctl setup member --replace`: moves a member, and its etcd server, to a machine with a new name.
+//!
+//! The old member's folder is moved after all settings have changed. Until then, repeating the
+//! command completes an interrupted run. After that, `rmctl setup renew` does.
+//!
+//! The file `replaces` in the new member's folder names the machine that `deploy` must remove.
+
+use super::certificates::CertificateIssuer;
+use super::directory::{PUBLIC, SetupDirectory};
+use super::machines::{ETCD_CLIENT_PORT, Machines, RMD_PORT, has_agent};
+use super::record::Deployment;
+use crate::args::SetupHost;
+use crate::io::exit::{Exit, Failure};
+
+impl Machines {
+    pub(super) fn replace_member(
+        &self,
+        old: &SetupHost,
+        new: &SetupHost,
+        issuer: &mut CertificateIssuer<'_>,
+    ) -> Result<(), Failure> {
+        let directory = issuer.directory;
+        self.check_replacement(directory, old, new)?;
+
+        let renamed = |host: &SetupHost| if host == old { new } else { host }.clone();
+        let mut etcd: Vec<_> = self.etcd.iter().map(renamed).collect();
+        etcd.sort();
+        let next = Self { etcd };
+
+        // The new member keeps the changes that were made to the old one's settings.
+        let name = |host: &SetupHost| format!("\"{}\"", host.node_name());
+        let address = |host: &SetupHost| format!("\"{}\"", host.with_port(RMD_PORT));
+        let settings = directory.read(&format!("members/{old}/rmd.toml"))?;
+        let settings = settings.replace(&name(old), &name(new));
+        let settings = settings.replace(&address(old), &address(new));
+        directory.write_once(&format!("members/{new}/rmd.toml"), &settings, PUBLIC)?;
+        directory.replace(
+            &format!("members/{new}/replaces"),
+            &format!("{old}\n"),
+            PUBLIC,
+        )?;
+
+        self.update_addresses(directory, &next)?;
+        directory.update_record(Deployment::Machines(next.clone()))?;
+        directory.move_folder(&format!("members/{old}"), &format!("retired/{old}"))?;
+        next.write_all(issuer)
+    }
+
+    fn check_replacement(
+        &self,
+        directory: &SetupDirectory,
+        old: &SetupHost,
+        new: &SetupHost,
+    ) -> Result<(), Failure> {
+        let has_both = self.etcd.contains(old) && self.etcd.contains(new);
+        let (error, hint) = if !directory.has(&format!("members/{old}/rmd.toml")) {
+            (
+                format!("{old} is not a member"),
+                "name a folder in 'members'",
+            )
+        } else if old == new || has_both || has_agent(directory, new) {
+            (
+                format!("{new} is already in use"),
+                "specify an empty machine",
+            )
+        } else if self.etcd == [old.clone()] {
+            (
+                format!("{old} runs the only etcd server"),
+                "set up a new cluster instead",
+            )
+        } else {
+            return Ok(());
+        };
+        Err(Failure::new(Exit::USAGE, error).hint(hint))
+    }
+
+    /// Replaces the lists of the first members in all settings.
+    fn update_addresses(&self, directory: &SetupDirectory, next: &Self) -> Result<(), Failure> {
+        let etcd = |machines: &Self| machines.addresses(ETCD_CLIENT_PORT);
+        let creditors = |machines: &Self| machines.addresses(RMD_PORT);
+        let lists = [
+            ("members", "rmd.toml", etcd(self), etcd(next)),
+            ("members", "etcd.env", self.etcd_peers(), next.etcd_peers()),
+            ("clients", "agent.env", creditors(self), creditors(next)),
+        ];
+
+        for (folder, name, before, after) in lists {
+            for host in directory.hosts(folder)? {
+                let file = format!("{folder}/{host}/{name}");
+                if directory.has(&file) {
+                    directory.replace(
+                        &file,
+                        &directory.read(&file)?.replace(&before, &after),
+                        PUBLIC,
+                    )?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
