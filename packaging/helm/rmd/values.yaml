@@ -1,8 +1,20 @@
 # See docs/operations/kubernetes.md.
 
-# Required. An image built from packaging/Containerfile, with its tag.
+# An image built from packaging/Containerfile, with its tag. The default is the published image of
+# this version, if there is one.
 image: ""
+imagePullPolicy: ""
 imagePullSecrets: []
+
+# The name of all objects. The default is the release's name. In a parent chart, `-rmd` is appended.
+fullnameOverride: ""
+# Labels for all objects.
+labels: {}
+# The DNS domain of the Kubernetes cluster, for the certificates of cert-manager.
+clusterDomain: cluster.local
+
+# Allow an upgrade that restarts the pods while one of them is not ready. Holders may lose their locks.
+upgradeWhileUnready: false
 
 # An upgrade cannot change the next four values.
 
@@ -27,10 +39,19 @@ rules:
 # waits this long before it takes over locks. CoreDNS usually caches for 30 s.
 dnsCacheSeconds: 35
 
+# The text of a file of lock types. Pass it with `--set-file lockTypes=lock-types.toml`.
+lockTypes: ""
+
 # The log level or filter of rmd.
 log: info
 
-# Each pod's volume. Kubernetes does not allow an upgrade to change these values.
+# Additions to the rmd container, such as the argument `--log-format=json`.
+extraArgs: []
+extraEnv: []
+extraVolumeMounts: []
+extraVolumes: []
+
+# Each pod's volume. To change the size, see docs/operations/kubernetes.md#enlarge-the-volumes.
 storage:
   # etcd's quota is 2 GiB, and its logs need more space.
   size: 4Gi
@@ -42,8 +63,12 @@ resources:
   requests: {cpu: 250m, memory: 256Mi}
 
 etcd:
-  # etcd 3.5 or 3.6, with etcd and etcdctl on the PATH. The image needs no shell.
-  image: gcr.io/etcd-development/etcd:v3.6.15
+  # An image with etcd and etcdctl on the PATH, and the version in its tag. It needs no shell.
+  image: gcr.io/etcd-development/etcd:v3.5.30
+  # A new installation with a higher number starts an empty etcd on the existing volumes.
+  generation: 0
+  extraArgs: []
+  extraEnv: []
   # Let an etcd server with an empty volume join. Set this only while you replace a lost volume.
   rejoin: false
   resources:
@@ -57,8 +82,18 @@ prometheus:
   # The labels by which your Prometheus selects both resources.
   labels: {}
 
+# Admits only the members to etcd. Each list has the peers of a NetworkPolicy, and is open if empty.
+networkPolicy:
+  enabled: false
+  clients: []
+  monitoring: []
+
 # `required` puts each member on a different node. Use `preferred` with fewer than three nodes.
 antiAffinity: required
+# A `podAntiAffinity` here replaces the rules of `antiAffinity`.
+affinity: {}
+topologySpreadConstraints: []
+serviceAccountName: ""
 nodeSelector: {}
 tolerations: []
 priorityClassName: ""

@@ -2,6 +2,8 @@
 
 import base64
 import os
+import re
+import shutil
 
 import pytest
 import tomllib
@@ -24,9 +26,33 @@ def test_chart_passes_lint():
     run("helm", "lint", "--strict", CHART, "--set", "image=IMAGE")
 
 
-def test_chart_has_the_version_of_the_programs():
-    version = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
-    assert yaml.safe_load((CHART / "Chart.yaml").read_text())["version"] == version
+def test_default_etcd_is_no_newer_than_the_tested_one():
+    image = yaml.safe_load((CHART / "values.yaml").read_text())["etcd"]["image"]
+    default, tested = (
+        [int(number) for number in re.search(r"(\d+)\.(\d+)\.(\d+)", text).groups()]
+        for text in (image, run("etcd", "--version"))
+    )
+    assert default[:2] == tested[:2]
+    assert default <= tested
+
+
+@pytest.mark.parametrize(("tag", "prefix"), [("v3.6.9", "--experimental-"), ("v3.7.1", "--")])
+def test_etcd_gets_the_flag_of_its_version(tag, prefix):
+    pod = render("--set", f"etcd.image=etcd:{tag}")["StatefulSet", "locks"]["spec"]["template"]
+    assert f"{prefix}peer-skip-client-san-verification" in pod["spec"]["initContainers"][0]["args"]
+
+
+def test_objects_in_a_parent_chart_have_their_own_name(tmp_path):
+    run("helm", "create", tmp_path / "shop")
+    shutil.copytree(CHART, tmp_path / "shop/charts/rmd")
+    manifest = run("helm", "template", "shop", tmp_path / "shop", "--set", "rmd.image=IMAGE")
+    services = [it for it in yaml.safe_load_all(manifest) if it and it["kind"] == "Service"]
+    assert sorted(it["metadata"]["name"] for it in services) == ["shop", "shop-rmd"]
+
+
+def test_service_declares_the_ports_between_pods():
+    ports = render("--set", "fullnameOverride=other")["Service", "other"]["spec"]["ports"]
+    assert [it["port"] for it in ports] == [7600, 2380]
 
 
 @pytest.mark.parametrize("values", ["certManager=false", "certManager=true"])
@@ -90,12 +116,28 @@ def test_api_server_accepts_the_optional_values(api):
         "antiAffinity=preferred,nodeSelector.disk=ssd,tolerations[0].operator=Exists",
         "priorityClassName=high,imagePullSecrets[0].name=registry,storage.className=fast",
         "podLabels.team=a,podAnnotations.owner=b,podSecurityContext.runAsUser=null",
+        "imagePullPolicy=Never,serviceAccountName=robot,labels.cost=center,networkPolicy.enabled=true",
+        "extraArgs={--log-format=json},extraEnv[0].name=EXTRA,etcd.extraArgs={--log-level=warn}",
+        "extraVolumes[0].name=more,extraVolumes[0].configMap.name=settings",
+        "extraVolumeMounts[0].name=more,extraVolumeMounts[0].mountPath=/more",
+        "topologySpreadConstraints[0].maxSkew=1,topologySpreadConstraints[0].topologyKey=rack",
+        "topologySpreadConstraints[0].whenUnsatisfiable=ScheduleAnyway",
+        "topologySpreadConstraints[0].labelSelector.matchLabels.team=a",
+        "affinity.podAffinity.preferredDuringSchedulingIgnoredDuringExecution[0].weight=7",
+        "affinity.podAffinity.preferredDuringSchedulingIgnoredDuringExecution[0]"
+        ".podAffinityTerm.topologyKey=hall",
+        "affinity.podAffinity.preferredDuringSchedulingIgnoredDuringExecution[0]"
+        ".podAffinityTerm.labelSelector.matchLabels.team=a",
     ]
     flags = ["-n", api.namespace("options"), "--set", ",".join(values)]
     manifest = run(*TEMPLATE, *flags)
     create = ["kubectl", "create", "--dry-run=server", "--warnings-as-errors", "-f-"]
     run(*create, input=manifest)
     for text in ("ssd", "Exists", "high", "registry", "fast", "team: a", "owner: b"):
+        assert text in manifest
+    for text in ("Never", "robot", "cost: center", "NetworkPolicy", "=json", "EXTRA", "=warn"):
+        assert text in manifest
+    for text in ("settings", "/more", "rack", "hall"):
         assert text in manifest
     assert "runAsUser" not in manifest
     assert "requiredDuringScheduling" not in manifest
@@ -120,7 +162,7 @@ def test_cert_manager_issues_what_the_pods_need(api, role):
     assert "client auth" in spec["usages"]
     if role in ("member", "etcd"):
         names = working.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-        names = [it for it in names.get_values_for_type(x509.DNSName) if it.endswith(".svc")]
+        names = [it for it in names.get_values_for_type(x509.DNSName) if ".svc" in it]
         assert spec["dnsNames"] == names
         assert "server auth" in spec["usages"]
         assert spec.get("ipAddresses") == (["127.0.0.1"] if role == "etcd" else None)

@@ -1,5 +1,6 @@
 """The running pods, under faults. The tests share the releases, and leave `locks` healthy."""
 
+import json
 import re
 import shutil
 import ssl
@@ -8,6 +9,7 @@ import time
 from typing import NamedTuple
 
 import pytest
+import yaml
 
 import page
 from control_plane import apply, attempt, run, until
@@ -17,6 +19,11 @@ from workload import Hold, direct_pod, example_pod, guarded, is_busy, take, unus
 MEMBERS = ["locks-0", "locks-1", "locks-2"]
 LEASE = 15
 FIRST = "locks-0.locks.default.svc:7600"
+LOCK_TYPES = """[[lock-type]]
+name = "gate"
+id = 5001
+modes = [{ name = "Pass", access = "write", conflicts = ["Pass"] }]
+"""
 
 
 class Clients(NamedTuple):
@@ -133,10 +140,9 @@ def test_standalone_holder_survives_a_new_pod(kubelet, shell, clients):
     holder.release()
 
 
-def test_page_removes_a_release_with_its_volumes(shell):
-    for line in page.commands("Change a fixed value"):
-        shell.run(line.replace("locks", "solo") + " -n other")
-    assert "solo-0" not in shell.run("kubectl get pods,pvc -n other")
+def test_standalone_release_is_removed(shell):
+    shell.run("helm uninstall solo -n other")
+    assert "solo-0" in shell.run("kubectl get pvc -n other")
 
 
 def test_deleted_application_frees_its_lock_immediately(kubelet, shell, clients):
@@ -153,12 +159,29 @@ def test_deleted_application_frees_its_lock_immediately(kubelet, shell, clients)
 def test_rolling_restart_keeps_locks(kubelet, shell, clients):
     old = wait_for_members(kubelet)
     with guarded(clients):
-        shell.run("helm upgrade locks packaging/helm/rmd --reuse-values --set log=INFO")
+        (shell.folder / "types.toml").write_text(LOCK_TYPES)
+        shell.run(page.commands("Values")[0] + " --set-file lockTypes=types.toml")
         shell.run("kubectl rollout status statefulset/locks")
         new = wait_for_members(kubelet)
     assert not set(old) & set(new)
     assert [pod.containers["rmd"].exit_codes for pod in old] == [[0]] * 3
     assert [restarts(pod) for pod in new] == [0] * 3
+
+
+def test_sidecar_of_the_notes_serves_the_lock_types(kubelet):
+    notes = run("helm", "get", "notes", "locks")
+    manifest = example_pod("typed", "default")
+    manifest["spec"] |= yaml.safe_load(notes[notes.index("initContainers:") :])
+    apply(manifest)
+    take(kubelet.ready_pod("typed"), "--type=gate", "--mode=Pass", "a")
+
+
+def test_larger_volumes_restart_no_pod(kubelet, shell):
+    pods = wait_for_members(kubelet)
+    for line in page.commands("Enlarge the volumes")[1:]:
+        shell.run(line)
+    shell.run("kubectl rollout status statefulset/locks")
+    assert wait_for_members(kubelet) == pods
 
 
 def test_killed_pod_keeps_locks(kubelet, shell, clients):
@@ -199,6 +222,9 @@ def test_lost_volume_is_replaced_and_keeps_locks(kubelet, shell, clients):
         until(lambda: empty.containers["etcd"].exit_codes)
         assert "has already been bootstrapped" in empty.containers["etcd"].log.read_text()
         take(clients.with_agents[0], *unused_names())
+        until(lambda: "2/3" in shell.run("kubectl get statefulset locks"))
+        upgrade = attempt(*shell.words(page.commands("Values")[0] + ",log=debug"), cwd=shell.folder)
+        assert "one pod is not ready" in upgrade.stderr
 
         listing, *steps = page.commands("Replace a lost volume")
         old_id = re.search(r"^(\w+), started, locks-1,", shell.run(listing), re.M)[1]
@@ -247,3 +273,16 @@ def test_renewed_certificates_load_without_a_restart(kubelet, shell, clients):
         until(lambda: not old & {served(*it) for it in listeners})
         take(clients.direct, *unused_names())
     assert [restarts(pod) for pod in pods] == old_restarts
+
+
+def test_new_installation_with_another_lease_keeps_tokens_rising(kubelet, shell):
+    def epoch():
+        status = shell.run("kubectl exec locks-0 -- rmctl --json status").splitlines()[0]
+        return json.loads(status)["epoch"]
+
+    old, before = wait_for_members(kubelet), epoch()
+    shell.follow("Change a fixed value")
+    for pod in old:
+        kubelet.ready_pod(pod.name, replacing=pod)
+    assert "granted\n" in shell.follow("Take a lock")
+    assert epoch() > before

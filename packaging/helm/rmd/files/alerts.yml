@@ -2,7 +2,8 @@
 # docs/reference/metrics.md for the metrics.
 #
 # List this file under `rule_files` in prometheus.yml. Name the scrape job `rmd`, because RmdDown
-# and RmdRestartsOften select it by name. Durations assume the default lease of 15 s.
+# and RmdRestartsOften select it by name. Name etcd's job `etcd` or `rmd-etcd`.
+# Durations assume the default lease of 15 s.
 # To test the rules, run `promtool test rules alerts_test.yml`.
 groups:
   - name: rmd
@@ -38,6 +39,22 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} reports a problem with its cluster coordinator"
           description: "Run rmctl members or rmctl doctor for details. For example, etcd may be nearly full, or a link between members may be broken."
+
+      - alert: RmdEtcdDown
+        expr: up{job=~"(rmd-)?etcd"} == 0 or etcd_server_has_leader{job=~"(rmd-)?etcd"} == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "the etcd server {{ $labels.instance }} is down or has no leader"
+          description: "If another etcd server fails, the cluster stops granting locks. Read this server's log, and start or replace it."
+
+      - alert: RmdEtcdNearlyFull
+        expr: etcd_mvcc_db_total_size_in_bytes{job=~"(rmd-)?etcd"} / etcd_server_quota_backend_bytes > 0.8
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "the etcd server {{ $labels.instance }} is at {{ $value | humanizePercentage }} of its quota"
+          description: "At the quota, all members lose their membership. Run etcdctl compact and etcdctl defrag, and enable automatic compaction."
 
       - alert: RmdReportsMissing
         expr: rmd_reports_missing > 0
@@ -138,6 +155,14 @@ groups:
         annotations:
           summary: "a certificate in {{ $labels.file }} on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
           description: "Connections that use an expired certificate are refused. Replace the file, and the server will reload it automatically."
+
+      - alert: RmdClientCertificateExpiresSoon
+        expr: rmd_client_certificate_expires_soon == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "the certificate of a client of {{ $labels.instance }} expires within 30 days"
+          description: "Run rmctl doctor to see the client, and give it a renewed certificate."
 
       - alert: RmdRestartsOften
         expr: changes(process_start_time_seconds{job="rmd"}[15m]) > 2

@@ -5,7 +5,7 @@ the startup probe passes, and stops the agent after the application has exited.
 {{- define "rmd.agent" -}}
 initContainers:
   - name: rm-agent
-    image: {{ .Values.image | quote }}
+    image: {{ include "rmd.image" . | quote }}
     restartPolicy: Always
     command: [rmd, --agent, "--listen=unix:/run/rm/agent.sock", --socket-mode=666]
     args:
@@ -16,6 +16,9 @@ initContainers:
       - --tls-ca=/etc/rm/tls/ca.crt
       - --tls-cert=/etc/rm/tls/tls.crt
       - --tls-key=/etc/rm/tls/tls.key
+      {{- end }}
+      {{- if .Values.lockTypes }}
+      - --lock-types=/etc/rm/config/lock-types.toml
       {{- end }}
     env: [{name: RM_DATA_DIR, value: ""}]
     startupProbe:
@@ -33,9 +36,15 @@ initContainers:
       {{- if not .Values.insecure }}
       - {name: rm-tls, mountPath: /etc/rm/tls, readOnly: true}
       {{- end }}
+      {{- if .Values.lockTypes }}
+      - {name: rm-config, mountPath: /etc/rm/config, readOnly: true}
+      {{- end }}
 volumes:
   - {name: rm-socket, emptyDir: {}}
   {{- if not .Values.insecure }}
-  - {name: rm-tls, secret: {secretName: {{ .Release.Name }}-client-tls}}
+  - {name: rm-tls, secret: {secretName: {{ include "rmd.name" $ }}-client-tls}}
+  {{- end }}
+  {{- if .Values.lockTypes }}
+  - {name: rm-config, configMap: {name: {{ include "rmd.name" . | quote }}}}
   {{- end }}
 {{- end }}

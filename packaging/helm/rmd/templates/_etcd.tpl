@@ -1,19 +1,43 @@
+{{/*
+The etcd image. etcd cannot return to an earlier minor version, so an installation that got 3.6 from
+version 0.1.1 of this chart keeps it.
+*/}}
+{{- define "rmd.etcdImage" -}}
+{{- $image := .Values.etcd.image }}
+{{- $set := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "rmd.name" .) }}
+{{- $pod := lookup "v1" "Pod" .Release.Namespace (printf "%s-0" (include "rmd.name" .)) }}
+{{- range dig "spec" "initContainers" list (dig "spec" "template" $pod $set) }}
+{{- if and (eq .name "etcd") (regexMatch ":v?3\\.5\\." $image) (regexMatch ":v?3\\.[6-9]\\." .image) }}
+{{- $image = .image }}
+{{- end }}
+{{- end }}
+{{- $image }}
+{{- end }}
+
 {{/* The etcd container. As a sidecar, it keeps running until rmd has handed over its locks. */}}
 {{- define "rmd.etcd" -}}
 {{- $scheme := ternary "http" "https" (not (not .Values.insecure)) }}
 {{- $domain := include "rmd.domain" . }}
+{{- $image := include "rmd.etcdImage" . }}
+{{- $generation := "" }}
+{{- with .Values.etcd.generation }}
+{{- $generation = printf "-%d" (int .) }}
+{{- end }}
 {{- $peers := list }}
 {{- range $index := until 3 }}
-{{- $pod := printf "%s-%d" $.Release.Name $index }}
+{{- $pod := printf "%s-%d" (include "rmd.name" $) $index }}
 {{- $peers = append $peers (printf "%s=%s://%s.%s:2380" $pod $scheme $pod $domain) }}
 {{- end -}}
 name: etcd
-image: {{ .Values.etcd.image | quote }}
+image: {{ $image | quote }}
+{{- with .Values.imagePullPolicy }}
+imagePullPolicy: {{ . }}
+{{- end }}
 restartPolicy: Always
 command: [etcd]
 args:
   - --name=$(POD_NAME)
-  - --data-dir=/var/lib/rmd/etcd
+  - --data-dir=/var/lib/rmd/etcd{{ $generation }}
   - --auto-compaction-retention=1h
   - --listen-client-urls={{ $scheme }}://0.0.0.0:2379
   - --listen-peer-urls={{ $scheme }}://0.0.0.0:2380
@@ -21,7 +45,7 @@ args:
   - --advertise-client-urls={{ $scheme }}://$(POD_NAME).{{ $domain }}:2379
   - --initial-advertise-peer-urls={{ $scheme }}://$(POD_NAME).{{ $domain }}:2380
   - --initial-cluster={{ join "," $peers }}
-  - --initial-cluster-token={{ $domain }}
+  - --initial-cluster-token={{ $domain }}{{ $generation }}
   {{- if not .Values.insecure }}
   - --client-cert-auth
   - --trusted-ca-file=/etc/rm/etcd/ca.crt
@@ -33,13 +57,14 @@ args:
   - --peer-key-file=/etc/rm/etcd/tls.key
   # Otherwise, peers reject a new pod until DNS has its address. A pod that has lost its volume
   # would then take their silence for a new cluster. The CA signs only the members' certificate.
-  - --experimental-peer-skip-client-san-verification
+  - --{{ if not (regexMatch ":v?3\\.([7-9]|[1-9][0-9])\\." $image) }}experimental-{{ end }}peer-skip-client-san-verification
   {{- end }}
+  {{- include "rmd.items" .Values.etcd.extraArgs | indent 2 }}
 env:
   - name: POD_NAME
     valueFrom: {fieldRef: {fieldPath: metadata.name}}
   - name: ETCD_INITIAL_CLUSTER_STATE
-    valueFrom: {configMapKeyRef: {name: {{ .Release.Name | quote }}, key: etcd-cluster-state}}
+    valueFrom: {configMapKeyRef: {name: {{ include "rmd.name" $ | quote }}, key: etcd-cluster-state}}
   # The remaining variables are for `kubectl exec`.
   - {name: ETCDCTL_ENDPOINTS, value: "{{ $scheme }}://127.0.0.1:2379"}
   {{- if not .Values.insecure }}
@@ -47,6 +72,7 @@ env:
   - {name: ETCDCTL_CERT, value: /etc/rm/etcd/tls.crt}
   - {name: ETCDCTL_KEY, value: /etc/rm/etcd/tls.key}
   {{- end }}
+  {{- include "rmd.items" .Values.etcd.extraEnv | indent 2 }}
 ports:
   - {name: etcd-client, containerPort: 2379}
   - {name: etcd-peer, containerPort: 2380}

@@ -1,11 +1,15 @@
 {{- if .Values.certManager }}
-{{- $name := .Release.Name }}
+{{- $name := include "rmd.name" $ }}
 {{- $domain := include "rmd.domain" . }}
 {{- $hosts := list }}
 {{- range $index := until 3 }}
 {{- $hosts = append $hosts (printf "%s-%d.%s" $name $index $domain) }}
 {{- end }}
-{{- $server := dict "dnsNames" (append $hosts $domain) "usages" (list "digital signature" "server auth" "client auth") }}
+{{- $hosts = append $hosts $domain }}
+{{- range $hosts }}
+{{- $hosts = append $hosts (printf "%s.%s" . (default "cluster.local" $.Values.clusterDomain)) }}
+{{- end }}
+{{- $server := dict "dnsNames" $hosts "usages" (list "digital signature" "server auth" "client auth") }}
 {{- $client := list "digital signature" "client auth" }}
 {{- /* etcd has its own CA, because anyone who can write to etcd controls the membership. */}}
 {{- $cas := dict "ca" (dict "member" $server "client" (dict "usages" $client) "admin" (dict "usages" $client)) }}

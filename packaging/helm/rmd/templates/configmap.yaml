@@ -1,18 +1,21 @@
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: {{ .Release.Name | quote }}
+  name: {{ include "rmd.name" $ | quote }}
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "rmd.labels" . | nindent 4 }}
 data:
   # A pod that has no file here exits. Two standalone servers would each grant the same lock.
   {{- range $index := until (int .Values.replicas) }}
-  {{- $pod := printf "%s-%d" $.Release.Name $index }}
+  {{- $pod := printf "%s-%d" (include "rmd.name" $) $index }}
   {{ $pod }}.toml: |
     name = "{{ $pod }}"
     {{- if include "rmd.isCluster" $ }}
     advertise = "{{ $pod }}.{{ include "rmd.domain" $ }}:7600"
     {{- end }}
+  {{- end }}
+  {{- with .Values.lockTypes }}
+  lock-types.toml: {{ toJson . }}
   {{- end }}
   {{- if not .Values.insecure }}
   rules.toml: | {{- include "rmd.rules" . | nindent 4 }}

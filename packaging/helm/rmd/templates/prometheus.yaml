@@ -3,7 +3,7 @@
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
-  name: {{ .Release.Name | quote }}
+  name: {{ include "rmd.name" $ | quote }}
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- toYaml $labels | nindent 4 }}
 spec:
@@ -23,7 +23,7 @@ spec:
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
-  name: {{ .Release.Name | quote }}
+  name: {{ include "rmd.name" $ | quote }}
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- toYaml $labels | nindent 4 }}
 spec:
@@ -33,10 +33,10 @@ spec:
     - name: rmd-pods
       rules:
         - alert: RmdPodMissing
-          expr: (count(up{job="rmd", namespace="{{ .Release.Namespace }}", pod=~"{{ .Release.Name }}-[0-9]"} == 1) or vector(0)) < {{ .Values.replicas }}
+          expr: (count(up{job="rmd", namespace="{{ .Release.Namespace }}", pod=~"{{ include "rmd.name" $ }}-[0-9]"} == 1) or vector(0)) < {{ .Values.replicas }}
           for: 5m
           labels: {severity: critical}
           annotations:
-            summary: "a pod of {{ .Release.Namespace }}/{{ .Release.Name }} is not running"
+            summary: "a pod of {{ .Release.Namespace }}/{{ include "rmd.name" $ }} is not running"
             description: "Run kubectl describe on the pod. It may lack a node, a volume or a Secret."
 {{- end }}
