@@ -7,6 +7,7 @@
   <version>0.1.2</version>
   <name>rmlock</name>
   <description>Fair distributed locks with fencing tokens, through the host's rm agent</description>
+  <url>https://example.org/rm</url>
   <licenses>
     <license><name>MIT</name></license>
     <license><name>Apache-2.0</name></license>

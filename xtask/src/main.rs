@@ -109,6 +109,10 @@ enum Task {
     Scale,
     /// Simulate cluster failures over a range of seeds and print statistics
     Simulate(simulate::Options),
+    /// Build the artifacts of a release into target/artifacts
+    Release(release::Options),
+    /// Print the licenses of the crates that the released binaries link
+    Notices,
     /// Add the public API of the working tree to the checks in tests/public-api, for a release
     PinApi(pin_api::Options),
     /// Regenerate the wire types from the message schema
@@ -175,6 +179,8 @@ fn run(task: Task) -> Result<ExitCode, String> {
             args.extend(check.then_some("--check"));
             Cargo::new(&workspace, args).run(&mut report)?;
         }
+        Task::Release(options) => release::run(&workspace, &options, &mut report)?,
+        Task::Notices => release::notices::print(&workspace)?,
         Task::PinApi(options) => pin_api::run(&workspace, &options, &mut report)?,
     }
     Ok(ExitCode::SUCCESS)

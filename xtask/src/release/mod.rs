@@ -1,4 +1,8 @@
-//! The checks of a release that build the project in another way than the tests do.
+//! `cargo xtask release`, and the checks of a release that build the project in another way than
+//! the tests do.
+
+pub(crate) mod manifests;
+pub(crate) mod notices;
 
 use std::env;
 use std::path::PathBuf;
@@ -16,6 +20,28 @@ const OLDEST_RUST_HOME: &str = "RM_OLDEST_RUST";
 
 /// The packages that users build. They depend on all other libraries.
 const PRODUCTS: [&str; 5] = ["rm-cli", "rm-libdlm", "rm-loom", "rm-net", "rm-python"];
+
+/// The options of `cargo xtask release`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Options {
+    /// Fail unless this is `v` and the version, and the public names have been chosen
+    #[arg(long)]
+    tag: Option<String>,
+}
+
+/// Builds all artifacts of a release.
+pub(crate) fn run(
+    workspace: &Workspace,
+    options: &Options,
+    report: &mut Report,
+) -> Result<(), String> {
+    let names = manifests::PublicNames::read(workspace)?;
+    names.check_files(workspace)?;
+    if let Some(tag) = &options.tag {
+        names.check_tag(tag)?;
+    }
+    Cargo::script(workspace, "packaging/release", [&names.version]).run(report)
+}
 
 pub(crate) fn build_with_oldest_rust(
     workspace: &Workspace,
@@ -62,9 +88,10 @@ fn oldest_toolchain(workspace: &Workspace) -> Option<PathBuf> {
     Some(folder.trim().into())
 }
 
-/// Builds the programs as the README installs them, and takes a lock with them.
+/// Builds the programs as the README installs them, and the artifacts of a release. Takes a lock
+/// with each.
 pub(crate) fn check_binaries(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
-    Cargo::script(workspace, "packaging/check", ["release"]).run(report)
+    Cargo::script(workspace, "packaging/check", ["release", "artifacts"]).run(report)
 }
 
 /// Installs the programs, the library and the Python package from a git URL.
