@@ -201,8 +201,8 @@ fn describe_loan(loan: &Released) -> String {
     match loan.end {
         LoanEnd::Returned => format!("{node} returned it, and its holders know that they lost it"),
         LoanEnd::Silent { ends_in } => format!(
-            "{node} is not responding and keeps it until its lease expires, within {}. The \
-             lock is then free; use --now to skip the wait",
+            "{node} has not returned it: it is not responding, or waits for an HTTP caller. It \
+             keeps the lock for at most {}; use --now to skip the wait",
             left(ends_in)
         ),
         LoanEnd::Closed { believed_for } => format!(

@@ -91,10 +91,13 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Returns `true` if a debtor has the loan `loan`, and the creditor has not revoked its credit.
+    /// Returns `true` if a debtor has the loan `loan`.
+    ///
+    /// A revocation does not change the answer. The debtor receives the revocation as a message,
+    /// and may validly receive more credit under the same ID afterward.
     pub(crate) fn backs(&self, loan: LoanId) -> bool {
         let mut debtors = self.debtors.loan_holders();
-        !self.is_revoked && debtors.any(|(_, debtor)| debtor.id == Some(loan))
+        debtors.any(|(_, debtor)| debtor.id == Some(loan))
     }
 
     /// Returns the ID of the loan from the creditor, unless nothing is borrowed.

@@ -120,6 +120,27 @@ fn revoked_lock_stays_lost_and_blocked() {
 }
 
 #[test]
+fn writer_gets_a_lock_whose_reader_was_revoked_during_the_restart() {
+    let (server, mut api, dir) = start(&QUICK);
+    let (reader, _) = api.hold(&json!({"name": "a", "mode": "read"}));
+    let writer = new_hold();
+    assert_eq!(
+        api.put(&writer, &json!({"name": "a"})).1["state"],
+        "waiting"
+    );
+
+    api.terminate();
+    let mut release = server.rmctl(&["release", "a", "--force", "--reason", "T-7"]);
+    assert_eq!(release.output().unwrap().status.code(), Some(1));
+    let api = Api::start(&server, &dir, &[]);
+    while api.renew(&reader, "held").0 == 200 {}
+    assert_eq!(api.delete(&reader), 410);
+
+    let (_, answer) = api.await_decision(&writer, api.renew(&writer, "waiting"));
+    assert_eq!(answer["state"], "held", "{answer}");
+}
+
+#[test]
 fn repeated_release_still_succeeds() {
     let (server, mut api, dir) = start(&QUICK);
     let [released, _] = ["a", "b"].map(|name| api.hold(&json!({ "name": name })).0);

@@ -74,7 +74,7 @@ impl Domain {
     }
 
     /// Returns the time until which a proxy may rely on its loan `loan` from this relay. Returns
-    /// `None` if the relay has lost the loan's credit, or must return that credit.
+    /// `None` if the relay has lost the loan's credit.
     #[must_use]
     pub fn lent_until(&self, type_id: TypeId, key: &ResourceKey, loan: LoanId) -> Option<Time> {
         let table = self.table(type_id)?;

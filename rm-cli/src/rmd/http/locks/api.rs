@@ -160,7 +160,7 @@ impl LockApi {
                 StatusCode::TOO_MANY_REQUESTS,
                 &format!(
                     "the agent already has its maximum of {} holds",
-                    self.holds.most
+                    self.holds.capacity
                 ),
                 "release holds, or try again later",
             ),

@@ -30,7 +30,7 @@ const ENDED_TIME: Duration = Duration::from_secs(60);
 const ENDED_MAX: usize = 65_536;
 
 /// Maximum interval between checks of a deadline, because timers stop during a suspend.
-const NAP_MAX: Duration = Duration::from_secs(1);
+const DEADLINE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 const UNKNOWN: &str = "the hold is unknown: it has expired, or it belongs to another agent";
 
@@ -47,7 +47,7 @@ impl HoldKey {
 }
 
 pub(super) struct ApiHolds {
-    pub(super) most: usize,
+    pub(super) capacity: usize,
     table: Mutex<HoldTable>,
 }
 
@@ -113,9 +113,9 @@ pub(super) enum NotStarted {
 }
 
 impl ApiHolds {
-    pub(super) fn new(most: usize) -> Self {
+    pub(super) fn new(capacity: usize) -> Self {
         let table = Mutex::default();
-        Self { most, table }
+        Self { capacity, table }
     }
 
     pub(super) fn table(&self) -> MutexGuard<'_, HoldTable> {
@@ -193,7 +193,9 @@ impl LockApi {
             (Some(hold), _) if request.repeats(&hold.request) => return Ok(Arc::clone(hold)),
             (Some(_), _) => return Err(NotStarted::OtherBody),
             (None, Some(end)) => return Err(NotStarted::Ended(end.clone())),
-            (None, None) if table.live.len() >= self.holds.most => return Err(NotStarted::TooMany),
+            (None, None) if table.live.len() >= self.holds.capacity => {
+                return Err(NotStarted::TooMany);
+            }
             (None, None) => drop(table),
         }
 
@@ -362,7 +364,7 @@ impl ApiHold {
             if left.is_zero() {
                 return;
             }
-            tokio::time::sleep(left.min(NAP_MAX)).await;
+            tokio::time::sleep(left.min(DEADLINE_CHECK_INTERVAL)).await;
         }
     }
 }
