@@ -58,6 +58,8 @@ const (
 	followTime = 30 * time.Second
 	// A timeout that stands for no limit.
 	forever = 100 * 365 * 24 * time.Hour
+	// The most new requests in flight to one agent. A larger burst would delay the renewals.
+	startsMax = 256
 )
 
 // Options describes a request. The zero value waits for a write lock without a limit.
@@ -401,6 +403,8 @@ func (c *Client) writerAfter(ctx context.Context, name, known string) (*Writer, 
 type agent struct {
 	url       string
 	transport *http.Transport
+	// One element for each new request in flight.
+	starts chan struct{}
 }
 
 var agents sync.Map
@@ -422,7 +426,10 @@ func agentAt(address, name string) (*agent, error) {
 	}
 
 	// Each hold keeps one connection busy. This transport uses no proxy.
-	pool := &agent{transport: &http.Transport{MaxIdleConnsPerHost: 1024, IdleConnTimeout: 30 * time.Second}}
+	pool := &agent{
+		transport: &http.Transport{MaxIdleConnsPerHost: 1024, IdleConnTimeout: 30 * time.Second},
+		starts:    make(chan struct{}, startsMax),
+	}
 	if path := strings.TrimPrefix(address, "unix:"); path != address && path != "" {
 		pool.url = "http://localhost"
 		pool.transport.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
@@ -474,6 +481,15 @@ func (a *agent) call(ctx context.Context, method, path string, body map[string]a
 		return answer{}, err
 	}
 	request.Header.Set("Content-Type", "application/json")
+
+	if method == "PUT" {
+		select {
+		case a.starts <- struct{}{}:
+			defer func() { <-a.starts }()
+		case <-ctx.Done():
+			return answer{}, fmt.Errorf("%w: %v", errNoAnswer, ctx.Err())
+		}
+	}
 
 	sent := time.Now() // The validity counts from before the request.
 	response, err := a.transport.RoundTrip(request)

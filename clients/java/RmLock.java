@@ -33,6 +33,7 @@ import java.util.concurrent.Executor;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
 import java.util.concurrent.ScheduledThreadPoolExecutor;
+import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
 import java.util.function.Consumer;
 import java.util.regex.Matcher;
@@ -57,6 +58,10 @@ public final class RmLock implements AutoCloseable {
   private static final long FOLLOW_TIME = 30_000 * MILLISECOND;
   /** A timeout that stands for no limit. */
   private static final long FOREVER = TimeUnit.DAYS.toNanos(100 * 365);
+  /** The longest path of a Unix socket, in bytes. */
+  private static final int SOCKET_PATH_MAX = 106;
+  /** Limits the new requests in flight, because a larger burst would delay the renewals. */
+  private static final Semaphore STARTS = new Semaphore(256, true);
 
   private static final long START = System.nanoTime();
   private static final ScheduledThreadPoolExecutor TIMERS =
@@ -306,7 +311,7 @@ public final class RmLock implements AutoCloseable {
         long left = clamp(decideBy - now(), 0, request.lease / 2);
         CompletableFuture<Answer> call;
         if (!isQueued) {
-          call = agent.call("PUT", path, put, Math.max(left, ANSWER_TIME));
+          call = start(path, put, Math.max(left, ANSWER_TIME));
         } else if (failures > 0) {
           call = agent.call("POST", path + "/renew", "{}", Math.max(left, ANSWER_TIME));
         } else {
@@ -341,6 +346,19 @@ public final class RmLock implements AutoCloseable {
           TimeUnit.NANOSECONDS.sleep(backoff(failures, Math.min(end - now(), request.lease)));
         }
       }
+    }
+
+    /** Sends the first request for a hold, once few enough others are in flight. */
+    private CompletableFuture<Answer> start(String path, String body, long limit)
+        throws InterruptedException {
+      long giveUpAt = now() + limit;
+      if (!STARTS.tryAcquire(limit, TimeUnit.NANOSECONDS)) {
+        return CompletableFuture.failedFuture(failure(0, "no answer from the agent: timed out"));
+      }
+
+      CompletableFuture<Answer> call = agent.call("PUT", path, body, giveUpAt - now());
+      call.whenComplete((answer, error) -> STARTS.release());
+      return call;
     }
 
     private String body() {
@@ -514,7 +532,12 @@ public final class RmLock implements AutoCloseable {
   private record Agent(SocketAddress address, String host) {
     static Agent at(String address) {
       if (address.matches("unix:.+")) {
-        return new Agent(UnixDomainSocketAddress.of(address.substring(5)), "localhost");
+        String path = address.substring("unix:".length());
+        if (path.getBytes(StandardCharsets.UTF_8).length > SOCKET_PATH_MAX) {
+          throw new IllegalArgumentException(
+              "the path in " + address + " is longer than " + SOCKET_PATH_MAX + " bytes");
+        }
+        return new Agent(UnixDomainSocketAddress.of(path), "localhost");
       }
       URI url = URI.create("http://" + address.replaceFirst("^http://", ""));
       if (url.getHost() == null || (url.getPort() < 0 && !address.startsWith("http://"))) {

@@ -13,6 +13,8 @@ const DECISION_MS = 3000;
 const ANSWER_MS = 1000;
 // The time in which a working agent answers a follower.
 const FOLLOW_MS = 30_000;
+// The longest path of a Unix socket, in bytes.
+const SOCKET_PATH_MAX = 107;
 
 const OPTION_TYPES = {
   type: "string",
@@ -26,6 +28,8 @@ const OPTION_TYPES = {
 
 // Each hold keeps one connection busy.
 const connections = new http.Agent({ keepAlive: true, maxFreeSockets: 1024 });
+// New requests queue for these connections, because a larger burst would delay the renewals.
+const starts = new http.Agent({ keepAlive: true, maxSockets: 256 });
 
 export class LockError extends Error {
   constructor(code, message, status) {
@@ -295,17 +299,22 @@ async function remove(agent, path, deadline, options) {
 function call(agent, method, path, body, limit, { signal, isBackground } = {}) {
   const text = JSON.stringify(body) ?? "";
   const headers = { "Content-Type": "application/json", "Content-Length": Buffer.byteLength(text) };
-  const sent = performance.now(); // The validity counts from before the request.
+  const pool = method === "PUT" ? starts : connections;
+  let sent;
 
   return abortable(signal, (resolve, reject) => {
-    const request = http.request({ ...agent, method, path, headers, agent: connections });
-    const timer = setTimeout(() => request.destroy(new Error("timed out")), limit).unref();
+    const request = http.request({ ...agent, method, path, headers, agent: pool });
+    const timer = setTimeout(() => fail(new Error("timed out")), limit).unref();
     const fail = (error) => {
       clearTimeout(timer);
+      request.destroy();
       reject(new LockError("network", `no answer from the agent: ${error.message || error.code}`));
     };
 
-    if (isBackground) request.once("socket", (socket) => socket.unref());
+    request.once("socket", (socket) => {
+      sent = performance.now(); // The validity counts from before the request is written.
+      if (isBackground) socket.unref();
+    });
     request.on("error", fail).once("response", (response) => {
       let received = "";
       response.setEncoding("utf8").on("data", (chunk) => (received += chunk));
@@ -379,7 +388,11 @@ function clamp(value, least, most) {
 }
 
 function parseAddress(address) {
-  if (/^unix:./.test(address)) return { socketPath: address.slice("unix:".length) };
+  if (/^unix:./.test(address)) {
+    const socketPath = address.slice("unix:".length);
+    if (Buffer.byteLength(socketPath) <= SOCKET_PATH_MAX) return { socketPath };
+    throw new TypeError(`the path in ${address} is longer than ${SOCKET_PATH_MAX} bytes`);
+  }
   if (/^http:\/\/.|^[^/]+:\d+$/.test(address)) {
     const { hostname, port } = new URL(`http://${address.replace("http://", "")}`);
     return { host: hostname.replace(/^\[|\]$/g, ""), port };

@@ -79,7 +79,9 @@ pub(crate) fn has_client_toolchains(workspace: &Workspace) -> bool {
     let probes = [
         ("go", "version"),
         ("javac", "--version"),
+        ("mvn", "--version"),
         ("node", "--version"),
+        ("npm", "--version"),
     ];
     let is_installed = |(program, flag)| Cargo::installed(workspace, program, [flag]).succeeds();
     probes.into_iter().all(is_installed)
@@ -88,7 +90,7 @@ pub(crate) fn has_client_toolchains(workspace: &Workspace) -> bool {
 /// Runs `clients/check`.
 pub(crate) fn check_clients(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
     if !has_client_toolchains(workspace) {
-        return report.missing_tool("the HTTP clients, as Go, a JDK or Node.js is missing");
+        return report.missing_tool("the HTTP clients, as Go, a JDK, Maven or Node.js is missing");
     }
     let rust_participant = [vec!["build"], LIBRARIES.args(&["--examples"])].concat();
     Cargo::new(workspace, rust_participant).run(report)?;
