@@ -34,6 +34,10 @@ const FAST_REBUILDS: [(&str, &str); 4] = [
     ("CARGO_PROFILE_EXPLORE_OPT_LEVEL", "1"),
 ];
 
+/// Cargo settings for the folder above the copied tree. A mutant can make its test hang, so each
+/// test program gets ten minutes and then counts as failed.
+const TIME_LIMIT: &str = r#"target.'cfg(all())'.runner = ["timeout", "--foreground", "600"]"#;
+
 /// Checks that each mutant in `names` is well-formed, names an existing test and applies cleanly.
 /// Checks all mutants if `names` is empty.
 pub(crate) fn check(workspace: &Workspace, names: &[String]) -> Result<(), String> {
@@ -172,6 +176,12 @@ impl MutantWorkspace {
         let logs = home.join("logs");
         fs::create_dir_all(&logs)
             .map_err(|error| format!("cannot create {}: {error}", logs.display()))?;
+
+        let settings = home.join(".cargo");
+        fs::create_dir_all(&settings)
+            .and_then(|()| fs::write(settings.join("config.toml"), TIME_LIMIT))
+            .map_err(|error| format!("cannot write to {}: {error}", settings.display()))?;
+
         let tree = Tree::new(workspace.root(), home.join("tree"));
         Ok(Self {
             tree,

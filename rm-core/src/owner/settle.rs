@@ -107,8 +107,12 @@ impl<T: ResourceType> Owner<T> {
             Spare::Return => walk.free.clone(),
             Spare::Keep => self.extra_to_return(walk, fx),
         };
-        walk.free = walk.free.less(&surplus);
-        let give = sum(&walk.give, &surplus);
+        let mut give = sum(&walk.give, &surplus);
+        if Self::is_returnable(&give) {
+            walk.free = walk.free.less(&surplus);
+        } else {
+            give = walk.give.clone();
+        }
         self.give(&give, fx);
         // Drop the entries of the creditor's recall that are satisfied. Only a grant could make
         // them unsatisfied again, and a grant replaces all entries.

@@ -211,6 +211,20 @@ async fn limit_of_a_decoder_ends_no_session() {
     assert!(pair.unrelated.is_valid());
 }
 
+#[tokio::test]
+async fn limit_of_a_decoder_delays_no_request_for_a_gap() {
+    type Limited = Slots<16, 8>;
+    let pair = Pair::new(Limited::all()).await;
+    drop(pair.first_takes([Limited::all()].into_iter()).await);
+    let _held = pair.first_takes((0..40).step_by(2).map(Limited::one)).await;
+
+    // The first client can return one gap, but not all of its idle credit.
+    let resource = pair.second.resource::<Limited>("x");
+    let gap = within("the grant", resource.acquire_owned(Limited::one(1))).await;
+    assert_eq!(gap.map(drop), Ok(()));
+    assert!(pair.unrelated.is_valid());
+}
+
 #[test]
 fn verify_finds_the_limit_of_a_decoder() {
     type Limited = Slots<16, 8>;

@@ -191,6 +191,7 @@ async fn a_damaged_file_puts_counters_in_doubt_across_later_clean_restarts() {
     assert_doubtful(&site.add_in_one_run("orders").await);
 }
 
+#[cfg(feature = "objects")]
 #[tokio::test]
 async fn a_start_that_fails_leaves_the_saved_counters_to_the_next() {
     let site = Site::new(LONG);
