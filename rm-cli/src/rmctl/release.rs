@@ -253,7 +253,7 @@ mod tests {
     fn lease_expiry_is_shown_for_an_unresponsive_holder() {
         let ends_in = Duration::from_secs(9);
         let text = describe("x", &released(LoanEnd::Silent { ends_in }), 0, 0);
-        assert!(text.contains("within 9.0 s"), "{text}");
+        assert!(text.contains("at most 9.0 s"), "{text}");
     }
 
     #[test]

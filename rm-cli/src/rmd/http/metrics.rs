@@ -541,6 +541,12 @@ mod tests {
         Metrics::count_response(200);
         let metrics = Metrics::install();
         Metrics::count_response(200);
+
+        // Only the lock API records these metrics, and its tests check their values.
+        metrics::gauge!("rmd_lock_api_holds").set(0);
+        metrics::counter!("rmd_lock_api_lost_total").increment(0);
+        metrics::counter!("rmd_lock_api_refused_total").increment(0);
+
         let text = metrics.render(&inspect());
         for metric in ALL {
             let kind = metric.kind.name();
