@@ -48,6 +48,25 @@ const SCORE_MAX: u8 = 6;
 /// Number of times that a debtor returns credit on release before it tries caching again.
 const RETURNS_MAX: u8 = 8;
 
+/// An owner's lending policy, and what the policy has learned.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct LendingPolicy {
+    pub(super) policy: Policy,
+    pub(super) learned: UsagePattern,
+}
+
+impl LendingPolicy {
+    pub(super) fn new(policy: Policy) -> Self {
+        let learned = UsagePattern::default();
+        Self { policy, learned }
+    }
+
+    /// Returns `true` if the learned usage affects decisions, and not only statistics.
+    pub(super) const fn is_adaptive(self) -> bool {
+        matches!(self.policy, Policy::Adaptive(_))
+    }
+}
+
 /// The usage pattern that an owner has learned for its resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct UsagePattern {
@@ -139,7 +158,7 @@ impl UsagePattern {
 impl<T: ResourceType> Owner<T> {
     /// Returns `true` if this owner is a debtor without state whose policy may stop caching.
     pub(crate) fn may_learn_from_first_use(&self) -> bool {
-        matches!(self.policy, Policy::Adaptive(_))
+        self.lending.is_adaptive()
             && T::LENDING == Lending::Loaned
             && self.settings.caches
             && !self.is_root()
@@ -148,15 +167,15 @@ impl<T: ResourceType> Owner<T> {
 
     /// Starts tracking whether the credit for the next request is used a second time.
     pub(crate) const fn begin_first_use(&mut self) {
-        self.learned.strategy = CachingStrategy::FirstUse;
+        self.lending.learned.strategy = CachingStrategy::FirstUse;
     }
 
     /// Stops that tracking. Returns `true` if it was active.
     #[inline]
     pub(crate) fn end_first_use(&mut self) -> bool {
-        let is_active = self.learned.strategy == CachingStrategy::FirstUse;
+        let is_active = self.lending.learned.strategy == CachingStrategy::FirstUse;
         if is_active {
-            self.learned.strategy = CachingStrategy::Cache { score: SCORE_START };
+            self.lending.learned.strategy = CachingStrategy::Cache { score: SCORE_START };
         }
         is_active
     }
@@ -168,27 +187,30 @@ impl<T: ResourceType> Owner<T> {
         let is_found = !self.is_root()
             && self.is_unused()
             && self.recall.is_empty()
-            && T::Level::of(&self.cached).reaches(ask);
-        self.learned.note_found(is_found);
+            && T::Level::of(&self.credit.cached).reaches(ask);
+        self.lending.learned.note_found(is_found);
     }
 
     /// Records a recall that arrives while no other recall is pending.
     pub(super) fn note_recall(&mut self, fx: &mut Effects<T>) {
-        let asks = |keep| !Self::has_met(&self.borrowed, keep);
+        // A recall that has crossed a return says nothing about contention.
+        let asks = |keep| !Self::has_met(&self.credit.borrowed, keep);
         if !self.recall.iter().any(|recalled| asks(&recalled.step.keep)) {
             return;
         }
+
         fx.decided(Decision::Recalled);
         if self.is_unused() {
             fx.decided(Decision::RecalledIdle);
-            if !self.learned.was_used {
+            if !self.lending.learned.was_used {
                 fx.decided(Decision::RecalledUnused);
             }
-            if let Policy::Adaptive(_) = self.policy {
-                self.learned.note_idle_recall();
+            if self.lending.is_adaptive() {
+                self.lending.learned.note_idle_recall();
             }
         }
-        self.learned.was_used = false;
+
+        self.lending.learned.was_used = false;
     }
 
     /// Returns the extra credit, taken from `free`, to add to a grant to `peer`. The debtor's loan
@@ -207,10 +229,12 @@ impl<T: ResourceType> Owner<T> {
         free: &T::Credit,
     ) -> T::Credit {
         let extra = self.extra_by_policy(loan, free);
+
         // The policy must not give a read-only debtor enough credit to write.
-        let with_it = || T::Level::of(&sum(loan, &extra));
+        let enlarged = || T::Level::of(&sum(loan, &extra));
         let is_allowed =
-            may_have == Access::Exclusive || T::access(&with_it(), &self.capital) == Access::Share;
+            may_have == Access::Exclusive || T::access(&enlarged(), &self.capital) == Access::Share;
+
         if is_allowed && Self::is_small_extra(loan, &extra) {
             extra
         } else {
@@ -222,20 +246,24 @@ impl<T: ResourceType> Owner<T> {
         // Cap the result at the free credit, so that a faulty `slice` implementation cannot create
         // credit.
         let slice = |parts: u32| free.slice(parts).meet(free);
-        match self.policy {
+
+        match self.lending.policy {
             // Consumable credit cannot be recalled for the next debtor, so never grant all of it.
             Policy::Adaptive(parts) if T::LENDING == Lending::UsedUp => slice(parts.get()),
             // Another reader may need a different component, or a class switch of one.
             Policy::Adaptive(parts) if self.is_reader_loan(loan) => {
-                self.learned.shared = self
+                self.lending.learned.shared = self
+                    .lending
                     .learned
                     .shared
                     .saturating_sub(self.is_alone(loan).into());
                 slice(parts.get()).restrict(loan)
             }
-            Policy::Adaptive(_) if self.is_alone(loan) && self.learned.shared == 0 => free.clone(),
+            Policy::Adaptive(_) if self.is_alone(loan) && self.lending.learned.shared == 0 => {
+                free.clone()
+            }
             Policy::Adaptive(parts) => {
-                self.learned.shared -= u8::from(self.is_alone(loan));
+                self.lending.learned.shared -= u8::from(self.is_alone(loan));
                 slice(parts.get())
             }
             Policy::Exact => T::Credit::empty(),
@@ -246,22 +274,22 @@ impl<T: ResourceType> Owner<T> {
 
     /// Returns the extra credit to send to the creditor, either with the answer to a recall or
     /// unsolicited.
-    pub(super) fn extra_to_return(
-        &mut self,
-        walk: &Walk<T::Credit, T::Level>,
-        fx: &mut Effects<T>,
-    ) -> T::Credit {
-        let is_answer = !walk.give.is_empty();
-        if self.learned.returns_with_release() && self.is_unused() && !walk.free.is_empty() {
+    pub(super) fn extra_to_return(&mut self, walk: &Walk<T>, fx: &mut Effects<T>) -> T::Credit {
+        let is_answer = !walk.to_return.is_empty();
+
+        // A debtor that does not cache returns everything as soon as it is idle.
+        if self.lending.learned.returns_with_release() && self.is_unused() && !walk.free.is_empty()
+        {
             if is_answer {
                 return walk.free.clone();
             }
-            if self.learned.note_release() {
+            if self.lending.learned.note_release() {
                 fx.decided(Decision::ReturnedUnasked);
                 return walk.free.clone();
             }
         }
-        match self.policy {
+
+        match self.lending.policy {
             // A node that held the write lock keeps only a fraction of the credit. Otherwise, after
             // a recall for one reader, it would keep the credit that all other readers need.
             Policy::Adaptive(parts) | Policy::Slice(parts) if is_answer => {
@@ -285,11 +313,11 @@ impl<T: ResourceType> Owner<T> {
 
     /// Returns `true` if `loan` is the only loan and there are no holds or waiting requests.
     fn is_alone(&self, loan: &T::Credit) -> bool {
-        self.holds.is_empty() && self.waiting.is_empty() && *loan == self.lent
+        self.holds.is_empty() && self.waiting.is_empty() && *loan == self.credit.lent
     }
 
     /// Returns `true` if all credit here is idle: there are no holds, loans or waiting requests.
     pub(crate) fn is_unused(&self) -> bool {
-        self.holds.is_empty() && self.waiting.is_empty() && self.lent.is_empty()
+        self.holds.is_empty() && self.waiting.is_empty() && self.credit.lent.is_empty()
     }
 }

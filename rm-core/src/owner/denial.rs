@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use super::Owner;
-use super::hold_index::extent_of;
-use super::outage::CreditSource;
+use super::recovery::outage::CreditSource;
 use super::request::{Requester, Waiting};
+use super::tables::hold_index::extent_of;
 use crate::credit::{Credit as _, Level as _};
 use crate::effect::{Effect, Effects, Undecided};
 use crate::error::Denied;
@@ -15,56 +15,70 @@ use crate::resource::ResourceType;
 
 impl<T: ResourceType> Owner<T> {
     /// Denies a request that has already been removed from the queue.
-    pub(super) fn deny(&self, item: &Waiting<T::Level>, why: Refusal, fx: &mut Effects<T>) {
-        self.deny_with(item, why, Undecided::Unasked, fx);
+    pub(super) fn deny(&self, request: &Waiting<T::Level>, why: Refusal, fx: &mut Effects<T>) {
+        self.deny_with(request, why, Undecided::Unasked, fx);
     }
 
     /// Denies a request whose time is up. It has already been removed from the queue.
-    pub(super) fn deny_expired(&self, item: &Waiting<T::Level>, why: Refusal, fx: &mut Effects<T>) {
-        let upstream = if item.try_only || item.overtime.is_some() {
+    pub(super) fn deny_expired(
+        &self,
+        request: &Waiting<T::Level>,
+        why: Refusal,
+        fx: &mut Effects<T>,
+    ) {
+        let upstream = if request.try_only || request.overtime.is_some() {
             Undecided::Unanswered
         } else {
             Undecided::Unasked
         };
-        self.deny_with(item, why, upstream, fx);
+        self.deny_with(request, why, upstream, fx);
     }
 
     /// Denies a request. `upstream` is the cause to report if only the creditor could have decided.
     fn deny_with(
         &self,
-        item: &Waiting<T::Level>,
+        request: &Waiting<T::Level>,
         why: Refusal,
         upstream: Undecided,
         fx: &mut Effects<T>,
     ) {
-        let mut known = item.blockers.clone();
+        let mut known = request.blockers.clone();
+
+        // A busy lock and an outage need different reactions, so report which one this was.
         let is_conflict = matches!(why, Refusal::Busy | Refusal::Deadline);
         if is_conflict {
-            let source = self.source_for(item);
+            let source = self.source_for(request);
             if source == CreditSource::Holders {
                 // The creditor has reported an outage, but the request would have failed anyway.
-                known.retain(|one| one.kind != BlockerKind::Rule);
+                known.retain(|blocker| blocker.kind != BlockerKind::Rule);
             }
-            match self.why_undecided(item, source) {
+            match self.why_undecided(request, source) {
                 Some(Undecided::Unasked) => fx.undecided(upstream),
                 Some(cause) => fx.undecided(cause),
                 None => {}
             }
         }
-        let wide = self.widened(&item.level);
-        let level = wide.as_ref().unwrap_or(&item.level);
-        let miss = level.beyond(&T::Level::of(&self.cached));
-        let asks = (item.order, level);
-        let blockers = self.blockers(known, asks, &miss, item.requester.token());
+
+        let widened = self.widened(&request.level);
+        let level = widened.as_ref().unwrap_or(&request.level);
+        let missing = level.beyond(&T::Level::of(&self.credit.cached));
+        let blockers = self.blockers(
+            known,
+            request.order,
+            level,
+            &missing,
+            request.requester.token(),
+        );
         if is_conflict {
-            self.report_borrowers(&blockers, &miss, item.requester.debtor(), fx);
+            self.report_borrowers(&blockers, &missing, request.requester.debtor(), fx);
         }
-        let token = match item.requester {
+
+        let token = match request.requester {
             Requester::Debtor(to, version) => {
                 fx.send(
                     to,
                     Message::Deny {
-                        order: item.order,
+                        order: request.order,
                         version,
                         why,
                         blockers,
@@ -74,7 +88,8 @@ impl<T: ResourceType> Owner<T> {
             }
             Requester::Convert(token) | Requester::Local(token) => token,
         };
-        let ahead = self.waiting.ahead_of(item.order);
+
+        let ahead = self.waiting.ahead_of(request.order);
         let why = match why {
             Refusal::Busy => Denied::Busy { blockers },
             Refusal::Deadline => Denied::Timeout {
@@ -83,7 +98,11 @@ impl<T: ResourceType> Owner<T> {
             },
             Refusal::Deadlock => Denied::WouldDeadlock { blockers },
             Refusal::NotAllowed => Denied::NotAllowed { blockers },
-            Refusal::Refused if blockers.iter().any(|one| one.kind == BlockerKind::Rule) => {
+            Refusal::Refused
+                if blockers
+                    .iter()
+                    .any(|blocker| blocker.kind == BlockerKind::Rule) =>
+            {
                 Denied::Unlike { blockers }
             }
             Refusal::Refused => Denied::Refused,
@@ -97,18 +116,22 @@ impl<T: ResourceType> Owner<T> {
     fn report_borrowers(
         &self,
         known: &Blockers,
-        miss: &T::Level,
+        missing: &T::Level,
         requester: Option<PeerId>,
         fx: &mut Effects<T>,
     ) {
-        if known.iter().any(|one| one.kind == BlockerKind::Holder) {
+        if known
+            .iter()
+            .any(|blocker| blocker.kind == BlockerKind::Holder)
+        {
             return;
         }
+
         let others = self
             .debtors
             .loan_holders()
             .filter(|(peer, debtor)| Some(*peer) != requester && debtor.absent.is_none());
-        let blocking = others.filter(|(_, debtor)| !miss.draw(&debtor.loan).is_empty());
+        let blocking = others.filter(|(_, debtor)| !missing.draw(&debtor.loan).is_empty());
         for (peer, _) in blocking.take(BLOCKERS_MAX) {
             fx.borrowed_by(peer);
         }
@@ -119,15 +142,17 @@ impl<T: ResourceType> Owner<T> {
     pub(super) fn blockers(
         &self,
         known: Blockers,
-        (order, asked): (Order, &T::Level),
-        miss: &T::Level,
+        order: Order,
+        asked: &T::Level,
+        missing: &T::Level,
         own: Option<Token>,
     ) -> Blockers {
         let mut blockers = known;
+
         let holders = self
             .holds
-            .near(extent_of(&miss.draw(&self.capital)))
-            .filter(|(token, hold)| Some(*token) != own && !miss.draw(&hold.credit).is_empty())
+            .near(extent_of(&missing.draw(&self.capital)))
+            .filter(|(token, hold)| Some(*token) != own && !missing.draw(&hold.credit).is_empty())
             .take(BLOCKERS_MAX);
         blockers.extend(holders.map(|(_, hold)| Blocker {
             party: self.settings.party,
@@ -137,19 +162,21 @@ impl<T: ResourceType> Owner<T> {
             )),
             value: self.value_for_blocked(hold.asked()),
         }));
+
         blockers.extend(
             self.waiting
                 .iter()
-                .take_while(|w| w.order < order)
-                .filter(|w| !w.level.only_where(asked).is_zero())
+                .take_while(|older| older.order < order)
+                .filter(|older| !older.level.only_where(asked).is_zero())
                 .take(BLOCKERS_MAX)
-                .map(|w| Blocker {
-                    party: w.order.party,
+                .map(|older| Blocker {
+                    party: older.order.party,
                     kind: BlockerKind::Older,
-                    note: w.note.clone(),
+                    note: older.note.clone(),
                     value: None,
                 }),
         );
+
         blockers.truncate(BLOCKERS_MAX);
         blockers
     }

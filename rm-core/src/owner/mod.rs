@@ -10,8 +10,9 @@
 //! wants      outstanding requests to the creditor
 //! ```
 //!
-//! Each input records its data and then calls the single decision function, `balance`, which
-//! examines the whole owner.
+//! Each input, which is one of the [`commands`] or [`messages`], records its data and then calls the
+//! single decision function, [`balance`], which examines the whole owner. The owner does no I/O and
+//! reads no clock. It appends its messages and grants to a list of effects.
 //!
 //! **Barrier pins.** A request that has to wait reserves the free credit that it needs, so that
 //! newer requests cannot starve it. This reservation is its barrier pin, set by `Walk::pin_barrier`
@@ -31,87 +32,73 @@
 //! **Shutdown.** An owner can be shut down immediately ([`Owner::shut_down`]) or gracefully
 //! ([`Owner::shut_down_gracefully`]).
 
-mod adaptive;
+// The state of an owner.
+mod accounts;
+mod request;
+mod settings;
+mod tables;
+
+// The inputs.
+mod commands;
+mod events;
+mod messages;
+mod sessions;
+
+// The decision: a walk over the queue grants, pins and recalls credit.
 mod balance;
 mod barrier;
-mod batch;
-mod blockers;
-mod check;
-mod claim;
-mod commands;
-mod compact;
-mod compatibility;
-mod confirm;
-mod conversions;
-mod debtors;
-mod denial;
-mod fast_path;
-mod first_loan;
-mod group;
-mod hold;
-mod hold_index;
-mod intervals;
-mod messages;
-mod notice;
 mod obtainable;
-mod outage;
-mod parking;
-mod peer_map;
-mod queue;
+mod visit;
+mod walk;
+
+// The messages and notices that follow from a decision.
+mod adaptive;
+mod denial;
+mod limits;
+mod notice;
 mod recall;
-mod relay;
-mod relay_restart;
-mod request;
-mod revoke;
-mod sessions;
-mod settings;
 mod settle;
-mod shutdown;
-pub(crate) mod size;
-mod tail;
-mod takeover;
+mod wants;
+
+// A reader who follows a read-write lock on one server can skip these.
+pub(crate) mod diagnostics;
+pub(crate) mod features;
+mod recovery;
+mod shortcuts;
+
 #[cfg(test)]
 mod tests;
-mod value;
-#[cfg(feature = "testing")]
-pub(crate) mod view;
-mod wait_graph;
-mod walk;
 
 use core::marker::PhantomData;
 use std::sync::Arc;
 
-use smallvec::SmallVec;
-
-use self::adaptive::UsagePattern;
-use self::batch::InputBatch;
+use self::accounts::Accounts;
+use self::adaptive::LendingPolicy;
 #[cfg(feature = "testing")]
-pub(crate) use self::blockers::OwnerBlockers;
-pub(crate) use self::blockers::{Blocked, QueryOrigin};
-use self::claim::Orphan;
-pub(crate) use self::compact::{CompactHold, CompactOwner};
-pub(crate) use self::compatibility::level_in;
-use self::debtors::Debtors;
-pub(crate) use self::first_loan::FirstLoan;
-pub use self::hold::Hold;
-use self::hold::Holds;
+pub(crate) use self::diagnostics::blockers::OwnerBlockers;
+pub(crate) use self::diagnostics::blockers::{Blocked, QueryOrigin};
+pub(crate) use self::features::compatibility::level_in;
+use self::features::value::KnownValue;
 pub use self::messages::Origin;
-pub(crate) use self::outage::CreditorHealth;
-use self::queue::WaitQueue;
+use self::recall::RecallStep;
+use self::recovery::Recovery;
+pub(crate) use self::recovery::outage::CreditorHealth;
+use self::recovery::shutdown::Shutdown;
+use self::recovery::takeover::RootTerm;
 pub use self::request::{Conversion, Request, WaitingView};
 use self::request::{Requester, Waiting};
 pub use self::settings::Settings;
-use self::takeover::{RootTerm, Succession};
-use self::value::KnownValue;
-use crate::access::Access;
+use self::shortcuts::batch::InputBatch;
+pub(crate) use self::shortcuts::compact::{CompactHold, CompactOwner};
+pub(crate) use self::shortcuts::first_loan::FirstLoan;
+use self::tables::debtors::{Debtor, Debtors, LoanName};
+pub use self::tables::hold::Hold;
+use self::tables::hold::Holds;
+use self::tables::queue::WaitQueue;
+use self::wants::Wants;
 use crate::credit::{Classes, Credit, Level};
-use crate::effect::Effects;
-use crate::error::PeerMisbehaved;
-use crate::event::Event;
 use crate::fence::FenceClock;
-use crate::id::{LoanId, Order, PeerId, Token, Version};
-use crate::ledger::LoanHolder;
-use crate::message::{Blockers, Step, Steps};
+use crate::id::{LoanId, PeerId, Token};
 use crate::policy::Policy;
 use crate::resource::{Lending, ResourceType};
 use crate::time::Time;
@@ -125,53 +112,39 @@ pub const STEPS_MAX: usize = 64;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Owner<T: ResourceType> {
     settings: Arc<Settings>,
-    policy: Policy,
-    /// The usage pattern learned by the adaptive policy.
-    learned: UsagePattern,
+    /// The resource's total credit.
     capital: T::Credit,
-    /// The credit lent by the creditor. At the root, this is the resource's total credit.
-    borrowed: T::Credit,
-    /// The credit that is neither held nor lent.
-    cached: T::Credit,
-    /// The sum of all loans to debtors.
-    lent: T::Credit,
+    lending: LendingPolicy,
+
+    // Where the credit is.
     upstream: Upstream,
-    debtors: Debtors<T::Credit>,
-    /// The number of debtors with a pending recall.
-    recalling: u32,
+    credit: Accounts<T::Credit>,
     holds: Holds<T::Credit>,
-    /// Whether any holder may have been notified of contention.
-    is_wanted: bool,
-    /// Present while passes over the queue are expensive. See `batch`.
-    batch: Option<Box<InputBatch>>,
-    waiting: WaitQueue<T::Level>,
-    /// The unsatisfied entries of the creditor's latest recall, sorted by request order. Each entry
-    /// asks for credit back on behalf of one request.
-    recall: Vec<RecallStep<T::Credit>>,
-    /// The outstanding wants sent to the creditor, sorted by request order.
-    wants: SmallVec<[PendingWant<T::Level>; 1]>,
-    /// The version number of the last request sent to the creditor.
-    version: Version,
-    fence: FenceClock,
-    known: KnownValue,
-    /// The resource's compatibility class, if known.
-    classes: Classes,
-    /// Whether the owner has been shut down and makes no more decisions.
-    is_shut: bool,
-    /// Whether the creditor has revoked the loan while debtors still have part of it. See `revoke`.
-    is_revoked: bool,
-    /// Whether this relay lends nothing and recalls idle loans. See `relay`.
-    is_withholding: bool,
-    /// At a debtor, the loan that the current root has not yet confirmed.
-    orphan: Option<Box<Orphan<T::Credit>>>,
-    /// At a new root, the claims that it has not answered yet, and the queue positions that it
-    /// reserves for requests that were waiting at the previous root.
-    succession: Option<Box<Succession<T::Credit>>>,
-    /// The graceful shutdown's position in the request order, if a shutdown has started. See
-    /// `shutdown`.
-    shutting_down: Option<Order>,
+    debtors: Debtors<T::Credit>,
     /// The ID of the last loan that this owner issued.
     last_loan: LoanId,
+
+    // Who is waiting for credit.
+    /// The local requests and the debtors' wants, oldest first.
+    waiting: WaitQueue<T::Level>,
+    /// The unsatisfied entries of the creditor's latest recall, oldest first. Each entry asks for
+    /// credit back on behalf of one request.
+    recall: Vec<RecallStep<T::Credit>>,
+    /// The outstanding requests to the creditor.
+    wants: Wants<T::Level>,
+    /// Present while walks are expensive. See `batch`.
+    batch: Option<Box<InputBatch>>,
+
+    // What travels with the credit.
+    fence: FenceClock,
+    known: KnownValue,
+    /// The resource's compatibility classes, as far as they are known.
+    classes: Classes,
+
+    // What restricts the owner's decisions.
+    recovery: Recovery<T::Credit>,
+    shutdown: Shutdown,
+
     resource_type: PhantomData<T>,
 }
 
@@ -192,109 +165,6 @@ enum Upstream {
         /// The epoch since which the creditor has been the root, as far as this node knows.
         since: u32,
     },
-}
-
-/// A debtor's entry in its creditor's ledger.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Debtor<C> {
-    loan: C,
-    /// The ID of the loan, or `None` while nothing is lent.
-    id: Option<LoanId>,
-    /// The fencing limit: the highest token that may be issued under this loan.
-    limit: u64,
-    /// How many fencing tokens the debtor will be allotted next. Each exclusive hold uses one.
-    room: u64,
-    /// The time of the debtor's last request for a higher fencing limit.
-    asked_at: Option<Time>,
-    /// Whether the debtor is unresponsive, in which case its requests are skipped.
-    unresponsive: bool,
-    /// The strongest access that the access rules allow this debtor. The debtor's requests are
-    /// within this bound, and any extra credit must be too.
-    may_have: Access,
-    name: LoanName,
-    /// The loan holder, if the loan belongs to a debtor that has no session with this root yet.
-    absent: Option<LoanHolder>,
-    /// The unsatisfied entries of the last recall sent to this debtor.
-    sent: Steps<C>,
-}
-
-/// Which ID a debtor uses to refer to its loan.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum LoanName {
-    /// The debtor uses the ID from its grants.
-    Granted,
-    /// The loan was created by a claim, and the debtor may still use the claimed ID.
-    Claimed,
-    /// The debtor has since claimed another loan, and sends back any grant that carries this loan's
-    /// ID.
-    Forgotten,
-}
-
-impl<C: Credit> Debtor<C> {
-    /// Returns `true` if lending to this debtor would be useless, because it is unresponsive or
-    /// would reject the grant. A loan in the `Forgotten` state ends once all of its credit has been
-    /// returned.
-    fn cannot_accept_grants(&self) -> bool {
-        self.unresponsive || self.name == LoanName::Forgotten
-    }
-
-    /// Creates a debtor without a loan. Its first loan will come with enough fencing tokens for
-    /// `room` exclusive holds.
-    fn new(room: u64) -> Self {
-        Self {
-            loan: C::empty(),
-            id: None,
-            limit: 0,
-            room: room.max(1),
-            asked_at: None,
-            unresponsive: false,
-            may_have: Access::Exclusive,
-            name: LoanName::Granted,
-            absent: None,
-            sent: Steps::new(),
-        }
-    }
-}
-
-/// One entry of the creditor's recall, which asks for credit back on behalf of one request.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct RecallStep<C> {
-    step: Step<C>,
-    /// Whether the creditor has been told that this part of its recall cannot be satisfied
-    /// immediately.
-    busy_sent: bool,
-    /// Debtors that reported that they cannot return the credit immediately.
-    busy: SmallVec<[PeerId; 1]>,
-    /// The blockers reported by the debtors in `busy`.
-    blockers: Blockers,
-}
-
-impl<C> RecallStep<C> {
-    fn new(step: Step<C>) -> Self {
-        Self {
-            step,
-            busy_sent: false,
-            busy: SmallVec::new(),
-            blockers: Blockers::new(),
-        }
-    }
-}
-
-/// An outstanding want: a request for credit that this owner has sent to its creditor.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct PendingWant<L> {
-    order: Order,
-    version: Version,
-    level: L,
-}
-
-/// Whether an input requires `balance` to run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum BalanceNeed {
-    /// The input may have made a decision possible.
-    Needed,
-    /// The input has not made any decision possible.
-    Unneeded,
 }
 
 /// What to do with cached credit that no request is waiting for.
@@ -320,10 +190,11 @@ impl<T: ResourceType> Owner<T> {
         fence: u64,
         last_loan: LoanId,
     ) -> Self {
+        // Debtors reject a loan whose ID is not above those of earlier epochs.
         let last_loan = last_loan.max(LoanId { epoch, counter: 0 });
+
         let mut owner = Self::empty(settings, capital, FenceClock::root(epoch, fence), last_loan);
-        owner.borrowed = T::opening(&owner.capital, epoch);
-        owner.cached = owner.borrowed.clone();
+        owner.credit = Accounts::unused(T::opening(&owner.capital, epoch));
         owner
     }
 
@@ -354,35 +225,24 @@ impl<T: ResourceType> Owner<T> {
         fence: FenceClock,
         last_loan: LoanId,
     ) -> Self {
-        let epoch = last_loan.epoch;
         Self {
-            policy: settings.policy,
+            lending: LendingPolicy::new(settings.policy),
             settings,
-            learned: UsagePattern::default(),
             capital,
-            borrowed: T::Credit::empty(),
-            cached: T::Credit::empty(),
-            lent: T::Credit::empty(),
-            upstream: Upstream::Root(RootTerm::active(epoch)),
-            debtors: Debtors::new(),
-            recalling: 0,
+            upstream: Upstream::Root(RootTerm::active(last_loan.epoch)),
+            credit: Accounts::empty(),
             holds: Holds::new(),
-            is_wanted: false,
-            batch: None,
+            debtors: Debtors::new(),
+            last_loan,
             waiting: WaitQueue::new(),
             recall: Vec::new(),
-            wants: SmallVec::new(),
-            version: Version(0),
+            wants: Wants::new(),
+            batch: None,
             fence,
             known: KnownValue::default(),
             classes: Classes::NONE,
-            is_shut: false,
-            is_revoked: false,
-            is_withholding: false,
-            orphan: None,
-            succession: None,
-            shutting_down: None,
-            last_loan,
+            recovery: Recovery::NONE,
+            shutdown: Shutdown::NONE,
             resource_type: PhantomData,
         }
     }
@@ -390,74 +250,18 @@ impl<T: ResourceType> Owner<T> {
     /// Overrides the lending policy from the owner's settings.
     #[must_use]
     pub const fn with_policy(mut self, policy: Policy) -> Self {
-        self.policy = policy;
+        self.lending.policy = policy;
         self
     }
 
     /// Sets the policy in place, which avoids moving the large owner struct.
     pub(crate) const fn set_policy(&mut self, policy: Policy) {
-        self.policy = policy;
+        self.lending.policy = policy;
     }
 
     /// Returns the policy that determines how much extra credit is added to grants and returns.
     pub(crate) const fn policy(&self) -> Policy {
-        self.policy
-    }
-
-    /// Applies an input that is represented as an event.
-    ///
-    /// # Errors
-    ///
-    /// Returns an error, and leaves the owner unchanged, if the event is a message that violates
-    /// the protocol.
-    pub fn apply(
-        &mut self,
-        now: Time,
-        event: Event<T>,
-        fx: &mut Effects<T>,
-    ) -> Result<(), PeerMisbehaved> {
-        match event {
-            Event::Acquire(request) => self.acquire(now, request, fx),
-            Event::Activate { epoch, opening } => self.activate(now, epoch, opening, fx),
-            Event::Cancel { token } => {
-                self.cancel(now, token, fx);
-            }
-            Event::CloseLoans { peer, reason } => self.close_loans(now, peer, &reason, fx),
-            Event::Convert(conversion) => self.convert(now, conversion, fx),
-            Event::CreditorDown => {
-                self.on_creditor_down(now, crate::error::LostReason::SessionEnded, fx);
-            }
-            Event::CreditorUp { peer, epoch } => self.on_creditor_up(now, peer, epoch, fx),
-            Event::Deadline => self.on_deadline(now, fx),
-            Event::DebtorDown { peer } => self.on_debtor_down(now, peer, fx),
-            Event::DebtorHeard { peer } => self.on_debtor_heard(now, peer, fx),
-            Event::DebtorSilent { peer } => self.on_debtor_unresponsive(now, peer, fx),
-            Event::Epoch { epoch } => self.on_epoch(now, epoch, fx),
-            Event::MergeHolds { into, from } => {
-                self.merge_holds(now, into, from, fx);
-            }
-            Event::Message { from, message } => return self.on_message(now, from, message, fx),
-            Event::OrphanLost { why } => self.on_orphan_lost(now, why, fx),
-            Event::Reduce { token, keep } => {
-                self.reduce(now, token, &keep, fx);
-            }
-            Event::Release { token } => self.release(now, token, fx),
-            Event::Resume => self.resume(now, fx),
-            Event::ReturnSpare => self.return_spare(now, fx),
-            Event::Revoke { peer, reason } => self.revoke(peer, &reason, fx),
-            Event::RootMoved => self.on_root_moved(now, fx),
-            Event::ShutDown => self.shut_down(fx),
-            Event::SplitHold { token, part, new } => self.split_hold(token, &part, new),
-            Event::Suspend => self.suspend(),
-            Event::View { epoch } => self.on_view(epoch),
-            Event::WriteValue { token, bytes } => {
-                // Events have no result. A rejected write changes nothing, so the error can be
-                // ignored.
-                let _ = self.write_value(token, &bytes);
-            }
-            Event::WindUp { order } => self.shut_down_gracefully(now, order, fx),
-        }
-        Ok(())
+        self.lending.policy
     }
 
     /// Returns the total credit of this resource.
@@ -467,34 +271,36 @@ impl<T: ResourceType> Owner<T> {
 
     /// Returns the credit lent by the creditor. At the root, this is the resource's total credit.
     pub const fn borrowed(&self) -> &T::Credit {
-        &self.borrowed
+        &self.credit.borrowed
     }
 
     /// Returns the credit that is neither held nor lent.
     pub const fn cached(&self) -> &T::Credit {
-        &self.cached
+        &self.credit.cached
     }
 
     /// Returns the total credit lent to debtors.
     pub const fn lent(&self) -> &T::Credit {
-        &self.lent
+        &self.credit.lent
     }
 
     /// Returns the credit lent to `peer`.
     #[must_use]
     pub fn loan(&self, peer: PeerId) -> Option<&T::Credit> {
-        self.debtors.get(peer).map(|d| &d.loan)
+        self.debtors.get(peer).map(|debtor| &debtor.loan)
     }
 
     /// Returns the ID of the loan to `peer`.
     #[must_use]
     pub fn loan_id(&self, peer: PeerId) -> Option<LoanId> {
-        self.debtors.get(peer).and_then(|d| d.id)
+        self.debtors.get(peer).and_then(|debtor| debtor.id)
     }
 
     /// Returns the loans of all debtors.
     pub fn loans(&self) -> impl Iterator<Item = (PeerId, &T::Credit)> {
-        self.debtors.loan_holders().map(|(peer, d)| (peer, &d.loan))
+        self.debtors
+            .loan_holders()
+            .map(|(peer, debtor)| (peer, &debtor.loan))
     }
 
     /// Returns `true` if `debtor` has a loan or a pending request.
@@ -555,6 +361,14 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
+    /// Returns the ID of the most recent loan from the creditor, even if that loan has ended.
+    const fn present_loan(&self) -> Option<LoanId> {
+        match self.upstream {
+            Upstream::Root(_) => None,
+            Upstream::Debtor { loan, .. } => Some(loan),
+        }
+    }
+
     /// Returns the credit that the root could lend at the start of its epoch.
     fn opening(&self) -> T::Credit {
         T::opening(&self.capital, self.last_loan.epoch)
@@ -571,19 +385,13 @@ impl<T: ResourceType> Owner<T> {
         most.reaches(level)
     }
 
-    /// Returns `true` if a hold on the credit `held` advances the fencing counter. Consumable
-    /// credit never does, because each unit is held only once and its holds cannot conflict.
-    fn advances_fence(&self, held: &T::Credit) -> bool {
-        T::LENDING == Lending::Loaned && T::advances_fence(held, &self.capital)
-    }
-
     /// Returns the next time at which [`on_deadline`](Self::on_deadline) must be called.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Time> {
         let requests = self.waiting.next_due();
         let holds = self.next_yield_deadline();
-        let bars = self.next_unbarring();
-        let others = holds.into_iter().chain(bars).chain(self.batch_due());
+        let barriers = self.inherited_barriers_expiry();
+        let others = holds.into_iter().chain(barriers).chain(self.batch_due());
         others.chain(requests).min()
     }
 }

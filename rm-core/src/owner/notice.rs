@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use super::hold_index::{EVERYWHERE, Extent, extent_of, merged};
+use super::tables::hold_index::{EVERYWHERE, Extent, HoldIndex, extent_of, merged};
 use super::{Hold, Owner};
 use crate::credit::{Credit, Level};
 use crate::effect::{Conflict, Effect, Effects};
@@ -39,10 +39,112 @@ pub(super) struct Shortfall<L> {
 }
 
 impl<L> Shortfall<L> {
+    /// Creates the shortfall of an item that has no hold at this owner.
+    pub(super) const fn new(order: Order, level: L, note: Option<Arc<Note>>) -> Self {
+        Self {
+            order,
+            level,
+            note,
+            converts: None,
+            group: None,
+        }
+    }
+
+    /// Returns `true` if some holds may belong to the request, and therefore not block it.
+    pub(super) const fn has_own_holds(&self) -> bool {
+        self.converts.is_some() || self.group.is_some()
+    }
+
     /// Returns `true` if the request can wait for a hold with this token and group.
     fn may_wait_for(&self, token: Option<Token>, group: Option<GroupId>) -> bool {
         let is_own = token.is_some() && self.converts == token;
         !is_own && (group.is_none() || self.group != group)
+    }
+}
+
+/// The shortfalls of one walk, prepared for comparison with many holds.
+struct Contention<'a, T: ResourceType> {
+    shortfalls: &'a [Shortfall<T::Level>],
+    /// The positions of each shortfall.
+    extents: SmallVec<[Extent; 4]>,
+    /// The smallest amount that covers every shortfall, if each one applies to every hold.
+    total: Option<T::Level>,
+}
+
+impl<'a, T: ResourceType> Contention<'a, T> {
+    fn new(owner: &Owner<T>, shortfalls: &'a [Shortfall<T::Level>]) -> Self {
+        let levels = || shortfalls.iter().map(|shortfall| &shortfall.level);
+        let zero = T::Level::of(&T::Credit::empty());
+        let is_uniform = !shortfalls.iter().any(Shortfall::has_own_holds);
+        Self {
+            shortfalls,
+            extents: levels().map(|level| owner.extent_of(level)).collect(),
+            total: is_uniform.then(|| levels().fold(zero, |total, level| total.at_least(level))),
+        }
+    }
+
+    /// Returns the shortfalls that `hold` may block, oldest first.
+    fn rivals_of(
+        &self,
+        token: Option<Token>,
+        hold: &Hold<T::Credit>,
+    ) -> impl Iterator<Item = &'a Shortfall<T::Level>> {
+        let held = extent_of(hold.asked());
+        let group = hold.group();
+
+        let all = self.shortfalls.iter().zip(&self.extents);
+        let near = all.filter_map(move |(rival, extent)| extent.overlaps(held).then_some(rival));
+        near.filter(move |rival| rival.may_wait_for(token, group))
+    }
+
+    /// Returns the part of `hold` that requests are waiting for. Without `token`, the hold is
+    /// assumed not to be converting.
+    fn wanted_of(&self, token: Option<Token>, hold: &Hold<T::Credit>) -> T::Credit {
+        if let Some(total) = &self.total {
+            return total.draw(hold.asked());
+        }
+
+        let parts = (self.rivals_of(token, hold)).map(|rival| rival.level.draw(hold.asked()));
+        parts.fold(T::Credit::empty(), |wanted, part| wanted.sup(&part))
+    }
+
+    /// Notifies a holder if more of its hold is contended than it knows. Returns `true` if any of
+    /// the hold is contended.
+    fn notify(
+        &self,
+        now: Time,
+        token: Token,
+        hold: &mut Hold<T::Credit>,
+        fx: &mut Effects<T>,
+    ) -> bool {
+        let wanted = self.wanted_of(Some(token), hold);
+        let is_contended = !wanted.is_empty();
+        let notified = hold.extras().map(|extras| &extras.notified);
+        if notified.map_or(!is_contended, |notified| *notified == wanted) {
+            return is_contended;
+        }
+
+        // The notice names the oldest request that waits for a part that was uncontended.
+        let is_new = |rival: &&Shortfall<T::Level>| {
+            let part = rival.level.draw(hold.asked());
+            !part.is_empty() && !notified.is_some_and(|notified| notified.covers(&part))
+        };
+        if let Some(rival) = self.rivals_of(Some(token), hold).find(is_new) {
+            let by = Conflict {
+                order: rival.order,
+                note: rival.note.clone(),
+            };
+            fx.push(Effect::Wanted { token, by });
+        }
+
+        // Later requests must not restart the timer, or the holder could keep the hold forever.
+        let extras = hold.extras_mut();
+        extras.overdue_at = match extras.yields_within {
+            Some(within) if is_contended => extras.overdue_at.or(Some(now.after(within))),
+            Some(_) | None => None,
+        };
+        extras.notified = wanted;
+        is_contended
     }
 }
 
@@ -51,108 +153,59 @@ impl<T: ResourceType> Owner<T> {
     pub(super) fn notify_holders(
         &mut self,
         now: Time,
-        missed: &[Shortfall<T::Level>],
+        shortfalls: &[Shortfall<T::Level>],
         fx: &mut Effects<T>,
     ) {
-        if missed.is_empty() && !self.is_wanted {
+        if shortfalls.is_empty() && !self.holds.may_be_contended {
             return;
         }
-        let nothing = T::Level::of(&T::Credit::empty());
-        let all = missed
-            .iter()
-            .fold(nothing, |all, one| all.at_least(&one.level));
-        let extents: SmallVec<[_; 4]> = missed
-            .iter()
-            .map(|one| self.extent_of(&one.level))
-            .collect();
-        let near = |(first, last): Extent| {
-            let pairs = missed.iter().zip(&extents);
-            pairs.filter_map(move |(one, at)| (at.0 <= last && first <= at.1).then_some(one))
-        };
-        let is_kin = |one: &Shortfall<_>| one.converts.is_some() || one.group.is_some();
-        let has_kin = missed.iter().any(is_kin);
-        let wanted_of = |token: Option<Token>, hold: &Hold<T::Credit>| {
-            if !has_kin {
-                return all.draw(hold.asked());
+
+        let contention = Contention::new(self, shortfalls);
+        let mut is_contended = false;
+        for token in self.holds_to_notify(&contention) {
+            if let Some(hold) = self.holds.get_mut(token) {
+                is_contended |= contention.notify(now, token, hold, fx);
             }
-            let others =
-                near(extent_of(hold.asked())).filter(|one| one.may_wait_for(token, hold.group()));
-            others.fold(T::Credit::empty(), |wanted, one| {
-                wanted.sup(&one.level.draw(hold.asked()))
-            })
-        };
-        self.is_wanted = false;
-        for token in self.holds_to_notify(missed, &extents, |hold| wanted_of(None, hold)) {
-            let Some(hold) = self.holds.get_mut(token) else {
-                continue;
-            };
-            let group = hold.group();
-            let is_other = |one: &&Shortfall<T::Level>| one.may_wait_for(Some(token), group);
-            let (asked, wanted) = (hold.asked(), wanted_of(Some(token), hold));
-            let told = hold.ties().map(|ties| &ties.told);
-            if told.is_none() && wanted.is_empty() {
-                continue;
-            }
-            self.is_wanted |= !wanted.is_empty();
-            if told == Some(&wanted) {
-                continue;
-            }
-            let is_news = |one: &&Shortfall<T::Level>| {
-                let part = one.level.draw(asked);
-                !part.is_empty() && !told.is_some_and(|told| told.covers(&part))
-            };
-            let news = near(extent_of(asked)).filter(is_other).find(is_news);
-            if let Some(one) = news {
-                fx.push(Effect::Wanted {
-                    token,
-                    by: Conflict {
-                        order: one.order,
-                        note: one.note.clone(),
-                    },
-                });
-            }
-            let ties = hold.ties_mut();
-            ties.overdue_at = match ties.gives_way {
-                Some(_) if wanted.is_empty() => None,
-                Some(within) => ties.overdue_at.or(Some(now.after(within))),
-                None => None,
-            };
-            ties.told = wanted;
         }
+
+        // An indexed hold whose contention has not changed was not visited.
         self.holds.update_index();
-        self.is_wanted |= self.holds.index().is_some_and(|index| index.has_wanted());
+        let index = self.holds.index();
+        self.holds.may_be_contended = is_contended || index.is_some_and(HoldIndex::has_wanted);
     }
 
-    /// Returns the holds whose contention may have changed, sorted by token index. `wanted_of`
-    /// returns the contended part of a hold that is not being converted.
-    fn holds_to_notify(
-        &mut self,
-        missed: &[Shortfall<T::Level>],
-        extents: &[Extent],
-        wanted_of: impl Fn(&Hold<T::Credit>) -> T::Credit,
-    ) -> SmallVec<[Token; 4]> {
+    /// Returns the holds whose contention may have changed, sorted by token index.
+    fn holds_to_notify(&mut self, contention: &Contention<'_, T>) -> SmallVec<[Token; 4]> {
         let mut tokens: SmallVec<_> = self.holds.unindexed().map(|(token, _)| token).collect();
         let Some(index) = self.holds.index() else {
             return tokens;
         };
-        let extents = merged(extents.to_vec()).into_iter();
+
+        // Contention can end for any contended hold, but can start only near a shortfall.
+        let extents = merged(contention.extents.to_vec()).into_iter();
         let uncontended = extents.flat_map(|extent| index.buckets(false, extent));
-        let is_current = |hold: &Hold<T::Credit>| match hold.ties() {
-            Some(ties) => ties.told == wanted_of(hold),
-            None => wanted_of(hold).is_empty(),
+        let buckets = index.buckets(true, EVERYWHERE).chain(uncontended);
+
+        // The holds of a bucket are alike, so its first hold stands for all of them.
+        let is_current = |hold: &Hold<T::Credit>| match hold.extras() {
+            Some(extras) => extras.notified == contention.wanted_of(None, hold),
+            None => contention.wanted_of(None, hold).is_empty(),
         };
         let mut examined = 0;
-        for bucket in index.buckets(true, EVERYWHERE).chain(uncontended) {
+        for bucket in buckets {
             examined += 1;
             let mut members = self.holds.members(bucket).peekable();
             if members.peek().is_some_and(|(_, hold)| !is_current(hold)) {
                 tokens.extend(members.map(|(token, _)| token));
             }
         }
-        if !missed.is_empty() {
+        if !contention.shortfalls.is_empty() {
             self.note_work(examined);
         }
-        tokens.extend(missed.iter().filter_map(|one| one.converts));
+
+        // A converting hold differs from the rest of its bucket, because it does not block itself.
+        let shortfalls = contention.shortfalls.iter();
+        tokens.extend(shortfalls.filter_map(|shortfall| shortfall.converts));
         tokens.sort_unstable_by_key(|token| token.index);
         tokens.dedup();
         tokens
@@ -160,13 +213,14 @@ impl<T: ResourceType> Owner<T> {
 
     /// Returns the earliest deadline by which a holder has promised to yield.
     pub(super) fn next_yield_deadline(&self) -> Option<Time> {
-        if !self.is_wanted {
+        if !self.holds.may_be_contended {
             return None;
         }
+
         let due = self
             .holds
             .unindexed()
-            .filter_map(|(_, hold)| hold.ties()?.overdue_at);
+            .filter_map(|(_, hold)| hold.extras()?.overdue_at);
         due.chain(self.holds.index().and_then(|index| index.next_due()))
             .min()
     }
@@ -177,8 +231,9 @@ impl<T: ResourceType> Owner<T> {
         if !is_overdue(self.next_yield_deadline()) {
             return;
         }
+
         let due = self.holds.iter().filter_map(|(token, hold)| {
-            let at = hold.ties().and_then(|ties| ties.overdue_at);
+            let at = hold.extras().and_then(|extras| extras.overdue_at);
             is_overdue(at).then_some(token)
         });
         for token in due.collect::<Vec<_>>() {
@@ -190,6 +245,7 @@ impl<T: ResourceType> Owner<T> {
                 // value describes, so mark the value as possibly stale.
                 self.doubt_value();
             }
+
             self.end_hold(token);
             fx.push(Effect::Lost {
                 token,

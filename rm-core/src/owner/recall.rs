@@ -1,7 +1,14 @@
-//! Turns the credit that a pass over the queue needs from one debtor into the steps of a recall.
+//! Recalls, in which a creditor asks a debtor to return credit.
+//!
+//! A walk decides what to recall, in [`Walk::recall`](super::walk::Walk::recall). This file turns
+//! that decision into the steps of a message, and stores the steps at the debtor.
+//!
+//! A step states how much the debtor may keep, and therefore how much it must return. If requests
+//! accept any units, the debtor chooses *which* ones to return. Specific units chosen by the
+//! creditor might be in use while others are idle.
 //!
 //! A recall has at most [`STEPS_MAX`] steps, normally one per request. Requests for different
-//! [intervals](super::intervals) must not wait for each other, so a longer list of them is *merged*.
+//! [intervals](super::features::intervals) must not wait for each other, so a longer list of them is *merged*.
 //! A merged step has the order of its newest request. It therefore never takes credit from an older
 //! request at the debtor.
 //!
@@ -15,11 +22,13 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use super::intervals::is_fragmented;
-use super::{STEPS_MAX, sum};
-use crate::credit::{Credit, interval_count};
-use crate::id::{Note, Order};
-use crate::message::{Step, Steps};
+use super::features::intervals::is_fragmented;
+use super::{Owner, STEPS_MAX, sum};
+use crate::credit::{Credit, Level as _, interval_count};
+use crate::effect::Effects;
+use crate::id::{Note, Order, PeerId};
+use crate::message::{Blockers, Step, Steps};
+use crate::resource::ResourceType;
 
 /// Number of the oldest requests that keep their own steps. The same number of steps is available
 /// for `try` requests and the newest requests together.
@@ -28,6 +37,17 @@ const UNMERGED: usize = STEPS_MAX / 4;
 /// Maximum number of intervals that merging puts into one step. A debtor that runs an older release
 /// rejects much larger amounts.
 const MERGED_INTERVALS_MAX: usize = 128;
+
+/// The request on whose behalf credit is recalled from debtors.
+pub(super) struct RecallCause<'a> {
+    /// The requesting debtor, if any, which is excluded from the recall.
+    pub(super) debtor: Option<PeerId>,
+    pub(super) order: Order,
+    pub(super) try_only: bool,
+    /// Whether the request needs all recalled credit, so that each debtor returns it in one message.
+    pub(super) whole: bool,
+    pub(super) note: Option<&'a Arc<Note>>,
+}
 
 /// The credit that one debtor must return for a request. The other fields are those of a [`Step`].
 pub(super) struct PlannedStep<C> {
@@ -41,6 +61,66 @@ pub(super) struct PlannedStep<C> {
 /// The planned steps for one debtor, oldest first.
 pub(super) type PlannedSteps<C> = SmallVec<[PlannedStep<C>; 1]>;
 
+/// One entry of the creditor's recall, which asks for credit back on behalf of one request.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct RecallStep<C> {
+    pub(super) step: Step<C>,
+    /// Whether the creditor has been told that this part of its recall cannot be satisfied
+    /// immediately.
+    pub(super) busy_sent: bool,
+    /// Debtors that reported that they cannot return the credit immediately.
+    pub(super) busy: SmallVec<[PeerId; 1]>,
+    /// The blockers reported by the debtors in `busy`.
+    pub(super) blockers: Blockers,
+}
+
+impl<C> RecallStep<C> {
+    pub(super) fn new(step: Step<C>) -> Self {
+        Self {
+            step,
+            busy_sent: false,
+            busy: SmallVec::new(),
+            blockers: Blockers::new(),
+        }
+    }
+}
+
+impl<T: ResourceType> Owner<T> {
+    /// Returns the amount that this owner must give back to reduce its loan to `keep`.
+    pub(crate) fn recalled_by(&self, keep: &T::Credit) -> T::Level {
+        T::Level::of(&self.credit.borrowed).beyond(&T::Level::of(keep))
+    }
+
+    /// Returns `true` if `loan` has shrunk enough to satisfy a recall that lets the debtor retain
+    /// `keep`.
+    pub(crate) fn has_met(loan: &T::Credit, keep: &T::Credit) -> bool {
+        keep.covers(loan) || T::Level::of(keep).reaches(&T::Level::of(loan))
+    }
+
+    /// Replaces the creditor's pending recall.
+    pub(super) fn replace_recall(&mut self, steps: Steps<T::Credit>, fx: &mut Effects<T>) {
+        let was_recalled = self.is_recalled();
+
+        // A request that is in both recalls keeps its `Busy` replies, because none is sent twice.
+        let mut former = core::mem::take(&mut self.recall);
+        let with_replies = |step: Step<T::Credit>| match former
+            .iter()
+            .position(|old| old.step.order == step.order)
+        {
+            Some(index) => RecallStep {
+                step,
+                ..former.swap_remove(index)
+            },
+            None => RecallStep::new(step),
+        };
+        self.recall = steps.into_iter().map(with_replies).collect();
+
+        if !was_recalled {
+            self.note_recall(fx);
+        }
+    }
+}
+
 /// Returns the recall for a debtor. `loan` must include the grants of the current pass.
 pub(super) fn recall_steps<C: Credit>(
     planned: &mut PlannedSteps<C>,
@@ -50,16 +130,18 @@ pub(super) fn recall_steps<C: Credit>(
     if C::INTERVALS.is_some() && planned.len() > STEPS_MAX {
         shorten(planned);
     }
+
+    // Steps are cumulative: each one lets the debtor keep less than the one before.
     let mut keep = loan.clone();
     let mut steps = Steps::new();
-    for planned in planned {
-        keep = keep.less(&planned.recalled);
+    for step in planned {
+        keep = keep.less(&step.recalled);
         steps.push(Step {
-            order: planned.order,
-            keep: simplified(&keep, &planned.recalled, capital),
-            try_only: planned.try_only,
-            whole: planned.whole,
-            note: planned.note.take(),
+            order: step.order,
+            keep: simplified(&keep, &step.recalled, capital),
+            try_only: step.try_only,
+            whole: step.whole,
+            note: step.note.take(),
         });
     }
     steps
@@ -67,18 +149,25 @@ pub(super) fn recall_steps<C: Credit>(
 
 /// Reduces a long list to at most [`STEPS_MAX`] steps.
 fn shorten<C: Credit>(steps: &mut PlannedSteps<C>) {
-    let (tries, mut waits): (Vec<_>, Vec<_>) = steps.drain(UNMERGED..).partition(|it| it.try_only);
+    // The oldest requests, some `try` requests and the newest requests keep their own steps.
+    let later = steps.drain(UNMERGED..);
+    let (tries, mut waits): (Vec<_>, Vec<_>) = later.partition(|step| step.try_only);
     steps.extend(tries.into_iter().take(UNMERGED));
     let newest = waits.len().saturating_sub(2 * UNMERGED - steps.len());
     steps.extend(waits.drain(newest..));
+
+    // The requests in between are merged.
     waits.dedup_by(|next, merged| {
         let size = interval_count(&merged.recalled) + interval_count(&next.recalled);
         if size <= MERGED_INTERVALS_MAX {
             merged.recalled = sum(&merged.recalled, &next.recalled);
-            (merged.order, merged.whole, merged.note) = (next.order, false, None);
+            merged.order = next.order;
+            merged.whole = false;
+            merged.note = None;
         }
         size <= MERGED_INTERVALS_MAX
     });
+
     steps.extend(waits);
     steps.truncate(STEPS_MAX);
     steps.sort_by_key(|step| step.order);
@@ -88,7 +177,7 @@ fn shorten<C: Credit>(steps: &mut PlannedSteps<C>) {
 /// remain equivalent until the loan grows, and every grant carries a new recall.
 fn simplified<C: Credit>(keep: &C, recalled: &C, capital: &C) -> C {
     let intervals = C::INTERVALS.filter(|_| is_fragmented(keep));
-    let simple = intervals.map(|it| (it.simplify)(keep, recalled, capital));
-    let simple = simple.filter(|it| interval_count(it) < interval_count(keep));
+    let simple = intervals.map(|intervals| (intervals.simplify)(keep, recalled, capital));
+    let simple = simple.filter(|simple| interval_count(simple) < interval_count(keep));
     simple.unwrap_or_else(|| keep.clone())
 }

@@ -102,9 +102,9 @@ pub(super) struct Waiting<L> {
     pub(super) deadline: Option<Time>,
     /// For a `try` request, the time at which to stop waiting for peers and treat them as busy.
     pub(super) try_until: Option<Time>,
-    /// For a request in [overtime](super::outage), the want that was outstanding when it expired.
+    /// For a request in [overtime](super::recovery::outage), the want that was outstanding when it expired.
     pub(super) overtime: Option<Version>,
-    /// For a `try` request that has failed, the [inquiry](super::outage) into the cause.
+    /// For a `try` request that has failed, the [inquiry](super::recovery::outage) into the cause.
     pub(super) inquiry: Option<Version>,
     pub(super) note: Option<Arc<Note>>,
     /// Whether the creditor has denied the request.
@@ -117,8 +117,8 @@ pub(super) struct Waiting<L> {
     pub(super) group: Option<GroupId>,
     /// For a local request that promises to yield, how long it may keep its hold once the hold is
     /// contended.
-    pub(super) gives_way: Option<Duration>,
-    /// For a local conversion, the older conversion that it has [passed](super::conversions).
+    pub(super) yields_within: Option<Duration>,
+    /// For a local conversion, the older conversion that it has [passed](super::features::conversions).
     pub(super) passed: Option<Box<Order>>,
 }
 
@@ -148,8 +148,22 @@ impl<L> Waiting<L> {
             busy: SmallVec::new(),
             blockers: Blockers::new(),
             group: None,
-            gives_way: None,
+            yields_within: None,
             passed: None,
+        }
+    }
+
+    /// Applies a new version of a debtor's want.
+    pub(super) fn update(&mut self, requester: Requester, level: L, deadline: Option<Time>) {
+        self.requester = requester;
+        self.level = level;
+
+        // A denial by the creditor applied to the former amount.
+        self.denied_above = false;
+
+        // A request in overtime has already expired, and only awaits the creditor's answer.
+        if self.overtime.is_none() {
+            self.deadline = deadline;
         }
     }
 }
@@ -170,6 +184,14 @@ impl Requester {
         match self {
             Self::Debtor(peer, _) => Some(peer),
             Self::Convert(_) | Self::Local(_) => None,
+        }
+    }
+
+    /// Returns the hold that this requester is converting, if any.
+    pub(super) const fn converted_hold(self) -> Option<Token> {
+        match self {
+            Self::Convert(token) => Some(token),
+            Self::Debtor(..) | Self::Local(_) => None,
         }
     }
 
@@ -203,6 +225,7 @@ impl<L> Waiting<L> {
             )
     }
 
+    /// Returns the time at which the request stops waiting.
     pub(super) fn due(&self) -> Option<Time> {
         match (self.deadline, self.try_until) {
             (Some(a), Some(b)) => Some(a.min(b)),

@@ -4,9 +4,9 @@
 //! creditor reclaims the credit once the debtor's lease can no longer be valid. The caller is
 //! responsible for tracking the lease between these two events.
 
+use super::accounts::Accounts;
 use super::{Debtor, Owner, Spare, Upstream, sum};
-use crate::credit::Classes;
-use crate::credit::Credit;
+use crate::credit::{Classes, Credit};
 use crate::effect::{Effect, Effects};
 use crate::error::LostReason;
 use crate::id::{LoanId, PeerId};
@@ -34,7 +34,8 @@ impl<T: ResourceType> Owner<T> {
                 peer.is_none(),
                 "the session with the previous creditor must have ended"
             );
-            (*loan, *dead) = (LoanId::default(), LoanId::default());
+            *loan = LoanId::default();
+            *dead = LoanId::default();
         }
     }
 
@@ -47,16 +48,20 @@ impl<T: ResourceType> Owner<T> {
         else {
             return;
         };
+
+        // The creditor will lend this credit again, so a late grant for the loan must be rejected.
         *peer = None;
         *dead = *loan;
         if T::LENDING == Lending::Loaned {
             self.lose_loan(why, fx);
         }
-        if let Some(orphan) = &mut self.orphan {
+
+        if let Some(orphan) = &mut self.recovery.orphan {
             // An unconfirmed loan ends with the session on which it was claimed. The root may have
             // confirmed the claim, and reclaims the credit when the session ends.
             orphan.claim = None;
         }
+
         self.forget_creditor();
         self.fence.forget_limit();
         self.balance(now, Spare::Keep, fx);
@@ -70,11 +75,11 @@ impl<T: ResourceType> Owner<T> {
             fx.push(Effect::Lost { token, why });
         }
         self.strand_debtors(why, fx);
-        self.borrowed = T::Credit::empty();
-        self.cached = T::Credit::empty();
-        self.lent = T::Credit::empty();
+
+        self.credit = Accounts::empty();
         self.forget_value();
         self.classes = Classes::NONE;
+
         // The loans to debtors were part of the credit that this owner has lost, so later returns
         // with those loan IDs are ignored. Also reset the debtors' fencing token limits, because
         // this owner's next loan may have a lower limit.
@@ -89,7 +94,6 @@ impl<T: ResourceType> Owner<T> {
             };
         }
         self.debtors.place_all();
-        self.recalling = 0;
     }
 
     /// Marks a debtor as unresponsive. Its requests are skipped until
@@ -126,6 +130,7 @@ impl<T: ResourceType> Owner<T> {
         if !self.debtors.contains(peer) {
             return;
         }
+
         self.waiting.extract_of(peer);
         self.close_loan(peer);
         self.balance(now, Spare::Keep, fx);
@@ -137,19 +142,22 @@ impl<T: ResourceType> Owner<T> {
         if self.is_root() && epoch > self.last_loan.epoch {
             self.fence.enter_epoch(epoch);
             self.last_loan = LoanId { epoch, counter: 0 };
+
             if T::LENDING == Lending::UsedUp && !self.is_recovering() {
                 // The unused credit of the old epoch is discarded, so those units are never handed
                 // out.
-                self.borrowed = self.borrowed.less(&self.cached);
-                self.cached = self.opening();
-                self.borrowed = sum(&self.borrowed, &self.cached);
+                self.credit.borrowed = self.credit.borrowed.less(&self.credit.cached);
+                self.credit.cached = self.opening();
+                self.credit.borrowed = sum(&self.credit.borrowed, &self.credit.cached);
             }
+
             // A debtor may be waiting for fencing tokens that the old epoch could not supply.
             self.answer_limits(fx);
             self.balance(now, Spare::Keep, fx);
         }
     }
 
+    /// Returns the ID for a new loan.
     pub(super) fn open_loan(&mut self) -> LoanId {
         self.last_loan.counter = self.last_loan.counter.checked_add(1).unwrap_or_else(|| {
             // After 2^32 loans of one resource in one epoch, continue with the IDs of the next

@@ -85,6 +85,7 @@ impl Settings {
         self.try_limit = try_limit;
         self
     }
+
     /// Sets how long an expired request may wait for the creditor to report its blockers.
     #[must_use]
     pub const fn with_answer_limit(mut self, answer_limit: Duration) -> Self {

@@ -1,97 +1,94 @@
-//! The working state of one walk (a pass of `balance` over the wait queue), including the planned
-//! changes to debtors' loans.
+//! The working state of one walk, which is a pass of `balance` over the wait queue.
+//!
+//! A walk starts with all cached credit as `free`, and each item takes its share in turn. Meanwhile
+//! the walk collects the grants, recalls, wants and returns that `settle` sends afterward. Nothing
+//! here outlives the input that caused the walk.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use super::conversions::Converter;
-use super::intervals::announced_max;
+use super::features::conversions::Converter;
+use super::features::intervals::{announced_max, is_fragmented};
 use super::notice::Shortfall;
-use super::peer_map::PeerMap;
-use super::recall::{PlannedStep, PlannedSteps};
+use super::recall::{PlannedStep, PlannedSteps, RecallCause};
+use super::tables::peer_map::PeerMap;
+use super::visit::Need;
 use super::{Owner, sum};
 use crate::credit::{Classes, Credit, Level, interval_count};
-use crate::id::{Class, GroupId, Note, Order, PeerId, Version};
+use crate::id::{Class, GroupId, Order, PeerId, Version};
 use crate::message::Blockers;
 use crate::resource::{Lending, ResourceType};
 
-/// The working state of one pass over the wait queue.
-pub(super) struct Walk<C, L> {
+/// The working state of one walk. Each field reflects the items that have been visited so far.
+pub(super) struct Walk<T: ResourceType> {
+    // The credit that is left for newer items.
     /// The cached credit that is not yet granted or reserved.
-    pub(super) free: C,
-    /// The expected size of the loan from the creditor, once all requests processed so far are
-    /// served.
-    pub(super) loan: L,
-    /// How much of the loan the creditor is recalling for the requests processed so far.
-    pub(super) owed: L,
-    /// The credit to return to the creditor now.
-    pub(super) give: C,
-    /// The total credit that debtors keep after the recalls planned so far.
-    pub(super) keep_total: C,
-    /// The projected state of each debtor that this pass over the queue has affected.
-    pub(super) plans: PeerMap<DebtorPlan<C, L>, 2>,
-    /// For each kind of conversion, an amount that covers what those processed so far still lack.
-    pub(super) convert_missed: BTreeMap<Converter, L>,
-    /// The requests for credit to send to the creditor, sorted by request order.
-    pub(super) wanted: SmallVec<[(Order, L); 1]>,
+    pub(super) free: T::Credit,
+    /// The lent credit that is not yet recalled.
+    pub(super) recallable: T::Credit,
+    /// The expected size of the loan from the creditor, once the visited items are served.
+    pub(super) loan: T::Level,
+    /// The part of that loan which the creditor is recalling.
+    pub(super) recalled: T::Level,
+
+    // The messages to send.
     /// The grants to debtors, in the order in which they were made.
-    pub(super) grants: SmallVec<[PendingGrant<C>; 1]>,
-    /// The entries of the creditor's recall that cannot be satisfied immediately.
-    pub(super) busy: Vec<(Order, Blockers)>,
+    pub(super) grants: SmallVec<[PendingGrant<T::Credit>; 1]>,
+    /// The recall and the expected loan of each debtor that this walk has affected.
+    pub(super) plans: PeerMap<DebtorPlan<T>, 2>,
+    /// The wants for the creditor, oldest first.
+    pub(super) wants: SmallVec<[PlannedWant<T::Level>; 1]>,
+    /// The credit to return to the creditor now.
+    pub(super) to_return: T::Credit,
+    /// The recalls for `try` requests that cannot be satisfied immediately.
+    pub(super) busy: Vec<BusyReport>,
+
+    // The credit that waiting items lack.
+    /// The shortfalls that holders are notified of, oldest first.
+    pub(super) shortfalls: Vec<Shortfall<T::Level>>,
+    /// The smallest amount that covers those shortfalls, except for conversions and group members.
+    shortfall_total: T::Level,
+    /// The shortfalls that may compete for credit that is reserved for a debtor.
+    unmet: SmallVec<[Unmet<T::Level>; 1]>,
+    /// Debtors for which credit is reserved.
+    pub(super) reserved_for: SmallVec<[PeerId; 2]>,
+
+    // Conversions and groups.
+    /// For each kind of conversion, an amount that covers what the visited ones still lack.
+    pub(super) conversion_shortfalls: BTreeMap<Converter, T::Level>,
     /// Whether a granted conversion has released credit that older requests may need.
     pub(super) gave_back: bool,
-    /// The credit that waiting requests and recalls lack, oldest first. Used to notify holders.
-    pub(super) missed: Vec<Shortfall<L>>,
-    /// The amounts that the queue entries processed so far could not get, each with the requesting
-    /// debtor, if any.
-    unmet: SmallVec<[(Option<PeerId>, L); 1]>,
-    /// The smallest amount that covers what the waiting requests still lack. Conversions and group
-    /// members are not included.
-    missed_by_new: L,
+    /// The groups of the granted local requests.
+    pub(super) groups: Vec<GroupId>,
+
+    // The work that the walk has done.
     /// The number of requests that were granted or denied.
     pub(super) served: usize,
-    /// Whether the pass stopped after serving the maximum number of requests. The free credit is
-    /// then kept for the unprocessed requests.
+    /// Whether the walk stopped after serving the maximum number of requests.
     pub(super) is_cut: bool,
-    /// The number of requests that were processed in this pass and keep waiting.
+    /// The number of requests that keep waiting.
     pub(super) waits: usize,
     /// The number of `try` requests counted in `waits`.
     pub(super) tries: usize,
-    /// Debtors for which credit is reserved.
-    pub(super) reserved_for: SmallVec<[PeerId; 2]>,
     /// The number of intervals that were reserved or recalled, beyond one for each amount.
     pub(super) intervals: usize,
-    /// The groups of the granted local requests.
-    pub(super) groups: Vec<GroupId>,
 }
 
-/// The planned state of one debtor during a pass over the wait queue.
-pub(super) struct DebtorPlan<C, L> {
+/// The planned state of one debtor during a walk.
+pub(super) struct DebtorPlan<T: ResourceType> {
     /// The debtor's loan after the recalls planned so far.
-    pub(super) keep: C,
+    pub(super) keep: T::Credit,
     /// The size of the debtor's loan once its older requests are served.
-    pub(super) projected: L,
+    projected: T::Level,
     /// The credit reserved here for the debtor's requests.
-    pub(super) laid: C,
-    /// The number of the debtor's requests that were processed in this pass and keep waiting.
+    reserved: T::Credit,
+    /// The number of the debtor's visited requests that keep waiting.
     pub(super) wants: usize,
     /// The entries of the recall to send to the debtor.
-    pub(super) steps: PlannedSteps<C>,
+    pub(super) steps: PlannedSteps<T::Credit>,
     /// The granted wants that consisted of many intervals.
-    pub(super) uneven: Vec<C>,
-}
-
-impl<C: Credit, L: Level<C>> DebtorPlan<C, L> {
-    /// Records that the debtor's request for the amount `level` is or will be served. Its newer
-    /// requests then need only the difference. Does nothing for consumable credit, because requests
-    /// for it are not cumulative.
-    pub(super) fn serve(&mut self, level: &L, lending: Lending) {
-        if lending == Lending::Loaned {
-            self.projected = self.projected.at_least(level);
-        }
-    }
+    pub(super) uneven: Vec<T::Credit>,
 }
 
 /// A grant that has yet to be sent.
@@ -99,9 +96,280 @@ pub(super) struct PendingGrant<C> {
     pub(super) peer: PeerId,
     pub(super) order: Order,
     pub(super) version: Version,
+    /// The credit that the grant adds to the loan.
     pub(super) delta: C,
     /// The compatibility class of the credit in `delta`, if any of that credit has one.
     pub(super) classes: Classes,
+}
+
+/// A want that the request `order` needs: the loan from the creditor must reach `level`.
+pub(super) struct PlannedWant<L> {
+    pub(super) order: Order,
+    pub(super) level: L,
+}
+
+/// The answer that the credit recalled for the `try` request `order` is in use.
+pub(super) struct BusyReport {
+    pub(super) order: Order,
+    pub(super) blockers: Blockers,
+}
+
+/// The amount that an item could not get.
+struct Unmet<L> {
+    /// The requesting debtor, if any.
+    debtor: Option<PeerId>,
+    missing: L,
+}
+
+impl<T: ResourceType> Walk<T> {
+    pub(super) fn new(owner: &Owner<T>) -> Self {
+        let zero = || T::Level::of(&T::Credit::empty());
+
+        // Consumable credit is not a loan, so each request to the creditor states only the amount
+        // that is missing, not a total.
+        let loan = match T::LENDING {
+            Lending::Loaned => T::Level::of(&owner.credit.borrowed),
+            Lending::UsedUp => zero(),
+        };
+
+        Self {
+            free: owner.credit.cached.clone(),
+            recallable: owner.credit.lent.clone(),
+            loan,
+            recalled: zero(),
+            grants: SmallVec::new(),
+            plans: PeerMap::new(),
+            wants: SmallVec::new(),
+            to_return: T::Credit::empty(),
+            busy: Vec::new(),
+            shortfalls: Vec::new(),
+            shortfall_total: zero(),
+            unmet: SmallVec::new(),
+            reserved_for: SmallVec::new(),
+            conversion_shortfalls: BTreeMap::new(),
+            gave_back: false,
+            groups: Vec::new(),
+            served: 0,
+            is_cut: false,
+            waits: 0,
+            tries: 0,
+            intervals: 0,
+        }
+    }
+
+    /// Recalls the missing credit from every debtor except the requester. `missing_part` selects
+    /// the needed part of a loan.
+    ///
+    /// Every debtor is asked for the full amount, because it is not known which one can return it
+    /// first. Otherwise the request might wait for held credit while another debtor's credit is
+    /// idle.
+    pub(super) fn recall(
+        &mut self,
+        owner: &Owner<T>,
+        cause: &RecallCause<'_>,
+        missing_part: impl Fn(&T::Credit) -> T::Credit,
+    ) {
+        // Consumable credit is never recalled, even if an older request received it in this walk.
+        if T::LENDING == Lending::UsedUp || self.recallable.is_empty() {
+            return;
+        }
+
+        let loan_holders = owner.debtors.loan_holders().map(|(peer, _)| peer);
+        for peer in loan_holders.filter(|peer| Some(*peer) != cause.debtor) {
+            // Credit that an older item has recalled belongs to that item, and is not in `keep`.
+            let plan = self.plan(owner, peer);
+            let recalled = missing_part(&plan.keep);
+            if recalled.is_empty() {
+                continue;
+            }
+
+            plan.record_recall(&recalled, cause);
+            self.recallable = self.recallable.less(&recalled);
+            self.note_size(&recalled);
+        }
+    }
+
+    /// Returns a debtor's planned state, which starts as a copy of its entry in the ledger.
+    pub(super) fn plan(&mut self, owner: &Owner<T>, peer: PeerId) -> &mut DebtorPlan<T> {
+        self.plans.get_or_insert_with(peer, || {
+            let loan = owner.loan(peer).map_or_else(T::Credit::empty, Clone::clone);
+            DebtorPlan::new(loan)
+        })
+    }
+
+    /// Records that a debtor's request keeps waiting, and has pinned the credit `available`.
+    pub(super) fn reserve(&mut self, owner: &Owner<T>, peer: PeerId, available: &T::Credit) {
+        let plan = self.plan(owner, peer);
+        plan.wants += 1;
+        plan.reserved = sum(&plan.reserved, available);
+
+        if !available.is_empty() && !self.reserved_for.contains(&peer) {
+            self.reserved_for.push(peer);
+        }
+    }
+
+    /// Returns the credit that a debtor's request can take from the credit reserved for the same
+    /// debtor's older requests. Returns `None` unless that credit covers the whole `amount`.
+    ///
+    /// A request cannot take reserved credit that older requests from other nodes are waiting for.
+    /// The debtor may already have withdrawn the request that made the reservation, in which case
+    /// the credit belongs to those other requests. In age, they lie between the reserving request
+    /// and this one, because a request that lacks credit leaves none of that credit for later
+    /// requests.
+    pub(super) fn take_from_reserved(
+        &mut self,
+        owner: &Owner<T>,
+        peer: PeerId,
+        amount: &T::Level,
+    ) -> Option<T::Credit> {
+        if amount.is_zero() {
+            return Some(T::Credit::empty());
+        }
+
+        let mut reserved = self.plan(owner, peer).reserved.clone();
+        for other in self.unmet.iter().filter(|unmet| unmet.debtor != Some(peer)) {
+            reserved = reserved.less(&other.missing.draw(&reserved));
+        }
+        amount.draw_all(&reserved)
+    }
+
+    /// Returns the credit that can still be recalled, excluding the requesting debtor and the
+    /// debtors in `busy`. The result may omit the positions that `scope` does not include.
+    pub(super) fn recallable_except(
+        &mut self,
+        owner: &Owner<T>,
+        requester: Option<PeerId>,
+        busy: &[PeerId],
+        scope: &T::Level,
+    ) -> T::Credit {
+        let mut recallable = match T::Credit::INTERVALS {
+            Some(_) => self.recallable.restrict(&scope.draw(&owner.capital)),
+            None => self.recallable.clone(),
+        };
+
+        for &peer in busy.iter().filter(|&&peer| Some(peer) != requester) {
+            recallable = recallable.less(&self.plan(owner, peer).keep);
+        }
+        if let Some(peer) = requester {
+            recallable = recallable.less(&self.plan(owner, peer).keep);
+        }
+        recallable
+    }
+
+    /// Records the credit that a waiting request or recall lacks, for the notices to holders.
+    pub(super) fn note_shortfall(&mut self, shortfall: Shortfall<T::Level>) {
+        // A conversion or a group member does not contend with every holder.
+        if !shortfall.has_own_holds() {
+            self.shortfall_total = self.shortfall_total.at_least(&shortfall.level);
+        }
+
+        if self.shortfalls.len() < announced_max::<T::Credit>() {
+            self.shortfalls.push(shortfall);
+        }
+    }
+
+    /// Returns `true` if enough shortfalls have been recorded to notify every affected holder. That
+    /// is the case once they cover all credit between them, or their maximum number is reached.
+    pub(super) fn has_enough_shortfalls(&self, capital: &T::Credit) -> bool {
+        self.shortfalls.len() >= announced_max::<T::Credit>()
+            || self.shortfall_total.reaches(&T::Level::of(capital))
+    }
+
+    /// Records that an item could not get the amount `missing`, for
+    /// [`take_from_reserved`](Self::take_from_reserved). `debtor` is the requesting debtor, if any.
+    pub(super) fn note_unmet(&mut self, debtor: Option<PeerId>, missing: &T::Level) {
+        // Credit can be reserved only for a debtor that is listed in `plans`, so there is nothing
+        // to record while `plans` is empty.
+        if !self.plans.is_empty() && !missing.is_zero() {
+            let missing = missing.clone();
+            self.unmet.push(Unmet { debtor, missing });
+        }
+    }
+
+    /// Records the amount that a conversion lacks, for [`Owner::may_be_deadlocked`].
+    pub(super) fn note_conversion(&mut self, order: Order, kind: Converter, missing: &T::Level) {
+        if order.class == Class::Convert && !missing.is_zero() {
+            let total = self.conversion_shortfalls.entry(kind);
+            let total = total.or_insert_with(|| T::Level::of(&T::Credit::empty()));
+            *total = total.at_least(missing);
+        }
+    }
+
+    /// Records the size of credit that is reserved or recalled for a request that keeps waiting.
+    pub(super) fn note_size(&mut self, credit: &T::Credit) {
+        self.intervals += interval_count(credit).saturating_sub(1);
+    }
+}
+
+impl<T: ResourceType> DebtorPlan<T> {
+    fn new(loan: T::Credit) -> Self {
+        Self {
+            projected: T::Level::of(&loan),
+            keep: loan,
+            reserved: T::Credit::empty(),
+            wants: 0,
+            steps: PlannedSteps::new(),
+            uneven: Vec::new(),
+        }
+    }
+
+    /// Returns the credit that would bring the debtor's loan to `level`.
+    #[inline]
+    pub(super) fn need(&self, level: &T::Level) -> Need<T::Level> {
+        let from_free = level.beyond(&self.projected);
+        let from_reserved = level.beyond(&T::Level::of(&self.keep)).beyond(&from_free);
+        Need {
+            from_free,
+            from_reserved,
+        }
+    }
+
+    /// Records that the debtor's request for the amount `level` is or will be served. Its newer
+    /// requests then need only the difference. Does nothing for consumable credit, because requests
+    /// for it are not cumulative.
+    pub(super) fn serve(&mut self, level: &T::Level) {
+        if T::LENDING == Lending::Loaned {
+            self.projected = self.projected.at_least(level);
+        }
+    }
+
+    /// Records a grant of `delta` for a want of `level`. The part `reserved` was already pinned for
+    /// the debtor's older requests.
+    #[inline]
+    pub(super) fn record_grant(
+        &mut self,
+        delta: &T::Credit,
+        reserved: &T::Credit,
+        level: &T::Level,
+        capital: &T::Credit,
+    ) {
+        self.reserved = self.reserved.less(reserved);
+        self.keep = sum(&self.keep, delta);
+        self.serve(level);
+
+        if T::Credit::INTERVALS.is_some() {
+            let wanted = Some(level.draw(capital));
+            self.uneven.extend(wanted.filter(is_fragmented));
+        }
+    }
+
+    /// Adds an entry to the debtor's recall.
+    #[inline]
+    fn record_recall(&mut self, recalled: &T::Credit, cause: &RecallCause<'_>) {
+        self.keep = self.keep.less(recalled);
+        self.projected = self.projected.beyond(&T::Level::of(recalled));
+
+        // A later walk lists the further requests, once the older ones have been served.
+        if self.steps.len() < announced_max::<T::Credit>() {
+            self.steps.push(PlannedStep {
+                order: cause.order,
+                recalled: recalled.clone(),
+                try_only: cause.try_only,
+                whole: cause.whole,
+                note: cause.note.cloned(),
+            });
+        }
+    }
 }
 
 impl<C> PendingGrant<C> {
@@ -114,211 +382,6 @@ impl<C> PendingGrant<C> {
             version,
             delta,
             classes: Classes::NONE,
-        }
-    }
-}
-
-/// The request on whose behalf credit is recalled from debtors.
-pub(super) struct RecallCause<'a> {
-    /// The requesting debtor, if any, which is excluded from the recall.
-    pub(super) debtor: Option<PeerId>,
-    pub(super) order: Order,
-    pub(super) try_only: bool,
-    pub(super) whole: bool,
-    pub(super) note: Option<&'a Arc<Note>>,
-}
-
-impl<C: Credit, L: Level<C>> Walk<C, L> {
-    pub(super) fn new<T: ResourceType<Credit = C, Level = L>>(owner: &Owner<T>) -> Self {
-        // Consumable credit is not a loan, so each request to the creditor states only the amount
-        // that is missing, not a total.
-        let loan = match T::LENDING {
-            Lending::Loaned => L::of(&owner.borrowed),
-            Lending::UsedUp => L::of(&C::empty()),
-        };
-        Self {
-            free: owner.cached.clone(),
-            loan,
-            owed: L::of(&C::empty()),
-            give: C::empty(),
-            keep_total: owner.lent.clone(),
-            plans: PeerMap::new(),
-            convert_missed: BTreeMap::new(),
-            wanted: SmallVec::new(),
-            grants: SmallVec::new(),
-            busy: Vec::new(),
-            gave_back: false,
-            missed: Vec::new(),
-            unmet: SmallVec::new(),
-            missed_by_new: L::of(&C::empty()),
-            served: 0,
-            is_cut: false,
-            waits: 0,
-            tries: 0,
-            reserved_for: SmallVec::new(),
-            intervals: 0,
-            groups: Vec::new(),
-        }
-    }
-
-    /// Records the size of credit that is reserved or recalled for a request that keeps waiting.
-    pub(super) fn note_size(&mut self, credit: &C) {
-        self.intervals += interval_count(credit).saturating_sub(1);
-    }
-
-    /// Records the credit that a waiting request or recall lacks.
-    pub(super) fn note_missed(&mut self, missed: Shortfall<L>) {
-        if missed.converts.is_none() && missed.group.is_none() {
-            self.missed_by_new = self.missed_by_new.at_least(&missed.level);
-        }
-        if self.missed.len() < announced_max::<C>() {
-            self.missed.push(missed);
-        }
-    }
-
-    /// Returns `true` if enough waiting requests have been recorded to notify every affected
-    /// holder. That is the case once they ask for all credit between them, or their maximum number
-    /// is reached.
-    pub(super) fn is_missed_enough(&self, capital: &C) -> bool {
-        self.missed.len() >= announced_max::<C>() || self.missed_by_new.reaches(&L::of(capital))
-    }
-
-    /// Records that a debtor's request keeps waiting, and reserves the credit `have` for it.
-    pub(super) fn reserve<T: ResourceType<Credit = C, Level = L>>(
-        &mut self,
-        owner: &Owner<T>,
-        peer: PeerId,
-        have: &C,
-    ) {
-        let plan = self.plan(owner, peer);
-        plan.wants += 1;
-        plan.laid = sum(&plan.laid, have);
-        if !have.is_empty() && !self.reserved_for.contains(&peer) {
-            self.reserved_for.push(peer);
-        }
-    }
-
-    /// Returns a debtor's planned state for this pass, initializing it from the ledger on first
-    /// use.
-    pub(super) fn plan<T: ResourceType<Credit = C, Level = L>>(
-        &mut self,
-        owner: &Owner<T>,
-        peer: PeerId,
-    ) -> &mut DebtorPlan<C, L> {
-        self.plans.get_or_insert_with(peer, || {
-            let loan = owner
-                .debtors
-                .get(peer)
-                .map_or_else(C::empty, |d| d.loan.clone());
-            DebtorPlan {
-                projected: L::of(&loan),
-                keep: loan,
-                laid: C::empty(),
-                wants: 0,
-                steps: PlannedSteps::new(),
-                uneven: Vec::new(),
-            }
-        })
-    }
-
-    /// Records that a request or recall could not get the amount `miss`. `debtor` is the requesting
-    /// debtor, if any.
-    pub(super) fn note_unmet(&mut self, debtor: Option<PeerId>, miss: &L) {
-        // Credit can be reserved only for a debtor that is listed in `plans`, so there is nothing
-        // to record while `plans` is empty.
-        if !self.plans.is_empty() && !miss.is_zero() {
-            self.unmet.push((debtor, miss.clone()));
-        }
-    }
-
-    /// Returns the credit that a debtor's request can take from the credit reserved for the same
-    /// debtor's older requests. Returns `None` unless it covers the whole amount `tail`.
-    ///
-    /// A request cannot take reserved credit that older requests from other nodes are waiting for.
-    /// The debtor may already have withdrawn the request that made the reservation, in which case
-    /// the credit belongs to those other requests. In age, they lie between the reserving request
-    /// and this one, because a request that lacks credit leaves none of that credit for later
-    /// requests.
-    pub(super) fn take_from_reserved<T: ResourceType<Credit = C, Level = L>>(
-        &mut self,
-        owner: &Owner<T>,
-        peer: PeerId,
-        tail: &L,
-    ) -> Option<C> {
-        if tail.is_zero() {
-            return Some(C::empty());
-        }
-        let laid = self.plan(owner, peer).laid.clone();
-        let others = (self.unmet.iter()).filter(|(debtor, _)| *debtor != Some(peer));
-        tail.draw_all(&others.fold(laid, |laid, (_, miss)| laid.less(&miss.draw(&laid))))
-    }
-
-    /// Returns the credit that can still be recalled, excluding the requesting debtor and the
-    /// debtors in `busy`. The result may omit the positions that `scope` does not include.
-    pub(super) fn reach<T: ResourceType<Credit = C, Level = L>>(
-        &mut self,
-        owner: &Owner<T>,
-        requester: Option<PeerId>,
-        busy: &[PeerId],
-        scope: &L,
-    ) -> C {
-        let mut reach = match C::INTERVALS {
-            Some(_) => self.keep_total.restrict(&scope.draw(&owner.capital)),
-            None => self.keep_total.clone(),
-        };
-        for &peer in busy.iter().filter(|&&peer| Some(peer) != requester) {
-            reach = reach.less(&self.plan(owner, peer).keep);
-        }
-        if let Some(peer) = requester {
-            reach = reach.less(&self.plan(owner, peer).keep);
-        }
-        reach
-    }
-
-    /// Recalls the missing credit from every debtor except the requester. `miss` selects the needed
-    /// part of each loan. Every debtor is asked for the full amount, because it is not known which
-    /// one can return it first. Otherwise the request might wait for held credit while another
-    /// debtor's credit is idle.
-    pub(super) fn ask<T: ResourceType<Credit = C, Level = L>>(
-        &mut self,
-        owner: &Owner<T>,
-        asking: &RecallCause<'_>,
-        miss: impl Fn(&C) -> C,
-    ) {
-        // Consumable credit is never recalled, even if an older request received it in this same
-        // pass.
-        if T::LENDING == Lending::UsedUp || self.keep_total.is_empty() {
-            return;
-        }
-        let loan_holders = owner.debtors.loan_holders().map(|(peer, _)| peer);
-        for peer in loan_holders.filter(|peer| Some(*peer) != asking.debtor) {
-            let plan = self.plan(owner, peer);
-            let conceded = miss(&plan.keep);
-            if conceded.is_empty() {
-                continue;
-            }
-            plan.keep = plan.keep.less(&conceded);
-            plan.projected = plan.projected.beyond(&L::of(&conceded));
-            if plan.steps.len() < announced_max::<C>() {
-                plan.steps.push(PlannedStep {
-                    order: asking.order,
-                    recalled: conceded.clone(),
-                    try_only: asking.try_only,
-                    whole: asking.whole,
-                    note: asking.note.cloned(),
-                });
-            }
-            self.keep_total = self.keep_total.less(&conceded);
-            self.note_size(&conceded);
-        }
-    }
-
-    /// Records the amount that a conversion lacks, for [`Owner::may_be_deadlocked`].
-    pub(super) fn note_convert(&mut self, order: Order, converter: Converter, miss: &L) {
-        if order.class == Class::Convert && !miss.is_zero() {
-            let missed = self.convert_missed.entry(converter);
-            let missed = missed.or_insert_with(|| L::of(&C::empty()));
-            *missed = missed.at_least(miss);
         }
     }
 }

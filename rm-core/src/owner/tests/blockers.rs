@@ -5,7 +5,7 @@ use core::time::Duration;
 use super::units::*;
 use crate::id::{LoanId, Order, PeerId, Version};
 use crate::message::{Message, Want};
-use crate::owner::blockers::OwnerBlockers;
+use crate::owner::diagnostics::blockers::OwnerBlockers;
 use crate::owner::{Blocked, QueryOrigin, Request};
 use crate::policy::Policy;
 

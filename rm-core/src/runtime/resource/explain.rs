@@ -9,7 +9,7 @@ use super::Resource;
 use crate::effect::{Effects, Undecided};
 use crate::error::Denied;
 use crate::message::{Blocker, BlockerKind, Blockers};
-use crate::owner::size::TOO_LARGE;
+use crate::owner::features::size::TOO_LARGE;
 use crate::owner::{CreditorHealth, Owner};
 use crate::resource::ResourceType;
 use crate::runtime::error::{AcquireError, Holder};

@@ -12,7 +12,7 @@ use crate::error::PeerMisbehaved;
 use crate::id::{Order, PeerId, ResourceKey};
 use crate::message::{Blockers, Message};
 use crate::modes::{Layout, ModeTable};
-use crate::owner::size::too_large;
+use crate::owner::features::size::too_large;
 use crate::owner::{Owner, WaitingView};
 use crate::resource::FIRST_CUSTOM_ID;
 use crate::resource::ResourceType;

@@ -14,7 +14,7 @@ use super::store::Store;
 use super::world::{Phase, World};
 use crate::credit::{Classes, Credit};
 use crate::message::{Claim, Claimed, Grant, Message, Steps, Want};
-use crate::owner::view::{
+use crate::owner::diagnostics::view::{
     FenceHashing, LinkNumbers, NumberKind, OWN_LINK, hash_note, hash_order, hash_step, hash_value,
 };
 use crate::resource::ResourceType;

@@ -96,7 +96,7 @@ pub use self::script::{Client, NODES_MAX, ORDERS_MAX, Orders, Tree};
 use self::search::Limits;
 use self::store::Registers;
 use crate::owner::Settings;
-use crate::owner::view::FenceHashing;
+use crate::owner::diagnostics::view::FenceHashing;
 use crate::policy::Policy;
 use crate::resource::ResourceType;
 use crate::testing::any_key;

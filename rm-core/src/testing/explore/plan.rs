@@ -8,7 +8,7 @@ use super::store::{MessageId, Registers, Store};
 use crate::credit::{Classes, Level};
 use crate::effect::Effects;
 use crate::id::{Order, PeerId, Token};
-use crate::owner::view::FenceHashing;
+use crate::owner::diagnostics::view::FenceHashing;
 use crate::owner::{Conversion, Owner, Request, Settings};
 use crate::resource::{Lending, ResourceType};
 use crate::testing::compatibility::level;

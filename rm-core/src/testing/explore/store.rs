@@ -26,7 +26,7 @@ use crate::error::{Denied, LostReason};
 use crate::id::{Order, PeerId, Token};
 use crate::message::Message;
 use crate::owner::Owner;
-use crate::owner::view::LinkNumbers;
+use crate::owner::diagnostics::view::LinkNumbers;
 use crate::resource::ResourceType;
 
 /// The ID of an owner state.

@@ -12,7 +12,7 @@ use super::credit::bytes_of;
 use super::{BrokenLaw, LawSettings, run};
 use crate::credit::{Credit, Level};
 use crate::message::AMOUNT_BYTES_MAX;
-use crate::owner::size::fits;
+use crate::owner::features::size::fits;
 use crate::resource::{Lending, ResourceType, has_growing_credit};
 
 /// Maximum number of pieces in a test amount.

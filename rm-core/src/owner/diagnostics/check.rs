@@ -1,0 +1,259 @@
+//! Assertions of the owner's invariants, which must hold after every input.
+
+use crate::credit::{Credit, interval_count};
+use crate::effect::{Effect, Effects};
+use crate::message::Message;
+use crate::owner::{Owner, Requester, Spare, Upstream, sum};
+use crate::resource::{Lending, ResourceType};
+use crate::time::Time;
+
+/// The largest owner whose invariants are checked after each input, measured as its total number of
+/// requests, holds, debtors and intervals. The state-space explorer and the simulator ignore this
+/// limit.
+const CHECKED_MAX: usize = 128;
+
+/// Queue length limit for an extra check in debug builds, which runs `balance` again to verify that
+/// no decision was missed.
+pub(in crate::owner) const WALKED_MAX: usize = 32;
+
+impl<T: ResourceType> Owner<T> {
+    /// Asserts every invariant of one owner.
+    ///
+    /// # Panics
+    ///
+    /// Panics if an invariant is violated, which indicates a bug in the framework or in the type's
+    /// `Credit` implementation.
+    pub fn check(&self) {
+        self.check_ledgers();
+        self.check_lists();
+        self.check_orphan();
+        self.check_term();
+        self.check_value();
+        self.check_classes();
+    }
+
+    /// Asserts every invariant after an input, but only if debug assertions are enabled and the
+    /// owner is small. With thousands of waiting requests, the checks would make a user's program
+    /// take quadratic time.
+    pub(in crate::owner) fn check_small(&self) {
+        if cfg!(debug_assertions) && self.is_small() {
+            self.check();
+        }
+    }
+
+    fn is_small(&self) -> bool {
+        let loans = self.debtors.loan_holders().len();
+        let intervals = interval_count(&self.credit.borrowed) + interval_count(&self.credit.lent);
+        self.waiting.len() + self.holds.len_max() + loans + intervals <= CHECKED_MAX
+    }
+
+    /// Asserts that each unit of credit is in exactly one place.
+    fn check_ledgers(&self) {
+        let empty = T::Credit::empty;
+        let held = self
+            .holds
+            .iter()
+            .fold(empty(), |total, (_, hold)| sum(&total, &hold.credit));
+        let lent = self
+            .debtors
+            .iter()
+            .fold(empty(), |total, (_, debtor)| sum(&total, &debtor.loan));
+        assert_eq!(
+            lent, self.credit.lent,
+            "the loans must add up to the lent total"
+        );
+
+        let all = sum(&sum(&held, &lent), &self.credit.cached);
+        assert_eq!(
+            all, self.credit.borrowed,
+            "held, lent and cached credit must add up to the borrowed credit"
+        );
+        assert!(
+            self.capital.covers(&self.credit.borrowed),
+            "borrowed credit must not exceed the capital"
+        );
+
+        if self.is_root() {
+            let is_whole = T::LENDING == Lending::UsedUp || self.credit.borrowed == self.capital;
+            assert!(
+                is_whole || self.is_recovering(),
+                "an active root must have the entire capital"
+            );
+            assert!(
+                self.recall.is_empty() && self.wants.is_empty(),
+                "a root must have no recalls or wants"
+            );
+        }
+
+        if let Upstream::Debtor { peer: None, .. } = self.upstream {
+            assert!(
+                T::LENDING == Lending::UsedUp
+                    || self.credit.borrowed.is_empty()
+                    || self.is_orphan(),
+                "only an orphaned loan may exist without a session"
+            );
+        }
+    }
+
+    /// Asserts the invariants of an orphaned loan, which the current root has not yet confirmed.
+    fn check_orphan(&self) {
+        let Some(orphan) = &self.recovery.orphan else {
+            return;
+        };
+
+        assert!(!self.is_root(), "a root must not have an orphaned loan");
+        assert!(
+            T::LENDING == Lending::Loaned,
+            "consumable credit must not be claimed"
+        );
+        assert!(
+            self.recall.is_empty() && !self.recovery.is_revoked,
+            "an orphaned loan must not be recalled or revoked"
+        );
+        assert_eq!(
+            self.present_loan(),
+            Some(orphan.loan),
+            "an orphaned loan must have the ID of the last loan"
+        );
+        assert_eq!(
+            orphan.claim.is_some(),
+            self.creditor().is_some(),
+            "a claim must be in flight exactly when there is a creditor session"
+        );
+    }
+
+    /// Asserts the invariants of a recovering or suspended root, and of the claims and reserved
+    /// queue positions left over from a root change.
+    fn check_term(&self) {
+        if self.is_recovering() {
+            let is_empty = self.credit.borrowed.is_empty() && self.holds.is_empty();
+            assert!(
+                is_empty && self.debtors.loan_holders().len() == 0,
+                "a recovering root must have no loans or holds"
+            );
+        }
+
+        for (peer, debtor) in self.debtors.iter() {
+            let asks = || self.waiting.wants_of(peer) > 0;
+            assert!(
+                debtor.absent.is_none() || (self.is_root() && debtor.sent.is_empty() && !asks()),
+                "an absent debtor must have no wants or recalls"
+            );
+        }
+
+        if let Some(succession) = &self.recovery.succession {
+            assert!(self.is_root(), "only a root may have takeover state");
+            assert!(
+                succession.claims.is_empty() || self.is_inactive(),
+                "an active root must have answered all claims"
+            );
+            let peers = || succession.claims.iter().map(|recorded| recorded.peer);
+            let is_one = |peer| peers().filter(|other| *other == peer).count() == 1;
+            assert!(
+                peers().all(is_one),
+                "at most one claim may be recorded per session"
+            );
+            assert!(
+                succession.barriers.windows(2).all(|pair| pair[0] < pair[1]),
+                "inherited barriers must be sorted"
+            );
+            assert!(
+                !succession.claims.is_empty() || !succession.barriers.is_empty(),
+                "finished takeover state must be removed"
+            );
+        }
+    }
+
+    fn check_lists(&self) {
+        self.waiting.check();
+        self.holds.check();
+
+        assert!(
+            !self.is_shutting_down() || self.waiting.is_empty(),
+            "no request may wait during a graceful shutdown"
+        );
+
+        for request in self.waiting.iter() {
+            match request.requester {
+                Requester::Convert(token) => {
+                    assert!(
+                        self.holds.get(token).is_some(),
+                        "a converting token has a hold"
+                    );
+                }
+                Requester::Debtor(peer, _) => {
+                    assert!(
+                        self.debtors.contains(peer),
+                        "a waiting debtor must be in the ledger"
+                    );
+                }
+                Requester::Local(token) => {
+                    assert!(
+                        self.holds.get(token).is_none(),
+                        "a waiting request must not have a hold"
+                    );
+                }
+            }
+        }
+
+        let waits = |order| self.waiting.find(order).is_ok();
+        assert!(
+            self.batch_due().is_some() || self.wants.iter().all(|want| waits(want.order)),
+            "every want must belong to a waiting request"
+        );
+
+        let sorted = self
+            .recall
+            .windows(2)
+            .all(|pair| pair[0].step.order < pair[1].step.order);
+        assert!(sorted, "recall steps must be sorted");
+
+        self.debtors.check();
+        for (_, debtor) in self.debtors.iter() {
+            assert_eq!(
+                debtor.loan.is_empty(),
+                debtor.id.is_none(),
+                "a loan must have an ID exactly when it is not empty"
+            );
+            let unmet = debtor
+                .sent
+                .iter()
+                .all(|step| !Self::has_met(&debtor.loan, &step.keep));
+            assert!(unmet, "satisfied recall steps must be removed");
+        }
+    }
+
+    /// Asserts that a full pass over the queue would not grant or deny any request. Call this
+    /// whenever `balance` is skipped: after a return that only adds to a waiting request's reserved
+    /// credit, or after an input that affects only requests too far back to make progress. A full
+    /// pass may still produce recalls for newer requests, but those can be deferred because the
+    /// oldest request comes first.
+    pub(in crate::owner) fn check_nothing_to_decide(&self, now: Time) {
+        // Skip the check for long queues. A recall lists only a limited number of requests, and
+        // checking after each input would take quadratic time.
+        if self.waiting.len() > WALKED_MAX || !self.is_small() || self.batch_due().is_some() {
+            return;
+        }
+
+        let fx = self.effects_of_full_walk(now);
+        let recalls = |effect: &Effect<_>| {
+            let Effect::Send { message, .. } = effect else {
+                return false;
+            };
+            matches!(message, Message::Recall { .. })
+        };
+        assert!(
+            fx.as_slice().iter().all(recalls),
+            "a skipped walk would have made a decision: {fx:?}"
+        );
+    }
+
+    /// Returns the effects that a full pass over the queue would produce now.
+    fn effects_of_full_walk(&self, now: Time) -> Effects<T> {
+        let mut copy = self.clone();
+        let mut fx = Effects::new();
+        copy.waiting.forget_index();
+        copy.balance(now, Spare::Keep, &mut fx);
+        fx
+    }
+}

@@ -1,0 +1,387 @@
+//! Access to an owner's state for the state-space explorer, including state hashing.
+//!
+//! Two owners are in the same state if their future behavior is the same. The hash therefore omits
+//! diagnostic data, and omits fencing counters unless the exploration checks them. Request versions
+//! and loan IDs count only by *rank*, because they are compared only with others on the same
+//! creditor-debtor link. Adding ten to all of them yields the same state. Without this
+//! normalization, a livelock would never revisit a state. These numbers are collected separately
+//! from the hash, so that the explorer can rank them across the whole link.
+//!
+//! Every struct is destructured in full, so that adding a field causes a compile error here.
+
+use core::hash::{Hash, Hasher};
+use std::sync::Arc;
+
+use crate::id::{LoanId, Note, Order, PeerId, Version};
+use crate::message::Step;
+use crate::owner::accounts::Accounts;
+use crate::owner::wants::PendingWant;
+use crate::owner::{Debtor, Owner, RecallStep, Requester, Upstream, Waiting};
+use crate::resource::ResourceType;
+use crate::value::Value;
+
+/// A loan ID or request version, which is only compared with others of its kind on the same
+/// creditor-debtor link.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct LinkNumber {
+    /// The debtor of the creditor-debtor link, identified by its index in the tree of nodes, which
+    /// is also its [`PeerId`]. [`OWN_LINK`] denotes the link to the current node's creditor.
+    pub(crate) link: u8,
+    pub(crate) kind: NumberKind,
+    pub(crate) value: u64,
+}
+
+/// The index that stands for the link between the current node and its creditor. Other links are
+/// numbered by their debtor, and 0 is free because the root is never a debtor.
+pub(crate) const OWN_LINK: u8 = 0;
+
+/// Whether a `LinkNumber` is a loan ID or a request version.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum NumberKind {
+    Loan,
+    Version,
+}
+
+/// The loan IDs and request versions in an owner or message, in order of appearance.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct LinkNumbers {
+    list: Vec<LinkNumber>,
+}
+
+impl LinkNumbers {
+    pub(crate) fn note_version(&mut self, link: u8, version: Version) {
+        self.list.push(LinkNumber {
+            link,
+            kind: NumberKind::Version,
+            value: version.0,
+        });
+    }
+
+    pub(crate) fn note_loan(&mut self, link: u8, loan: LoanId) {
+        self.list.push(LinkNumber {
+            link,
+            kind: NumberKind::Loan,
+            value: u64::from(loan.epoch) << 32 | u64::from(loan.counter),
+        });
+    }
+
+    pub(crate) fn extend(&mut self, other: &Self) {
+        self.list.extend_from_slice(&other.list);
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = LinkNumber> {
+        self.list.iter().copied()
+    }
+}
+
+/// Whether fencing counters are part of the hashed state.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum FenceHashing {
+    /// States that differ only in their fencing counters are equal.
+    #[default]
+    Forgotten,
+    /// Fencing counters are hashed.
+    Kept,
+}
+
+/// Hashes a request's ordering key. Within one state-space exploration, the sequence number
+/// identifies a request. The timestamp is hashed too, because a shutdown's recall can have a later
+/// timestamp than the shutdown. The priority class is hashed because it can change for a group
+/// request.
+pub(crate) fn hash_order<H: Hasher>(order: &Order, state: &mut H) {
+    state.write_u8(order.class as u8);
+    state.write_u64(order.seq);
+    state.write_u64(order.stamp.0);
+}
+
+/// Hashes the description of a conversion, which is the only part of a note that affects an
+/// exploration.
+pub(crate) fn hash_note<H: Hasher>(note: Option<&Arc<Note>>, state: &mut H) {
+    if let Some(conversion) = Note::conversion_of(note) {
+        (7_u8, conversion).hash(state);
+    }
+}
+
+impl<T: ResourceType> Owner<T> {
+    /// Returns the outstanding requests that this owner has sent to its creditor.
+    pub(crate) fn pending_wants(&self) -> impl Iterator<Item = (Order, Version)> {
+        self.wants.iter().map(|want| (want.order, want.version))
+    }
+
+    /// Returns the debtors' requests that are queued at this owner.
+    pub(crate) fn debtors_wants(&self) -> impl Iterator<Item = (PeerId, Order, Version)> {
+        self.waiting
+            .iter()
+            .filter_map(|waiting| match waiting.requester {
+                Requester::Debtor(peer, version) => Some((peer, waiting.order, version)),
+                Requester::Convert(_) | Requester::Local(_) => None,
+            })
+    }
+
+    /// Returns the unsatisfied entries of the creditor's recall, one per request.
+    pub(crate) fn recall_steps(&self) -> impl Iterator<Item = &Step<T::Credit>> {
+        self.recall.iter().map(|recalled| &recalled.step)
+    }
+
+    /// Returns the unsatisfied entries of the last recall sent to each debtor.
+    pub(crate) fn sent_steps(&self) -> impl Iterator<Item = (PeerId, &Step<T::Credit>)> {
+        self.debtors
+            .loan_holders()
+            .flat_map(|(peer, debtor)| debtor.sent.iter().map(move |step| (peer, step)))
+    }
+
+    /// Hashes the fields that distinguish this owner's state. Loan IDs and request versions are
+    /// appended to `numbers` instead.
+    pub(crate) fn hash_state<H: Hasher>(
+        &self,
+        clocks: FenceHashing,
+        numbers: &mut LinkNumbers,
+        state: &mut H,
+    ) {
+        let Self {
+            settings: _,
+            capital: _,
+            lending,
+            upstream,
+            // The cached and the lent credit are derived from the loans and holds.
+            credit: Accounts { borrowed, .. },
+            holds,
+            debtors,
+            // The next loan ID is always larger than all those in use. So is the next version.
+            last_loan: _,
+            waiting,
+            recall,
+            wants,
+            batch: _,
+            fence,
+            known,
+            classes,
+            recovery,
+            shutdown,
+            resource_type: _,
+        } = self;
+
+        let graceful_shutdown = shutdown.graceful.map(|order| order.seq);
+        (borrowed, recovery, shutdown.is_shut, graceful_shutdown).hash(state);
+
+        // Under other policies, the learned state affects only statistics.
+        if lending.is_adaptive() {
+            lending.learned.hash(state);
+        }
+
+        match upstream {
+            Upstream::Root(term) => term.hash(state),
+            Upstream::Debtor {
+                peer,
+                loan,
+                dead,
+                since,
+            } => {
+                (peer.is_some(), since).hash(state);
+                numbers.note_loan(OWN_LINK, *loan);
+                numbers.note_loan(OWN_LINK, *dead);
+            }
+        }
+
+        if clocks == FenceHashing::Kept {
+            state.write_u64(fence.now());
+        }
+        classes.hash(state);
+        known.is_unsent.hash(state);
+        known.is_receipt.hash(state);
+        hash_value(known.value.as_ref(), clocks, state);
+
+        // Each list ends with a zero, so that entries cannot be confused with those of the next
+        // list.
+        for (peer, debtor) in debtors.iter() {
+            state.write_u8(1);
+            state.write_u8(peer.0 as u8);
+            debtors.is_owed_limit(peer).hash(state);
+            hash_debtor(peer, debtor, numbers, state);
+        }
+        state.write_u8(0);
+
+        for (token, hold) in holds.iter() {
+            state.write_u8(1);
+            (token, &hold.credit).hash(state);
+            hold.extras().map(|extras| &extras.group).hash(state);
+            if clocks == FenceHashing::Kept {
+                state.write_u64(hold.fence);
+            }
+        }
+        state.write_u8(0);
+
+        for request in waiting.iter() {
+            hash_waiting(request, numbers, state);
+        }
+        state.write_u8(0);
+
+        for recalled in recall {
+            hash_recall(recalled, state);
+        }
+        state.write_u8(0);
+
+        for want in wants.iter() {
+            hash_pending(want, numbers, state);
+        }
+    }
+}
+
+fn hash_recall<C: Hash, H: Hasher>(recalled: &RecallStep<C>, state: &mut H) {
+    let RecallStep {
+        step,
+        busy_sent,
+        busy,
+        blockers: _,
+    } = recalled;
+    hash_step(step, state);
+    (busy_sent, busy).hash(state);
+}
+
+fn hash_pending<L: Hash, H: Hasher>(
+    want: &PendingWant<L>,
+    numbers: &mut LinkNumbers,
+    state: &mut H,
+) {
+    let PendingWant {
+        order,
+        version,
+        level,
+    } = want;
+    state.write_u8(1);
+    hash_order(order, state);
+    numbers.note_version(OWN_LINK, *version);
+    level.hash(state);
+}
+
+fn hash_debtor<C: Hash, H: Hasher>(
+    peer: PeerId,
+    debtor: &Debtor<C>,
+    numbers: &mut LinkNumbers,
+    state: &mut H,
+) {
+    // Fencing limits matter only after thousands of exclusive holds, and time does not advance
+    // during exploration.
+    let Debtor {
+        loan,
+        id,
+        limit: _,
+        room: _,
+        asked_at: _,
+        // The explorer has no access rules.
+        may_have: _,
+        sent,
+        unresponsive,
+        name,
+        absent,
+    } = debtor;
+
+    loan.hash(state);
+    id.is_some().hash(state);
+    if let Some(id) = id {
+        numbers.note_loan(peer.0 as u8, *id);
+    }
+    (unresponsive, name, absent).hash(state);
+    for step in sent {
+        hash_step(step, state);
+    }
+    state.write_u8(0);
+}
+
+fn hash_waiting<L: Hash, H: Hasher>(
+    request: &Waiting<L>,
+    numbers: &mut LinkNumbers,
+    state: &mut H,
+) {
+    let Waiting {
+        order,
+        // The arrival time does not affect any decision during exploration.
+        since: _,
+        requester,
+        level,
+        // `is_empty` is derived from the `level` field.
+        is_empty: _,
+        try_only,
+        deadline,
+        try_until,
+        overtime,
+        inquiry,
+        note,
+        denied_above,
+        busy,
+        blockers: _,
+        group,
+        yields_within: _,
+        passed,
+    } = request;
+
+    state.write_u8(1);
+    hash_order(order, state);
+    hash_note(note.as_ref(), state);
+    if let Some(passed) = passed {
+        state.write_u8(6);
+        hash_order(passed, state);
+    }
+
+    match requester {
+        Requester::Convert(token) => (1_u8, token).hash(state),
+        Requester::Debtor(peer, version) => {
+            numbers.note_version(peer.0 as u8, *version);
+            (2_u8, peer).hash(state);
+        }
+        Requester::Local(token) => (3_u8, token).hash(state),
+    }
+    (
+        level,
+        try_only,
+        deadline,
+        try_until,
+        denied_above,
+        busy,
+        group,
+    )
+        .hash(state);
+
+    if overtime.is_some() {
+        state.write_u8(4);
+    }
+    if inquiry.is_some() {
+        state.write_u8(5);
+    }
+}
+
+/// Hashes a value. During exploration, each write has distinct bytes, so the bytes also determine
+/// the version.
+pub(crate) fn hash_value<H: Hasher>(
+    value: Option<&Arc<Value>>,
+    clocks: FenceHashing,
+    state: &mut H,
+) {
+    let Some(Value {
+        version,
+        state: value_state,
+        bytes,
+    }) = value.map(|value| &**value)
+    else {
+        return state.write_u8(0);
+    };
+    (1_u8, value_state, bytes).hash(state);
+    if clocks == FenceHashing::Kept {
+        state.write_u64(*version);
+    }
+}
+
+/// Hashes one entry of a recall. The leading byte distinguishes an entry from the end of a list.
+pub(crate) fn hash_step<C: Hash, H: Hasher>(step: &Step<C>, state: &mut H) {
+    let Step {
+        order,
+        keep,
+        try_only,
+        whole,
+        note,
+    } = step;
+    state.write_u8(1);
+    hash_order(order, state);
+    hash_note(note.as_ref(), state);
+    (keep, try_only, whole).hash(state);
+}

@@ -1,0 +1,300 @@
+//! The order of waiting conversions, and the detection of deadlocks between them.
+//!
+//! A converting holder keeps its hold, so an older conversion may wait for the hold of a younger
+//! one. Serving the two by age would leave both waiting. One of two rules resolves this.
+//!
+//! # Conversions with exact blockers
+//!
+//! A conversion has *exact blockers* if every holder either excludes it or does not delay it. That
+//! is so for lock modes and for sets. The [note](Note) of such a conversion carries its *target*,
+//! and the holds of the *chain* of conversions that wait for it, which includes its own hold. If
+//! the target of an older conversion conflicts with the hold of a local one, then:
+//!
+//! * The local conversion is **denied** if its target conflicts with a hold in the older one's
+//!   chain. The holders then wait for each other in a cycle.
+//! * Otherwise the local conversion **passes** the older one. It takes a slightly earlier
+//!   timestamp, and adds its hold to the chain. Its own blockers then apply the same rule.
+//!
+//! Around a cycle, each conversion passes its predecessor until one finds its blocker in the chain.
+//! Without a cycle, the passing ends with a first conversion that waits for no other conversion.
+//!
+//! A conversion restarts its chain when the conversion that it passed has ended or moved. A note
+//! never changes for a given order, so the restart takes a new timestamp too.
+//!
+//! **Fairness.** Only a holder for which an older conversion has to wait anyway can pass, and no
+//! conversion is ever moved back. Those that pass the same conversion stay roughly in order of age,
+//! so they cannot starve each other either.
+//!
+//! # Other conversions
+//!
+//! If units are interchangeable, an owner cannot know which holder will release them. A conversion
+//! is then denied if an older conversion lacks part of its hold. The same rule applies if either
+//! conversion belongs to a group or has no description, as with an older release.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crate::credit::{Credit as _, Level as _};
+use crate::effect::Effects;
+use crate::id::{CONVERSION_BYTES_MAX, Class, GroupId, Note, Order, Stamp};
+use crate::message::Refusal;
+use crate::owner::walk::Walk;
+use crate::owner::{Owner, Requester, Waiting};
+use crate::resource::{Lending, ResourceType};
+
+/// The kind of a waiting conversion, which selects the deadlock rule.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::owner) enum Converter {
+    /// The conversion has exact blockers, and its note describes them.
+    Described,
+    /// The request belongs to a group that has a hold.
+    Member(GroupId),
+    Undescribed,
+}
+
+impl Converter {
+    pub(in crate::owner) fn of(note: Option<&Arc<Note>>, group: Option<GroupId>) -> Self {
+        match (group, Note::conversion_of(note)) {
+            (Some(group), _) => Self::Member(group),
+            (None, Some(_)) => Self::Described,
+            (None, None) => Self::Undescribed,
+        }
+    }
+}
+
+/// A waiting conversion with exact blockers, decoded from its note.
+struct DescribedConversion<L> {
+    order: Order,
+    target: L,
+    /// The smallest amount that covers the holds of the chain.
+    chain: L,
+}
+
+/// The conversions that precede a position in the queue, oldest first.
+struct OlderConversions<'a, L> {
+    conversions: Vec<DescribedConversion<L>>,
+    /// The descriptions in `conversions`. A repeated description could change no decision.
+    seen: BTreeSet<&'a [u8]>,
+}
+
+/// The change that a local conversion must make.
+enum Reordering<L> {
+    Deadlock,
+    Pass { older: Order, chain: L },
+    RestartChain { held: L },
+}
+
+/// Returns the timestamp for a conversion that moves from `own` to just before `older`.
+///
+/// The distance is at most 65 ns. It shrinks by one whenever the difference in age doubles, which
+/// puts much younger conversions behind this one.
+fn stamp_before(older: Stamp, own: Stamp) -> Option<Stamp> {
+    let distance = 1 + (own.0 - older.0).leading_zeros();
+    older.0.checked_sub(distance.into()).map(Stamp)
+}
+
+impl<T: ResourceType> Owner<T> {
+    /// Returns `true` if every holder either excludes a request for `level` or does not delay it.
+    /// Upgrades of byte ranges always wait for each other mutually, so they need no description.
+    pub(crate) fn has_exact_blockers(level: &T::Level, capital: &T::Credit) -> bool {
+        let takes_whole_components = || level.reaches(&T::Level::of(capital).only_where(level));
+        T::HAS_MODES
+            || T::LENDING == Lending::Loaned
+                && T::Credit::INTERVALS.is_none()
+                && takes_whole_components()
+    }
+
+    /// Returns `note` with the description of a conversion, or `None` if the conversion cannot have
+    /// one.
+    pub(super) fn describe_conversion(
+        &self,
+        note: Option<&Arc<Note>>,
+        target: &T::Level,
+        chain: &T::Level,
+    ) -> Option<Arc<Note>> {
+        if !Self::has_exact_blockers(target, &self.capital) {
+            return None;
+        }
+
+        let [target, chain] = [target, chain].map(|level| T::encode_level(level, &self.capital).0);
+        let bytes = [&[u8::try_from(target.len()).ok()?], &target[..], &chain[..]].concat();
+
+        let note = note.unwrap_or(&self.settings.unlabelled);
+        (bytes.len() <= CONVERSION_BYTES_MAX).then(|| Arc::clone(note).with_conversion(&bytes))
+    }
+
+    /// Moves or denies the local conversions whose holds block older conversions. Returns `true` if
+    /// the queue has changed.
+    #[inline]
+    pub(in crate::owner) fn order_conversions(&mut self, fx: &mut Effects<T>) -> bool {
+        let is_conversion = |request: &Waiting<T::Level>| request.order.class == Class::Convert;
+        let mut has_changed = false;
+        while self.waiting.first().is_some_and(is_conversion) && self.reorder_one(fx) {
+            has_changed = true;
+        }
+        has_changed
+    }
+
+    /// Applies the first change that a local conversion needs. Returns `false` if there is none.
+    #[cold]
+    fn reorder_one(&mut self, fx: &mut Effects<T>) -> bool {
+        let Some((order, reordering)) = self.first_reordering() else {
+            return false;
+        };
+        let mut request = self.waiting.take(order).expect("the conversion is queued");
+
+        let (passed, chain) = match reordering {
+            Reordering::Pass { older, chain } => (Some(older), chain),
+            Reordering::RestartChain { held } => (None, held),
+            Reordering::Deadlock => {
+                self.deny(&request, Refusal::Deadlock, fx);
+                return true;
+            }
+        };
+
+        // A conversion that cannot move might leave both holders waiting forever.
+        let stamp = stamp_before(passed.unwrap_or(order).stamp, order.stamp);
+        let note = self.describe_conversion(request.note.as_ref(), &request.level, &chain);
+        let (Some(stamp), Some(note)) = (stamp, note) else {
+            self.deny(&request, Refusal::Deadlock, fx);
+            return true;
+        };
+
+        // The answers of other nodes applied to the former position.
+        request.denied_above = false;
+        request.busy.clear();
+        request.blockers.clear();
+
+        request.order.stamp = stamp;
+        request.note = Some(note);
+        request.passed = passed.map(Box::new);
+        self.insert(request, fx);
+        true
+    }
+
+    /// Returns the first local conversion that needs a change.
+    fn first_reordering(&self) -> Option<(Order, Reordering<T::Level>)> {
+        let mut steps = self.recall.iter().map(|recalled| &recalled.step).peekable();
+        let mut older = OlderConversions {
+            conversions: Vec::new(),
+            seen: BTreeSet::new(),
+        };
+
+        let queue = self.waiting.iter();
+        for request in queue.take_while(|request| request.order.class == Class::Convert) {
+            // A `try` never waits for a holder, so no conversion needs to pass it.
+            while let Some(step) = steps.next_if(|step| step.order < request.order) {
+                if !step.try_only {
+                    Self::add_older(&mut older, step.order, step.note.as_ref());
+                }
+            }
+            if let Some(reordering) = self.reordering_of(request, &older.conversions) {
+                return Some((request.order, reordering));
+            }
+            if !request.try_only {
+                Self::add_older(&mut older, request.order, request.note.as_ref());
+            }
+        }
+        None
+    }
+
+    fn add_older<'a>(
+        older: &mut OlderConversions<'a, T::Level>,
+        order: Order,
+        note: Option<&'a Arc<Note>>,
+    ) {
+        let decode = |bytes: &[u8]| {
+            let (length, rest) = bytes.split_first()?;
+            let (target, chain) = rest.split_at_checked(usize::from(*length))?;
+            Some(DescribedConversion {
+                order,
+                target: T::Level::read(target).ok()?,
+                chain: T::Level::read(chain).ok()?,
+            })
+        };
+        if let Some(bytes) = Note::conversion_of(note)
+            && older.seen.insert(bytes)
+        {
+            older.conversions.extend(decode(bytes));
+        }
+    }
+
+    /// Returns the change that `request` needs, if it is a local conversion with exact blockers.
+    fn reordering_of(
+        &self,
+        request: &Waiting<T::Level>,
+        older: &[DescribedConversion<T::Level>],
+    ) -> Option<Reordering<T::Level>> {
+        let Requester::Convert(token) = request.requester else {
+            return None;
+        };
+        if Note::conversion_of(request.note.as_ref()).is_none() || request.overtime.is_some() {
+            return None;
+        }
+        let held = self.level_held(&self.holds.get(token)?.credit);
+
+        // After a change of route, this node can see its own conversion at a former position.
+        let is_own =
+            |order: Order| (order.party, order.seq) == (request.order.party, request.order.seq);
+        let mut waiters = older
+            .iter()
+            .filter(|other| !is_own(other.order) && self.is_excluded_by(&other.target, &held));
+
+        let closes_cycle = |other: &DescribedConversion<T::Level>| {
+            self.is_excluded_by(&request.level, &other.chain)
+        };
+        if waiters.clone().any(closes_cycle) {
+            return Some(Reordering::Deadlock);
+        }
+        if let Some(oldest) = waiters.next() {
+            return Some(Reordering::Pass {
+                older: oldest.order,
+                chain: Self::cover_both(&oldest.chain, &held, &self.capital),
+            });
+        }
+
+        // An outdated chain would make later conversions fail without a cycle.
+        let has_outdated_chain = !self.is_waiting_at(*request.passed.as_deref()?);
+        has_outdated_chain.then_some(Reordering::RestartChain { held })
+    }
+
+    /// Returns `true` if a request for `target` cannot be granted while `held` is held.
+    fn is_excluded_by(&self, target: &T::Level, held: &T::Level) -> bool {
+        let rest = self.capital.less(&held.draw(&self.capital));
+        !T::Level::of(&rest).reaches(target) || T::classes_of(target).conflicts(T::classes_of(held))
+    }
+
+    /// Returns an amount that excludes every request that one of two concurrent holds excludes.
+    fn cover_both(one: &T::Level, other: &T::Level, capital: &T::Credit) -> T::Level {
+        let credit = one.at_least(other).draw(capital);
+        let classes = T::classes_of(one).or(T::classes_of(other));
+        T::in_classes(T::Level::of(&credit), classes)
+    }
+
+    /// Returns `true` if this owner knows of a waiting request with the position `order`.
+    fn is_waiting_at(&self, order: Order) -> bool {
+        let mut steps = self.recall.iter();
+        self.waiting.find(order).is_ok() || steps.any(|recalled| recalled.step.order == order)
+    }
+
+    /// Applies the rule for conversions without exact blockers. Returns `true` if `request` or its
+    /// group holds credit that an older conversion lacks.
+    pub(in crate::owner) fn may_be_deadlocked(
+        &self,
+        walk: &Walk<T>,
+        request: &Waiting<T::Level>,
+    ) -> bool {
+        if walk.conversion_shortfalls.is_empty() || request.order.class != Class::Convert {
+            return false;
+        }
+        let held = self.held_already(request.requester, request.group);
+        let own = Converter::of(request.note.as_ref(), self.group_of(request));
+
+        // Members of a group share their hold, and described conversions are already in order.
+        let mut older = walk.conversion_shortfalls.iter();
+        older.any(|(&other, missing)| {
+            let is_exempt = other == own && own != Converter::Undescribed;
+            !is_exempt && !missing.draw(&held).is_empty()
+        })
+    }
+}

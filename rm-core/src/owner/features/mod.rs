@@ -1,0 +1,9 @@
+//! The rules for requests and credit that are more than plain reading and writing.
+
+pub(super) mod compatibility;
+pub(super) mod conversions;
+pub(super) mod group;
+pub(super) mod intervals;
+pub(super) mod resize;
+pub(crate) mod size;
+pub(super) mod value;

@@ -1,0 +1,244 @@
+//! The root's handling of claims after a root change.
+//!
+//! A debtor may claim the credit that the ledger records for it, plus any credit attributed to
+//! unknown debtors. The record is either a loan with the claimed ID or an entry inherited from the
+//! former root. If that credit covers the claim, the root issues one loan for exactly the claimed
+//! amount, with a new ID. Any excess in the debtor's entry is freed, because the debtor was
+//! returning it under an ID that is now obsolete. If the claim is not covered, the root refuses it
+//! and changes nothing. The recorded loan may still be valid, so it ends only when its lease
+//! expires.
+//!
+//! **Invariant.** A claim leaves the debtor's other loans intact, because a grant for one of them
+//! may still be in flight, and the debtor will accept or return that grant. The exceptions are a
+//! loan inherited from the former root and a loan that was itself created by a claim.
+
+use std::sync::Arc;
+
+use super::takeover::RecordedClaim;
+use crate::credit::Credit;
+use crate::effect::Effects;
+use crate::fence::epoch_start;
+use crate::id::{Incarnation, LoanId, PeerId};
+use crate::ledger::LoanHolder;
+use crate::message::{Claim, Claimed, Message, Unclaimed};
+use crate::owner::{Debtor, LoanName, Owner, sum};
+use crate::resource::ResourceType;
+use crate::value::Value;
+
+/// The credit and the fencing limit of a loan that has ended.
+pub(in crate::owner) struct EndedLoan<C> {
+    pub(in crate::owner) credit: C,
+    pub(in crate::owner) limit: u64,
+}
+
+impl<T: ResourceType> Owner<T> {
+    /// Answers a claim.
+    pub(in crate::owner) fn answer(
+        &mut self,
+        recorded: RecordedClaim<T::Credit>,
+        fx: &mut Effects<T>,
+    ) {
+        let RecordedClaim {
+            peer,
+            party: incarnation,
+            claim,
+        } = recorded;
+
+        // A claim is valid only for credit that no other known debtor can have.
+        let own = self.claimable(peer, incarnation, claim.loan);
+        let recorded = self.total(&own);
+        let unknown = self.absent(LoanHolder::Unknown);
+        let unattributed = self.total(&unknown);
+        let is_covered = sum(&recorded, &unattributed).covers(&claim.amount);
+
+        // A correct debtor never claims credit while it has another active loan.
+        let is_lone = own.contains(&peer)
+            || self
+                .debtors
+                .get(peer)
+                .is_none_or(|debtor| debtor.id.is_none());
+        if !is_lone && let Some(debtor) = self.debtors.get_mut(peer) {
+            debtor.name = LoanName::Forgotten;
+        }
+
+        let is_possible = is_covered
+            && (is_lone || claim.amount.is_empty())
+            && self.check_arriving(&claim.amount, claim.classes).is_ok();
+        if !is_possible {
+            self.unclaimed(peer, &claim, Unclaimed::Refused, fx);
+            return;
+        }
+
+        // Replace the recorded loans with one loan for exactly the claimed amount.
+        let had_all = Self::may_write(&recorded, &self.capital);
+        let is_same_loan = (own.iter()).all(|peer| self.debtors[*peer].id == Some(claim.loan));
+        let limit = own.iter().map(|peer| self.debtors[*peer].limit).max();
+        for &peer in &own {
+            self.end_loan(peer);
+        }
+        self.take_from(&unknown, claim.amount.less(&recorded));
+
+        // A correct debtor's fencing counter either is within its limit or comes from an earlier
+        // epoch.
+        let highest = limit.unwrap_or(0).max(epoch_start(self.last_loan.epoch));
+        self.fence.observe(claim.fence.min(highest));
+
+        let id = self.open_loan();
+        self.confirm(peer, id, &claim, limit.unwrap_or(0));
+
+        match claim.value.as_ref().filter(|_| T::PROTECTS_VALUE) {
+            Some(receipt) if had_all && claim.amount.is_empty() => {
+                self.apply_receipt(receipt, highest, is_same_loan);
+            }
+            Some(_) | None => self.apply_claimed_value(&claim, highest, had_all),
+        }
+        self.learn_classes(&claim.amount, claim.classes);
+        self.forget_classes();
+
+        let limit = self.debtors.get(peer).map_or(0, |debtor| debtor.limit);
+        fx.send(
+            peer,
+            Message::Claimed(Claimed {
+                epoch: claim.epoch,
+                old: claim.loan,
+                loan: id,
+                fence: self.fence.now(),
+                limit,
+                value: self.known.value.clone(),
+            }),
+        );
+    }
+
+    /// Returns the peer IDs of the ledger entries that this debtor may claim.
+    fn claimable(&self, peer: PeerId, incarnation: Incarnation, loan: LoanId) -> Vec<PeerId> {
+        let mut own = self.absent(LoanHolder::Party(incarnation));
+
+        // A debtor that missed the confirmation of an earlier claim repeats that claim. It has only
+        // one orphaned loan at a time.
+        let is_claimed_loan = |debtor: &Debtor<T::Credit>| {
+            debtor
+                .id
+                .is_some_and(|id| id == loan || (debtor.name == LoanName::Claimed && loan < id))
+        };
+        own.extend(
+            self.debtors
+                .get(peer)
+                .filter(|debtor| is_claimed_loan(debtor))
+                .map(|_| peer),
+        );
+        own
+    }
+
+    /// Returns the placeholder peer IDs that represent `holder`, a loan holder that has no session
+    /// with this root.
+    fn absent(&self, holder: LoanHolder) -> Vec<PeerId> {
+        let debtors = self.debtors.loan_holders();
+        let absent = debtors.filter(|(_, debtor)| debtor.absent == Some(holder));
+        absent.map(|(peer, _)| peer).collect()
+    }
+
+    fn total(&self, peers: &[PeerId]) -> T::Credit {
+        let loans = peers.iter().map(|peer| &self.debtors[*peer].loan);
+        loans.fold(T::Credit::empty(), |total, loan| sum(&total, loan))
+    }
+
+    /// Ends a loan and frees its credit. The next `balance` removes the debtor unless it has a
+    /// pending request.
+    pub(in crate::owner) fn end_loan(&mut self, peer: PeerId) -> EndedLoan<T::Credit> {
+        if !self.debtors.contains(peer) {
+            return EndedLoan {
+                credit: T::Credit::empty(),
+                limit: 0,
+            };
+        }
+
+        let ended = self.debtors.change_recall(peer, |debtor| {
+            debtor.id = None;
+            debtor.name = LoanName::Granted;
+            debtor.sent.clear();
+            EndedLoan {
+                credit: core::mem::replace(&mut debtor.loan, T::Credit::empty()),
+                limit: debtor.limit,
+            }
+        });
+
+        self.debtors.place(peer);
+        self.credit.reclaim(&ended.credit);
+        ended
+    }
+
+    /// Moves `amount` from the loans of unknown debtors into the cache, because a claim has
+    /// accounted for it.
+    fn take_from(&mut self, unknown: &[PeerId], mut amount: T::Credit) {
+        for &peer in unknown {
+            let debtor = self
+                .debtors
+                .get_mut(peer)
+                .expect("the debtor is in the ledger");
+            let found = debtor.loan.meet(&amount);
+            amount = amount.less(&found);
+
+            debtor.loan = debtor.loan.less(&found);
+            debtor.id = debtor.id.filter(|_| !debtor.loan.is_empty());
+            self.debtors.place(peer);
+            self.credit.reclaim(&found);
+        }
+    }
+
+    /// Creates a loan for the claimed amount.
+    fn confirm(&mut self, peer: PeerId, id: LoanId, claim: &Claim<T::Credit>, former_limit: u64) {
+        if claim.amount.is_empty() {
+            return;
+        }
+        self.credit.lend(&claim.amount);
+
+        let room = self.settings.fence_room;
+        let debtor = self.debtors.get_or_insert(peer, room);
+        debtor.loan = claim.amount.clone();
+        debtor.id = Some(id);
+        debtor.name = LoanName::Claimed;
+
+        // The debtor may still issue tokens up to its former limit, so the limit must not fall.
+        let limit = debtor.limit_from(self.fence.now());
+        debtor.limit = limit.min(self.fence.limit()).max(former_limit);
+        self.debtors.place(peer);
+    }
+
+    /// Handles an empty claim from a debtor that the ledger still records as able to write the
+    /// resource's value. `receipt` is the debtor's copy of the last value that it returned.
+    ///
+    /// If the claim has the same loan ID as the ledger, the message in which the debtor returned
+    /// its credit was lost. Otherwise the grant never reached the debtor, and the ledger's copy of
+    /// the resource's value is still current.
+    fn apply_receipt(&mut self, receipt: &Arc<Value>, highest: u64, is_same_loan: bool) {
+        if **receipt == Value::not_written() {
+            return;
+        }
+
+        if is_same_loan && receipt.version <= highest {
+            self.on_value_from_below(Some(Arc::clone(receipt)), highest);
+        } else if receipt.is_after(self.value()) {
+            self.doubt_value();
+        }
+    }
+
+    /// Accepts the resource's value from a claim, or marks the known value as possibly stale. A
+    /// debtor that has any of the credit needed to write the value has the current value, because
+    /// no other node can have written since. If a debtor had all of that credit but claims none, a
+    /// write may have been lost.
+    fn apply_claimed_value(&mut self, claim: &Claim<T::Credit>, highest: u64, had_all: bool) {
+        if !Self::may_read(&claim.amount, &self.capital) {
+            if had_all {
+                self.doubt_value();
+            }
+            return;
+        }
+
+        if claim.value.is_none() && self.value().is_some_and(|value| value.version == 0) {
+            // The claim proves that no value was ever written, so stop marking the value as
+            // unknown.
+            self.forget_value();
+        }
+        self.on_value_from_below(claim.value.clone(), highest);
+    }
+}

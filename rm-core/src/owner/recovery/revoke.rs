@@ -1,0 +1,215 @@
+//! Forced release: revoking loans that are still in use.
+//!
+//! * A *cooperative* revocation ([`Owner::revoke`]) notifies the debtor. The debtor drops its
+//!   holds, revokes its own loans, and returns all credit together with its fencing counter. This
+//!   preserves mutual exclusion. An unresponsive debtor keeps its loan until its lease expires.
+//! * A *hard* revocation ([`Owner::close_loans`]) closes the loan in the ledger immediately. The
+//!   loan ID becomes invalid, so a late return cannot duplicate credit, and later fencing tokens
+//!   exceed the loan's limit. The debtor is notified if it is reachable, but the old holder may
+//!   still be running.
+//!
+//! When the access rules change, [`Owner::enforce`] asks debtors to give up the loans that the
+//! rules no longer allow.
+//!
+//! **Fairness.** A revocation is not a request. It does not enter the queue, and waiting requests
+//! keep their positions.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use smallvec::smallvec;
+
+use crate::access::{Access, Allowance, Forbidden};
+use crate::credit::{Credit, Level as _};
+use crate::effect::{Effect, Effects};
+use crate::error::LostReason;
+use crate::id::{LoanId, PeerId};
+use crate::message::{Message, Refusal};
+use crate::owner::{Owner, Requester, Spare, Waiting};
+use crate::resource::{Lending, ResourceType};
+use crate::time::Time;
+
+impl<T: ResourceType> Owner<T> {
+    /// Asks `peer`, or all debtors if it is `None`, to return all credit even if it is in use.
+    ///
+    /// A debtor without a session receives no message. Its loan ends when its lease expires, or
+    /// through [`close_loans`](Self::close_loans).
+    pub fn revoke(&mut self, peer: Option<PeerId>, reason: &Arc<str>, fx: &mut Effects<T>) {
+        for (to, debtor) in self.debtors.loan_holders() {
+            if let (Some(loan), None) = (debtor.id, debtor.absent)
+                && peer.is_none_or(|peer| peer == to)
+            {
+                let reason = Arc::clone(reason);
+                fx.send(to, Message::Revoke { loan, reason });
+            }
+        }
+    }
+
+    /// Applies changed access rules. Denies debtors' requests and cooperatively revokes loans if
+    /// the rules no longer allow them. `allowance` returns the permitted access for each debtor.
+    pub fn enforce(
+        &mut self,
+        now: Time,
+        allowance: &dyn Fn(PeerId) -> Allowance,
+        fx: &mut Effects<T>,
+    ) {
+        let present = self.debtors.iter();
+        let present = present.filter(|(_, debtor)| debtor.absent.is_none());
+        let allowed: BTreeMap<_, _> = present.map(|(peer, _)| (peer, allowance(peer))).collect();
+
+        // Revoke the loans that the rules no longer allow, and limit future extra credit.
+        for (&peer, allowance) in &allowed {
+            if let Err(why) = self.check_loan(peer, allowance) {
+                let reason = format!("the rules have changed: {why}").into();
+                self.revoke(Some(peer), &reason, fx);
+            }
+            if let Some(debtor) = self.debtors.get_mut(peer) {
+                debtor.may_have = allowance.most().unwrap_or(Access::Share);
+            }
+        }
+
+        // Deny the queued wants that the rules no longer allow.
+        let refused = |request: &Waiting<T::Level>| {
+            let allowance = allowed.get(&request.requester.debtor()?)?;
+            allowance
+                .check(T::access(&request.level, &self.capital))
+                .err()
+        };
+        let forbidden = self.waiting.extract(|request| refused(request).is_some());
+        for request in forbidden {
+            if let (Requester::Debtor(peer, version), Some(why)) =
+                (request.requester, refused(&request))
+            {
+                let denial = Message::Deny {
+                    order: request.order,
+                    version,
+                    why: Refusal::NotAllowed,
+                    blockers: smallvec![why.blocker()],
+                };
+                fx.send(peer, denial);
+            }
+        }
+
+        self.balance(now, Spare::Keep, fx);
+    }
+
+    /// Returns the debtors whose loans exceed their permitted access. These are the debtors that
+    /// have not yet answered a revocation by [`enforce`](Self::enforce).
+    pub(crate) fn beyond<'a>(
+        &'a self,
+        allowance: &'a dyn Fn(PeerId) -> Allowance,
+    ) -> impl Iterator<Item = PeerId> + 'a {
+        let present = self.debtors.iter();
+        let present = present.filter(|(_, debtor)| debtor.absent.is_none());
+        let peers = present.map(|(peer, _)| peer);
+        peers.filter(|&peer| self.check_loan(peer, &allowance(peer)).is_err())
+    }
+
+    /// Checks that a debtor's loan is within its permitted access.
+    fn check_loan<'a>(&self, peer: PeerId, allowance: &'a Allowance) -> Result<(), &'a Forbidden> {
+        let loan = self.level_held(&self.debtors[peer].loan);
+        if loan.is_zero() {
+            return Ok(());
+        }
+        allowance.check(T::access(&loan, &self.capital))
+    }
+
+    /// Immediately closes the loan of `peer` and frees its credit. If `peer` is `None`, closes all
+    /// loans, including those of debtors without a session.
+    pub fn close_loans(
+        &mut self,
+        now: Time,
+        peer: Option<PeerId>,
+        reason: &Arc<str>,
+        fx: &mut Effects<T>,
+    ) {
+        self.revoke(peer, reason, fx);
+
+        let is_meant = |other: &PeerId| peer.is_none_or(|peer| peer == *other);
+        let peers: Vec<_> = self
+            .debtors
+            .loan_holders()
+            .map(|(peer, _)| peer)
+            .filter(is_meant)
+            .collect();
+        for peer in peers {
+            self.close_loan(peer);
+        }
+
+        self.balance(now, Spare::Keep, fx);
+    }
+
+    /// Ends a loan without the debtor's cooperation. Later fencing tokens exceed all tokens that
+    /// the debtor could have issued.
+    pub(in crate::owner) fn close_loan(&mut self, peer: PeerId) {
+        let ended = self.end_loan(peer);
+        if T::may_advance_fence(&ended.credit, &self.capital) {
+            self.fence.observe(ended.limit);
+        }
+
+        // The debtor may have written a value that never reached this owner.
+        if Self::may_write(&ended.credit, &self.capital) {
+            self.doubt_value();
+        }
+    }
+
+    /// Gives up the borrowed credit, as if the creditor had revoked it.
+    pub(crate) fn give_up_loan(&mut self, now: Time, reason: &Arc<str>, fx: &mut Effects<T>) {
+        if let Some(loan) = self
+            .present_loan()
+            .filter(|_| T::LENDING == Lending::Loaned)
+        {
+            self.on_revoke(loan, reason, fx);
+            self.balance(now, Spare::Keep, fx);
+        }
+    }
+
+    /// Handles the creditor's revocation of a loan.
+    pub(in crate::owner) fn on_revoke(
+        &mut self,
+        loan: LoanId,
+        reason: &Arc<str>,
+        fx: &mut Effects<T>,
+    ) {
+        if self.present_loan() != Some(loan) || self.credit.borrowed.is_empty() {
+            return;
+        }
+
+        if self.is_orphan() {
+            // A loan that awaits confirmation by a new root cannot shrink, so drop it entirely. If
+            // the new root confirms the claim, the confirmed credit is then returned.
+            self.revoke(None, reason, fx);
+            self.lose_orphan(LostReason::Revoked, fx);
+            return;
+        }
+
+        if !self.holds.is_empty() && Self::may_write(&self.credit.borrowed, &self.capital) {
+            // A holder may be in the middle of updating the data that the resource's value
+            // describes, so mark the value as possibly stale.
+            self.doubt_value();
+        }
+
+        for (token, hold) in self.holds.take_all() {
+            self.waiting.take_conversion(token);
+            self.take_back(&hold.credit);
+            fx.push(Effect::Lost {
+                token,
+                why: LostReason::Revoked,
+            });
+        }
+
+        // The lent part of the loan is returned as it comes back from the debtors.
+        self.revoke(None, reason, fx);
+        self.recovery.is_revoked = true;
+        self.return_revoked(fx);
+    }
+
+    /// Returns the cached part of a revoked loan to the creditor before any request can use it.
+    pub(in crate::owner) fn return_revoked(&mut self, fx: &mut Effects<T>) {
+        if self.recovery.is_revoked {
+            let all = self.credit.cached.clone();
+            self.send_return(&all, fx);
+            self.recovery.is_revoked = !self.credit.borrowed.is_empty();
+        }
+    }
+}

@@ -1,0 +1,194 @@
+//! Graceful shutdown of an owner. The owner denies new requests, waits for its holders, recalls all
+//! loans and returns free credit.
+//!
+//! ```text
+//! new requests and wants   denied immediately
+//! waiting requests         denied immediately; a denied conversion keeps its hold
+//! local holders            notified and awaited; revoked only if they promised to yield
+//! debtors                  sent a recall for all credit, with the shutdown's order
+//! free credit              returned as soon as it is free; a root keeps it
+//! ```
+//!
+//! **Invariants.** Only free credit is returned to the creditor, never held or lent credit. Once
+//! the shutdown starts, the owner queues no requests, sends no wants and makes no loans, so the
+//! ledger can only shrink. An owner that [has finished shutting down](Owner::is_shutdown_complete)
+//! stays in that state even if late messages arrive.
+//!
+//! **Fairness.** The shutdown is the last item in each pass over the queue. The creditor's recall
+//! comes first, so that its `try` requests are answered. The shutdown's own recall carries its
+//! position in the request order. A debtor therefore still serves older requests from its loan,
+//! while newer requests wait. Otherwise a continuously busy debtor would never return its credit.
+//!
+//! **Cancellation.** A graceful shutdown cannot be canceled.
+
+use crate::credit::{Credit as _, Level as _};
+use crate::effect::{Effect, Effects};
+use crate::error::{Denied, LostReason};
+use crate::id::{Order, Stamp};
+use crate::message::Refusal;
+use crate::owner::notice::Shortfall;
+use crate::owner::recall::RecallCause;
+use crate::owner::walk::Walk;
+use crate::owner::{Owner, RecallStep, Requester, Spare, sum};
+use crate::resource::{Lending, ResourceType};
+use crate::time::Time;
+
+/// The progress of an owner's shutdown. An immediate shutdown can interrupt a graceful one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(in crate::owner) struct Shutdown {
+    /// The position of a graceful shutdown in the request order, if one has started.
+    pub(in crate::owner) graceful: Option<Order>,
+    /// Whether the owner makes no more decisions.
+    pub(in crate::owner) is_shut: bool,
+}
+
+impl Shutdown {
+    pub(in crate::owner) const NONE: Self = Self {
+        graceful: None,
+        is_shut: false,
+    };
+
+    /// Returns `true` if the owner no longer accepts new requests.
+    #[inline]
+    pub(in crate::owner) const fn is_closing(&self) -> bool {
+        self.is_shut || self.graceful.is_some()
+    }
+}
+
+impl<T: ResourceType> Owner<T> {
+    /// Shuts the owner down immediately. Local holds are lost, local requests are denied, and no
+    /// further decisions are made.
+    ///
+    /// A root that has shut down must make no more decisions, or it would compete with the next
+    /// root.
+    pub fn shut_down(&mut self, fx: &mut Effects<T>) {
+        self.shutdown.is_shut = true;
+
+        for (token, hold) in self.holds.take_all() {
+            self.take_back(&hold.credit);
+            fx.push(Effect::Lost {
+                token,
+                why: LostReason::ShutDown,
+            });
+        }
+
+        for request in self.waiting.extract(|_| true) {
+            if let Requester::Local(token) = request.requester {
+                fx.push(Effect::Deny {
+                    token,
+                    why: Denied::ShuttingDown,
+                });
+            }
+        }
+
+        self.wants.clear();
+        self.forget_idle_debtors();
+    }
+
+    /// Returns `true` if the owner has been shut down.
+    #[must_use]
+    pub const fn is_shut(&self) -> bool {
+        self.shutdown.is_shut
+    }
+
+    /// Starts a graceful shutdown. The owner denies new requests, waits for its holders, recalls
+    /// all loans and returns free credit. [`is_shutdown_complete`](Self::is_shutdown_complete)
+    /// reports when it has finished. Further calls have no effect.
+    ///
+    /// `order` is the shutdown's position in the global request order. Its priority class must be
+    /// `New`.
+    pub fn shut_down_gracefully(&mut self, now: Time, order: Order, fx: &mut Effects<T>) {
+        if self.is_shutting_down() {
+            return;
+        }
+
+        self.shutdown.graceful = Some(order);
+        for request in self.waiting.extract(|_| true) {
+            self.deny(&request, Refusal::ShuttingDown, fx);
+        }
+        self.balance(now, Spare::Return, fx);
+    }
+
+    /// Returns `true` if a graceful shutdown has started.
+    #[must_use]
+    pub const fn is_shutting_down(&self) -> bool {
+        self.shutdown.graceful.is_some()
+    }
+
+    /// Returns `true` if a graceful shutdown has finished. The owner then has no holds, no debtors
+    /// and no requests pending at the creditor. Unless it is a root, it also has no borrowed
+    /// credit. This state is permanent.
+    #[must_use]
+    pub fn is_shutdown_complete(&self) -> bool {
+        let is_returned = self.is_root() || self.credit.borrowed.is_empty();
+        self.is_shutting_down()
+            && is_returned
+            && self.holds.is_empty()
+            && self.debtors.is_empty()
+            && self.wants.is_empty()
+    }
+
+    /// Decides whether to keep unused credit cached or return it to the creditor.
+    pub(in crate::owner) fn spare(&self, asked: Spare) -> Spare {
+        if self.is_orphan() {
+            Spare::Keep
+        } else if self.is_shutting_down() || !self.caches() || self.has_large_loan() {
+            Spare::Return
+        } else {
+            asked
+        }
+    }
+
+    /// Returns `true` if this owner may keep unused credit.
+    pub(in crate::owner) fn caches(&self) -> bool {
+        self.settings.caches || self.is_root() || T::LENDING == Lending::UsedUp
+    }
+
+    /// Processes the graceful shutdown as the last item in a pass over the queue. Recalls all
+    /// remaining loans and notifies local holders.
+    pub(in crate::owner) fn visit_shutdown(
+        &self,
+        walk: &mut Walk<T>,
+        steps: &[RecallStep<T::Credit>],
+    ) {
+        let Some(order) = self.shutdown.graceful else {
+            return;
+        };
+
+        if !self.holds.is_empty() {
+            let holds = self.holds.iter();
+            let held = holds.fold(T::Credit::empty(), |held, (_, hold)| {
+                sum(&held, &hold.credit)
+            });
+            walk.note_shortfall(Shortfall::new(order, T::Level::of(&held), None));
+        }
+
+        let Some(order) = behind(order, steps) else {
+            return;
+        };
+        let cause = RecallCause {
+            debtor: None,
+            order,
+            try_only: false,
+            whole: false,
+            note: None,
+        };
+        walk.recall(self, &cause, Clone::clone);
+    }
+}
+
+/// Returns the ordering key under which a graceful shutdown recalls loans. A recall's entries must
+/// be sorted with the shutdown last, so the key is moved past every entry in `steps`, the
+/// creditor's recall. Returns `None` if no later key exists, in which case the shutdown's recall
+/// waits until the creditor's entry is satisfied.
+fn behind<C>(order: Order, steps: &[RecallStep<C>]) -> Option<Order> {
+    let Some(last) = steps.last().map(|last| last.step.order) else {
+        return Some(order);
+    };
+
+    let next = Order {
+        stamp: Stamp(last.stamp.0.saturating_add(1)),
+        ..order
+    };
+    Some(if last < order { order } else { next }).filter(|order| last < *order)
+}

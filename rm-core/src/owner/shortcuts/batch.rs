@@ -1,0 +1,126 @@
+//! Batching, which lets one expensive pass over the queue handle many inputs.
+//!
+//! Requests for different [intervals](crate::owner::features::intervals) are independent, so a pass must visit all of
+//! them. One request can also overlap many intervals. If every input caused such a pass, a burst of
+//! inputs would take quadratic time and delay the node's lease renewals.
+//!
+//! A batched input updates the ledger immediately, but leaves the decisions to a later pass. This
+//! delays them by about the duration of one pass, and does not change the order of requests. Inputs
+//! that arrive one at a time gain nothing, so batching pauses after a batch that saved little work.
+//!
+//! *Work* is measured in the requests, intervals and holds that a pass examines.
+
+use core::time::Duration;
+
+use crate::credit::{Credit, interval_count};
+use crate::effect::Effects;
+use crate::owner::walk::Walk;
+use crate::owner::{Owner, Spare};
+use crate::resource::ResourceType;
+use crate::time::Time;
+
+/// Maximum work of a pass that is cheap enough to follow every input.
+const UNBATCHED_MAX: usize = 64;
+
+/// The total work of consecutive expensive passes after which batching starts.
+const WORK_BEFORE_BATCHING: usize = 4_096;
+
+/// Minimum work that a batch must save to be worth the wait for a timer.
+const SAVING_MIN: usize = 1_024;
+
+/// Duration of a batch, per unit of work.
+const DELAY_PER_WORK: Duration = Duration::from_micros(4);
+
+/// Number of debtors that a pass can check for one request with one unit of work.
+const DEBTORS_PER_WORK: usize = 16;
+
+/// The cost of recent passes over the queue, and the inputs since the last one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(in crate::owner) struct InputBatch {
+    /// The work of the last pass.
+    work: usize,
+    /// The work of earlier passes since batching last paused.
+    earlier_work: usize,
+    inputs: usize,
+    /// The time of the next pass, if there are any inputs.
+    due: Option<Time>,
+}
+
+impl<T: ResourceType> Owner<T> {
+    /// Runs `balance` for an input, unless the input can wait for a later pass.
+    pub(in crate::owner) fn balance_soon(&mut self, now: Time, fx: &mut Effects<T>) {
+        if T::Credit::INTERVALS.is_none() || !self.joins_batch(now) {
+            self.balance(now, Spare::Keep, fx);
+        }
+    }
+
+    fn joins_batch(&mut self, now: Time) -> bool {
+        let is_contended = !self.waiting.is_empty() || !self.recall.is_empty();
+        let is_blocked =
+            !self.holds.is_empty() || self.debtors.has_recalls() || !self.wants.is_empty();
+        let Some(batch) = self.batch.as_mut().filter(|_| is_contended && is_blocked) else {
+            return false;
+        };
+        if batch.earlier_work + batch.work < WORK_BEFORE_BATCHING {
+            return false;
+        }
+
+        // The tail was computed before this input, so it may no longer be correct.
+        batch.inputs += 1;
+        let delay = DELAY_PER_WORK.saturating_mul(batch.work as u32);
+        batch.due.get_or_insert(now.after(delay));
+        self.waiting.set_tail(None);
+        true
+    }
+
+    /// Returns the time of the pass for the batched inputs, if there are any.
+    pub(crate) fn batch_due(&self) -> Option<Time> {
+        T::Credit::INTERVALS.and_then(|_| self.batch.as_ref()?.due)
+    }
+
+    /// Ends the current batch at the start of a pass.
+    pub(in crate::owner) fn end_batch(&mut self) {
+        self.batch.take_if(|batch| batch.work == 0);
+
+        if let Some(batch) = &mut self.batch {
+            // A batch that saved little work only added latency, so batching pauses.
+            let saving = batch
+                .inputs
+                .checked_sub(1)
+                .map(|passes| passes.saturating_mul(batch.work));
+            let earlier_work = match saving {
+                Some(..SAVING_MIN) => 0,
+                _ => WORK_BEFORE_BATCHING.min(batch.earlier_work + batch.work),
+            };
+            **batch = InputBatch {
+                earlier_work,
+                ..InputBatch::default()
+            };
+        }
+    }
+
+    /// Records the work that the next pass would have to repeat.
+    pub(in crate::owner) fn note_walk(&mut self, walk: &Walk<T>) {
+        if T::Credit::INTERVALS.is_some() {
+            let waits = if walk.is_cut {
+                self.waiting.unparked_len()
+            } else {
+                walk.waits
+            };
+            let per_request = 1 + self.debtors.loan_holders().len() / DEBTORS_PER_WORK;
+            let steps = self
+                .recall
+                .iter()
+                .map(|recalled| interval_count(&recalled.step.keep));
+            self.note_work(walk.intervals + waits * per_request + steps.sum::<usize>());
+        }
+    }
+
+    /// Records that the current pass has done at least `work` for requests that keep waiting.
+    pub(in crate::owner) fn note_work(&mut self, work: usize) {
+        if T::Credit::INTERVALS.is_some() && work > UNBATCHED_MAX {
+            let batch = self.batch.get_or_insert_default();
+            batch.work = batch.work.max(work);
+        }
+    }
+}

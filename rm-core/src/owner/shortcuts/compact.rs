@@ -1,0 +1,521 @@
+//! Eviction and compaction of idle owners.
+//!
+//! In a busy cluster, most resources are lent or cached but not currently in use. Their ledgers
+//! have no holds, requests, wants or recalls, and reduce to a few numbers that take a fifth of the
+//! memory. [`Owner::compact`] produces this compact form, and [`Owner::restore`] rebuilds an owner
+//! that behaves like the original.
+//!
+//! A client's ledger with a single uncontended hold also has a compact form (see
+//! [`Owner::compact_held`]).
+//!
+//! Compaction drops only the history that is used to choose the next fencing limit (the highest
+//! fencing token that a debtor may issue). That history records when each debtor last asked for a
+//! higher limit, and how much of its own limit this owner has used.
+
+use std::sync::Arc;
+
+use smallvec::SmallVec;
+
+use crate::credit::{Classes, Credit};
+use crate::id::{LoanId, Note, PeerId, Token};
+use crate::owner::accounts::Accounts;
+use crate::owner::adaptive::{LendingPolicy, UsagePattern};
+use crate::owner::recovery::takeover::{RootStage, RootTerm};
+use crate::owner::{Debtor, LoanName, Owner, Settings, Upstream, sum};
+use crate::resource::{Lending, ResourceType};
+use crate::time::Time;
+use crate::value::Value;
+
+/// The compact form of an idle owner.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct CompactOwner<C> {
+    source: CompactUpstream<C>,
+    /// The value of the fencing counter.
+    fence: u64,
+    /// The ID of the last loan that this owner issued.
+    last_loan: LoanId,
+    loans: Loans<C>,
+}
+
+/// The loans of a compact owner, boxed so that the field occupies one word. Most owners have no
+/// loan except the one in [`CompactUpstream::Lent`].
+type Loans<C> = Option<Box<SmallVec<[CompactLoan<C>; 1]>>>;
+
+/// A compact owner and its hold.
+type WithHold<C> = (CompactOwner<C>, CompactHold<C>);
+
+/// The single hold of a compact owner. The hold has the most recently issued fencing token.
+#[derive(Debug)]
+pub(crate) struct CompactHold<C> {
+    /// The held credit, or `None` if the hold covers all borrowed credit.
+    part: Option<Box<C>>,
+    pub(crate) since: Time,
+    note: Option<Arc<Note>>,
+}
+
+/// Where a compact owner's credit comes from. Each variant also stores the lending policy's state
+/// and the compatibility class, which fit there without using extra memory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum CompactUpstream<C> {
+    Debtor {
+        learned: UsagePattern,
+        classes: Classes,
+        /// The session with the creditor.
+        peer: PeerId,
+        loan: LoanId,
+        limit: u64,
+        borrowed: C,
+    },
+    Root {
+        learned: UsagePattern,
+        classes: Classes,
+        value: Option<Arc<Value>>,
+    },
+    /// A root in the most common state: it has no value and no compatibility class, and only its
+    /// most recent loan is outstanding.
+    Lent {
+        learned: UsagePattern,
+        peer: PeerId,
+        credit: C,
+        limit: u64,
+    },
+}
+
+/// A loan of a compact owner.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::owner) struct CompactLoan<C> {
+    pub(in crate::owner) peer: PeerId,
+    pub(in crate::owner) credit: C,
+    pub(in crate::owner) id: LoanId,
+    pub(in crate::owner) limit: u64,
+    pub(in crate::owner) unresponsive: bool,
+    pub(in crate::owner) name: LoanName,
+}
+
+impl<C: Credit> CompactOwner<C> {
+    /// Returns the session with the creditor, or `None` for a root.
+    pub(crate) const fn creditor(&self) -> Option<PeerId> {
+        match self.source {
+            CompactUpstream::Debtor { peer, .. } => Some(peer),
+            CompactUpstream::Root { .. } | CompactUpstream::Lent { .. } => None,
+        }
+    }
+
+    /// Returns each debtor with its borrowed credit.
+    fn loans(&self) -> impl Iterator<Item = (PeerId, &C)> {
+        let only = match &self.source {
+            CompactUpstream::Lent { peer, credit, .. } => Some((*peer, credit)),
+            CompactUpstream::Debtor { .. } | CompactUpstream::Root { .. } => None,
+        };
+        let listed = self.listed().iter().map(|loan| (loan.peer, &loan.credit));
+        only.into_iter().chain(listed)
+    }
+
+    fn listed(&self) -> &[CompactLoan<C>] {
+        self.loans.as_deref().map_or(&[], |loans| loans)
+    }
+
+    /// Returns `true` if `peer` has a loan.
+    pub(crate) fn lends_to(&self, peer: PeerId) -> bool {
+        self.loans().any(|(debtor, _)| debtor == peer)
+    }
+
+    /// Returns `true` if `exceeds` reports that any debtor has more credit than it is allowed.
+    pub(crate) fn any_loan(&self, exceeds: &mut dyn FnMut(PeerId, &C) -> bool) -> bool {
+        self.loans().any(|(peer, credit)| exceeds(peer, credit))
+    }
+
+    /// Returns the compatibility class, if it was known when the owner was compacted.
+    pub(crate) const fn classes(&self) -> Classes {
+        match &self.source {
+            CompactUpstream::Debtor { classes, .. } | CompactUpstream::Root { classes, .. } => {
+                *classes
+            }
+            CompactUpstream::Lent { .. } => Classes::NONE,
+        }
+    }
+
+    /// Returns the credit of `hold`, or `None` for a root, which never has a compact hold.
+    pub(crate) fn held<'a>(&'a self, hold: &'a CompactHold<C>) -> Option<&'a C> {
+        match &self.source {
+            CompactUpstream::Debtor { borrowed, .. } => {
+                Some(hold.part.as_deref().unwrap_or(borrowed))
+            }
+            CompactUpstream::Root { .. } | CompactUpstream::Lent { .. } => None,
+        }
+    }
+
+    /// Returns the number of debtors that have a loan.
+    pub(crate) fn debtors(&self) -> usize {
+        self.listed().len() + usize::from(matches!(self.source, CompactUpstream::Lent { .. }))
+    }
+
+    /// Returns `true` if this owner is a debtor and has not lent out all of its borrowed credit.
+    pub(crate) fn has_spare(&self) -> bool {
+        match &self.source {
+            CompactUpstream::Debtor { borrowed, .. } => !borrowed.less(&self.lent()).is_empty(),
+            CompactUpstream::Root { .. } | CompactUpstream::Lent { .. } => false,
+        }
+    }
+
+    fn lent(&self) -> C {
+        self.loans()
+            .fold(C::empty(), |lent, (_, credit)| sum(&lent, credit))
+    }
+
+    /// Returns the ID of the last loan that this owner issued.
+    pub(crate) const fn last_loan(&self) -> LoanId {
+        self.last_loan
+    }
+}
+
+impl<T: ResourceType> Owner<T> {
+    /// Returns `true` if the owner can be evicted. An idle owner has no holds, requests, wants,
+    /// debtors or value to preserve. If it is a debtor, it also has no borrowed credit.
+    ///
+    /// A root of consumable credit is never idle after it has given out credit, because it must
+    /// remember what was consumed.
+    #[must_use]
+    pub fn is_idle(&self) -> bool {
+        let is_whole = match T::LENDING {
+            Lending::Loaned => true,
+            Lending::UsedUp => self.credit.borrowed == self.opening(),
+        };
+        let is_spent = if self.is_root() {
+            is_whole
+        } else {
+            self.credit.borrowed.is_empty()
+        };
+
+        is_spent
+            && self.holds.is_empty()
+            && self.waiting.is_empty()
+            && self.wants.is_empty()
+            && self.debtors.is_empty()
+            && self.has_no_bytes()
+            && !self.is_in_transition()
+    }
+
+    /// Returns `true` if a root change is in progress, which prevents compaction and eviction.
+    const fn is_in_transition(&self) -> bool {
+        self.recovery.is_changing_root() || self.is_inactive()
+    }
+
+    /// Returns the compact form of the ledger if it is not in use. Returns `None` if there is a
+    /// hold, if a recall or a request for credit or fencing tokens is pending, or if the owner can
+    /// be evicted instead.
+    pub(crate) fn compact(&self) -> Option<CompactOwner<T::Credit>> {
+        self.holds.is_empty().then(|| self.compact_but_holds())?
+    }
+
+    /// Returns the compact forms of a debtor's ledger and of the hold identified by `token`. That
+    /// hold must be the only activity. It must not belong to a group, and its holder must not have
+    /// promised to yield.
+    pub(crate) fn compact_held(&self, token: Token) -> Option<WithHold<T::Credit>> {
+        let hold = self.holds.get(token)?;
+        let is_plain = hold.extras().is_none() && hold.fence == self.last_token(&hold.credit);
+        if !is_plain || self.holds.len_max() > 1 || self.is_root() || !self.caches() {
+            return None;
+        }
+
+        let ledger = self.compact_but_holds()?;
+        let hold = CompactHold {
+            part: (hold.credit != self.credit.borrowed).then(|| Box::new(hold.credit.clone())),
+            since: hold.since,
+            note: hold.note.clone(),
+        };
+        Some((ledger, hold))
+    }
+
+    /// Reinstates the hold of a restored owner. Returns the hold's fencing token.
+    pub(crate) fn restore_hold(&mut self, token: Token, hold: &CompactHold<T::Credit>) -> u64 {
+        let credit = hold
+            .part
+            .as_deref()
+            .unwrap_or(&self.credit.borrowed)
+            .clone();
+        let fence = self.last_token(&credit);
+
+        self.credit.take(&credit);
+        self.holds
+            .insert(token, credit, fence, hold.since, hold.note.clone());
+        self.check_small();
+        fence
+    }
+
+    /// Returns the fencing token of a hold on the credit `held`, assuming that it was the most
+    /// recent grant.
+    fn last_token(&self, held: &T::Credit) -> u64 {
+        self.fence
+            .now()
+            .saturating_sub(self.advances_fence(held).into())
+    }
+
+    /// Compacts everything except the holds. Destructures every field, so that adding a field
+    /// causes a compile error here.
+    fn compact_but_holds(&self) -> Option<CompactOwner<T::Credit>> {
+        let Self {
+            // The next three fields and the policy are the same for every owner of this resource.
+            settings: _,
+            capital: _,
+            resource_type: _,
+            lending: LendingPolicy { policy: _, learned },
+            upstream,
+            // The cached and the lent credit are derived from the loans.
+            credit: Accounts { borrowed, .. },
+            // The caller handles the holds, and no request is waiting for them.
+            holds: _,
+            debtors,
+            last_loan,
+            // The next four fields are empty if no decision is pending. No want is outstanding, so
+            // there is no answer to match against the last version.
+            waiting: _,
+            recall: _,
+            wants: _,
+            batch: _,
+            fence,
+            known,
+            classes,
+            // The runtime sets `is_withholding` again before the next input.
+            recovery,
+            shutdown,
+        } = self;
+
+        let is_busy = !self.is_settled() || debtors.has_requesters() || debtors.owes_limits();
+        let needs_tokens = fence.is_asked() || fence.is_low();
+        // Consumable credit outlives its session and its loan, so its ledger has no compact form.
+        let is_lasting = T::LENDING == Lending::UsedUp;
+        let is_ending = shutdown.is_closing() || recovery.is_revoked || self.is_in_transition();
+        if is_busy
+            || needs_tokens
+            || is_ending
+            || is_lasting
+            || self.needs_epoch()
+            || self.is_idle()
+        {
+            return None;
+        }
+
+        let loans = debtors
+            .loan_holders()
+            .map(|(peer, debtor)| debtor.compact(peer));
+        let loans = loans.collect::<Option<_>>()?;
+
+        let source = match *upstream {
+            // `since`, the epoch in which this node became the root, is not stored. A restored root
+            // uses the current epoch instead. If a debtor sends a claim from an older epoch, the
+            // root asks it to claim again.
+            Upstream::Root(RootTerm {
+                since: _,
+                stage: RootStage::Active | RootStage::Recovering,
+                is_suspended: _,
+            }) => return Some(self.compact_root(loans)),
+            // The compact form of a debtor has no space for a value.
+            Upstream::Debtor { .. } if T::PROTECTS_VALUE || known.value.is_some() => return None,
+            // `dead`, the ID of the last loan that ended, is not stored, because it is smaller than
+            // the current loan's ID.
+            Upstream::Debtor {
+                peer,
+                loan,
+                dead: _,
+                // `since`, the epoch in which the creditor became the root, is not stored. While a
+                // loan from that root exists, the epoch in the loan ID serves the same purpose.
+                since: _,
+            } => CompactUpstream::Debtor {
+                learned: *learned,
+                classes: *classes,
+                peer: peer?,
+                loan,
+                limit: fence.limit(),
+                borrowed: borrowed.clone(),
+            },
+        };
+
+        Some(CompactOwner {
+            source,
+            fence: fence.now(),
+            last_loan: *last_loan,
+            loans: boxed(loans),
+        })
+    }
+
+    /// Returns the compact form of this root with the given loans.
+    pub(super) fn compact_root(
+        &self,
+        mut loans: SmallVec<[CompactLoan<T::Credit>; 1]>,
+    ) -> CompactOwner<T::Credit> {
+        let learned = self.lending.learned;
+        let classes = self.classes;
+        let value = self.known.value.clone();
+
+        // The most common state has a form that needs no allocation.
+        let is_usual = |loan: &CompactLoan<_>| {
+            loan.id == self.last_loan && !loan.unresponsive && loan.name == LoanName::Granted
+        };
+        let source = match &loans[..] {
+            [only] if is_usual(only) && classes.is_empty() && value.is_none() => {
+                let CompactLoan {
+                    peer,
+                    credit,
+                    limit,
+                    ..
+                } = loans.remove(0);
+                CompactUpstream::Lent {
+                    learned,
+                    peer,
+                    credit,
+                    limit,
+                }
+            }
+            _ => CompactUpstream::Root {
+                learned,
+                classes,
+                value,
+            },
+        };
+
+        CompactOwner {
+            source,
+            fence: self.fence.now(),
+            last_loan: self.last_loan,
+            loans: boxed(loans),
+        }
+    }
+
+    /// Ensures that new loan IDs are greater than `last`, the highest ID that any evicted owner of
+    /// this resource issued.
+    ///
+    /// If loan IDs started below `last`, a debtor that remembers a higher ID would reject new
+    /// grants.
+    pub(crate) fn lend_above(&mut self, last: LoanId) {
+        self.last_loan = last.max(self.last_loan);
+    }
+
+    /// Returns the ID of the last loan that this owner issued.
+    pub(crate) const fn last_lent(&self) -> LoanId {
+        self.last_loan
+    }
+
+    /// Rebuilds an owner from its compact form, except for its policy. A root resumes in `epoch`.
+    pub(crate) fn restore(
+        settings: Arc<Settings>,
+        capital: T::Credit,
+        epoch: u32,
+        compact: &CompactOwner<T::Credit>,
+    ) -> Self {
+        let room = settings.fence_room;
+        let mut owner = match &compact.source {
+            CompactUpstream::Lent {
+                learned,
+                peer,
+                credit,
+                limit,
+            } => {
+                let mut owner =
+                    Self::root(settings, capital, epoch, compact.fence, compact.last_loan);
+                owner.lending.learned = *learned;
+                let debtor = Debtor {
+                    loan: credit.clone(),
+                    id: Some(compact.last_loan),
+                    limit: *limit,
+                    ..Debtor::new(room)
+                };
+                owner.debtors.insert(*peer, debtor);
+                owner
+            }
+            CompactUpstream::Root {
+                learned,
+                classes,
+                value,
+            } => {
+                let mut owner =
+                    Self::root(settings, capital, epoch, compact.fence, compact.last_loan);
+                owner.lending.learned = *learned;
+                owner.classes = *classes;
+                owner.known.value.clone_from(value);
+                owner
+            }
+            CompactUpstream::Debtor {
+                learned,
+                classes,
+                peer,
+                loan,
+                limit,
+                borrowed,
+            } => {
+                let mut owner = Self::debtor(settings, capital, compact.fence, LoanId::default());
+                owner.lending.learned = *learned;
+                owner.classes = *classes;
+                owner.lend_above(compact.last_loan);
+                owner.upstream = Upstream::Debtor {
+                    peer: Some(*peer),
+                    loan: *loan,
+                    dead: LoanId::default(),
+                    since: loan.epoch,
+                };
+                owner.fence.raise_limit(*limit);
+                owner.credit.borrowed = borrowed.clone();
+                owner
+            }
+        };
+
+        for loan in compact.listed() {
+            owner
+                .debtors
+                .insert(loan.peer, Debtor::restored(loan, room));
+        }
+        owner.credit.lent = compact.lent();
+        owner.credit.cached = owner.credit.borrowed.less(&owner.credit.lent);
+
+        #[cfg(debug_assertions)]
+        owner.check();
+        owner
+    }
+}
+
+fn boxed<C>(mut loans: SmallVec<[CompactLoan<C>; 1]>) -> Loans<C> {
+    loans.shrink_to_fit();
+    (!loans.is_empty()).then(|| Box::new(loans))
+}
+
+impl<C: Credit> Debtor<C> {
+    fn compact(&self, peer: PeerId) -> Option<CompactLoan<C>> {
+        let Self {
+            loan,
+            id,
+            limit,
+            // The next two fields only determine how many fencing tokens the debtor gets next.
+            room: _,
+            asked_at: _,
+            // The debtor's permitted access is set again whenever it requests credit.
+            may_have: _,
+            unresponsive,
+            // The owner has no pending decisions, so no recall is outstanding.
+            sent: _,
+            name,
+            absent,
+        } = self;
+        if absent.is_some() {
+            return None;
+        }
+
+        Some(CompactLoan {
+            peer,
+            credit: loan.clone(),
+            id: (*id)?,
+            limit: *limit,
+            unresponsive: *unresponsive,
+            name: *name,
+        })
+    }
+
+    fn restored(loan: &CompactLoan<C>, room: u64) -> Self {
+        let mut debtor = Self::new(room);
+        debtor.loan = loan.credit.clone();
+        debtor.id = Some(loan.id);
+        debtor.limit = loan.limit;
+        debtor.unresponsive = loan.unresponsive;
+        debtor.name = loan.name;
+        debtor
+    }
+}

@@ -1,0 +1,332 @@
+//! The debtors of one owner.
+//!
+//! Debtors with a loan are stored separately from those that are only waiting for credit, so that a
+//! search for credit to recall can skip the latter.
+
+use std::collections::BTreeSet;
+
+use smallvec::SmallVec;
+
+use super::peer_map::PeerMap;
+use crate::access::Access;
+use crate::credit::Credit;
+use crate::id::{LoanId, PeerId};
+use crate::ledger::LoanHolder;
+use crate::message::Steps;
+use crate::time::Time;
+
+/// A debtor's entry in its creditor's ledger.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(in crate::owner) struct Debtor<C> {
+    pub(in crate::owner) loan: C,
+    /// The ID of the loan, or `None` while nothing is lent.
+    pub(in crate::owner) id: Option<LoanId>,
+    /// The fencing limit: the highest token that may be issued under this loan.
+    pub(in crate::owner) limit: u64,
+    /// How many fencing tokens the debtor will be allotted next. Each exclusive hold uses one.
+    pub(in crate::owner) room: u64,
+    /// The time of the debtor's last request for a higher fencing limit.
+    pub(in crate::owner) asked_at: Option<Time>,
+    /// Whether the debtor is unresponsive, in which case its requests are skipped.
+    pub(in crate::owner) unresponsive: bool,
+    /// The strongest access that the access rules allow this debtor. The debtor's requests are
+    /// within this bound, and any extra credit must be too.
+    pub(in crate::owner) may_have: Access,
+    pub(in crate::owner) name: LoanName,
+    /// The loan holder, if the loan belongs to a debtor that has no session with this root yet.
+    pub(in crate::owner) absent: Option<LoanHolder>,
+    /// The unsatisfied entries of the last recall sent to this debtor.
+    pub(in crate::owner) sent: Steps<C>,
+}
+
+/// Which ID a debtor uses to refer to its loan.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(in crate::owner) enum LoanName {
+    /// The debtor uses the ID from its grants.
+    Granted,
+    /// The loan was created by a claim, and the debtor may still use the claimed ID.
+    Claimed,
+    /// The debtor has since claimed another loan, and sends back any grant that carries this loan's
+    /// ID.
+    Forgotten,
+}
+
+impl<C: Credit> Debtor<C> {
+    /// Returns `true` if lending to this debtor would be useless, because it is unresponsive or
+    /// would reject the grant. A loan in the `Forgotten` state ends once all of its credit has been
+    /// returned.
+    pub(in crate::owner) fn cannot_accept_grants(&self) -> bool {
+        self.unresponsive || self.name == LoanName::Forgotten
+    }
+
+    /// Returns the fencing limit that gives this debtor its allotment, if the fencing counter is at
+    /// `counter`. The allotment is doubled, because the debtor asks for more once half is used.
+    pub(in crate::owner) const fn limit_from(&self, counter: u64) -> u64 {
+        counter.saturating_add(2 * self.room)
+    }
+
+    /// Creates a debtor without a loan. Its first loan will come with enough fencing tokens for
+    /// `room` exclusive holds.
+    pub(in crate::owner) fn new(room: u64) -> Self {
+        Self {
+            loan: C::empty(),
+            id: None,
+            limit: 0,
+            room: room.max(1),
+            asked_at: None,
+            unresponsive: false,
+            may_have: Access::Exclusive,
+            name: LoanName::Granted,
+            absent: None,
+            sent: Steps::new(),
+        }
+    }
+}
+
+/// The debtors of one owner. The inline capacities suffice for a handover between two debtors.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(in crate::owner) struct Debtors<C> {
+    /// Debtors that have a loan.
+    loan_holders: PeerMap<Box<Debtor<C>>, 1>,
+    /// Debtors without a loan. The next `balance` removes those that have no pending request.
+    requesters: PeerMap<Box<Debtor<C>>, 2>,
+    /// The requesters whose loan has ended.
+    ended: SmallVec<[PeerId; 2]>,
+    /// The number of debtors with a pending recall.
+    recalled: u32,
+    /// Debtors that have a loan and are still waiting for more fencing tokens.
+    #[expect(
+        clippy::box_collection,
+        reason = "boxed because every owner has the field, but few use it"
+    )]
+    owed: Option<Box<BTreeSet<PeerId>>>,
+}
+
+impl<C: Credit> Debtors<C> {
+    pub(in crate::owner) fn new() -> Self {
+        Self {
+            loan_holders: PeerMap::new(),
+            requesters: PeerMap::new(),
+            ended: SmallVec::new(),
+            recalled: 0,
+            owed: None,
+        }
+    }
+
+    /// Returns `true` if any debtor has a pending recall.
+    #[inline]
+    pub(in crate::owner) const fn has_recalls(&self) -> bool {
+        self.recalled > 0
+    }
+
+    /// Calls `change` on a debtor that is in the ledger. Every change of a debtor's recall must use
+    /// this method, which keeps count of the pending recalls.
+    #[inline]
+    pub(in crate::owner) fn change_recall<R>(
+        &mut self,
+        peer: PeerId,
+        change: impl FnOnce(&mut Debtor<C>) -> R,
+    ) -> R {
+        let debtor = self.get_mut(peer).expect("the debtor is in the ledger");
+        let was_recalled = !debtor.sent.is_empty();
+        let result = change(debtor);
+        let is_recalled = !debtor.sent.is_empty();
+
+        self.recalled = self.recalled + u32::from(is_recalled) - u32::from(was_recalled);
+        result
+    }
+
+    /// Records that a debtor is waiting for more fencing tokens.
+    pub(in crate::owner) fn owe_limit(&mut self, peer: PeerId) {
+        self.owed.get_or_insert_default().insert(peer);
+    }
+
+    /// Records that a debtor is no longer waiting for more fencing tokens. If its loan has ended,
+    /// the debtor must ask again once it has a new loan.
+    pub(in crate::owner) fn pay_limit(&mut self, peer: PeerId) {
+        if let Some(owed) = &mut self.owed {
+            owed.remove(&peer);
+            self.owed = self.owed.take().filter(|owed| !owed.is_empty());
+        }
+    }
+
+    pub(in crate::owner) fn owes_limits(&self) -> bool {
+        self.owed.is_some()
+    }
+
+    /// Returns `true` if `peer` is waiting for more fencing tokens.
+    #[cfg(feature = "testing")]
+    pub(in crate::owner) fn is_owed_limit(&self, peer: PeerId) -> bool {
+        self.owed.as_ref().is_some_and(|owed| owed.contains(&peer))
+    }
+
+    /// Returns the debtors that are waiting for more fencing tokens.
+    pub(in crate::owner) fn owed(&self) -> Vec<PeerId> {
+        self.owed
+            .iter()
+            .flat_map(|owed| owed.iter().copied())
+            .collect()
+    }
+
+    pub(in crate::owner) fn is_empty(&self) -> bool {
+        self.loan_holders.is_empty() && !self.has_requesters()
+    }
+
+    pub(in crate::owner) fn has_requesters(&self) -> bool {
+        !self.requesters.is_empty()
+    }
+
+    #[inline]
+    pub(in crate::owner) fn get(&self, peer: PeerId) -> Option<&Debtor<C>> {
+        let requester = || self.requesters.get(peer);
+        self.loan_holders
+            .get(peer)
+            .or_else(requester)
+            .map(|debtor| &**debtor)
+    }
+
+    /// Returns a mutable reference to a debtor. After opening or ending its loan, call
+    /// [`place`](Self::place).
+    #[inline]
+    pub(in crate::owner) fn get_mut(&mut self, peer: PeerId) -> Option<&mut Debtor<C>> {
+        let debtor = self.loan_holders.get_mut(peer);
+        debtor
+            .or_else(|| self.requesters.get_mut(peer))
+            .map(|debtor| &mut **debtor)
+    }
+
+    pub(in crate::owner) fn contains(&self, peer: PeerId) -> bool {
+        self.get(peer).is_some()
+    }
+
+    /// Returns the entry for `peer`, inserting one without a loan if necessary.
+    pub(in crate::owner) fn get_or_insert(&mut self, peer: PeerId, room: u64) -> &mut Debtor<C> {
+        match self.loan_holders.get_mut(peer) {
+            Some(debtor) => debtor,
+            None => (self.requesters).get_or_insert_with(peer, || Box::new(Debtor::new(room))),
+        }
+    }
+
+    /// Inserts a debtor that has a loan. Returns `true` if `peer` was not already present.
+    pub(in crate::owner) fn insert(&mut self, peer: PeerId, debtor: Debtor<C>) -> bool {
+        let is_new = !self.contains(peer);
+        self.recalled += u32::from(!debtor.sent.is_empty());
+
+        self.loan_holders.remove(peer);
+        self.loan_holders.insert(peer, Box::new(debtor));
+        is_new
+    }
+
+    /// Moves a debtor between the maps of debtors with and without a loan, after its loan was
+    /// opened or ended.
+    pub(in crate::owner) fn place(&mut self, peer: PeerId) {
+        if self.get(peer).is_some_and(|debtor| debtor.id.is_some()) {
+            if let Some(debtor) = self.requesters.remove(peer) {
+                self.loan_holders.insert(peer, debtor);
+                if self.requesters.is_empty() {
+                    self.ended.clear();
+                }
+            }
+        } else {
+            self.end_loan(peer);
+        }
+    }
+
+    fn end_loan(&mut self, peer: PeerId) {
+        if let Some(debtor) = self.loan_holders.remove(peer) {
+            self.pay_limit(peer);
+            self.requesters.insert(peer, debtor);
+            self.ended.push(peer);
+        }
+    }
+
+    /// Marks every debtor as having no loan. Call this after all loans have ended.
+    pub(in crate::owner) fn place_all(&mut self) {
+        let peers: Vec<_> = self.loan_holders().map(|(peer, _)| peer).collect();
+        peers.into_iter().for_each(|peer| self.end_loan(peer));
+
+        self.recalled = 0;
+        self.owed = None;
+    }
+
+    /// Removes debtors that have neither a loan nor a pending request. `done` lists the debtors
+    /// whose last request has ended. Only those and the debtors whose loan has ended are checked.
+    /// If `done` is `None`, all debtors without a loan are checked.
+    pub(in crate::owner) fn forget_done(
+        &mut self,
+        done: Option<Vec<PeerId>>,
+        has_wants: impl Fn(PeerId) -> bool,
+    ) {
+        let ended = core::mem::take(&mut self.ended);
+        match done {
+            Some(done) => {
+                for peer in done
+                    .into_iter()
+                    .chain(ended)
+                    .filter(|&peer| !has_wants(peer))
+                {
+                    self.requesters.remove(peer);
+                }
+            }
+            None => self.requesters.retain(has_wants),
+        }
+    }
+
+    /// Returns the debtors that have a loan.
+    pub(in crate::owner) fn loan_holders(
+        &self,
+    ) -> impl ExactSizeIterator<Item = (PeerId, &Debtor<C>)> {
+        self.loan_holders
+            .iter()
+            .map(|(peer, debtor)| (peer, &**debtor))
+    }
+
+    /// Returns all debtors.
+    pub(in crate::owner) fn iter(&self) -> impl Iterator<Item = (PeerId, &Debtor<C>)> {
+        let all = self.loan_holders.iter().chain(self.requesters.iter());
+        all.map(|(peer, debtor)| (peer, &**debtor))
+    }
+
+    /// Returns mutable references to all debtors. The caller must not open or end a loan.
+    pub(in crate::owner) fn iter_mut(&mut self) -> impl Iterator<Item = (PeerId, &mut Debtor<C>)> {
+        let all = self
+            .loan_holders
+            .iter_mut()
+            .chain(self.requesters.iter_mut());
+        all.map(|(peer, debtor)| (peer, &mut **debtor))
+    }
+}
+
+impl<C: Credit> core::ops::Index<PeerId> for Debtors<C> {
+    type Output = Debtor<C>;
+
+    fn index(&self, peer: PeerId) -> &Debtor<C> {
+        self.get(peer).expect("the debtor is in the ledger")
+    }
+}
+
+impl<C: Credit> Debtors<C> {
+    /// Asserts that the recalls are counted, and that each debtor is stored according to whether it
+    /// has a loan.
+    pub(in crate::owner) fn check(&self) {
+        let recalled = self.iter().filter(|(_, debtor)| !debtor.sent.is_empty());
+        assert_eq!(
+            recalled.count(),
+            self.recalled as usize,
+            "the count of recalled debtors must be correct"
+        );
+
+        assert!(
+            self.loan_holders
+                .iter()
+                .all(|(_, debtor)| debtor.id.is_some()),
+            "every loan holder must have a loan"
+        );
+        assert!(
+            self.requesters
+                .iter()
+                .all(|(_, debtor)| debtor.id.is_none()),
+            "a debtor with a loan is in the wrong map"
+        );
+    }
+}

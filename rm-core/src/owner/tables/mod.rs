@@ -1,0 +1,8 @@
+//! The collections in which an owner keeps its requests, holds and debtors. They make no decisions.
+
+pub(super) mod debtors;
+pub(super) mod hold;
+pub(super) mod hold_index;
+pub(super) mod parking;
+pub(super) mod peer_map;
+pub(super) mod queue;

@@ -1,0 +1,580 @@
+//! The ordered queue of waiting requests at one owner.
+//!
+//! A short queue is searched linearly. A long queue has an index, so that finding a request by
+//! token, counting a debtor's wants and finding the next deadline take at most logarithmic time.
+//!
+//! A long queue also tracks its **tail**: the requests that cannot make progress because earlier
+//! requests have reserved all obtainable credit. Adding or removing a request in the tail needs no
+//! decision. `balance` recomputes the tail after every input that could change it.
+
+use core::hash::{Hash, Hasher};
+use core::ops::Index as At;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use smallvec::SmallVec;
+
+use super::parking::{Parking, UNPARKED_MAX, may_park};
+use crate::id::{Class, GroupId, Order, PeerId, Token};
+use crate::owner::{Requester, Waiting};
+use crate::time::Time;
+
+/// Minimum length at which a queue gets an index. It is lower for the test kit, so that small
+/// models also exercise the index.
+const INDEXED_FROM: usize = if cfg!(feature = "testing") { 2 } else { 8 };
+
+/// The capacity that a queue keeps when it is empty, which is that of its first allocation.
+const KEPT_CAPACITY: usize = 4;
+
+/// Requests, oldest first. They are boxed to make removal from the middle cheap.
+pub(in crate::owner) type Requests<L> = VecDeque<Box<Waiting<L>>>;
+
+/// The waiting requests of one owner.
+#[derive(Clone, Debug)]
+pub(in crate::owner) struct WaitQueue<L> {
+    items: Requests<L>,
+    index: Option<Box<Index>>,
+    /// Present once the queue has been long enough to contain parked requests.
+    parking: Option<Box<Parking<L>>>,
+}
+
+/// The index of a long queue, which is updated incrementally.
+#[derive(Clone, Debug, Default)]
+struct Index {
+    /// The number of waiting requests, including those that `balance` has temporarily removed.
+    count: usize,
+    /// The ordering key of each local request or conversion, indexed by token slot.
+    tokens: Vec<Option<IndexedToken>>,
+    /// The ordering keys of each debtor's requests, sorted.
+    debtors: BTreeMap<PeerId, SmallVec<[Order; 1]>>,
+    due: BTreeSet<(Time, Order)>,
+    /// The number of `try` requests.
+    tries: u32,
+    /// The group requests that still have normal priority, because their group holds no credit yet.
+    grouped: BTreeMap<GroupId, BTreeSet<Order>>,
+    /// The number of requests that ask for zero credit.
+    empty: u32,
+    /// Debtors whose last request has ended since the previous call to `take_done`.
+    done: Vec<PeerId>,
+    tail: Option<Tail>,
+    /// Whether the last pass over the queue stopped because it had served the maximum number of
+    /// requests. If so, more requests may be ready to be granted.
+    is_cut: bool,
+}
+
+/// The request that has a token slot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct IndexedToken {
+    generation: u32,
+    order: Order,
+}
+
+/// The start of a queue's tail, the part whose requests cannot make progress until older ones do.
+#[derive(Clone, Debug)]
+pub(in crate::owner) struct Tail {
+    /// Requests ordered after this key cannot make progress until older ones do.
+    pub(in crate::owner) after: Order,
+    /// Debtors for which credit is reserved. The reserved credit may satisfy their later requests,
+    /// so those requests are never treated as unable to make progress.
+    pub(in crate::owner) reserved_for: SmallVec<[PeerId; 2]>,
+}
+
+impl Index {
+    fn add<L>(&mut self, request: &Waiting<L>) {
+        self.count += 1;
+        match request.requester {
+            Requester::Convert(token) | Requester::Local(token) => {
+                let slot = token.index as usize;
+                if self.tokens.len() <= slot {
+                    self.tokens.resize(slot + 1, None);
+                }
+                self.tokens[slot] = Some(IndexedToken {
+                    generation: token.generation,
+                    order: request.order,
+                });
+            }
+            Requester::Debtor(peer, _) => {
+                let wants = self.debtors.entry(peer).or_default();
+                let place = wants.partition_point(|order| *order < request.order);
+                wants.insert(place, request.order);
+            }
+        }
+
+        self.due.extend(request.due().map(|at| (at, request.order)));
+        self.tries += u32::from(request.try_only);
+        if let Some(group) = unpromoted_group(request) {
+            self.grouped.entry(group).or_default().insert(request.order);
+        }
+        self.empty += u32::from(request.is_empty);
+    }
+
+    fn remove<L>(&mut self, request: &Waiting<L>) {
+        self.count -= 1;
+        match request.requester {
+            Requester::Convert(token) | Requester::Local(token) => {
+                self.tokens[token.index as usize] = None
+            }
+            Requester::Debtor(peer, _) => {
+                let wants = self
+                    .debtors
+                    .get_mut(&peer)
+                    .expect("every want is in the index");
+                if let Ok(place) = wants.binary_search(&request.order) {
+                    wants.remove(place);
+                }
+                if wants.is_empty() {
+                    self.debtors.remove(&peer);
+                    self.done.push(peer);
+                }
+            }
+        }
+
+        if let Some(at) = request.due() {
+            self.due.remove(&(at, request.order));
+        }
+        self.tries -= u32::from(request.try_only);
+        if let Some(group) = unpromoted_group(request)
+            && let Some(members) = self.grouped.get_mut(&group)
+            && members.remove(&request.order)
+            && members.is_empty()
+        {
+            self.grouped.remove(&group);
+        }
+        self.empty -= u32::from(request.is_empty);
+    }
+}
+
+/// Returns the number of requests that are older than `order`, which is usually zero.
+fn position_in<L>(items: &Requests<L>, order: Order) -> usize {
+    match items.front() {
+        Some(first) if first.order < order => {
+            items.partition_point(|request| request.order < order)
+        }
+        _ => 0,
+    }
+}
+
+/// Returns the request's group, if the request will move ahead once that group holds credit.
+fn unpromoted_group<L>(request: &Waiting<L>) -> Option<GroupId> {
+    request.group.filter(|_| request.order.class == Class::New)
+}
+
+impl<L: Clone + Eq + Hash> WaitQueue<L> {
+    pub(in crate::owner) const fn new() -> Self {
+        Self {
+            items: VecDeque::new(),
+            index: None,
+            parking: None,
+        }
+    }
+
+    pub(in crate::owner) fn is_empty(&self) -> bool {
+        self.items.is_empty()
+    }
+
+    pub(in crate::owner) fn len(&self) -> usize {
+        self.items.len()
+    }
+
+    /// Returns the requests, oldest first.
+    pub(in crate::owner) fn iter(&self) -> impl ExactSizeIterator<Item = &Waiting<L>> {
+        self.items.iter().map(|request| &**request)
+    }
+
+    pub(in crate::owner) fn first(&self) -> Option<&Waiting<L>> {
+        self.items.front().map(|request| &**request)
+    }
+
+    /// Returns the index of the request with this ordering key, or the insertion point if there is
+    /// none.
+    pub(in crate::owner) fn find(&self, order: Order) -> Result<usize, usize> {
+        self.items
+            .binary_search_by_key(&order, |request| request.order)
+    }
+
+    /// Returns the request with this ordering key.
+    #[inline]
+    pub(in crate::owner) fn get(&self, order: Order) -> Option<&Waiting<L>> {
+        Some(&self.items[self.find(order).ok()?])
+    }
+
+    /// Returns the number of requests that are older than `order`.
+    pub(in crate::owner) fn ahead_of(&self, order: Order) -> usize {
+        self.items.partition_point(|request| request.order < order)
+    }
+
+    /// Returns the request with this ordering key, so that the caller can record answers from
+    /// peers. The caller must not change the request's key, requester or deadlines.
+    pub(in crate::owner) fn get_mut(&mut self, order: Order) -> Option<&mut Waiting<L>> {
+        let index = self.find(order).ok()?;
+        Some(&mut self.items[index])
+    }
+
+    /// Calls `change` on each request to update the recorded answers from peers. `change` must not
+    /// modify ordering keys, requesters or deadlines.
+    pub(in crate::owner) fn for_each_mut(&mut self, change: impl Fn(&mut Waiting<L>)) {
+        self.items.iter_mut().for_each(|request| change(request));
+    }
+
+    /// Inserts a request at its sorted position. No queued request may have the same ordering key.
+    pub(in crate::owner) fn insert(&mut self, request: Box<Waiting<L>>) {
+        let place = self
+            .find(request.order)
+            .expect_err("the order of a request must be unique");
+        self.insert_at(place, request);
+    }
+
+    fn insert_at(&mut self, place: usize, request: Box<Waiting<L>>) {
+        if let Some(index) = &mut self.index {
+            index.add(&request);
+        }
+
+        if self.items.len() >= UNPARKED_MAX && self.parking.is_none() && may_park(&request) {
+            self.parking = Some(Box::new(Parking::of(self.iter())));
+        }
+        if let Some(parking) = &mut self.parking {
+            parking.add(&request);
+        }
+
+        self.items.insert(place, request);
+        if self.index.is_none() && self.items.len() >= INDEXED_FROM {
+            let mut index = Index::default();
+            self.iter().for_each(|request| index.add(request));
+            self.index = Some(Box::new(index));
+        }
+    }
+
+    /// Removes the request at index `place`.
+    pub(in crate::owner) fn remove(&mut self, place: usize) -> Box<Waiting<L>> {
+        let request = self
+            .items
+            .remove(place)
+            .expect("the index is within the queue");
+        self.note_gone(&request);
+        request
+    }
+
+    /// Removes the request with this ordering key.
+    pub(in crate::owner) fn take(&mut self, order: Order) -> Option<Box<Waiting<L>>> {
+        let place = self.find(order).ok()?;
+        Some(self.remove(place))
+    }
+
+    /// Updates the index for a request that has permanently left the queue.
+    pub(in crate::owner) fn note_gone(&mut self, request: &Waiting<L>) {
+        if let Some(index) = &mut self.index {
+            index.remove(request);
+            if let Some(parking) = &mut self.parking {
+                parking.remove(request);
+            }
+            if index.count == 0 {
+                self.forget_index();
+            }
+        }
+    }
+
+    /// Removes and returns all requests that match `is_over`, oldest first.
+    pub(in crate::owner) fn extract(
+        &mut self,
+        is_over: impl Fn(&Waiting<L>) -> bool,
+    ) -> Vec<Box<Waiting<L>>> {
+        if !self.iter().any(&is_over) {
+            return Vec::new();
+        }
+
+        let all = core::mem::take(&mut self.items).into_iter();
+        let (gone, kept): (Vec<_>, Vec<_>) = all.partition(|request| is_over(request));
+        self.items = kept.into();
+        gone.iter().for_each(|request| self.note_gone(request));
+        gone
+    }
+
+    /// Removes and returns the requests of one debtor.
+    pub(in crate::owner) fn extract_of(&mut self, peer: PeerId) -> Vec<Box<Waiting<L>>> {
+        match &self.index {
+            Some(index) => {
+                let wants = index.debtors.get(&peer).cloned().unwrap_or_default();
+                let taken = wants.into_iter().filter_map(|order| self.take(order));
+                taken.collect()
+            }
+            None => self.extract(|request| request.requester.debtor() == Some(peer)),
+        }
+    }
+
+    /// Removes and returns the pending conversion of a hold.
+    pub(in crate::owner) fn take_conversion(&mut self, token: Token) -> Option<Box<Waiting<L>>> {
+        self.take(self.order_of(token)?)
+    }
+
+    /// Removes and returns the requests that have expired by `now`. A long queue returns at most
+    /// `most`, earliest deadline first.
+    pub(in crate::owner) fn take_due(&mut self, now: Time, most: usize) -> Vec<Box<Waiting<L>>> {
+        let is_due = |at: Option<Time>| at.is_some_and(|at| at <= now);
+        let due: Vec<_> = match &self.index {
+            Some(index) => {
+                let due = index.due.iter().take_while(|(at, _)| *at <= now);
+                due.take(most).map(|(_, order)| *order).collect()
+            }
+            None => {
+                let due = self.iter().filter(|request| is_due(request.due()));
+                due.map(|request| request.order).collect()
+            }
+        };
+
+        due.into_iter()
+            .filter_map(|order| self.take(order))
+            .collect()
+    }
+
+    /// Returns the earliest deadline of any waiting request.
+    #[inline]
+    pub(in crate::owner) fn next_due(&self) -> Option<Time> {
+        match &self.index {
+            // The last pass over the queue stopped early, so the next one is due immediately.
+            Some(index) if index.is_cut => Some(Time::default()),
+            Some(index) => index.due.first().map(|(at, _)| *at),
+            None => self.iter().filter_map(Waiting::due).min(),
+        }
+    }
+
+    /// Returns the ordering key of the local request or conversion with this token.
+    pub(in crate::owner) fn order_of(&self, token: Token) -> Option<Order> {
+        match &self.index {
+            Some(index) => {
+                let slot = (*index.tokens.get(token.index as usize)?)?;
+                (slot.generation == token.generation).then_some(slot.order)
+            }
+            None => {
+                let mut items = self.iter();
+                let request = items.find(|request| request.requester.token() == Some(token));
+                request.map(|request| request.order)
+            }
+        }
+    }
+
+    /// Returns the number of queued requests from the debtor `peer`.
+    pub(in crate::owner) fn wants_of(&self, peer: PeerId) -> usize {
+        match &self.index {
+            Some(index) => index.debtors.get(&peer).map_or(0, SmallVec::len),
+            None => {
+                let wants = self
+                    .iter()
+                    .filter(|request| request.requester.debtor() == Some(peer));
+                wants.count()
+            }
+        }
+    }
+
+    /// Returns the debtors whose last request has ended since the previous call, or `None` if the
+    /// queue does not track them.
+    pub(in crate::owner) fn take_done(&mut self) -> Option<Vec<PeerId>> {
+        let index = self.index.as_mut()?;
+        Some(core::mem::take(&mut index.done))
+    }
+
+    /// Returns the requests of `group` that have not yet been moved ahead of new requests.
+    pub(in crate::owner) fn unpromoted(&self, group: GroupId) -> Vec<Order> {
+        match &self.index {
+            Some(index) => index
+                .grouped
+                .get(&group)
+                .into_iter()
+                .flatten()
+                .copied()
+                .collect(),
+            None => {
+                let members = self
+                    .iter()
+                    .filter(|request| unpromoted_group(request) == Some(group));
+                members.map(|request| request.order).collect()
+            }
+        }
+    }
+
+    /// Returns the number of `try` requests in a long queue, or 0 for a short queue.
+    pub(in crate::owner) fn tries(&self) -> usize {
+        self.index.as_ref().map_or(0, |index| index.tries as usize)
+    }
+
+    /// Returns `true` if the queue is long and contains a request that asks for zero credit.
+    pub(in crate::owner) fn has_empty(&self) -> bool {
+        self.index.as_ref().is_some_and(|index| index.empty > 0)
+    }
+
+    /// Drops the queue's lookup index, including the record of which requests cannot make progress.
+    pub(in crate::owner) fn forget_index(&mut self) {
+        self.index = None;
+        self.parking = None;
+    }
+
+    /// Returns `true` if the queued request `order` is [parked](super::parking).
+    pub(in crate::owner) fn is_parked(&self, order: Order) -> bool {
+        self.parking
+            .as_ref()
+            .is_some_and(|parking| parking.is_parked(order))
+    }
+
+    /// Returns the number of local requests and conversions.
+    pub(in crate::owner) fn local_len(&self) -> usize {
+        match &self.index {
+            Some(index) => self.len() - index.debtors.values().map(SmallVec::len).sum::<usize>(),
+            None => self
+                .iter()
+                .filter_map(|request| request.requester.token())
+                .count(),
+        }
+    }
+
+    /// Returns the number of requests that are not parked.
+    pub(in crate::owner) fn unparked_len(&self) -> usize {
+        self.parking
+            .as_ref()
+            .map_or(self.len(), |parking| parking.unparked_len())
+    }
+
+    /// Returns `true` if both an older request and parked requests ask for the same amount as the
+    /// request `order`.
+    pub(in crate::owner) fn is_inside_long_line(&self, order: Order) -> bool {
+        self.parking.as_ref().is_some_and(|parking| {
+            self.find(order)
+                .is_ok_and(|place| parking.is_inside_long_line(&self[place]))
+        })
+    }
+
+    /// Returns `true` if the queue is long enough to have an index. Only such a queue tracks which
+    /// of its requests cannot make progress.
+    pub(in crate::owner) fn is_long(&self) -> bool {
+        self.index.is_some()
+    }
+
+    /// Returns `true` if a request with this ordering key and requester would be too far back in
+    /// the queue to make progress.
+    pub(in crate::owner) fn is_in_tail(&self, order: Order, requester: Requester) -> bool {
+        let tail = self.index.as_ref().and_then(|index| index.tail.as_ref());
+        tail.is_some_and(|tail| {
+            let is_served_alongside = |peer| tail.reserved_for.contains(&peer);
+            order.class == Class::New
+                && order > tail.after
+                && !requester.debtor().is_some_and(is_served_alongside)
+        })
+    }
+
+    /// Records that newly arrived credit is reserved for the oldest request.
+    pub(in crate::owner) fn reserve_for_first(&mut self) {
+        let debtor = self.first().and_then(|first| first.requester.debtor());
+        let tail = self.index.as_mut().and_then(|index| index.tail.as_mut());
+        if let (Some(peer), Some(tail)) = (debtor, tail)
+            && !tail.reserved_for.contains(&peer)
+        {
+            tail.reserved_for.push(peer);
+        }
+    }
+
+    /// Records the position beyond which queued requests cannot make progress. `None` means that
+    /// the position is unknown.
+    pub(in crate::owner) fn set_tail(&mut self, tail: Option<Tail>) {
+        if let Some(index) = &mut self.index {
+            index.tail = tail;
+        }
+    }
+
+    /// Records whether the last pass over the queue stopped early. If so, the next deadline is due
+    /// immediately.
+    pub(in crate::owner) fn set_cut(&mut self, is_cut: bool) {
+        if let Some(index) = &mut self.index {
+            index.is_cut = is_cut;
+        }
+    }
+
+    /// Removes all requests for a pass over the queue. The caller reinserts each processed request
+    /// that still waits with [`keep`](Self::keep), and the unprocessed ones with
+    /// [`end_walk`](Self::end_walk).
+    pub(in crate::owner) fn start_walk(&mut self) -> Requests<L> {
+        core::mem::take(&mut self.items)
+    }
+
+    /// Removes the next request of a pass from `unseen`, and skips parked requests. `cursor` must
+    /// be `None` at the start of the pass.
+    pub(in crate::owner) fn next_unparked(
+        &self,
+        unseen: &mut Requests<L>,
+        cursor: &mut Option<Order>,
+    ) -> Option<Box<Waiting<L>>> {
+        let Some(parking) = &self.parking else {
+            return unseen.pop_front();
+        };
+
+        let next = parking.next_unparked(*cursor)?;
+        *cursor = Some(next);
+        unseen.remove(position_in(unseen, next))
+    }
+
+    /// Reinserts a request that the current pass has processed and that keeps waiting.
+    pub(in crate::owner) fn keep(&mut self, request: Box<Waiting<L>>) {
+        self.items.push_back(request);
+    }
+
+    /// Ends a pass over the queue and reinserts the requests that the pass did not reach.
+    pub(in crate::owner) fn end_walk(&mut self, mut unseen: Requests<L>) {
+        // Reuse the memory of a short queue. A long one frees its memory when it has been served.
+        if !unseen.is_empty() || (self.items.is_empty() && unseen.capacity() <= KEPT_CAPACITY) {
+            // Push the processed requests onto the unprocessed ones, not the reverse, because there
+            // are few processed requests and may be many unprocessed ones.
+            for request in self.items.drain(..).rev() {
+                unseen.insert(position_in(&unseen, request.order), request);
+            }
+            self.items = unseen;
+        }
+    }
+}
+
+impl<L: Clone + Eq + Hash> WaitQueue<L> {
+    /// Asserts that the requests are sorted and that the index matches them.
+    pub(in crate::owner) fn check(&self) {
+        let pairs = self.iter().zip(self.iter().skip(1));
+        let is_sorted = pairs.into_iter().all(|(a, b)| a.order < b.order);
+        assert!(is_sorted, "waiting requests must be sorted");
+
+        let Some(index) = &self.index else {
+            return;
+        };
+        if let Some(parking) = &self.parking {
+            parking.check(&Parking::of(self.iter()));
+        }
+
+        let mut rebuilt = Index::default();
+        self.iter().for_each(|request| rebuilt.add(request));
+        let tokens = |index: &Index| index.tokens.iter().flatten().copied().collect::<Vec<_>>();
+        assert!(
+            index.count == rebuilt.count
+                && index.due == rebuilt.due
+                && index.debtors == rebuilt.debtors
+                && (index.tries, &index.grouped, index.empty)
+                    == (rebuilt.tries, &rebuilt.grouped, rebuilt.empty)
+                && tokens(index) == tokens(&rebuilt),
+            "the index must match the queue"
+        );
+    }
+}
+
+impl<L> At<usize> for WaitQueue<L> {
+    type Output = Waiting<L>;
+
+    fn index(&self, place: usize) -> &Waiting<L> {
+        &self.items[place]
+    }
+}
+
+impl<L: PartialEq> PartialEq for WaitQueue<L> {
+    /// Compares only the requests, because the index is derived from them.
+    fn eq(&self, other: &Self) -> bool {
+        self.items == other.items
+    }
+}
+
+impl<L: Eq> Eq for WaitQueue<L> {}
+
+impl<L: Hash> Hash for WaitQueue<L> {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.items.hash(state);
+    }
+}

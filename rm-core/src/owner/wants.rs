@@ -1,0 +1,217 @@
+//! Wants, which are the requests for credit that an owner sends to its creditor.
+//!
+//! Each walk computes the wants that the waiting requests need. This file compares them with the
+//! outstanding wants, and sends only the differences. A want has the order of its request, so the
+//! request has the same position in the queue of every owner up to the root.
+
+use core::time::Duration;
+
+use smallvec::SmallVec;
+
+use super::Owner;
+use super::diagnostics::check::WALKED_MAX;
+use super::walk::{PlannedWant, Walk};
+use crate::credit::Level as _;
+use crate::effect::Effects;
+use crate::id::{Order, PeerId, Version};
+use crate::message::{Message, Want};
+use crate::resource::{Lending, ResourceType};
+use crate::time::Time;
+
+/// The outstanding wants of an owner.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Wants<L> {
+    /// Sorted by request order.
+    pending: SmallVec<[PendingWant<L>; 1]>,
+    /// The version of the last want that was sent. An answer names the version of its want, so an
+    /// answer to an outdated version cannot end the current one.
+    pub(super) last_version: Version,
+}
+
+/// A want that the creditor has not answered yet.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct PendingWant<L> {
+    pub(super) order: Order,
+    pub(super) version: Version,
+    pub(super) level: L,
+}
+
+impl<L> Wants<L> {
+    pub(super) fn new() -> Self {
+        Self {
+            pending: SmallVec::new(),
+            last_version: Version(0),
+        }
+    }
+
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.pending.is_empty()
+    }
+
+    /// Returns the wants, oldest first.
+    pub(super) fn iter(&self) -> core::slice::Iter<'_, PendingWant<L>> {
+        self.pending.iter()
+    }
+
+    /// Returns the want of the request `order`.
+    #[inline]
+    pub(super) fn get(&self, order: Order) -> Option<&PendingWant<L>> {
+        Some(&self.pending[self.find(order).ok()?])
+    }
+
+    pub(super) const fn next_version(&mut self) -> Version {
+        self.last_version = Version(self.last_version.0 + 1);
+        self.last_version
+    }
+
+    /// Adds or replaces the want of the request `order`, and returns the want's new version.
+    #[inline]
+    fn set(&mut self, order: Order, level: L) -> Version {
+        let version = self.next_version();
+        let want = PendingWant {
+            order,
+            version,
+            level,
+        };
+
+        match self.find(order) {
+            Ok(index) => self.pending[index] = want,
+            Err(index) => self.pending.insert(index, want),
+        }
+        version
+    }
+
+    /// Removes the want that the creditor has answered, unless a later version has replaced it.
+    #[inline]
+    pub(super) fn close(&mut self, order: Order, version: Version) {
+        let is_answered = |want: &PendingWant<L>| want.order == order && want.version == version;
+        self.pending.retain(|want| !is_answered(want));
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.pending.clear();
+    }
+
+    #[inline]
+    fn find(&self, order: Order) -> Result<usize, usize> {
+        self.pending.binary_search_by_key(&order, |want| want.order)
+    }
+}
+
+impl<T: ResourceType> Owner<T> {
+    /// Sends, updates or withdraws wants, according to the result of a walk.
+    pub(super) fn settle_wants(&mut self, now: Time, walk: &Walk<T>, fx: &mut Effects<T>) {
+        // The first walk of the next session sends all wants again.
+        let Some(creditor) = self.creditor() else {
+            self.wants.clear();
+            return;
+        };
+
+        // The want of an overtaking `try` covers the wants behind it. Those wants stay as they are,
+        // or newer requests would pass them at the moment when the creditor denies the `try`.
+        let overtaker = self.first_overtaking_try(walk);
+        let is_overtaken = |order: Order| overtaker.is_some_and(|first| first < order);
+
+        for planned in &walk.wants {
+            let is_current = self.wants.get(planned.order).is_some_and(|sent| {
+                sent.level == planned.level
+                    || is_overtaken(planned.order)
+                    || self.may_stay_high(sent, &planned.level, walk)
+            });
+            if !is_current {
+                self.send_want(now, creditor, planned, fx);
+            }
+        }
+
+        // Withdraw obsolete wants last. If a want were withdrawn before its replacement arrived,
+        // newer requests could overtake the replacement.
+        self.wants.pending.retain(|&mut PendingWant { order, .. }| {
+            let planned = walk.wants.binary_search_by_key(&order, |want| want.order);
+
+            // A request keeps its want if the walk could not plan one for it, or if the request
+            // only waits for the creditor's answer.
+            let is_unseen = walk.is_cut || is_overtaken(order);
+            let is_awaited = || {
+                let request = self.waiting.get(order);
+                request.is_some_and(|request| is_unseen || request.overtime.is_some())
+            };
+
+            let is_wanted = planned.is_ok() || is_awaited();
+            if !is_wanted {
+                fx.send(creditor, Message::Unwant { order });
+            }
+            is_wanted
+        });
+    }
+
+    #[inline]
+    fn send_want(
+        &mut self,
+        now: Time,
+        creditor: PeerId,
+        planned: &PlannedWant<T::Level>,
+        fx: &mut Effects<T>,
+    ) {
+        let version = self.wants.set(planned.order, planned.level.clone());
+        let request = self.waiting.get(planned.order);
+        let request = request.expect("every want must belong to a waiting request");
+
+        // Nodes share no clock, so the deadline is sent as the remaining time.
+        let deadline = match request.overtime {
+            Some(_) => Some(Duration::ZERO),
+            None => request.deadline.map(|deadline| deadline.since(now)),
+        };
+
+        let want = Want {
+            order: planned.order,
+            version,
+            level: planned.level.clone(),
+            try_only: request.try_only,
+            deadline,
+            note: request.note.clone(),
+        };
+        fx.send(creditor, Message::Want(want));
+    }
+
+    /// Returns `true` if a want need not be lowered to `level` yet.
+    ///
+    /// Wants are cumulative, so each request that leaves the front of the queue lowers all later
+    /// wants. In a line with [parked](super::tables::parking) requests, only the oldest want is lowered
+    /// immediately. The others cannot be granted before it, and the parked requests will use any
+    /// surplus.
+    fn may_stay_high(
+        &self,
+        want: &PendingWant<T::Level>,
+        level: &T::Level,
+        walk: &Walk<T>,
+    ) -> bool {
+        T::LENDING == Lending::Loaned
+            // The creditor would consider a later `try` covered, and never answer it.
+            && walk.tries == 0
+            && walk.wants.len() > WALKED_MAX
+            && want.level.only_where(level) == want.level
+            && want.level.reaches(level)
+            && self.waiting.is_inside_long_line(want.order)
+    }
+
+    /// Returns the first `try` in this walk whose want may be ahead of an outstanding want.
+    fn first_overtaking_try(&self, walk: &Walk<T>) -> Option<Order> {
+        if walk.tries == 0 || self.wants.is_empty() {
+            return None;
+        }
+
+        let mut requests = (walk.wants.iter()).filter_map(|want| self.waiting.get(want.order));
+        let overtaker = requests.find(|request| request.is_overtaking_try())?;
+        Some(overtaker.order)
+    }
+
+    /// Returns `true` if this owner has asked its creditor on behalf of the request `order`. Only a
+    /// walk withdraws that want, so the request cannot leave the queue without one.
+    ///
+    /// A request far back in the queue can have a want. Older requests may have displaced it just
+    /// now, or it may be in [overtime](super::recovery::outage).
+    pub(super) fn has_want(&self, order: Order) -> bool {
+        self.wants.get(order).is_some()
+    }
+}
