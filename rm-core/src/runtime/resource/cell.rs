@@ -37,7 +37,7 @@ use crate::sync::{MutexGuard, Ordering};
 
 /// The contents of a resource's mutex: its ledger in full or compact form.
 pub(super) enum ResourceCell<T: ResourceType> {
-    Awake(Box<ResourceState<T>>),
+    Full(Box<ResourceState<T>>),
     Compact(CompactCell<T>),
 }
 
@@ -63,7 +63,7 @@ impl<T: ResourceType> Deref for LockedLedger<'_, T> {
     #[inline]
     fn deref(&self) -> &ResourceState<T> {
         match &*self.0 {
-            ResourceCell::Awake(inner) => inner,
+            ResourceCell::Full(inner) => inner,
             ResourceCell::Compact(_) => unreachable!("the ledger is expanded when it is locked"),
         }
     }
@@ -73,7 +73,7 @@ impl<T: ResourceType> DerefMut for LockedLedger<'_, T> {
     #[inline]
     fn deref_mut(&mut self) -> &mut ResourceState<T> {
         match &mut *self.0 {
-            ResourceCell::Awake(inner) => inner,
+            ResourceCell::Full(inner) => inner,
             ResourceCell::Compact(_) => unreachable!("the ledger is expanded when it is locked"),
         }
     }
@@ -94,18 +94,21 @@ impl<T: ResourceType> CompactCell<T> {
 impl<T: ResourceType> Resource<T> {
     /// Locks the resource and expands its state if it is compact, without closing the fast path.
     #[inline]
-    pub(super) fn wake(&self) -> LockedLedger<'_, T> {
+    pub(super) fn lock_expanded(&self) -> LockedLedger<'_, T> {
         visits::count(1);
+
         let mut ledger = self.inner.lock();
         if let ResourceCell::Compact(compact) = &*ledger {
-            let inner = self.woken(compact);
-            *ledger = ResourceCell::Awake(inner);
+            let inner = self.expand(compact);
+            *ledger = ResourceCell::Full(inner);
         }
+
         LockedLedger(ledger)
     }
 
+    /// Rebuilds the full state of a compacted resource.
     #[cold]
-    fn woken(&self, compact: &CompactCell<T>) -> Box<ResourceState<T>> {
+    fn expand(&self, compact: &CompactCell<T>) -> Box<ResourceState<T>> {
         let capital = self.capital.clone();
         let owner = compact
             .ledger
@@ -118,10 +121,13 @@ impl<T: ResourceType> Resource<T> {
             slots: Slots::after(compact.generation),
             ..ResourceState::new(owner)
         });
+
+        // The slots resume at the stored generation, so the holder's guard keeps a valid token.
         if let Some(hold) = &compact.hold {
             let fence = inner.owner.restore_hold(inner.slots.vacant(), hold);
             inner.slots.insert(SlotState::Held(fence));
         }
+
         inner
     }
 
@@ -129,8 +135,10 @@ impl<T: ResourceType> Resource<T> {
     /// Returns the previous state, which the caller must drop without holding a lock.
     pub(in crate::runtime) fn compact_in_cell(&self) -> Option<Box<ResourceState<T>>> {
         let mut inner = self.lock();
+
+        // An open fast path counts as a use, because its callers do not set the `used` flag.
         // Relaxed: the `used` flag is only set while the mutex is held.
-        let is_used = inner.leave_closed() || self.used.load(Ordering::Relaxed);
+        let is_used = inner.keep_closed() || self.used.load(Ordering::Relaxed);
         let compact = inner.compacted().filter(|_| !is_used)?;
         self.replace(inner, compact)
     }
@@ -142,6 +150,7 @@ impl<T: ResourceType> Resource<T> {
         let is_first =
             (inner.asked_acquires, inner.cached_acquires) == (1, 0) && !self.returns_on_release();
         let compact = is_first.then(|| inner.compacted()).flatten();
+
         match compact.filter(|compact| compact.hold.is_some()) {
             Some(compact) => drop(self.replace(inner, compact)),
             None => self.unlock(inner),
@@ -155,12 +164,16 @@ impl<T: ResourceType> Resource<T> {
         mut inner: LockedLedger<'_, T>,
         compact: CompactCell<T>,
     ) -> Option<Box<ResourceState<T>>> {
+        // The compact ledger now accounts for this cache miss, which must not be counted twice.
         inner.asked_acquires -= u64::from(compact.ledger.has_asked);
+
+        // A compact resource has no deadline, and it could not remove the timer entry later.
         if let Some(armed) = inner.armed.take() {
             self.context.timers.remove(armed);
         }
+
         match mem::replace(&mut *inner.0, ResourceCell::Compact(compact)) {
-            ResourceCell::Awake(inner) => Some(inner),
+            ResourceCell::Full(inner) => Some(inner),
             ResourceCell::Compact(_) => None,
         }
     }
@@ -169,7 +182,7 @@ impl<T: ResourceType> Resource<T> {
     pub(super) fn read_compact<R>(&self, read: impl FnOnce(&CompactCell<T>) -> R) -> Option<R> {
         visits::count(1);
         match &*self.inner.lock() {
-            ResourceCell::Awake(_) => None,
+            ResourceCell::Full(_) => None,
             ResourceCell::Compact(compact) => Some(read(compact)),
         }
     }
@@ -191,22 +204,27 @@ impl<T: ResourceType> Resource<T> {
         else {
             return None;
         };
+
         // Relaxed: the `used` flag is only set while the mutex is held.
         let was_used = self.used.swap(false, Ordering::Relaxed);
         if was_used || hold.is_some() {
             ledger.age.refresh(round.now);
         }
+
         if hold.is_some() {
             // The release of a first use does not notify the sweep.
             round.is_busy |= ledger.age.is_first_use();
             return Some(EvictionVerdict::Stay);
         }
+
         round.is_busy |= was_used;
         let verdict = if was_used {
             EvictionVerdict::Stay
         } else {
             ledger.verdict(round)
         };
+
+        // Moving the ledger into the shard frees the resource, so no handle may remain.
         Some(match verdict {
             EvictionVerdict::Stay if is_free => {
                 EvictionVerdict::CompactInShard(ledger.owner.clone(), ledger.age)
@@ -228,42 +246,48 @@ impl<T: ResourceType> Resource<T> {
         let ResourceCell::Compact(compact) = &mut *cell else {
             return Some(self.close_fast_path(LockedLedger(cell)));
         };
+
+        // The next caller must get a new generation, or it would receive the same token.
         let hold = compact
             .hold
             .take_if(|_| token.generation == compact.generation)?;
         compact.generation = compact.generation.wrapping_add(1);
+
         if self.context.observer.is_some() {
             let owner = &compact.ledger.owner;
             let level = level_in::<T>(owner.held(&hold)?, owner.classes(), &self.capital);
-            *ending_hold = Some((T::mode_name(&level, &self.capital), hold.since));
+            *ending_hold = Some(EndingHold {
+                mode: T::mode_name(&level, &self.capital),
+                since: hold.since,
+            });
         }
+
         None
     }
 
     /// Returns `true` if the debtor uses the resource or is waiting for it, as selected by
-    /// `concern`. This neither expands a compacted resource nor counts as a use.
-    pub(in crate::runtime) fn concerns(&self, debtor: PeerId, concern: DebtorRelation) -> bool {
+    /// `relation`. This neither expands a compacted resource nor counts as a use.
+    pub(in crate::runtime) fn concerns(&self, debtor: PeerId, relation: DebtorRelation) -> bool {
         visits::count(1);
-        match (&*self.inner.lock(), concern) {
-            (ResourceCell::Awake(inner), DebtorRelation::Known) => {
+        match (&*self.inner.lock(), relation) {
+            (ResourceCell::Full(inner), DebtorRelation::Known) => {
                 inner.owner.is_concerned_with(debtor)
             }
-            (ResourceCell::Awake(inner), DebtorRelation::Waits) => {
+            (ResourceCell::Full(inner), DebtorRelation::Waits) => {
                 let mut waiting = inner.owner.waiting();
                 waiting.any(|waiting| waiting.debtor == Some(debtor))
             }
-            (ResourceCell::Compact(compact), concern) => compact.ledger.concerns(debtor, concern),
+            (ResourceCell::Compact(compact), relation) => compact.ledger.concerns(debtor, relation),
         }
     }
 
     /// Returns the resource's statistics if it is compacted.
     pub(super) fn compact_totals(&self) -> Option<Totals> {
         let (totals, held_since) = self.read_compact(|compact| {
-            (
-                compact.ledger.totals(),
-                compact.hold.as_ref().map(|hold| hold.since),
-            )
+            let totals = compact.ledger.totals();
+            (totals, compact.hold.as_ref().map(|hold| hold.since))
         })?;
+
         let held = held_since.map(|since| self.context.host.now().since(since));
         Some(Totals {
             holds: held.is_some().into(),
@@ -276,10 +300,11 @@ impl<T: ResourceType> Resource<T> {
 impl<T: ResourceType> ResourceState<T> {
     /// Returns the compact form of this state, or `None` if it cannot be compacted.
     pub(super) fn compacted(&self) -> Option<CompactCell<T>> {
+        // Every field is listed, so that a new field cannot be discarded by accident.
         let Self {
             owner,
             slots,
-            passing,
+            fast_holders,
             link,
             next_link,
             // Ignored: a resource that can be compacted has no loan to claim, so no claim is
@@ -300,18 +325,23 @@ impl<T: ResourceType> ResourceState<T> {
             visited_at: _,
             asked_acquires,
         } = self;
-        let is_used = passing.is_recorded() || !kept.is_empty();
-        let happens = !fx.is_empty() || next_link.is_some() || !drains.is_empty();
-        if is_used || happens {
+
+        // The compact form has no place for any of this state.
+        let is_used = fast_holders.is_recorded() || !kept.is_empty();
+        let has_pending_work = !fx.is_empty() || next_link.is_some() || !drains.is_empty();
+        if is_used || has_pending_work {
             return None;
         }
+
         let (compact, hold, generation) = if slots.are_used() {
-            let token = slots.sole_holder().filter(|_| *asked_acquires > 0)?;
+            // `replace` moves one cache miss into the compact ledger, so there must be one.
+            let token = slots.only_holder().filter(|_| *asked_acquires > 0)?;
             let (compact, hold) = owner.compact_held(token)?;
             (compact, Some(Box::new(hold)), token.generation)
         } else {
             (owner.compact()?, None, slots.generation())
         };
+
         Some(CompactCell {
             ledger: CompactLedger {
                 owner: compact,

@@ -52,9 +52,9 @@ impl<T: ResourceType> CompactLedger<T> {
     }
 
     /// Returns `true` if the debtor uses the resource or is waiting for it, as selected by
-    /// `concern`.
-    pub(in crate::runtime) fn concerns(&self, debtor: PeerId, concern: DebtorRelation) -> bool {
-        match concern {
+    /// `relation`.
+    pub(in crate::runtime) fn concerns(&self, debtor: PeerId, relation: DebtorRelation) -> bool {
+        match relation {
             DebtorRelation::Known => self.owner.lends_to(debtor),
             DebtorRelation::Waits => false,
         }

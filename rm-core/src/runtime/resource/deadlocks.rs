@@ -26,6 +26,7 @@ impl<T: ResourceType> Resource<T> {
         let Ok(level) = probe.level.read_level::<T::Credit, T::Level>() else {
             return ProbeBlockers::default();
         };
+
         let inner = self.lock();
         let creditor = inner.owner.creditor();
         let blocked = Blocked {
@@ -38,16 +39,20 @@ impl<T: ResourceType> Resource<T> {
             },
             turn: probe.turn(),
         };
+
+        // A holder can continue the cycle only if its own transaction is waiting.
         let found = inner.owner.find_blockers(blocked, |token| {
             let holder = inner.slots.transaction(token)?;
             (probe.may_visit(holder.born) && holder.is_waiting()).then_some(holder.born)
         });
+
         let holders = found
             .holds
             .iter()
             .filter_map(|&token| inner.slots.transaction(token));
         let holders = holders.cloned().collect();
         self.unlock(inner);
+
         ProbeBlockers {
             holders,
             older: found.older.into_vec(),
@@ -66,6 +71,7 @@ impl<T: ResourceType> Resource<T> {
         let Ok(level) = probe.level.read_level::<T::Credit, T::Level>() else {
             return Older::Gone;
         };
+
         let inner = self.lock();
         let found = match inner.owner.requester_of(request) {
             Some(Err(peer)) => Older::Below(peer),
@@ -73,14 +79,15 @@ impl<T: ResourceType> Resource<T> {
                 let tokens = inner
                     .owner
                     .older_conflicts(request..probe.at().request, &level);
-                let found = tokens.into_iter().filter_map(|token| {
+                let waits = tokens.into_iter().filter_map(|token| {
                     let transaction = inner.slots.transaction(token).cloned();
                     Some((transaction, self.wait_of(&inner, token)?))
                 });
-                Older::Here(found.collect())
+                Older::Here(waits.collect())
             }
             None => Older::Gone,
         };
+
         self.unlock(inner);
         found
     }
@@ -93,6 +100,7 @@ impl<T: ResourceType> Resource<T> {
         wait
     }
 
+    /// Like `wait`, for a caller that already holds the lock.
     fn wait_of(&self, inner: &ResourceState<T>, token: Token) -> Option<Wait> {
         let waiting = inner.owner.asked_by(token)?;
         Some(Wait {
@@ -111,6 +119,8 @@ impl<T: ResourceType> Resource<T> {
         self.input(|inner, now| {
             if let Some(Ok(token)) = inner.owner.requester_of(request) {
                 is_denied = inner.owner.cancel(now, token, &mut inner.fx);
+
+                // Canceling reports no outcome, so the denial is added here.
                 let cycle = Arc::clone(cycle);
                 let why = Denied::InCircle { circle: cycle };
                 if is_denied {
@@ -134,19 +144,28 @@ impl<T: ResourceType> Resource<T> {
 impl<T: ResourceType> ResourceState<T> {
     /// Starts deadlock detection for a waiting request or conversion, if it belongs to a
     /// transaction. Returns `true` if the node's timer must be rearmed.
-    pub(super) fn search(&mut self, resource: &Resource<T>, token: Token, now: Time) -> bool {
+    pub(super) fn start_deadlock_search(
+        &mut self,
+        resource: &Resource<T>,
+        token: Token,
+        now: Time,
+    ) -> bool {
         let Some(transaction) = self.slots.transaction(token) else {
             return false;
         };
-        let name = (resource.kind_id(), &resource.key);
+
+        // A transaction with a hold or another request may already block others, so it probes
+        // sooner.
         let is_conversion = self.owner.hold(token).is_some();
         let backoff = if is_conversion || transaction.has_several_members() {
             ProbeBackoff::EARLY
         } else {
             ProbeBackoff::REGULAR
         };
-        let (search, is_first) = DeadlockSearch::begin(transaction, name, token, backoff, now);
-        self.slots.search(token, search);
-        is_first
+
+        let name = (resource.kind_id(), &resource.key);
+        let (search, must_rearm) = DeadlockSearch::begin(transaction, name, token, backoff, now);
+        self.slots.set_search(token, search);
+        must_rearm
     }
 }

@@ -54,29 +54,29 @@ struct DebtorResources(SmallVec<[NameHash; 5]>);
 
 impl DebtorIndex {
     /// Records that a debtor uses or is waiting for a resource. `resources` is the number of
-    /// resources in the shard, and `is_true` checks whether an existing index entry is still valid.
+    /// resources in the shard, and `is_valid` checks whether an existing entry is still valid.
     pub(in crate::runtime) fn note(
         &mut self,
         debtor: PeerId,
-        concern: DebtorRelation,
+        relation: DebtorRelation,
         name: NameHash,
         resources: usize,
-        is_true: impl FnMut(NameHash) -> bool,
+        is_valid: impl FnMut(NameHash) -> bool,
     ) {
-        let notes = self.of(concern).entry(debtor).or_default();
-        notes.add(name, resources, is_true);
+        let notes = self.of(relation).entry(debtor).or_default();
+        notes.add(name, resources, is_valid);
     }
 
-    /// Returns the debtor's entries that `is_true` accepts, and removes the others.
+    /// Returns the debtor's entries that `is_valid` accepts, and removes the others.
     pub(in crate::runtime) fn list(
         &mut self,
         debtor: PeerId,
-        concern: DebtorRelation,
-        is_true: impl FnMut(NameHash) -> bool,
+        relation: DebtorRelation,
+        is_valid: impl FnMut(NameHash) -> bool,
     ) -> &[NameHash] {
-        match self.of(concern).get_mut(&debtor) {
+        match self.of(relation).get_mut(&debtor) {
             Some(notes) => {
-                notes.compact_entries(is_true);
+                notes.compact_entries(is_valid);
                 &notes.0
             }
             None => &[],
@@ -99,8 +99,9 @@ impl DebtorIndex {
         }
     }
 
-    const fn of(&mut self, concern: DebtorRelation) -> &mut BTreeMap<PeerId, DebtorResources> {
-        match concern {
+    /// Returns the debtors' lists for one relation.
+    const fn of(&mut self, relation: DebtorRelation) -> &mut BTreeMap<PeerId, DebtorResources> {
+        match relation {
             DebtorRelation::Known => &mut self.known,
             DebtorRelation::Waits => &mut self.waits,
         }
@@ -108,19 +109,30 @@ impl DebtorIndex {
 }
 
 impl DebtorResources {
-    fn add(&mut self, name: NameHash, resources: usize, mut is_true: impl FnMut(NameHash) -> bool) {
+    /// Appends `name`. If the list is full, first tries to make space by removing entries.
+    fn add(
+        &mut self,
+        name: NameHash,
+        resources: usize,
+        mut is_valid: impl FnMut(NameHash) -> bool,
+    ) {
         if self.0.last() == Some(&name) {
             return;
         }
+
         if self.0.len() == self.0.capacity() {
+            // Duplicates go first, because finding them needs no access to the resources.
             self.remove_duplicates();
-            if self.is_half_full() && !self.has_valid_sample(resources, &mut is_true) {
-                self.compact_entries(is_true);
+            if self.is_half_full() && !self.has_valid_sample(resources, &mut is_valid) {
+                self.compact_entries(is_valid);
             }
+
+            // Without enough free space, the next few entries would trigger another check.
             if self.is_half_full() {
                 self.0.reserve_exact(self.0.capacity());
             }
         }
+
         self.0.push(name);
     }
 
@@ -130,16 +142,16 @@ impl DebtorResources {
 
     /// Returns `true` if the debtor's list is of a suitable length for sampling and all sampled
     /// entries are valid. The entries are sorted by hash, so the sample is effectively random.
-    fn has_valid_sample(&self, resources: usize, is_true: impl FnMut(NameHash) -> bool) -> bool {
+    fn has_valid_sample(&self, resources: usize, is_valid: impl FnMut(NameHash) -> bool) -> bool {
         let count = self.0.len();
         let mut sample = (0..SAMPLE).map(|part| self.0[part * count / SAMPLE]);
-        (2 * SAMPLE..=resources).contains(&count) && sample.all(is_true)
+        (2 * SAMPLE..=resources).contains(&count) && sample.all(is_valid)
     }
 
     /// Removes stale and duplicate entries.
-    fn compact_entries(&mut self, mut is_true: impl FnMut(NameHash) -> bool) {
+    fn compact_entries(&mut self, mut is_valid: impl FnMut(NameHash) -> bool) {
         self.remove_duplicates();
-        self.0.retain(|name| is_true(*name));
+        self.0.retain(|name| is_valid(*name));
     }
 
     fn remove_duplicates(&mut self) {

@@ -25,19 +25,27 @@ const STALLED: &str = "the server cannot grant locks now";
 /// The blocker's label if the server is reachable, for example during its grace period.
 const DELAYED: &str = "the server cannot grant this lock yet";
 
+/// The explanation for a request whose encoded credit is too large.
+const EXCEEDS_SIZE_LIMIT: &str = "the request, or the credit of this node or its agent with it, \
+    exceeds the limit of 4 MiB for encoded credit or a limit of the type's decoder; hold fewer \
+    separate pieces of the resource";
+
 impl<T: ResourceType> Resource<T> {
-    /// Asks the resource's root for its holders. See [`Host::observe`](crate::runtime::Host::observe).
+    /// Asks the resource's root for its holders. See
+    /// [`Host::observe`](crate::runtime::Host::observe).
     #[doc(hidden)]
     pub fn observe(&self, at: ObserveAt) -> Observation<'_> {
         if self.is_inherited() {
             return Box::pin(core::future::ready(Err(AcquireError::Inherited)));
         }
+
         self.context.host.observe(self.kind_id(), &self.key, at)
     }
 
     /// Converts a denial into an `AcquireError` that lists the blockers.
     pub(in crate::runtime) fn explain(&self, why: Denied, waited: Duration) -> AcquireError {
         let named = |blockers: Blockers| blockers.into_iter().map(Holder::from).collect::<Vec<_>>();
+
         match why {
             Denied::Busy { blockers } | Denied::Timeout { blockers, .. }
                 if outage_in(&blockers).is_some() =>
@@ -66,21 +74,12 @@ impl<T: ResourceType> Resource<T> {
                     holders: others.iter().map(Holder::in_cycle).collect(),
                 },
             },
-            Denied::NotAllowed { blockers } => {
-                let mut named = named(blockers).into_iter();
-                let rule = named.find(|blocker| blocker.kind == BlockerKind::Rule);
-                AcquireError::NotAllowed {
-                    why: rule.map_or_else(
-                        || "an access rule on the server forbids the request".into(),
-                        |rule| rule.to_string(),
-                    ),
-                }
-            }
-            Denied::Unlike { blockers } if blockers.iter().any(|one| one.has_tag(TOO_LARGE)) => {
+            Denied::NotAllowed { blockers } => not_allowed(named(blockers)),
+            Denied::Unlike { blockers }
+                if blockers.iter().any(|blocker| blocker.has_tag(TOO_LARGE)) =>
+            {
                 AcquireError::BadRequest {
-                    why: "the request, or the credit of this node or its agent with it, exceeds the limit of 4 MiB \
-                          for encoded credit or a limit of the type's decoder; hold fewer separate \
-                          pieces of the resource",
+                    why: EXCEEDS_SIZE_LIMIT,
                 }
             }
             Denied::Unlike { blockers } => AcquireError::Mismatch {
@@ -103,8 +102,8 @@ impl<T: ResourceType> Resource<T> {
 
     /// Returns whether the creditor is connected and has answered recently. A root needs none.
     pub(super) fn creditor_health(&self, owner: &Owner<T>) -> CreditorHealth {
-        let is_silent = |peer| self.context.host.silence_of(peer) >= SILENCE_MIN;
-        if !owner.is_root() && owner.creditor().is_none_or(is_silent) {
+        let is_unresponsive = |peer| self.context.host.silence_of(peer) >= SILENCE_MIN;
+        if !owner.is_root() && owner.creditor().is_none_or(is_unresponsive) {
             CreditorHealth::Unresponsive
         } else {
             CreditorHealth::Responsive
@@ -121,6 +120,7 @@ impl<T: ResourceType> Resource<T> {
                 }
                 (Undecided::Unasked, CreditorHealth::Responsive) => continue,
             };
+
             if let Some(blockers) = fx.blockers_mut(denial) {
                 *blockers = Blocker::tagged(UNAVAILABLE, label, "");
             }
@@ -128,9 +128,24 @@ impl<T: ResourceType> Resource<T> {
     }
 }
 
+/// Builds the error for a forbidden request. It names the access rule if `blockers` includes one.
+fn not_allowed(blockers: Vec<Holder>) -> AcquireError {
+    let mut blockers = blockers.into_iter();
+    let rule = blockers.find(|blocker| blocker.kind == BlockerKind::Rule);
+
+    AcquireError::NotAllowed {
+        why: rule.map_or_else(
+            || "an access rule on the server forbids the request".into(),
+            |rule| rule.to_string(),
+        ),
+    }
+}
+
 /// Returns the label of the blocker that reports an outage, if there is one.
 fn outage_in(blockers: &Blockers) -> Option<&str> {
-    let rules = blockers.iter().filter(|one| one.kind == BlockerKind::Rule);
-    let mut notes = rules.filter_map(|one| one.note.as_deref());
+    let rules = blockers
+        .iter()
+        .filter(|blocker| blocker.kind == BlockerKind::Rule);
+    let mut notes = rules.filter_map(|rule| rule.note.as_deref());
     Some(&notes.find(|note| note.mode == UNAVAILABLE)?.label)
 }

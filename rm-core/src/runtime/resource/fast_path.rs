@@ -96,8 +96,9 @@ impl<T: ResourceType> Resource<T> {
     pub(in crate::runtime) fn pass(&self, path: FastPath) -> Option<(Pass, u64)> {
         match self.fast_path.enter(path, &*self.context) {
             Ok(entered) => Some(entered),
-            Err(FastPathRefusal::Shut) => None,
-            Err(FastPathRefusal::Last) => {
+            Err(FastPathRefusal::Unavailable) => None,
+            // The ledger may have recorded this caller as a holder before it backed out.
+            Err(FastPathRefusal::LeftLast) => {
                 self.settle();
                 None
             }
@@ -117,30 +118,30 @@ impl<T: ResourceType> Resource<T> {
     /// # Panics
     ///
     /// Panics if the hold is an exclusive fast-path hold.
-    pub(in crate::runtime) fn share(&self, claim: HoldKey) -> HoldKey {
-        match claim {
+    pub(in crate::runtime) fn share(&self, hold_key: HoldKey) -> HoldKey {
+        match hold_key {
             HoldKey::FastPath(pass @ Pass::Shared(_)) => {
                 self.fast_path.share(pass);
-                claim
+                hold_key
             }
             HoldKey::FastPath(Pass::Exclusive) => {
                 panic!("an exclusive fast-path hold cannot be shared")
             }
-            HoldKey::Slot(_) if self.is_inherited() => claim,
+            HoldKey::Slot(_) if self.is_inherited() => hold_key,
             HoldKey::Slot(token) => {
                 let mut inner = self.lock();
                 inner.slots.share(token);
                 self.unlock(inner);
-                claim
+                hold_key
             }
         }
     }
 
-    /// Returns `true` if `claim` identifies a fast-path hold that is definitely still valid. Takes
-    /// no lock.
+    /// Returns `true` if `hold_key` identifies a fast-path hold that is definitely still valid.
+    /// Takes no lock.
     #[inline]
-    pub(in crate::runtime) fn is_valid_fast_path_hold(&self, claim: HoldKey) -> bool {
-        matches!(claim, HoldKey::FastPath(_)) && self.fast_path.is_good(&*self.context)
+    pub(in crate::runtime) fn is_valid_fast_path_hold(&self, hold_key: HoldKey) -> bool {
+        matches!(hold_key, HoldKey::FastPath(_)) && self.fast_path.is_good(&*self.context)
     }
 
     /// Releases the ledger entry that represents the fast-path holders, after the last of them has
@@ -150,21 +151,27 @@ impl<T: ResourceType> Resource<T> {
         if self.is_inherited() {
             return;
         }
+
         let mut transition = self.enter(ClockPrecision::Exact);
-        let (inner, now) = (&mut *transition.inner, transition.now);
-        if let Some(Recorded { token, .. }) = inner.passing.recorded
+        let now = transition.now;
+        let inner = &mut *transition.inner;
+
+        // The caller was only the last holder in its own word. Other words may still have holders,
+        // and more holders may have joined before this thread got the mutex.
+        if let Some(Recorded { token, .. }) = inner.fast_holders.recorded
             && self.fast_path.is_empty()
         {
-            inner.passing.recorded = None;
+            inner.fast_holders.recorded = None;
             inner.end(now, token);
         }
+
         self.leave(transition);
     }
 
     /// Locks the resource and closes its fast path.
     #[inline]
     pub(in crate::runtime) fn lock(&self) -> LockedLedger<'_, T> {
-        self.close_fast_path(self.wake())
+        self.close_fast_path(self.lock_expanded())
     }
 
     /// Closes the fast path of a locked resource, which makes the ledger exact.
@@ -173,9 +180,9 @@ impl<T: ResourceType> Resource<T> {
         &self,
         mut inner: LockedLedger<'a, T>,
     ) -> LockedLedger<'a, T> {
-        if inner.passing.is_open {
-            let inside = self.fast_path.close();
-            inner.on_closed(inside, self);
+        if inner.fast_holders.is_open {
+            let closed = self.fast_path.close();
+            inner.on_closed(closed, self);
         }
         inner
     }
@@ -183,7 +190,7 @@ impl<T: ResourceType> Resource<T> {
     /// Unlocks the resource. Reopens the fast path if it was open before and the conditions for
     /// opening it still hold.
     pub(in crate::runtime) fn unlock(&self, mut inner: LockedLedger<'_, T>) {
-        if core::mem::take(&mut inner.passing.was_open) {
+        if core::mem::take(&mut inner.fast_holders.was_open) {
             inner.reopen(self, None);
         }
         drop(inner);
@@ -192,35 +199,32 @@ impl<T: ResourceType> Resource<T> {
 
 impl<T: ResourceType> ResourceState<T> {
     /// Returns the slot token of a hold. The fast path must be closed.
-    pub(in crate::runtime) fn token(&self, claim: HoldKey) -> Token {
-        match claim {
+    pub(in crate::runtime) fn token(&self, hold_key: HoldKey) -> Token {
+        match hold_key {
             HoldKey::Slot(token) => token,
             HoldKey::FastPath(_) => {
-                let recorded = self.passing.recorded.as_ref();
-                recorded
-                    .expect("fast-path holders have a hold in the ledger")
-                    .token
+                let recorded = self.fast_holders.recorded.as_ref();
+                let recorded = recorded.expect("fast-path holders have a hold in the ledger");
+                recorded.token
             }
         }
     }
 
     /// Returns the slot token of an unshared hold. From now on, the hold must be released through
     /// that token. Returns `None` if the hold is shared.
-    pub(in crate::runtime) fn adopt(
+    pub(in crate::runtime) fn track_individually(
         &mut self,
         resource: &Resource<T>,
-        claim: HoldKey,
+        hold_key: HoldKey,
     ) -> Option<Token> {
-        match claim {
+        match hold_key {
             HoldKey::Slot(token) => (!self.slots.is_shared(token)).then_some(token),
             HoldKey::FastPath(Pass::Exclusive) => {
-                let recorded = self.passing.recorded.take();
+                let recorded = self.fast_holders.recorded.take();
                 resource.fast_path.forget_exclusive();
-                Some(
-                    recorded
-                        .expect("fast-path holders have a hold in the ledger")
-                        .token,
-                )
+
+                let recorded = recorded.expect("fast-path holders have a hold in the ledger");
+                Some(recorded.token)
             }
             HoldKey::FastPath(Pass::Shared(_)) => None,
         }
@@ -228,20 +232,25 @@ impl<T: ResourceType> ResourceState<T> {
 
     /// Updates the ledger with the holders and fencing tokens that were found when the fast path
     /// was closed.
-    fn on_closed(&mut self, inside: ClosedFastPath, resource: &Resource<T>) {
-        let passing = &mut self.passing;
-        passing.is_open = false;
-        passing.was_open = true;
-        passing.is_full = inside.is_full;
-        passing.entries = inside.entries as u32;
-        let path = match inside {
-            ClosedFastPath { alone: true, .. } => Some(FastPath::Sole),
-            ClosedFastPath { shared: true, .. } => Some(FastPath::Shared),
-            ClosedFastPath { .. } => None,
+    fn on_closed(&mut self, closed: ClosedFastPath, resource: &Resource<T>) {
+        let holders = &mut self.fast_holders;
+        holders.is_open = false;
+        holders.was_open = true;
+        holders.is_full = closed.is_full;
+        holders.entries = closed.entries as u32;
+
+        let path_in_use = if closed.has_exclusive {
+            Some(FastPath::Exclusive)
+        } else if closed.has_shared {
+            Some(FastPath::Shared)
+        } else {
+            None
         };
-        // If all fast-path holders have left, first put their credit back in the cache.
-        if path.is_none()
-            && let Some(Recorded { token, .. }) = passing.recorded.take()
+
+        // Holders that leave an open fast path do not notify the resource, so their hold from an
+        // earlier closing may still be in the ledger.
+        if path_in_use.is_none()
+            && let Some(Recorded { token, .. }) = holders.recorded.take()
         {
             self.slots.remove(token);
             let is_back = self.owner.put_back(token);
@@ -250,78 +259,90 @@ impl<T: ResourceType> ResourceState<T> {
                 "the owner has nothing to decide while the fast path is open"
             );
         }
-        if inside.entries > 0 {
-            self.cached_acquires += inside.entries;
-            self.owner.on_fast_path_used(inside.clock);
+
+        // The owner must learn which tokens the fast path has issued, or it would issue them again.
+        if closed.entries > 0 {
+            self.cached_acquires += closed.entries;
+            self.owner.on_fast_path_used(closed.clock);
         }
-        if let Some(path) = path
-            && self.passing.recorded.is_none()
+
+        // Without a hold, the credit that the remaining holders use would look free to the owner.
+        if let Some(path) = path_in_use
+            && self.fast_holders.recorded.is_none()
         {
-            self.record_entrants(path, inside.clock, resource);
+            self.record_entrants(path, closed.clock, resource);
         }
     }
 
+    /// Adds the hold that represents all fast-path holders to the ledger.
     fn record_entrants(&mut self, path: FastPath, clock: u64, resource: &Resource<T>) {
+        // `close` has already moved `clock` past the token of an exclusive holder.
         let fence = match path {
             FastPath::Shared => clock,
-            FastPath::Sole => clock - 1,
+            FastPath::Exclusive => clock - 1,
         };
         let level = resource
             .fast_level(path)
             .expect("the resource type defines the fast path that was used");
+
         let token = self.slots.insert(SlotState::Held(fence));
-        let since = self.passing.opened_at;
+        let since = self.fast_holders.opened_at;
         self.owner.record_fast_holds(since, token, &level, fence);
-        self.passing.recorded = Some(Recorded { token, path });
+        self.fast_holders.recorded = Some(Recorded { token, path });
     }
 
     /// Opens the fast path if the resource has no pending decisions. If `entrant` is given, the
     /// fast path is opened only if a holder of that kind can enter.
     fn reopen(&mut self, resource: &Resource<T>, entrant: Option<FastPath>) -> Option<(Pass, u64)> {
-        let sole = self.may_open(resource)?;
-        if entrant == Some(FastPath::Sole) && !sole {
+        let allows_exclusive = self.may_open(resource)?;
+        if entrant == Some(FastPath::Exclusive) && !allows_exclusive {
             return None;
         }
+
         let (session, until) = match &self.link {
             None => (0, resource.context.process.number()),
             Some(link) => {
+                // The fast path stays closed if the lease has ended. The deadline is capped so that
+                // it cannot be mistaken for a process number.
                 let deadline = link.lease.deadline()?.as_nanos();
                 (link.session, deadline.min(DEADLINE_MAX))
             }
         };
-        let opening = FastPathTerms {
-            sole,
+        let terms = FastPathTerms {
+            allows_exclusive,
             // Do not use per-thread atomic words for an exclusive holder, which checks only the
             // main word.
-            sharded: self.passing.contention.is_hot() && entrant != Some(FastPath::Sole),
+            sharded: self.fast_holders.contention.is_hot() && entrant != Some(FastPath::Exclusive),
             clock: self.owner.fence().now(),
             clock_end: self.owner.fast_path_fence_bound(),
             session,
             until,
         };
-        self.passing.is_open = true;
-        resource.fast_path.open(opening, entrant)
+
+        self.fast_holders.is_open = true;
+        resource.fast_path.open(terms, entrant)
     }
 
     /// Returns `None` if the fast path must stay closed. Otherwise returns whether exclusive
     /// holders may enter too.
     fn may_open(&self, resource: &Resource<T>) -> Option<bool> {
-        let passes = |path| {
+        let is_allowed = |path| {
             let level = resource.fast_level(path);
             level.is_some_and(|level| self.owner.allows_fast_path(&level))
         };
-        match self.passing.recorded {
+
+        match self.fast_holders.recorded {
             None => {
                 // The exclusive fast path requires the shared one. A resource type that defines no
                 // shared mode therefore has neither.
-                passes(FastPath::Shared).then(|| passes(FastPath::Sole))
+                is_allowed(FastPath::Shared).then(|| is_allowed(FastPath::Exclusive))
             }
             // More fast-path holders may join the existing hold, unless it was lost or the holder
             // count has reached its limit.
             Some(Recorded { token, path }) => {
                 let is_held = matches!(self.slots.state(token), Some(SlotState::Held(_)));
-                let has_room = path == FastPath::Shared && !self.passing.is_full;
-                (has_room && is_held && self.owner.is_quiet()).then_some(false)
+                let admits_more = path == FastPath::Shared && !self.fast_holders.is_full;
+                (admits_more && is_held && self.owner.is_quiet()).then_some(false)
             }
         }
     }
@@ -338,11 +359,14 @@ impl<T: ResourceType> ResourceState<T> {
             entries,
             opened_at,
             ..
-        } = &mut self.passing;
+        } = &mut self.fast_holders;
         contention.on_opening(core::mem::take(entries).into(), *opened_at, now);
+
         let entered = self.reopen(resource, Some(path))?;
-        self.passing.was_open = false;
-        self.passing.opened_at = now;
+
+        // The fast path is open again, so `unlock` must not open it a second time.
+        self.fast_holders.was_open = false;
+        self.fast_holders.opened_at = now;
         Some(entered)
     }
 
@@ -357,7 +381,7 @@ impl<T: ResourceType> ResourceState<T> {
 
     /// Counts the guards that share a hold.
     fn guards(&self, token: Token, fast_path: &FastPathState) -> u32 {
-        match self.passing.recorded {
+        match self.fast_holders.recorded {
             // While there is an exclusive holder, any callers counted as shared holders are about
             // to undo their increment and fall back to the mutex.
             Some(recorded) if recorded.token == token && recorded.path == FastPath::Shared => {
@@ -369,8 +393,8 @@ impl<T: ResourceType> ResourceState<T> {
 
     /// Keeps the fast path closed until a request opens it. Returns `true` if it was open when the
     /// resource was locked.
-    pub(super) fn leave_closed(&mut self) -> bool {
-        core::mem::take(&mut self.passing.was_open)
+    pub(super) fn keep_closed(&mut self) -> bool {
+        core::mem::take(&mut self.fast_holders.was_open)
     }
 
     /// Ends a hold and frees its slot. The hold may already have been lost.
@@ -404,6 +428,7 @@ impl<T: ResourceType> Resource<T> {
             let empty = Owner::debtor(settings, self.capital.clone(), 0, LoanId::default());
             return f(&empty, &|_| 0);
         }
+
         let inner = self.lock();
         let result = f(&inner.owner, &|token| inner.guards(token, &self.fast_path));
         self.unlock(inner);

@@ -13,6 +13,7 @@ impl<T: ResourceType> Resource<T> {
         let mut lent = Lent::default();
         self.input(|inner, now| {
             lent = Lent::of(&inner.owner);
+
             match force {
                 Force::Polite => inner.owner.revoke(None, reason, &mut inner.fx),
                 Force::Now => inner.owner.close_loans(now, None, reason, &mut inner.fx),
@@ -27,6 +28,7 @@ impl<T: ResourceType> Resource<T> {
             if inner.owner.holds().next().is_some() {
                 self.context.reasons.note(self.kind_id(), &self.key, reason);
             }
+
             inner.owner.give_up_loan(now, reason, &mut inner.fx);
         });
     }

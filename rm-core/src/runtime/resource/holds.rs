@@ -24,24 +24,27 @@ use crate::time::Time;
 
 impl<T: ResourceType> Resource<T> {
     /// Returns the credit of a hold, which is empty once the hold is lost.
-    pub(in crate::runtime) fn credit_of(&self, claim: HoldKey) -> T::Credit {
+    pub(in crate::runtime) fn credit_of(&self, hold_key: HoldKey) -> T::Credit {
         if self.is_inherited() {
             return T::Credit::empty();
         }
+
         let transition = self.enter(ClockPrecision::Recent);
-        let held = transition.inner.held(transition.inner.token(claim));
+        let held = transition.inner.held(transition.inner.token(hold_key));
         self.leave(transition);
+
         held.map_or_else(|_| T::Credit::empty(), |(credit, _)| credit)
     }
 
     /// Starts tracking a fast-path hold individually if necessary, and returns the hold's token.
     /// Returns `None` if several guards share the hold.
-    pub(in crate::runtime) fn own(&self, claim: HoldKey) -> Option<Token> {
+    pub(in crate::runtime) fn own(&self, hold_key: HoldKey) -> Option<Token> {
         if self.is_inherited() {
             return None;
         }
+
         let mut inner = self.lock();
-        let token = inner.adopt(self, claim);
+        let token = inner.track_individually(self, hold_key);
         self.unlock(inner);
         token
     }
@@ -60,13 +63,18 @@ impl<T: ResourceType> Resource<T> {
         to: &T::Level,
     ) -> Option<u64> {
         let mut inner = self.lock_for_use();
+
+        // An expired lease affects other holds too, so it is left to the full transition in
+        // `convert`.
         if (inner.link.as_ref()).is_some_and(|link| !link.lease.is_good(self.context.host.now())) {
             return None;
         }
+
         let is_held = matches!(inner.slots.state(token), Some(SlotState::Held(_)));
         if !is_held || inner.slots.is_shared(token) {
             return None;
         }
+
         let fence = inner.owner.convert_immediately(token, to)?;
         inner.slots.resume(token, fence);
         Some(fence)
@@ -84,17 +92,25 @@ impl<T: ResourceType> Resource<T> {
     ) -> Poll<Result<u64, Denied>> {
         let mut transition = self.enter_to_ask();
         let now = transition.now;
+
         // End any earlier conversion whose future was leaked.
         transition.inner.end_conversion(now, token);
+
+        // A lost hold is not converted. `converted` reports the loss below.
         if let Some(SlotState::Held(fence)) = transition.inner.slots.state(token) {
             let fence = *fence;
             transition.inner.slots.convert(token, fence, waker);
+
+            // A conversion precedes all new requests, which may be waiting for the credit that it
+            // already holds. An explicit position replaces that rule.
             let mut order = self.context.next_order(Class::Convert, Duration::ZERO);
             let mut note = None;
             if let Some((stamp, label)) = position {
-                (order.class, order.stamp) = (Class::New, *stamp);
+                order.class = Class::New;
+                order.stamp = *stamp;
                 note = Some(self.note_for(&transition.inner, token, to, label));
             }
+
             let ResourceState { owner, fx, .. } = &mut *transition.inner;
             let conversion = Conversion {
                 note,
@@ -105,11 +121,13 @@ impl<T: ResourceType> Resource<T> {
             owner.convert(now, conversion, fx);
             self.apply(&mut transition);
         }
+
         let poll = transition.inner.converted(token);
         if poll.is_pending() {
-            let is_first = transition.inner.search(self, token, now);
-            transition.after.rearm |= is_first;
+            let must_rearm = transition.inner.start_deadlock_search(self, token, now);
+            transition.after.rearm |= must_rearm;
         }
+
         self.leave(transition);
         poll
     }
@@ -151,10 +169,12 @@ impl<T: ResourceType> Resource<T> {
         waker: &Waker,
     ) -> Poll<Result<u64, Denied>> {
         let mut transition = self.enter(ClockPrecision::Exact);
+
         let poll = transition.inner.converted(token);
         if poll.is_pending() {
             transition.inner.slots.wait(token, waker);
         }
+
         self.leave(transition);
         poll
     }
@@ -165,8 +185,10 @@ impl<T: ResourceType> Resource<T> {
         let mut transition = self.enter(ClockPrecision::Exact);
         let now = transition.now;
         transition.inner.end_conversion(now, token);
+
         // Undo any grant that arrived in the meantime, because the caller never saw it.
         let fence = transition.inner.reduce(now, token, from);
+
         self.leave(transition);
         fence.ok()
     }
@@ -177,6 +199,7 @@ impl<T: ResourceType> Resource<T> {
         let mut transition = self.enter(ClockPrecision::Exact);
         let now = transition.now;
         transition.inner.end_conversion(now, token);
+
         let fence = transition.inner.reduce(now, token, keep);
         self.leave(transition);
         fence.ok()
@@ -188,6 +211,7 @@ impl<T: ResourceType> Resource<T> {
         let mut transition = self.enter(ClockPrecision::Exact);
         let now = transition.now;
         transition.inner.end_conversion(now, token);
+
         let new = transition.inner.split(token, part);
         self.leave(transition);
         new
@@ -202,6 +226,7 @@ impl<T: ResourceType> Resource<T> {
         for token in [into, from] {
             transition.inner.end_conversion(now, token);
         }
+
         let fence = transition.inner.merge(now, into, from);
         self.leave(transition);
         fence
@@ -212,14 +237,17 @@ impl<T: ResourceType> Resource<T> {
         let mut transition = self.enter(ClockPrecision::Exact);
         let now = transition.now;
         transition.inner.end_conversion(now, token);
+
         let inner = &mut *transition.inner;
         let held = inner.held(token).map(|_| ());
         if held.is_ok() {
+            // Merge with the latest kept hold if possible, so that the list stays short.
             let last = inner.kept.last().copied();
             if last.is_none_or(|last| inner.merge(now, last, token).is_none()) {
                 inner.kept.push(token);
             }
         }
+
         self.leave(transition);
         held
     }
@@ -231,6 +259,7 @@ impl<T: ResourceType> Resource<T> {
         if self.is_inherited() {
             return T::Credit::empty();
         }
+
         let transition = self.enter(ClockPrecision::Exact);
         let kept = transition.inner.kept();
         self.leave(transition);
@@ -247,8 +276,10 @@ impl<T: ResourceType> Resource<T> {
         if self.is_inherited() {
             return Err(T::Credit::empty());
         }
+
         let mut transition = self.enter(ClockPrecision::Exact);
         let now = transition.now;
+
         let kept = transition.inner.kept();
         let result = if kept.covers(part) {
             transition.inner.give_back(now, part);
@@ -256,6 +287,7 @@ impl<T: ResourceType> Resource<T> {
         } else {
             Err(kept)
         };
+
         self.leave(transition);
         result
     }
@@ -275,9 +307,11 @@ impl<T: ResourceType> ResourceState<T> {
         match self.held(token) {
             Ok((credit, fence)) => {
                 let new = self.slots.insert(SlotState::Held(fence));
+
                 if let Some(transaction) = self.slots.transaction(token).cloned() {
                     self.slots.join(new, &transaction);
                 }
+
                 self.owner.split_hold(token, &part.meet(&credit), new);
                 new
             }
@@ -291,7 +325,8 @@ impl<T: ResourceType> ResourceState<T> {
             Some(SlotState::Converting(_) | SlotState::Waiting) => Poll::Pending,
             Some(SlotState::Held(fence)) => Poll::Ready(Ok(*fence)),
             Some(SlotState::Unconverted(fence, why)) => {
-                let (fence, why) = (*fence, (**why).clone());
+                let fence = *fence;
+                let why = (**why).clone();
                 self.slots.resume(token, fence);
                 Poll::Ready(Err(why))
             }
@@ -313,30 +348,38 @@ impl<T: ResourceType> ResourceState<T> {
             Some(SlotState::Unconverted(fence, _)) => *fence,
             _ => return,
         };
+
         self.slots.resume(token, fence);
     }
 
+    /// Reduces a hold to its intersection with `keep`, and returns its fencing token.
     fn reduce(&mut self, now: Time, token: Token, keep: &T::Credit) -> Result<u64, LostReason> {
         let (credit, fence) = self.held(token)?;
         if keep.covers(&credit) {
             return Ok(fence);
         }
+
         let fence = self
             .owner
             .reduce(now, token, &keep.meet(&credit), &mut self.fx);
+
+        // A partial release also invalidates what deadlock probes observed about the transaction.
         self.slots.on_given_back(token);
         self.slots.resume(token, fence);
         Ok(fence)
     }
 
+    /// Merges the hold `from` into the hold `into`, and frees the slot of `from`.
     fn merge(&mut self, now: Time, into: Token, from: Token) -> Option<u64> {
         self.held(into).and(self.held(from)).ok()?;
         let fence = self.owner.merge_holds(now, into, from, &mut self.fx)?;
+
         self.slots.resume(into, fence);
         self.slots.remove(from);
         Some(fence)
     }
 
+    /// Returns the total credit of the holds that have no guard.
     fn kept(&self) -> T::Credit {
         let holds = self.kept.iter().filter_map(|&token| self.owner.hold(token));
         holds.fold(T::Credit::empty(), |sum, hold| {
@@ -348,13 +391,15 @@ impl<T: ResourceType> ResourceState<T> {
     /// Releases `part` of the credit that the node holds without a guard. The node must hold at
     /// least `part`.
     fn give_back(&mut self, now: Time, part: &T::Credit) {
-        let mut left = part.clone();
+        let mut remaining = part.clone();
         for token in core::mem::take(&mut self.kept) {
             let Ok((credit, _)) = self.held(token) else {
                 continue;
             };
-            let keep = credit.less(&left);
-            left = left.less(&credit);
+
+            let keep = credit.less(&remaining);
+            remaining = remaining.less(&credit);
+
             if keep.is_empty() {
                 self.slots.remove(token);
                 self.owner.release(now, token, &mut self.fx);

@@ -112,7 +112,7 @@ pub struct Resource<T: ResourceType> {
 pub(super) struct ResourceState<T: ResourceType> {
     owner: Owner<T>,
     slots: Slots,
-    passing: FastPathHolders,
+    fast_holders: FastPathHolders,
     /// The session over which the resource's credit was borrowed. The credit may be used only while
     /// that session's lease is valid. `None` at a root.
     link: Option<Arc<CreditorLink>>,
@@ -135,13 +135,20 @@ pub(super) struct ResourceState<T: ResourceType> {
     /// Holds that were handed over to the node and have no guard.
     kept: SmallVec<[Token; 1]>,
     /// The amount and description of the last request that had a label.
-    last_note: Option<Box<(T::Level, Arc<Note>)>>,
+    last_note: Option<Box<LastNote<T>>>,
     /// The number of local requests served from the cache.
     cached_acquires: u64,
     /// The value of `cached_acquires` when the eviction sweep last examined this resource.
     visited_at: u64,
     /// The number of local requests that missed the cache.
     asked_acquires: u64,
+}
+
+/// The description of a labeled request, cached for the next request with the same amount and
+/// label.
+struct LastNote<T: ResourceType> {
+    level: T::Level,
+    note: Arc<Note>,
 }
 
 /// A borrowed or owned reference to a resource, such as `&Resource<T>` or a
@@ -164,13 +171,14 @@ impl<T: ResourceType> Resource<T> {
         let capital = owner.capital().clone();
         let has_own_capital = capital != *usual_capital;
         let inner = Box::new(ResourceState::new(owner));
+
         Arc::new_cyclic(|own| Self {
             key,
             capital,
             context,
             fast_path: FastPathState::new(),
             modes: SelectedModes::new(),
-            inner: Mutex::new(ResourceCell::Awake(inner)),
+            inner: Mutex::new(ResourceCell::Full(inner)),
             used: AtomicBool::new(true),
             returns_on_release: false.into(),
             is_delayed: false.into(),
@@ -193,16 +201,21 @@ impl<T: ResourceType> Resource<T> {
     /// Returns the ID of the resource type.
     #[inline]
     pub(super) fn kind_id(&self) -> TypeId {
-        T::identity(&self.capital).0
+        let (id, _) = T::identity(&self.capital);
+        id
     }
 
     /// Returns the name of the resource type.
     #[inline]
     pub(super) fn kind_name(&self) -> &'static str {
-        T::identity(&self.capital).1
+        let (_, name) = T::identity(&self.capital);
+        name
     }
 
     /// Returns `true` if the resource belongs to a process that this one was forked from.
+    ///
+    /// Operations check this before they lock the resource. In a forked child, the mutex may be
+    /// held by a thread that no longer exists.
     #[inline]
     pub(super) fn is_inherited(&self) -> bool {
         self.context.is_inherited()
@@ -219,14 +232,18 @@ impl<T: ResourceType> Resource<T> {
             return true;
         };
         *ending_hold = inner.ending_hold(self, token);
+
+        // The hold outlives this guard if other guards share it. A hold with wakers needs a full
+        // transition, which drops them after unlocking.
         let ResourceState { owner, slots, .. } = &mut *inner;
         let is_shared = slots.unshare(token);
-        let is_back = !is_shared && slots.is_unwatched(token) && owner.put_back(token);
-        if is_back {
+        let is_cached = !is_shared && slots.is_unwatched(token) && owner.put_back(token);
+        if is_cached {
             slots.remove_unwatched(token);
         }
-        inner.leave_closed();
-        is_shared || is_back
+
+        inner.keep_closed();
+        is_shared || is_cached
     }
 
     /// Releases a hold.
@@ -235,15 +252,21 @@ impl<T: ResourceType> Resource<T> {
         if self.is_inherited() {
             return;
         }
+
         monitor::before(&self.key, Operation::Release);
         self.doubt_value_if_panicking(HoldKey::Slot(token));
+
         let mut ending_hold = None;
         if !self.release_immediately(token, &mut ending_hold) {
             ending_hold = self.release_contended(token);
         } else if self.returns_on_release() {
             self.return_after_first_use();
         }
-        if let (Some(observer), Some((mode, since))) = (&self.context.observer, ending_hold) {
+
+        // The observer is application code, so it runs only after the resource is unlocked.
+        if let (Some(observer), Some(EndingHold { mode, since })) =
+            (&self.context.observer, ending_hold)
+        {
             let subject = Subject {
                 type_name: self.kind_name(),
                 mode,
@@ -258,11 +281,15 @@ impl<T: ResourceType> Resource<T> {
     #[inline(never)]
     fn release_contended(&self, token: Token) -> Option<EndingHold> {
         let mut transition = self.enter(ClockPrecision::Exact);
-        let (inner, now) = (&mut *transition.inner, transition.now);
+        let now = transition.now;
+        let inner = &mut *transition.inner;
         let ending_hold = inner.ending_hold(self, token);
+
+        // If the holder is traced, the request that receives its credit learns who released it.
         let hold = inner.owner.hold(token).filter(|hold| hold.is_wanted());
         let note = hold.and_then(|hold| hold.note.as_ref());
         transition.released_by = note.filter(|note| note.trace().is_some()).cloned();
+
         inner.end(now, token);
         self.leave(transition);
         ending_hold
@@ -270,15 +297,16 @@ impl<T: ResourceType> Resource<T> {
 
     /// Returns the reason that a hold was lost, or `None` if it is valid. Checks the lease against
     /// the clock.
-    pub(super) fn lost(&self, claim: HoldKey) -> Option<LostReason> {
-        if self.is_valid_fast_path_hold(claim) {
+    pub(super) fn lost(&self, hold_key: HoldKey) -> Option<LostReason> {
+        if self.is_valid_fast_path_hold(hold_key) {
             return None;
         }
         if self.is_inherited() {
             return Some(LostReason::Inherited);
         }
+
         let transition = self.enter(ClockPrecision::Recent);
-        let lost = transition.inner.why_lost(transition.inner.token(claim));
+        let lost = transition.inner.why_lost(transition.inner.token(hold_key));
         self.leave(transition);
         lost
     }
@@ -287,15 +315,18 @@ impl<T: ResourceType> Resource<T> {
     /// is lost. `watch` distinguishes multiple watchers of one hold.
     pub(super) fn poll_lost(
         &self,
-        claim: HoldKey,
+        hold_key: HoldKey,
         watch: &mut Option<WatcherId>,
         waker: &Waker,
     ) -> Poll<LostReason> {
         if self.is_inherited() {
             return Poll::Ready(LostReason::Inherited);
         }
+
         let mut transition = self.enter(ClockPrecision::Exact);
-        let token = transition.inner.token(claim);
+        let token = transition.inner.token(hold_key);
+
+        // Checking and registering under one lock ensures that no loss goes unnoticed in between.
         let poll = match transition.inner.why_lost(token) {
             Some(why) => Poll::Ready(why),
             None => {
@@ -303,17 +334,19 @@ impl<T: ResourceType> Resource<T> {
                 Poll::Pending
             }
         };
+
         self.leave(transition);
         poll
     }
 
     /// Removes a watcher that no longer waits for the loss of a hold.
-    pub(super) fn unwatch(&self, claim: HoldKey, watch: WatcherId) {
+    pub(super) fn unwatch(&self, hold_key: HoldKey, watch: WatcherId) {
         if self.is_inherited() {
             return;
         }
+
         let mut transition = self.enter(ClockPrecision::Recent);
-        let token = transition.inner.token(claim);
+        let token = transition.inner.token(hold_key);
         transition.inner.slots.unwatch(token, Some(watch));
         self.leave(transition);
     }
@@ -325,12 +358,14 @@ impl<T: ResourceType> Resource<T> {
 
     /// Returns how long a hold remains valid if its lease is not renewed. Returns zero if the hold
     /// is lost, and `None` at a root, where holds do not expire.
-    pub(super) fn valid_for(&self, claim: HoldKey) -> Option<Duration> {
+    pub(super) fn valid_for(&self, hold_key: HoldKey) -> Option<Duration> {
         if self.is_inherited() {
             return Some(Duration::ZERO);
         }
+
         let transition = self.enter(ClockPrecision::Exact);
-        let token = transition.inner.token(claim);
+        let token = transition.inner.token(hold_key);
+
         let valid_for = match (transition.inner.why_lost(token), &transition.inner.link) {
             (Some(_), _) => Some(Duration::ZERO),
             (None, None) => None,
@@ -339,6 +374,7 @@ impl<T: ResourceType> Resource<T> {
                 Some(until.since(transition.now))
             }
         };
+
         self.leave(transition);
         valid_for
     }
@@ -355,6 +391,8 @@ impl<T: ResourceType> Resource<T> {
         self.input(|inner, now| {
             inner.owner.shut_down_gracefully(now, order, &mut inner.fx);
             is_busy = !inner.fx.is_empty();
+
+            // `leave` notifies the registered shutdowns once no credit is outstanding.
             if let Some(drain) = drain
                 && !inner.owner.is_shutdown_complete()
             {
@@ -378,6 +416,7 @@ impl<T: ResourceType> Resource<T> {
         if let Some(totals) = self.compact_totals() {
             return totals;
         }
+
         let inner = self.lock();
         let totals = inner.totals(self);
         self.unlock(inner);
@@ -392,14 +431,18 @@ impl<T: ResourceType> Resource<T> {
         &self.context
     }
 
+    /// Returns the description of a request.
     fn note(&self, ask: &T::Level, label: &str, trace: Option<TraceContext>) -> Arc<Note> {
         let mode = describe_mode::<T>(ask, &self.capital);
+
+        // Requests without a label or a trace share one description for each mode.
         if let Cow::Borrowed(mode) = mode
             && label.is_empty()
             && trace.is_none()
         {
             return self.context.plain_note(mode);
         }
+
         Note::with_trace(&mode, label, &self.context.name, trace)
     }
 }
@@ -409,7 +452,7 @@ impl<T: ResourceType> ResourceState<T> {
         Self {
             owner,
             slots: Slots::default(),
-            passing: FastPathHolders::default(),
+            fast_holders: FastPathHolders::default(),
             link: None,
             next_link: None,
             open_claim: None,
@@ -427,14 +470,16 @@ impl<T: ResourceType> ResourceState<T> {
     }
 
     fn totals(&self, resource: &Resource<T>) -> Totals {
-        let since = self.owner.holds().map(|(_, hold)| hold.since).min();
+        let held_since = self.owner.holds().map(|(_, hold)| hold.since).min();
         // Do not use the request's timestamp, because one wrong clock shifts the timestamps of all
         // nodes.
-        let asked = self.owner.waiting().map(|waiting| waiting.since).min();
+        let waiting_since = self.owner.waiting().map(|waiting| waiting.since).min();
+
+        // Read the clock only if there is a duration to measure.
         let host = &resource.context.host;
-        // Read the clock only if the hold's duration is being measured.
-        let held = since.map(|since| host.now().since(since));
-        let waited = asked.map(|since| host.now().since(since));
+        let held = held_since.map(|since| host.now().since(since));
+        let waited = waiting_since.map(|since| host.now().since(since));
+
         Totals {
             resources: 1,
             holds: self.holders(&resource.fast_path),
@@ -453,9 +498,13 @@ impl<T: ResourceType> ResourceState<T> {
         if self.slots.is_shared(token) {
             return None;
         }
+
         let hold = self.owner.hold(token)?;
         let mode = T::mode_name(&self.owner.level_held(hold.asked()), &resource.capital);
-        Some((mode, hold.since))
+        Some(EndingHold {
+            mode,
+            since: hold.since,
+        })
     }
 
     fn why_lost(&self, token: Token) -> Option<LostReason> {
@@ -467,12 +516,16 @@ impl<T: ResourceType> ResourceState<T> {
 }
 
 /// The mode and start time of a hold that is ending.
-type EndingHold = (&'static str, Time);
+struct EndingHold {
+    mode: &'static str,
+    since: Time,
+}
 
 impl<T: ResourceType> Due for Resource<T> {
     fn on_due(&self, due: Time) {
         self.input(|inner, now| {
             inner.armed = None;
+
             // Use a time no earlier than `due`. Otherwise the same deadline would fire again
             // immediately.
             let creditor = self.creditor_health(&inner.owner);
@@ -486,7 +539,7 @@ impl<T: ResourceType> Drop for Resource<T> {
     /// deadline.
     fn drop(&mut self) {
         let armed = match &*self.inner.lock() {
-            ResourceCell::Awake(inner) => inner.armed,
+            ResourceCell::Full(inner) => inner.armed,
             ResourceCell::Compact(_) => None,
         };
         if let Some(armed) = armed {

@@ -19,26 +19,31 @@ impl<T: ResourceType> Resource<T> {
     /// is woken when one arrives.
     pub(in crate::runtime) fn poll_wanted(
         &self,
-        claim: HoldKey,
-        told: &AtomicU32,
+        hold_key: HoldKey,
+        reported: &AtomicU32,
         watch: &mut Option<WatcherId>,
         waker: &Waker,
     ) -> Poll<Result<Waiter, LostReason>> {
         if self.is_inherited() {
             return Poll::Ready(Err(LostReason::Inherited));
         }
+
         let mut transition = self.enter(ClockPrecision::Exact);
         let inner = &mut *transition.inner;
-        let token = inner.token(claim);
-        // Relaxed: see the documentation of the `told` field of `Held`.
-        let notice = inner.slots.notice(token, told.load(Ordering::Relaxed));
+        let token = inner.token(hold_key);
+
+        // Relaxed: only the users of one guard share `reported`, and nothing depends on which of
+        // them reports a waiter.
+        let notice = inner.slots.notice(token, reported.load(Ordering::Relaxed));
         let news = notice.and_then(|(number, by, since)| {
-            told.store(number, Ordering::Relaxed);
+            reported.store(number, Ordering::Relaxed);
+
             // Check that a request is still waiting, because the waiter in the notification may
             // have given up since.
             let is_wanted = inner.owner.hold(token).is_some_and(Hold::is_wanted);
             is_wanted.then(|| self.waiter(by, since))
         });
+
         let poll = match (inner.why_lost(token), news) {
             (Some(why), _) => Poll::Ready(Err(why)),
             (None, Some(waiter)) => Poll::Ready(Ok(waiter)),
@@ -47,28 +52,33 @@ impl<T: ResourceType> Resource<T> {
                 Poll::Pending
             }
         };
+
         self.leave(transition);
         poll
     }
 
     /// Returns a future that completes when the hold ends.
-    pub(in crate::runtime) fn loss_signal(&self, claim: HoldKey) -> LossSignal {
+    pub(in crate::runtime) fn loss_signal(&self, hold_key: HoldKey) -> LossSignal {
         let (sender, signal) = LossSignal::new();
         if self.is_inherited() {
             sender.set_lost(LostReason::Inherited);
             return signal;
         }
+
         let mut transition = self.enter(ClockPrecision::Exact);
+
         // A release on an open fast path would go unnoticed.
-        let token = transition.inner.seal(claim);
+        let token = transition.inner.seal(hold_key);
         match transition.inner.why_lost(token) {
             Some(why) => sender.set_lost(why),
             None => transition.inner.slots.add_signal(token, sender),
         }
+
         self.leave(transition);
         signal
     }
 
+    /// Describes the request `by`, which this node has known to be waiting since `since`.
     fn waiter(&self, by: &Conflict, since: Time) -> Waiter {
         let note = by.note.as_deref().cloned().unwrap_or_default();
         Waiter {
@@ -81,12 +91,13 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// Returns `true` if a request is waiting for the hold.
-    pub(in crate::runtime) fn is_wanted(&self, claim: HoldKey) -> bool {
+    pub(in crate::runtime) fn is_wanted(&self, hold_key: HoldKey) -> bool {
         if self.is_inherited() {
             return false;
         }
+
         let inner = self.lock();
-        let hold = inner.owner.hold(inner.token(claim));
+        let hold = inner.owner.hold(inner.token(hold_key));
         let is_wanted = hold.is_some_and(Hold::is_wanted);
         self.unlock(inner);
         is_wanted
@@ -101,6 +112,7 @@ impl<T: ResourceType> Resource<T> {
         if self.is_inherited() {
             return Arc::default();
         }
+
         let mut transition = self.enter(ClockPrecision::Recent);
         let inner = &mut *transition.inner;
         let current = inner.owner.known_waiters();
@@ -113,6 +125,7 @@ impl<T: ResourceType> Resource<T> {
         if self.is_inherited() {
             return;
         }
+
         let mut transition = self.enter(ClockPrecision::Recent);
         transition.inner.slots.unwatch_queue(watch);
         self.leave(transition);
@@ -123,9 +136,12 @@ impl<T: ResourceType> Resource<T> {
         if self.is_inherited() {
             return 0;
         }
-        self.wake().slots.departures()
+
+        // The count does not depend on the ledger, so the fast path can stay open.
+        self.lock_expanded().slots.departures()
     }
 
+    /// Polls until the number of departures differs from `seen`.
     pub(in crate::runtime) fn poll_leaving(
         &self,
         seen: u64,
@@ -135,14 +151,17 @@ impl<T: ResourceType> Resource<T> {
         if self.is_inherited() {
             return Poll::Ready(());
         }
+
         let mut transition = self.enter(ClockPrecision::Recent);
         let slots = &mut transition.inner.slots;
+
         let poll = if slots.departures() == seen {
             *watch = Some(slots.watch_leaving(*watch, waker));
             Poll::Pending
         } else {
             Poll::Ready(())
         };
+
         self.leave(transition);
         poll
     }
@@ -151,6 +170,7 @@ impl<T: ResourceType> Resource<T> {
         if self.is_inherited() {
             return;
         }
+
         let mut transition = self.enter(ClockPrecision::Recent);
         transition.inner.slots.unwatch_leaving(watch);
         self.leave(transition);

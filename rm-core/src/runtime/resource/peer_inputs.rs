@@ -33,44 +33,30 @@ impl<T: ResourceType> Resource<T> {
                 |level| level.read_level::<T::Credit, T::Level>(),
             )
             .map_err(|_| PeerMisbehaved::MalformedCredit)?;
-        if let Message::Recall { steps, .. } = &decoded
-            && let Some(first) = steps.first()
-        {
-            self.context.count_recall();
-            if trace::may_listen(Level::DEBUG) {
-                let peer = self.context.host.peer_name(from);
-                let asks = (steps.len(), first.note.as_deref());
-                trace::on_recall(self.kind_name(), &self.key, &peer, asks);
-            }
-        }
-        let origin = Origin {
-            peer: from,
-            party: self.context.host.party(from).unwrap_or_default(),
-            // Use the epoch in which the grant's loan was first made, regardless of when this grant
-            // was sent.
-            epoch: match &decoded {
-                Message::Grant(grant) => grant.loan.epoch,
-                _ => u32::MAX,
-            },
-            may_have,
-        };
-        let asked = match &decoded {
+        self.report_recall(from, &decoded);
+
+        let origin = self.origin_of(from, &decoded, may_have);
+        let want_order = match &decoded {
             Message::Want(want) => Some(want.order),
             _ => None,
         };
+
         // Do not use the packet's arrival time for a `try` request. Such a request gives debtors a
         // limited time to answer a recall, and that time must start when the recall is sent.
         let is_try = matches!(&decoded, Message::Want(want) if want.try_only);
         let arrival = arrival.filter(|_| !is_try);
-        let is_unresponsive = asked.is_some() && self.context.unresponsive.has(from);
+        let is_unresponsive = want_order.is_some() && self.context.unresponsive.has(from);
+
         let mut transition =
             self.enter(arrival.map_or(ClockPrecision::Exact, ClockPrecision::Arrival));
-        if asked.is_some() {
+        if want_order.is_some() {
             transition = self.ready_to_ask(transition);
         }
         transition.released_by = released_by;
-        let (inner, now) = (&mut *transition.inner, transition.now);
-        if asked.is_some() {
+        let now = transition.now;
+        let inner = &mut *transition.inner;
+
+        if want_order.is_some() {
             // Record now whether the debtor is unresponsive, because a resource is notified of such
             // changes only while the debtor is waiting for it.
             inner.set_unresponsive(now, from, is_unresponsive);
@@ -78,15 +64,55 @@ impl<T: ResourceType> Resource<T> {
         if matches!(decoded, Message::Recall { .. }) {
             self.note_unused(inner);
         }
+
         let result = inner.owner.on_message(now, origin, decoded, &mut inner.fx);
         if is_unresponsive {
             // Mark the debtor as unresponsive again, because the resource may not have known the
             // debtor before this message.
             inner.set_unresponsive(now, from, is_unresponsive);
         }
-        let waits = asked.is_some_and(|order| !is_answered(&inner.fx, order));
+
+        // Inspect the effects before `leave` drains them.
+        let waits = want_order.is_some_and(|order| !is_answered(&inner.fx, order));
         self.leave(transition);
         result.map(|()| waits)
+    }
+
+    /// Counts and traces `message` if it recalls credit. The resource must not be locked.
+    #[inline]
+    fn report_recall(&self, from: PeerId, message: &Message<T::Credit, T::Level>) {
+        if let Message::Recall { steps, .. } = message
+            && let Some(first) = steps.first()
+        {
+            self.context.count_recall();
+
+            if trace::may_listen(Level::DEBUG) {
+                let peer = self.context.host.peer_name(from);
+                let asks = (steps.len(), first.note.as_deref());
+                trace::on_recall(self.kind_name(), &self.key, &peer, asks);
+            }
+        }
+    }
+
+    /// Describes the sender of `message` to the resource's state machine.
+    #[inline]
+    fn origin_of(
+        &self,
+        from: PeerId,
+        message: &Message<T::Credit, T::Level>,
+        may_have: Access,
+    ) -> Origin {
+        Origin {
+            peer: from,
+            party: self.context.host.party(from).unwrap_or_default(),
+            // Use the epoch in which the grant's loan was first made, regardless of when this grant
+            // was sent.
+            epoch: match message {
+                Message::Grant(grant) => grant.loan.epoch,
+                _ => u32::MAX,
+            },
+            may_have,
+        }
     }
 
     pub(in crate::runtime) fn on_debtor_down(&self, peer: PeerId) {
@@ -103,6 +129,7 @@ impl<T: ResourceType> Resource<T> {
                 }
             }),
             NodeEvent::CreditorReplaced => self.input(|inner, _| {
+                // The owner may reset its loan IDs only while it has no creditor session.
                 if inner.owner.creditor().is_none() {
                     inner.owner.on_creditor_replaced();
                 }

@@ -15,7 +15,7 @@ impl<T: ResourceType> Resource<T> {
     /// Restores the state of a resource that is being expanded from its compact form. Its borrowed
     /// credit stays valid until the lease of the session `link` ends.
     pub(in crate::runtime) fn go_on(&self, link: Option<Arc<CreditorLink>>, age: Age, seen: u32) {
-        let mut inner = self.wake();
+        let mut inner = self.lock_expanded();
         inner.link = link;
         inner.age = age;
         inner.seen = seen;
@@ -32,12 +32,14 @@ impl<T: ResourceType> Resource<T> {
         f: impl FnOnce(Occupancy, &mut Age, &Owner<T>) -> R,
     ) -> R {
         let mut inner = self.lock();
+
         // Keep the fast path closed, so that the next use is detected.
-        let was_open = inner.leave_closed();
+        let was_open = inner.keep_closed();
         let from_cache = inner.cached_acquires != inner.visited_at;
         inner.visited_at = inner.cached_acquires;
         // Relaxed: the `used` flag is only set while the mutex is held.
         let was_used = self.used.swap(false, Ordering::Relaxed) || was_open;
+
         let is_only_held = !was_used && !inner.slots.is_empty() && inner.compacted().is_some();
         let ResourceState {
             owner, slots, age, ..
@@ -49,21 +51,20 @@ impl<T: ResourceType> Resource<T> {
         } else {
             Use::No
         };
-        f(
-            Occupancy {
-                used,
-                from_cache,
-                is_only_held,
-            },
-            age,
-            owner,
-        )
+
+        let occupancy = Occupancy {
+            used,
+            from_cache,
+            is_only_held,
+        };
+        f(occupancy, age, owner)
     }
 
     /// Decides whether the credit for a new local request is cached or returned on release.
     pub(super) fn plan_caching(&self, inner: &mut ResourceState<T>) {
         self.note_request(inner);
         inner.age.end_first_use();
+
         let is_first = (inner.asked_acquires, inner.cached_acquires) == (0, 0);
         let mut returns = false;
         if (is_first || self.returns_on_release()) && inner.owner.may_learn_from_first_use() {
@@ -73,14 +74,18 @@ impl<T: ResourceType> Resource<T> {
                 FirstUse::Cache | FirstUse::Repeated => {}
             }
         }
+
         // Relaxed: returning idle credit is always allowed, and never required.
         self.returns_on_release.store(returns, Ordering::Relaxed);
     }
 
+    /// Starts tracking whether the resource is used a second time.
     fn begin_first_use(&self, inner: &mut ResourceState<T>) {
         inner.owner.begin_first_use();
+
         if self.context.budget.first_use_time.is_some() {
             inner.age.begin_first_use();
+            // The sweep returns credit that is not reused, so it must run soon.
             if self.context.reuse.end_slow_sweeps() {
                 self.context.host.rearm();
             }
@@ -89,7 +94,7 @@ impl<T: ResourceType> Resource<T> {
 
     /// Records that credit is being returned soon after its only use. The next use stays cached.
     pub(in crate::runtime) fn on_first_use_expired(&self) {
-        let mut inner = self.wake();
+        let mut inner = self.lock_expanded();
         inner.age.end_first_use();
 
         // The credit might have been reused later, so this is no evidence against caching.
@@ -125,19 +130,25 @@ impl<T: ResourceType> Resource<T> {
     #[cold]
     pub(super) fn return_after_first_use(&self) {
         let mut transition = self.enter(ClockPrecision::Exact);
-        let (inner, now) = (&mut *transition.inner, transition.now);
+        let now = transition.now;
+        let inner = &mut *transition.inner;
+
+        // Another request may have used the resource since the release.
         let mut creditor = None;
         if inner.cached_acquires == 0 && inner.slots.is_empty() && inner.owner.is_quiet() {
             creditor = inner.owner.creditor();
             inner.fx.decided(Decision::ReturnedUnasked);
             inner.owner.return_spare(now, &mut inner.fx);
             self.apply(&mut transition);
+
+            // No request is waiting for the return, so the host may send it with later messages.
             transition
                 .after
                 .flush
                 .retain(|peer| Some(*peer) != creditor);
         }
         self.leave(transition);
+
         if let Some(creditor) = creditor {
             self.context.host.flush_later(creditor);
         }
@@ -147,11 +158,14 @@ impl<T: ResourceType> Resource<T> {
     /// queue once for many resources.
     pub(in crate::runtime) fn return_unused(&self) {
         let mut transition = self.enter(ClockPrecision::Exact);
-        let (inner, now) = (&mut *transition.inner, transition.now);
+        let now = transition.now;
+        let inner = &mut *transition.inner;
+
         self.note_unused(inner);
         inner.owner.return_spare(now, &mut inner.fx);
         self.apply(&mut transition);
         transition.after.flush.clear();
+
         // Relaxed: see `visit`. Returning credit does not count as a use.
         self.used.store(false, Ordering::Relaxed);
         self.leave(transition);

@@ -14,6 +14,7 @@ impl<T: ResourceType> Resource<T> {
     pub(in crate::runtime) fn save(&self) -> Option<Vec<(PeerId, Item)>> {
         let mut saved = None;
         self.input(|inner, now| saved = inner.owner.save(now, &mut inner.fx));
+
         let mut items = Vec::new();
         for (peer, message) in saved? {
             let item = Item {
@@ -33,6 +34,8 @@ impl<T: ResourceType> Resource<T> {
         if saved.iter().any(differs) {
             return false;
         }
+
+        // A fragment yields no item, and an invalid one yields `None` in place of its item.
         let mut fragments = Reassembly::default();
         let reassemble = |(peer, item): (PeerId, Item)| match escape_of::<T>() {
             Some(escape) => Some((
@@ -41,6 +44,7 @@ impl<T: ResourceType> Resource<T> {
             )),
             None => Some((peer, Some(item))),
         };
+
         let decode = |(peer, item): (PeerId, Option<Item>)| {
             let message = item?.message.try_map(
                 |credit| credit.read::<T::Credit>(),
@@ -48,15 +52,12 @@ impl<T: ResourceType> Resource<T> {
             );
             Some((peer, message.ok()?))
         };
+
+        // One invalid message rejects the whole state.
+        let items = saved.iter().cloned().filter_map(reassemble);
         let mut is_loaded = false;
-        if let Some(saved) = saved
-            .iter()
-            .cloned()
-            .filter_map(reassemble)
-            .map(decode)
-            .collect()
-        {
-            self.input(|inner, now| is_loaded = inner.owner.load(now, saved, &mut inner.fx));
+        if let Some(messages) = items.map(decode).collect() {
+            self.input(|inner, now| is_loaded = inner.owner.load(now, messages, &mut inner.fx));
         }
         is_loaded
     }
@@ -76,6 +77,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
         since: Time,
     ) -> Option<Self> {
         let note = resource.note(level, label, None);
+
         let mut restored = None;
         resource.input(|inner, _| {
             let token = inner.slots.vacant();

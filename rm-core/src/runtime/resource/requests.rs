@@ -8,7 +8,7 @@ use super::cell::LockedLedger;
 use super::fast_path::HoldKey;
 use super::slots::SlotState;
 use super::transition::{ClockPrecision, Transition};
-use super::{Resource, ResourceState};
+use super::{LastNote, Resource, ResourceState};
 use crate::effect::Effect;
 use crate::error::Denied;
 use crate::id::{Class, Note, Token};
@@ -31,19 +31,24 @@ impl<T: ResourceType> Resource<T> {
         path: Option<FastPath>,
         label: Option<&str>,
     ) -> Option<(HoldKey, u64)> {
+        // The fast path records no label and emits no event, so such requests must take the mutex.
         let sees_cached = trace::sees_cached();
         let path = path.filter(|_| label.is_none() && !sees_cached);
         if let Some((pass, fence)) = path.and_then(|path| self.pass_for(path, ask)) {
             return Some((HoldKey::FastPath(pass), fence));
         }
+
         if self.is_inherited() {
             return None;
         }
+
         let mut transition = self.enter(ClockPrecision::Recent);
         let note = label.map(|label| transition.inner.note(self, ask, label, None));
         let now = transition.now;
         let taken = transition.inner.take(self, now, ask, path, note);
         self.leave(transition);
+
+        // Subscribers are application code, so the event is emitted after unlocking.
         if let Some((_, fence)) = taken
             && sees_cached
         {
@@ -57,14 +62,18 @@ impl<T: ResourceType> Resource<T> {
     #[inline]
     pub(in crate::runtime) fn take_or_start(&self, ask: &Ask<T::Level>, waker: &Waker) -> Started {
         let (mut inner, now) = self.lock_with_valid_lease();
+
+        // A labeled request needs its own entry in the ledger, so it cannot use the fast path.
         let note = (ask.given_label()).map(|label| inner.note(self, &ask.level, label, None));
         let path = ask.door.filter(|_| note.is_none());
+
         match now.and_then(|now| inner.take(self, now, &ask.level, path, note)) {
-            Some((claim, fence)) => Started::Cached(claim, fence),
+            Some((hold_key, fence)) => Started::Cached(hold_key, fence),
             None => self.start_locked(inner, ask, waker),
         }
     }
 
+    /// Submits a request that missed the cache, without unlocking the resource in between.
     #[inline(never)]
     fn start_locked(
         &self,
@@ -73,49 +82,60 @@ impl<T: ResourceType> Resource<T> {
         waker: &Waker,
     ) -> Started {
         let transition = self.ready_to_ask(self.begin(inner, ClockPrecision::Exact));
-        self.start_in(transition, ask, (None, None), waker)
+        self.start_in(transition, ask, PartOf::default(), waker)
     }
 
     /// Submits a request to the resource's state machine.
     pub(in crate::runtime) fn start(
         &self,
         ask: &Ask<T::Level>,
-        part_of: (Option<TraceContext>, Option<&LockTransaction>),
+        (trace, transaction): (Option<TraceContext>, Option<&LockTransaction>),
         waker: &Waker,
     ) -> Started {
+        let part_of = PartOf { trace, transaction };
         self.start_in(self.enter_to_ask(), ask, part_of, waker)
     }
 
+    /// Submits a request within `transition`, and then ends the transition.
     fn start_in(
         &self,
         mut transition: Transition<'_, T>,
         ask: &Ask<T::Level>,
-        (trace, transaction): (Option<TraceContext>, Option<&LockTransaction>),
+        PartOf { trace, transaction }: PartOf<'_>,
         waker: &Waker,
     ) -> Started {
         let now = transition.now;
         let inner = &mut *transition.inner;
         let mut note = inner.note(self, &ask.level, ask.label(), trace);
+
+        // A labeled request cannot use the fast path, but cached credit can still serve it
+        // directly.
         if ask.given_label().is_some()
             && ask.is_plain()
             && transaction.is_none()
-            && let Some((claim, fence)) =
+            && let Some((hold_key, fence)) =
                 inner.take(self, now, &ask.level, None, Some(Arc::clone(&note)))
         {
             self.leave(transition);
-            return Started::Cached(claim, fence);
+            return Started::Cached(hold_key, fence);
         }
+
         self.plan_caching(inner);
+
+        // Store the waker before unlocking, because another thread may decide the request right
+        // afterward.
         let token = inner.slots.insert(SlotState::Waiting);
         inner.slots.wait(token, waker);
         if let Some(transaction) = transaction {
             inner.slots.join(token, transaction.state());
         }
+
         let mut order = self.context.next_order(Class::New, ask.priority());
         if let Some(transaction) = transaction {
             note = note.part_of(transaction.state().born);
             order = transaction.state().position(order);
         }
+
         let request = Request {
             try_only: ask.patience == WaitMode::Try,
             deadline: ask.patience.deadline(now),
@@ -125,23 +145,29 @@ impl<T: ResourceType> Resource<T> {
             ..Request::new(token, order, ask.level.clone())
         };
         inner.owner.acquire(now, request, &mut inner.fx);
+
+        // The request was a cache hit if its grant is the only effect.
         let is_cached = matches!(inner.fx.as_slice(), [Effect::Grant { .. }]);
         inner.cached_acquires += u64::from(is_cached);
         inner.asked_acquires += u64::from(!is_cached);
+
+        // Applying the effects stores the outcome in the slot, if the owner has decided already.
         self.apply(&mut transition);
         let ahead = transition.inner.owner.waiting().len().saturating_sub(1);
-        let outcome = transition.inner.outcome(token);
-        let started = outcome.map_or(Started::Waiting(token, ahead, now), |decided| match decided
-            .outcome
-        {
-            Ok(fence) if is_cached => Started::Cached(HoldKey::Slot(token), fence),
-            Ok(fence) => Started::Granted(HoldKey::Slot(token), fence),
-            Err(denied) => Started::Denied(denied),
-        });
+        let started = match transition.inner.outcome(token) {
+            None => Started::Waiting(token, ahead, now),
+            Some(decided) => match decided.outcome {
+                Ok(fence) if is_cached => Started::Cached(HoldKey::Slot(token), fence),
+                Ok(fence) => Started::Granted(HoldKey::Slot(token), fence),
+                Err(denied) => Started::Denied(denied),
+            },
+        };
+
         if let Started::Waiting(..) = started {
-            let is_first = transition.inner.search(self, token, now);
-            transition.after.rearm |= is_first;
+            let must_rearm = transition.inner.start_deadlock_search(self, token, now);
+            transition.after.rearm |= must_rearm;
         }
+
         self.leave(transition);
         started
     }
@@ -155,12 +181,15 @@ impl<T: ResourceType> Resource<T> {
         if !ask.is_plain() || ask.given_label().is_some() {
             return None;
         }
+
         let sees_cached = trace::sees_cached();
         let path = ask.door.filter(|_| !sees_cached);
         let taken = {
             let (mut inner, now) = self.lock_with_valid_lease();
             inner.take(self, now?, &ask.level, path, None)
         };
+
+        // Subscribers are application code, so the event is emitted after unlocking.
         if let Some((_, fence)) = taken
             && sees_cached
         {
@@ -169,12 +198,13 @@ impl<T: ResourceType> Resource<T> {
         taken
     }
 
-    /// Locks the resource for an operation that affects no other request. The fast path stays closed
-    /// until the next request that can use it reopens it.
+    /// Locks the resource for an operation that affects no other request. The fast path stays
+    /// closed until the next request that can use it reopens it.
     #[inline(always)]
     pub(super) fn lock_for_use(&self) -> LockedLedger<'_, T> {
         let mut inner = self.lock();
-        inner.leave_closed();
+        inner.keep_closed();
+
         // Relaxed: the `used` flag is only a hint for the eviction sweep.
         self.used.store(true, Ordering::Relaxed);
         inner
@@ -196,16 +226,19 @@ impl<T: ResourceType> Resource<T> {
     /// pending, `waker` is woken when it is decided.
     pub(in crate::runtime) fn poll(&self, token: Token, waker: &Waker) -> Poll<(Decided, Time)> {
         let mut transition = self.enter(ClockPrecision::Exact);
+
         let poll = match transition.inner.outcome(token) {
             Some(decided) => {
                 transition.is_granted = decided.outcome.is_ok();
                 Poll::Ready((decided, transition.now))
             }
             None => {
+                // The future may have moved to another task since it was last polled.
                 transition.inner.slots.wait(token, waker);
                 Poll::Pending
             }
         };
+
         self.leave(transition);
         poll
     }
@@ -237,22 +270,27 @@ impl<T: ResourceType> ResourceState<T> {
         note: Option<Arc<Note>>,
     ) -> Option<(HoldKey, u64)> {
         resource.note_request(self);
+
         if let Some(path) = path
             && self.select_mode(resource, path, ask)
             && let Some((pass, fence)) = self.open_for(resource, path, now)
         {
             return Some((HoldKey::FastPath(pass), fence));
         }
+
+        // Allocate the slot only after the owner has granted the hold, so a miss has nothing to
+        // undo.
         let token = self.slots.vacant();
         let fence = self.owner.take(now, token, ask, note)?;
-        let same = self.slots.insert(SlotState::Held(fence));
-        debug_assert_eq!(token, same);
+        let inserted = self.slots.insert(SlotState::Held(fence));
+        debug_assert_eq!(token, inserted);
+
         self.cached_acquires += 1;
         Some((HoldKey::Slot(token), fence))
     }
 
-    /// Returns the description of a request. Consecutive requests with the same amount and label share
-    /// one description.
+    /// Returns the description of a request. Consecutive requests with the same amount and label
+    /// share one description.
     #[inline]
     fn note(
         &mut self,
@@ -264,11 +302,15 @@ impl<T: ResourceType> ResourceState<T> {
         if label.is_empty() || trace.is_some() {
             return resource.note(ask, label, trace);
         }
+
         let last = match &mut self.last_note {
-            Some(last) if last.0 == *ask && last.1.label == label => last,
-            other => other.insert(Box::new((ask.clone(), resource.note(ask, label, None)))),
+            Some(last) if last.level == *ask && last.note.label == label => last,
+            other => other.insert(Box::new(LastNote {
+                level: ask.clone(),
+                note: resource.note(ask, label, None),
+            })),
         };
-        Arc::clone(&last.1)
+        Arc::clone(&last.note)
     }
 
     /// Returns the outcome of a request, if it has been decided. A denied request's slot is freed.
@@ -286,11 +328,19 @@ impl<T: ResourceType> ResourceState<T> {
                 | SlotState::Waiting => None,
             },
         };
+
         Some(Decided {
             outcome: outcome?,
             released_by: self.slots.take_released_by(token),
         })
     }
+}
+
+/// The distributed trace and the lock transaction that a request belongs to.
+#[derive(Default)]
+struct PartOf<'a> {
+    trace: Option<TraceContext>,
+    transaction: Option<&'a LockTransaction>,
 }
 
 /// The immediate result of submitting a request, determined before the lock is released.

@@ -46,11 +46,13 @@ impl<T: ResourceType> Resource<T> {
         if !self.is_awake() {
             return;
         }
+
         let inner = self.lock();
         let is_used = inner.is_used();
-        let is_cut_off = inner.is_cut_off();
+        let is_disconnected = inner.is_disconnected();
         self.unlock(inner);
-        if is_cut_off {
+
+        if is_disconnected {
             link.connects.add(self.own.clone(), is_used);
         }
     }
@@ -78,9 +80,9 @@ impl<T: ResourceType> Resource<T> {
         &'a self,
         mut transition: Transition<'a, T>,
     ) -> Transition<'a, T> {
-        if transition.inner.is_cut_off() {
+        if transition.inner.is_disconnected() {
             let now = transition.now;
-            transition.inner.connect_if_cut_off(self, now, None);
+            transition.inner.connect_if_disconnected(self, now, None);
             self.apply(&mut transition);
         }
         transition
@@ -90,28 +92,39 @@ impl<T: ResourceType> Resource<T> {
     pub(super) fn adopt(&self, adoption: &Adoption) {
         let view = &adoption.view;
         let root = view.root_id(self.kind_id(), &self.key);
+
         self.input(|inner, now| {
             if inner.owner.is_root() || inner.seen >= view.epoch() {
                 return;
             }
             inner.seen = view.epoch();
+
             let former = inner.next_link.as_ref().or(inner.link.as_ref());
-            let former = former.map(|link| link.root);
+            let former_root = former.map(|link| link.root);
+
             // After a change of root, a loan refers to its previous root until it is claimed. That
             // member may have become the root again in this view.
-            let is_its = former.is_some() && former == root && !inner.is_cut_off();
-            if adoption.is_next && is_its {
+            let has_same_root =
+                former_root.is_some() && former_root == root && !inner.is_disconnected();
+            // If a view was skipped, the resource may have moved to another root and back.
+            if adoption.is_next && has_same_root {
                 inner.owner.on_view(view.epoch());
                 return;
             }
+
             inner.owner.on_root_moved(now, &mut inner.fx);
             inner.next_link = None;
+
+            // An orphaned loan keeps its last deadline, because its former root no longer renews
+            // it.
             let mut routes = self.context.routes();
             let orphan = inner.link.take().filter(|_| inner.owner.is_orphan());
             inner.link = orphan.map(|former| {
                 let root = root.unwrap_or_default();
                 routes.orphan(&former, root, &self.context.ended)
             });
+
+            // Without a session to the new root, `enqueue` adds the resource once there is one.
             if let Some(link) = routes.find(self.kind_id(), &self.key) {
                 link.connects.add(self.own.clone(), inner.is_used());
             }
@@ -127,21 +140,23 @@ impl<T: ResourceType> Resource<T> {
 
 impl<T: ResourceType> Connect for Resource<T> {
     fn connect_over(&self, link: &Arc<CreditorLink>) {
-        self.input(|inner, now| inner.connect_if_cut_off(self, now, Some(link.peer)));
+        self.input(|inner, now| inner.connect_if_disconnected(self, now, Some(link.peer)));
     }
 
     fn holds_over(&self, peer: PeerId) -> u64 {
         if let Some(is_held) = self.read_compact(|compact| compact.is_held_over(peer)) {
             return is_held.into();
         }
+
         let inner = self.lock();
         let links = inner.link.iter().chain(&inner.next_link);
-        let is_over = links.into_iter().any(|link| link.peer == peer);
-        let holds = if is_over {
+        let uses_peer = links.into_iter().any(|link| link.peer == peer);
+        let holds = if uses_peer {
             inner.holders(&self.fast_path)
         } else {
             0
         };
+
         self.unlock(inner);
         holds
     }
@@ -149,7 +164,7 @@ impl<T: ResourceType> Connect for Resource<T> {
 
 impl<T: ResourceType> ResourceState<T> {
     /// Returns `true` if the resource has no session with its root.
-    pub(super) fn is_cut_off(&self) -> bool {
+    pub(super) fn is_disconnected(&self) -> bool {
         !self.owner.is_root() && self.owner.creditor().is_none()
     }
 
@@ -160,23 +175,26 @@ impl<T: ResourceType> ResourceState<T> {
 
     /// Connects the resource if it is unconnected and a session with its root exists. If `over` is
     /// given, only that session is used.
-    pub(super) fn connect_if_cut_off(
+    pub(super) fn connect_if_disconnected(
         &mut self,
         resource: &Resource<T>,
         now: Time,
         over: Option<PeerId>,
     ) {
-        if !self.is_cut_off() {
+        if !self.is_disconnected() {
             return;
         }
+
         let routes = resource.context.routes();
         let link = routes.find(resource.kind_id(), &resource.key);
         let link = link.filter(|link| over.is_none_or(|peer| peer == link.peer));
+
         // If the resource has not seen the current view yet, do not connect it now. It is connected
         // when the view is applied to it.
         let is_late = self.seen != routes.epoch();
         let link = link.filter(|_| !is_late).cloned();
         drop(routes);
+
         if let Some(link) = link {
             self.connect(now, link);
         }
@@ -188,10 +206,13 @@ impl<T: ResourceType> ResourceState<T> {
         let since = self.seen;
         self.owner
             .on_creditor_up(now, link.peer, since, &mut self.fx);
+
         if self.owner.has_claim() {
-            let value = self.owner.value().map_or(0, |value| value.bytes.len());
-            self.open_claim = Some(Box::new(OpenClaim::new(Arc::clone(&link), value)));
+            let value_len = self.owner.value().map_or(0, |value| value.bytes.len());
+            self.open_claim = Some(Box::new(OpenClaim::new(Arc::clone(&link), value_len)));
         }
+
+        // The new session's lease does not cover an orphaned loan until the root has confirmed it.
         if self.owner.is_orphan() {
             self.next_link = Some(link);
         } else {
@@ -203,11 +224,14 @@ impl<T: ResourceType> ResourceState<T> {
     /// root to confirm its claimed loan.
     pub(super) fn settle_link(&mut self, now: Time) {
         if let Some(next) = self.next_link.take_if(|_| !self.owner.is_orphan()) {
+            // This resource's debtors now depend on the new lease, so the lease's list of debtors
+            // is incomplete.
             next.onward.forget_debtors();
             self.link = Some(next);
             self.check_withheld(now);
         }
-        if self.open_claim.is_some() && (self.is_cut_off() || !self.owner.has_claim()) {
+
+        if self.open_claim.is_some() && (self.is_disconnected() || !self.owner.has_claim()) {
             self.open_claim = None;
         }
     }
@@ -217,6 +241,7 @@ impl<T: ResourceType> ResourceState<T> {
         if !self.owner.is_orphan() {
             return self.lose_creditor(now, why);
         }
+
         // Keep the session with the new root, which will still answer any claim that is in flight
         // for this loan.
         self.owner.on_orphan_lost(now, why, &mut self.fx);
@@ -229,6 +254,7 @@ impl<T: ResourceType> ResourceState<T> {
     pub(super) fn on_session_over(&mut self, now: Time, why: LostReason) {
         let has_expired =
             |link: &mut Arc<CreditorLink>| link.lease.why_over() == Some(LostReason::LeaseExpired);
+
         if self.next_link.take_if(has_expired).is_some() {
             self.owner.on_root_moved(now, &mut self.fx);
         } else {
@@ -241,8 +267,11 @@ impl<T: ResourceType> ResourceState<T> {
     pub(super) fn lose_creditor(&mut self, now: Time, why: LostReason) {
         let had_credit = !self.owner.borrowed().is_empty();
         self.owner.on_creditor_down(now, why, &mut self.fx);
+
         self.next_link = None;
         self.link = None;
+
+        // The node is notified whenever cached credit leaves, even if it is lost and not returned.
         if had_credit && self.owner.borrowed().is_empty() {
             self.fx.push(Effect::Leaving);
         }
@@ -255,12 +284,17 @@ impl<T: ResourceType> ResourceState<T> {
         if !self.owner.is_root() {
             return self.check_withheld(now);
         }
+
+        // The host must record the name of a protected value before any of its credit is lent.
+        let is_name_recorded = || {
+            let (type_id, _) = T::identity(self.owner.capital());
+            context.host.record_name(type_id, key)
+        };
+        // Each epoch has only one supply of consumable credit, which a predecessor may have used.
         let may_lend = !context.is_suspended(now)
-            && (!T::PROTECTS_VALUE
-                || context
-                    .host
-                    .record_name(T::identity(self.owner.capital()).0, key))
+            && (!T::PROTECTS_VALUE || is_name_recorded())
             && (T::LENDING == Lending::Loaned || context.host.owns_epoch());
+
         if may_lend && self.owner.is_suspended() {
             self.owner.resume(now, &mut self.fx);
         } else if !may_lend && !self.owner.is_suspended() {

@@ -27,6 +27,7 @@ impl<T: ResourceType> Resource<T> {
             mode: String::new(),
             age: None,
         };
+
         let mut is_free = true;
         for (_, hold) in owner.holds() {
             is_free = false;
@@ -38,6 +39,7 @@ impl<T: ResourceType> Resource<T> {
                 ..entry(ShutdownBlockerKind::Held)
             });
         }
+
         for (peer, loan) in owner.loans() {
             is_free = false;
             report.push(|| ShutdownBlocker {
@@ -46,6 +48,8 @@ impl<T: ResourceType> Resource<T> {
                 ..entry(ShutdownBlockerKind::Lent)
             });
         }
+
+        // Without holds or loans, only credit that has yet to be returned delays the shutdown.
         if is_free && !owner.is_root() && !owner.borrowed().is_empty() {
             report.push(|| entry(ShutdownBlockerKind::Returning));
         }

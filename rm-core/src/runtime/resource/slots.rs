@@ -34,36 +34,55 @@ struct Slot {
     /// The caller's waker, which is woken at the next state change.
     waker: Option<Waker>,
     /// Rarely used state.
-    audience: Option<Box<SlotExtras>>,
+    extras: Option<Box<SlotExtras>>,
 }
 
 /// The tasks that are watching a hold, and the notifications for them.
 #[derive(Debug, Default)]
 struct SlotExtras {
     /// The watchers to wake at the next state change.
-    watchers: Vec<(WatcherId, Waker)>,
+    watchers: Vec<Watcher>,
     /// The signals to complete when the hold ends.
     signals: Vec<Arc<LossSender>>,
-    /// The number of requests that have started waiting for this hold. The `notice` field has the
-    /// latest such request, with the time at which this node learned of it.
+    /// The number of requests that have started waiting for this hold.
     notices: u32,
-    notice: Option<(Conflict, Time)>,
+    /// The latest of those requests.
+    notice: Option<Notice>,
     /// The holder whose release freed the credit that was granted to this caller.
     released_by: Option<Arc<Note>>,
     /// The lock transaction that the caller belongs to.
     member: Option<TransactionRef>,
 }
 
+/// A task that waits for a change to a hold, or for credit to leave the node.
+#[derive(Debug)]
+struct Watcher {
+    id: WatcherId,
+    waker: Waker,
+}
+
+/// A notification that a request is waiting for a hold.
+#[derive(Clone, Debug)]
+struct Notice {
+    waiter: Conflict,
+    /// The time at which this node learned of the request.
+    since: Time,
+}
+
 impl Slot {
+    /// Takes the wakers of the hold's watchers.
     fn watchers(&mut self) -> impl Iterator<Item = Waker> {
-        let audience = self.audience.as_mut();
-        let watchers = audience.map(|audience| audience.watchers.drain(..));
-        watchers.into_iter().flatten().map(|(_, waker)| waker)
+        let extras = self.extras.as_mut();
+        let watchers = extras.map(|extras| extras.watchers.drain(..));
+        watchers.into_iter().flatten().map(|watcher| watcher.waker)
     }
 
     /// Takes the signals of a hold that has ended. Waking or dropping the wakers completes them.
     fn signals(&mut self) -> impl Iterator<Item = Waker> {
-        let signals = self.audience.iter_mut().flat_map(|it| it.signals.drain(..));
+        let signals = self
+            .extras
+            .iter_mut()
+            .flat_map(|extras| extras.signals.drain(..));
         signals.map(|signal| {
             if let SlotState::Lost(why) = self.state {
                 signal.set_lost(why);
@@ -73,7 +92,7 @@ impl Slot {
     }
 
     fn member_mut(&mut self) -> Option<&mut TransactionRef> {
-        self.audience.as_mut()?.member.as_mut()
+        self.extras.as_mut()?.member.as_mut()
     }
 
     /// Updates the caller's transaction after its request has been decided and is no longer
@@ -81,9 +100,13 @@ impl Slot {
     fn on_decided(&mut self) {
         let holds = matches!(self.state, SlotState::Held(_) | SlotState::Unconverted(..));
         let is_lost = matches!(self.state, SlotState::Lost(_));
+
         if let Some(member) = self.member_mut() {
+            // Dropping the search stops the request's deadlock probes.
             member.search = None;
             member.holds |= holds;
+
+            // Like a release, a loss invalidates what earlier probes observed.
             if is_lost {
                 member.transaction.on_given_back();
             }
@@ -91,8 +114,8 @@ impl Slot {
     }
 
     fn is_watched(&self) -> bool {
-        let audience = self.audience.as_ref();
-        audience.is_some_and(|it| !it.watchers.is_empty() || !it.signals.is_empty())
+        let extras = self.extras.as_ref();
+        extras.is_some_and(|extras| !extras.watchers.is_empty() || !extras.signals.is_empty())
     }
 }
 
@@ -100,7 +123,7 @@ impl Slot {
 #[derive(Debug, Default)]
 struct Departures {
     count: u64,
-    watchers: Vec<(WatcherId, Waker)>,
+    watchers: Vec<Watcher>,
 }
 
 /// The tasks that are watching the waiting requests, and the list that they last got.
@@ -136,7 +159,10 @@ pub(super) enum SlotState {
 #[derive(Debug, Default)]
 pub(super) struct Slots {
     slab: Slab<Slot>,
+    /// The generation of the next token. It keeps a delayed outcome from reaching a later caller
+    /// that reuses the slot.
     generation: u32,
+    /// The next unused watcher ID.
     watches: u64,
     /// Tracks credit that leaves the node. Allocated on first use.
     departures: Option<Box<Departures>>,
@@ -160,7 +186,8 @@ impl Slots {
     /// Returns the token of the resource's only caller. Returns `None` unless that caller is also
     /// the most recent one, and its hold was never watched or shared. To recreate slots that issue
     /// the same token, pass the token's generation to [`after`](Self::after).
-    pub(super) fn sole_holder(&self) -> Option<Token> {
+    pub(super) fn only_holder(&self) -> Option<Token> {
+        // Recreated slots start with an empty slab, so they can reissue only index 0.
         let token = Token {
             index: 0,
             generation: self.generation.wrapping_sub(1),
@@ -170,11 +197,12 @@ impl Slots {
             state: SlotState::Held(_),
             sharers: 0,
             waker: None,
-            audience: None,
+            extras: None,
         } = self.slot(token)?
         else {
             return None;
         };
+
         let is_alone = self.slab.len() == 1 && self.departures.is_none() && self.spent.is_empty();
         (is_alone && self.queue.is_none()).then_some(token)
     }
@@ -205,19 +233,22 @@ impl Slots {
     #[inline]
     pub(in crate::runtime) fn insert(&mut self, state: SlotState) -> Token {
         let token = self.vacant();
+
         if self.slab.capacity() == 0 {
             // Nearly all resources have one caller at a time, but a slab would allocate four slots
             // by default.
             self.slab.reserve_exact(1);
         }
+
         self.slab.insert(Slot {
             generation: token.generation,
             state,
             sharers: 0,
             waker: None,
-            audience: None,
+            extras: None,
         });
         self.generation = self.generation.wrapping_add(1);
+
         token
     }
 
@@ -233,9 +264,11 @@ impl Slots {
         if let Some(slot) = self.slot_mut(token) {
             slot.state = state;
             slot.on_decided();
+
             if let Some(waker) = slot.waker.take() {
                 wake.push(waker);
             }
+
             if slot.is_watched() {
                 wake.extend(slot.watchers());
                 if let SlotState::Lost(_) = slot.state {
@@ -251,9 +284,13 @@ impl Slots {
     pub(super) fn notify(&mut self, token: Token, by: Conflict, now: Time) -> Wakers {
         let mut wake = SmallVec::new();
         if let Some(slot) = self.slot_mut(token) {
-            let audience = slot.audience.get_or_insert_default();
-            audience.notices = audience.notices.wrapping_add(1);
-            audience.notice = Some((by, now));
+            let extras = slot.extras.get_or_insert_default();
+            extras.notices = extras.notices.wrapping_add(1);
+            extras.notice = Some(Notice {
+                waiter: by,
+                since: now,
+            });
+
             wake.extend(slot.watchers());
         }
         wake
@@ -261,18 +298,20 @@ impl Slots {
 
     /// Returns the sequence number, contents and arrival time of the latest notification about a
     /// waiter. Returns `None` if the guard has already reported that notification, meaning that its
-    /// sequence number equals `told`.
-    pub(super) fn notice(&self, token: Token, told: u32) -> Option<(u32, &Conflict, Time)> {
-        let audience = self.slot(token)?.audience.as_deref()?;
-        let news = audience.notice.as_ref();
-        news.filter(|_| audience.notices != told)
-            .map(|(by, since)| (audience.notices, by, *since))
+    /// sequence number equals `reported`.
+    pub(super) fn notice(&self, token: Token, reported: u32) -> Option<(u32, &Conflict, Time)> {
+        let extras = self.slot(token)?.extras.as_deref()?;
+        let latest = extras.notice.as_ref();
+        latest
+            .filter(|_| extras.notices != reported)
+            .map(|notice| (extras.notices, &notice.waiter, notice.since))
     }
 
     /// Registers a signal to complete when the hold ends.
     pub(super) fn add_signal(&mut self, token: Token, signal: Arc<LossSender>) {
         if let Some(slot) = self.slot_mut(token) {
-            let signals = &mut slot.audience.get_or_insert_default().signals;
+            let signals = &mut slot.extras.get_or_insert_default().signals;
+            // Discard abandoned signals, so that they do not accumulate on a long-lived hold.
             signals.retain(|signal| signal.is_awaited());
             signals.push(signal);
         }
@@ -280,28 +319,29 @@ impl Slots {
 
     /// Copies the latest waiter and the loss signals of a hold to a new hold that was split off it.
     pub(super) fn copy_notifications(&mut self, from: Token, to: Token) {
-        let audience = self.slot(from).and_then(|slot| slot.audience.as_ref());
-        let copy = audience.map(|audience| SlotExtras {
-            signals: audience.signals.clone(),
-            notices: audience.notices,
-            notice: audience.notice.clone(),
+        let extras = self.slot(from).and_then(|slot| slot.extras.as_ref());
+        let copy = extras.map(|extras| SlotExtras {
+            signals: extras.signals.clone(),
+            notices: extras.notices,
+            notice: extras.notice.clone(),
             ..SlotExtras::default()
         });
+
         if let Some(slot) = self.slot_mut(to) {
-            slot.audience = copy.map(Box::new);
+            slot.extras = copy.map(Box::new);
         }
     }
 
     /// Records the holder whose release freed the credit that is granted to this caller.
     pub(super) fn note_released_by(&mut self, token: Token, who: Arc<Note>) {
         if let Some(slot) = self.slot_mut(token) {
-            slot.audience.get_or_insert_default().released_by = Some(who);
+            slot.extras.get_or_insert_default().released_by = Some(who);
         }
     }
 
     /// Takes the value that `note_released_by` recorded, so that it is reported only once.
     pub(super) fn take_released_by(&mut self, token: Token) -> Option<Arc<Note>> {
-        self.slot_mut(token)?.audience.as_mut()?.released_by.take()
+        self.slot_mut(token)?.extras.as_mut()?.released_by.take()
     }
 
     /// Adds a guard to the hold.
@@ -341,9 +381,10 @@ impl Slots {
         let Some(departures) = &mut self.departures else {
             return SmallVec::new();
         };
+
         departures.count += 1;
         let watchers = departures.watchers.drain(..);
-        watchers.map(|(_, waker)| waker).collect()
+        watchers.map(|watcher| watcher.waker).collect()
     }
 
     /// Registers `waker` to be woken when credit leaves the node. `watch` is the ID from an earlier
@@ -352,10 +393,15 @@ impl Slots {
         if let Some(watch) = watch {
             self.unwatch_leaving(watch);
         }
+
         let watch = watch.unwrap_or(WatcherId(self.watches));
         self.watches += 1;
+
         let departures = self.departures.get_or_insert_default();
-        departures.watchers.push((watch, waker.clone()));
+        departures.watchers.push(Watcher {
+            id: watch,
+            waker: waker.clone(),
+        });
         watch
     }
 
@@ -365,10 +411,10 @@ impl Slots {
             && let Some(index) = departures
                 .watchers
                 .iter()
-                .position(|(one, _)| *one == watch)
+                .position(|watcher| watcher.id == watch)
         {
-            let (_, waker) = departures.watchers.swap_remove(index);
-            self.spent.push(waker);
+            let watcher = departures.watchers.swap_remove(index);
+            self.spent.push(watcher.waker);
         }
     }
 
@@ -381,12 +427,16 @@ impl Slots {
     ) -> Arc<[Conflict]> {
         let watch = watch.get_or_insert(WatcherId(self.watches));
         self.watches += 1;
+
         let queue = self.queue.get_or_insert_with(|| {
-            let (waiters, wakers) = (current.collect(), BTreeMap::new());
-            Box::new(QueueWatchers { waiters, wakers })
+            Box::new(QueueWatchers {
+                waiters: current.collect(),
+                wakers: BTreeMap::new(),
+            })
         });
         self.spent
             .extend(queue.wakers.insert(watch.0, waker.clone()));
+
         Arc::clone(&queue.waiters)
     }
 
@@ -402,13 +452,13 @@ impl Slots {
         self.queue.is_some()
     }
 
-    /// Returns the wakers of the queue's watchers, if `current` differs from the list that they got.
+    /// Returns the wakers of the queue's watchers, if `current` differs from their last list.
     #[cold]
     pub(super) fn on_queue(&mut self, current: impl Iterator<Item = Conflict>) -> Vec<Waker> {
         let orders = current.map(|waiter| waiter.order);
         let stale = self
             .queue
-            .take_if(|queue| !orders.eq(queue.waiters.iter().map(|it| it.order)));
+            .take_if(|queue| !orders.eq(queue.waiters.iter().map(|waiter| waiter.order)));
         stale.map_or_else(Vec::new, |queue| queue.wakers.into_values().collect())
     }
 
@@ -431,6 +481,7 @@ impl Slots {
         if let Some(slot) = self.slot_mut(token) {
             slot.state = SlotState::Held(fence);
             slot.on_decided();
+
             if let Some(former) = slot.waker.take() {
                 self.spent.push(former);
             }
@@ -440,15 +491,15 @@ impl Slots {
     /// Adds a request or hold to a lock transaction.
     pub(in crate::runtime) fn join(&mut self, token: Token, transaction: &Arc<TransactionState>) {
         if let Some(slot) = self.slot_mut(token) {
-            let audience = slot.audience.get_or_insert_default();
-            audience.member = Some(TransactionRef::of(transaction));
+            let extras = slot.extras.get_or_insert_default();
+            extras.member = Some(TransactionRef::of(transaction));
             slot.on_decided();
         }
     }
 
     /// Returns the lock transaction that a request or hold belongs to.
     pub(in crate::runtime) fn transaction(&self, token: Token) -> Option<&Arc<TransactionState>> {
-        let member = self.slot(token)?.audience.as_ref()?.member.as_ref();
+        let member = self.slot(token)?.extras.as_ref()?.member.as_ref();
         member.map(|member| &member.transaction)
     }
 
@@ -460,7 +511,7 @@ impl Slots {
     }
 
     /// Stores the deadlock detection state of a waiting request.
-    pub(in crate::runtime) fn search(&mut self, token: Token, search: Arc<DeadlockSearch>) {
+    pub(in crate::runtime) fn set_search(&mut self, token: Token, search: Arc<DeadlockSearch>) {
         if let Some(member) = self.slot_mut(token).and_then(Slot::member_mut) {
             member.search = Some(search);
         }
@@ -475,11 +526,16 @@ impl Slots {
         waker: &Waker,
     ) -> WatcherId {
         self.unwatch(token, watch);
+
         let watch = watch.unwrap_or(WatcherId(self.watches));
         self.watches += 1;
+
         if let Some(slot) = self.slot_mut(token) {
-            let audience = slot.audience.get_or_insert_default();
-            audience.watchers.push((watch, waker.clone()));
+            let extras = slot.extras.get_or_insert_default();
+            extras.watchers.push(Watcher {
+                id: watch,
+                waker: waker.clone(),
+            });
         }
         watch
     }
@@ -487,11 +543,11 @@ impl Slots {
     /// Removes a watcher that `watch` registered.
     pub(in crate::runtime) fn unwatch(&mut self, token: Token, watch: Option<WatcherId>) {
         let slot = self.slot_mut(token);
-        if let Some(audience) = slot.and_then(|slot| slot.audience.as_mut()) {
-            let mut watchers = audience.watchers.iter();
-            if let Some(index) = watchers.position(|(one, _)| Some(*one) == watch) {
-                let (_, waker) = audience.watchers.swap_remove(index);
-                self.spent.push(waker);
+        if let Some(extras) = slot.and_then(|slot| slot.extras.as_mut()) {
+            let mut watchers = extras.watchers.iter();
+            if let Some(index) = watchers.position(|watcher| Some(watcher.id) == watch) {
+                let watcher = extras.watchers.swap_remove(index);
+                self.spent.push(watcher.waker);
             }
         }
     }
@@ -501,6 +557,9 @@ impl Slots {
         let Some(slot) = self.slot_mut(token) else {
             return;
         };
+
+        // The waker from the latest poll must be used, because the future may have moved to another
+        // task. The replaced waker must not be dropped under the lock.
         let is_known = |present: &Waker| present.will_wake(waker);
         if !slot.waker.as_ref().is_some_and(is_known)
             && let Some(former) = slot.waker.replace(waker.clone())
@@ -511,8 +570,11 @@ impl Slots {
 
     /// Frees a slot and returns its final state.
     pub(in crate::runtime) fn remove(&mut self, token: Token) -> Option<SlotState> {
+        // Check the generation, so that a stale token cannot free another caller's slot.
         self.slot(token)?;
         let mut slot = self.slab.remove(token.index as usize);
+
+        // Dropping the signals after unlocking completes them.
         if slot.is_watched() {
             self.spent.extend(slot.watchers());
             self.spent.extend(slot.signals());
@@ -520,6 +582,7 @@ impl Slots {
         if let Some(waker) = slot.waker {
             self.spent.push(waker);
         }
+
         Some(slot.state)
     }
 

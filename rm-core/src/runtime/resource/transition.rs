@@ -15,11 +15,11 @@ use super::{Resource, ResourceState};
 use crate::credit::Opaque;
 use crate::effect::Effect;
 use crate::error::LostReason;
-use crate::id::{Note, PeerId};
+use crate::id::{Note, PeerId, Token};
 use crate::message::Message;
 use crate::resource::{FIRST_CUSTOM_ID, ResourceType};
 use crate::runtime::context::DomainContext;
-use crate::runtime::resource::slots::{SlotState, Wakers};
+use crate::runtime::resource::slots::{SlotState, Slots, Wakers};
 use crate::runtime::routing::fragments;
 use crate::runtime::trace::{self, DeferredEvent};
 use crate::runtime::unwind::shielded;
@@ -54,11 +54,14 @@ pub(super) struct Transition<'a, T: ResourceType> {
 /// Work that is deferred until the lock is released.
 #[derive(Default)]
 pub(super) struct Deferred {
+    /// The tasks to wake.
     pub(super) wake: Wakers,
+    /// The peers whose send queues have new messages.
     pub(super) flush: SmallVec<[PeerId; 2]>,
+    /// Whether the node's earliest deadline has changed, so that the host must reset its timer.
     pub(super) rearm: bool,
     /// The events to emit to tracing subscribers.
-    pub(super) happened: Vec<DeferredEvent>,
+    pub(super) events: Vec<DeferredEvent>,
 }
 
 impl<T: ResourceType> Resource<T> {
@@ -93,6 +96,7 @@ impl<T: ResourceType> Resource<T> {
         transition
     }
 
+    /// Like `enter`, but does not count as a use.
     fn enter_unused(&self, clock: ClockPrecision) -> Transition<'_, T> {
         self.begin(self.lock(), clock)
     }
@@ -103,6 +107,8 @@ impl<T: ResourceType> Resource<T> {
         inner: LockedLedger<'a, T>,
         clock: ClockPrecision,
     ) -> Transition<'a, T> {
+        // An earlier time could make an expired lease appear valid, so a resource with a lease
+        // always reads the clock.
         let now = match clock {
             ClockPrecision::Recent if inner.link.is_none() => self.context.recent(),
             ClockPrecision::Arrival(at) if inner.owner.is_root() => at,
@@ -117,19 +123,25 @@ impl<T: ResourceType> Resource<T> {
             released_by: None,
             is_granted: false,
         };
+
+        // An expired lease invalidates all holds before the input can use any of the credit.
         let inner = &mut *transition.inner;
         if let Some(link) = &inner.link
             && !link.lease.is_good(transition.now)
         {
             let why = link.lease.why_over().unwrap_or(LostReason::LeaseExpired);
+
             // Keep the link alive until a relay's debtors are reported as stranded. Until then,
             // only the link prevents the renewal of their leases.
             let _link = Arc::clone(link);
             inner.lose_lease(transition.now, why);
+
             // Apply the effects of any lease expiry now, so that the input that follows sees which
             // holds were lost.
             self.apply(&mut transition);
         }
+
+        // A root or relay must not grant credit in this transition if it may no longer lend.
         transition
             .inner
             .check_may_lend(&self.context, &self.key, transition.now);
@@ -139,26 +151,32 @@ impl<T: ResourceType> Resource<T> {
     /// Applies the remaining effects, unlocks the resource and runs the deferred work.
     pub(super) fn leave(&self, mut transition: Transition<'_, T>) {
         self.apply(&mut transition);
+
         if transition.inner.slots.is_queue_watched() {
             let ResourceState { owner, slots, .. } = &mut *transition.inner;
             let watchers = slots.on_queue(owner.known_waiters());
             transition.after.wake.extend(watchers);
         }
+
         let Transition {
             mut inner,
             mut after,
             is_granted,
             ..
         } = transition;
-        // Dropping a waker can run arbitrary code, like waking it.
+
+        // Dropping a waker can run arbitrary code, so unused wakers are dropped after unlocking.
         let spent = inner.slots.take_spent();
         let is_drained = !inner.drains.is_empty() && inner.owner.is_shutdown_complete();
         let finished_shutdowns = is_drained.then(|| core::mem::take(&mut inner.drains));
+
         if is_granted {
             self.unlock_granted(inner);
         } else {
             self.unlock(inner);
         }
+
+        // The rest runs without the lock, because a waker may use this resource again.
         after.flush(&self.context);
         if let Some(drains) = finished_shutdowns {
             drains.iter().for_each(|drain| drain.on_shutdown_complete());
@@ -169,9 +187,10 @@ impl<T: ResourceType> Resource<T> {
         for waker in spent {
             shielded(|| drop(waker));
         }
+
         // Trace last, because callers may be waiting for the other work.
-        for one in after.happened {
-            shielded(|| one.emit(self.kind_name(), &self.key, &*self.context.host));
+        for event in after.events {
+            shielded(|| event.emit(self.kind_name(), &self.key, &*self.context.host));
         }
     }
 
@@ -186,14 +205,20 @@ impl<T: ResourceType> Resource<T> {
             ..
         } = transition;
         let inner = &mut **inner;
+
+        // Stranded debtors are reported first, because `settle_link` may drop the link that keeps
+        // their leases from being renewed.
         self.context.report_stranded(&mut inner.fx);
         inner.settle_link(*now);
+
         if inner.fx.is_blank() {
             return self.set_timer(inner, after);
         }
+
         self.context.report_borrowers(&mut inner.fx);
         self.report_outages(&inner.owner, &mut inner.fx);
         self.context.count(&self.key, &self.capital, &mut inner.fx);
+
         let ResourceState {
             owner,
             slots,
@@ -213,13 +238,7 @@ impl<T: ResourceType> Resource<T> {
                 Effect::Leaving => slots.depart(),
                 Effect::Lost { token, why } => {
                     after.on_lost(why);
-                    let wake = slots.set(token, SlotState::Lost(why));
-                    if let Some(index) = kept.iter().position(|&one| one == token) {
-                        // The node kept this hold without a guard, so no caller will free its slot.
-                        kept.swap_remove(index);
-                        slots.remove(token);
-                    }
-                    wake
+                    mark_lost(slots, kept, token, why)
                 }
                 Effect::Send { to, message } => {
                     after.on_sending(to, &message);
@@ -227,8 +246,11 @@ impl<T: ResourceType> Resource<T> {
                         // Lending credit to a debtor also counts as the credit leaving this node.
                         after.add(slots.depart());
                     }
+
+                    // Queue under the lock, so that messages leave in the order of the decisions.
                     let item = self.item_of(message, released_by.as_ref());
                     Self::in_fragments(item, |item| self.context.queue(to, item));
+
                     if after.flush.last() != Some(&to) {
                         after.flush.push(to);
                     }
@@ -241,6 +263,7 @@ impl<T: ResourceType> Resource<T> {
             };
             after.add(wake);
         }
+
         fx.trim();
         self.set_timer(inner, after);
     }
@@ -253,9 +276,9 @@ impl<T: ResourceType> Resource<T> {
             && inner.armed.is_none_or(|armed| at < armed.at)
         {
             let due: Weak<Self> = self.own.clone();
-            let (entry, is_first) = self.context.timers.set(inner.armed, at, due);
+            let (entry, must_rearm) = self.context.timers.set(inner.armed, at, due);
             inner.armed = Some(entry);
-            after.rearm |= is_first;
+            after.rearm |= must_rearm;
         }
     }
 
@@ -270,6 +293,8 @@ impl<T: ResourceType> Resource<T> {
             |credit| Ok::<_, Infallible>(T::encode_credit(&credit, &self.capital)),
             |level| Ok(T::encode_level(&level, &self.capital)),
         );
+
+        // A want or a claim may be the first message from which the creditor learns the capital.
         let asks = matches!(message, Message::Want(_) | Message::Claim(_));
         Item {
             type_id: self.kind_id(),
@@ -304,6 +329,25 @@ impl<T: ResourceType> Resource<T> {
     }
 }
 
+/// Marks a hold as lost, and returns the wakers to wake. `kept` lists the holds without a guard.
+#[inline]
+fn mark_lost(
+    slots: &mut Slots,
+    kept: &mut SmallVec<[Token; 1]>,
+    token: Token,
+    why: LostReason,
+) -> Wakers {
+    let wake = slots.set(token, SlotState::Lost(why));
+
+    // If the node kept this hold without a guard, no caller will free its slot.
+    if let Some(index) = kept.iter().position(|&other| other == token) {
+        kept.swap_remove(index);
+        slots.remove(token);
+    }
+
+    wake
+}
+
 /// Returns `true` if the message transfers credit. Only such a message can identify the holder that
 /// released the credit.
 const fn moves_credit<C, L>(message: &Message<C, L>) -> bool {
@@ -311,32 +355,35 @@ const fn moves_credit<C, L>(message: &Message<C, L>) -> bool {
 }
 
 impl Deferred {
+    /// Records a lost hold for tracing. Consecutive losses with the same reason share one event.
     fn on_lost(&mut self, why: LostReason) {
-        match self.happened.last_mut() {
+        match self.events.last_mut() {
             Some(DeferredEvent::Lost(same, holds)) if *same == why => *holds += 1,
-            _ => self.happened.push(DeferredEvent::Lost(why, 1)),
+            _ => self.events.push(DeferredEvent::Lost(why, 1)),
         }
     }
 
+    /// Records for tracing that a request has started waiting for a holder.
     fn on_wanted(
         &mut self,
         waiter: Option<&Arc<Note>>,
         holder: impl FnOnce() -> Option<Arc<Note>>,
     ) {
         if trace::may_listen(Level::DEBUG) {
-            self.happened.push(DeferredEvent::Barrier {
+            self.events.push(DeferredEvent::Barrier {
                 waiter: waiter.cloned(),
                 holder: holder(),
             });
         }
     }
 
+    /// Records an outgoing message for tracing, if it recalls credit.
     fn on_sending<C, L>(&mut self, to: PeerId, message: &Message<C, L>) {
         if let Message::Recall { steps, .. } = message
             && let Some(first) = steps.first()
             && trace::may_listen(Level::DEBUG)
         {
-            self.happened.push(DeferredEvent::Recall {
+            self.events.push(DeferredEvent::Recall {
                 to,
                 steps: steps.len(),
                 waiter: first.note.clone(),
@@ -351,15 +398,18 @@ impl Deferred {
         }
     }
 
+    /// Flushes each peer's send queue once, and resets the host's timer if necessary.
     #[inline]
     fn flush(&mut self, context: &DomainContext) {
         if self.flush.len() > 1 {
             self.flush.sort_unstable();
             self.flush.dedup();
         }
+
         for &peer in &self.flush {
             context.host.flush(peer);
         }
+
         if self.rearm {
             context.host.rearm();
         }

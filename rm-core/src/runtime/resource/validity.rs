@@ -23,9 +23,11 @@ impl<T: ResourceType> Resource<T> {
     #[must_use]
     pub fn lease_valid_for(&self) -> Option<Duration> {
         let transition = self.enter(ClockPrecision::Exact);
+
         let link = transition.inner.link.as_ref();
         let deadline = link.map(|link| link.lease.deadline().unwrap_or(Time::ZERO));
         let valid_for = deadline.map(|deadline| deadline.since(transition.now));
+
         self.leave(transition);
         valid_for
     }
@@ -54,9 +56,11 @@ impl<T: ResourceType> Resource<T> {
         link: &Arc<CreditorLink>,
         debtors: &mut BTreeSet<PeerId>,
     ) {
+        // Avoid expanding a compact ledger that has no debtors to report.
         if self.read_compact(|compact| compact.owner().debtors()) == Some(0) {
             return;
         }
+
         self.input_unused(|inner, _| {
             if inner.links().any(|own| Arc::ptr_eq(own, link)) {
                 debtors.extend(inner.owner.loans().map(|(debtor, _)| debtor));

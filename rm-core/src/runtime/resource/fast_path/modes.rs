@@ -20,7 +20,6 @@ const NO_MODE: u8 = u8::MAX;
 /// For each kind of fast path, the index of its mode in [`ResourceType::MODE_LEVELS`].
 pub(in crate::runtime::resource) struct SelectedModes([AtomicU8; 2]);
 
-// Relaxed: opening the fast path releases the selection, and entering the fast path acquires it.
 impl SelectedModes {
     pub(in crate::runtime::resource) fn new() -> Self {
         Self([NO_MODE; 2].map(AtomicU8::new))
@@ -28,10 +27,13 @@ impl SelectedModes {
 
     #[inline(always)]
     fn get(&self, path: FastPath) -> usize {
+        // Relaxed: entering the fast path acquires the selection. A value that is read before
+        // entering is only a hint, which `pass_as` checks again.
         self.0[path as usize].load(Ordering::Relaxed).into()
     }
 
     fn set(&self, path: FastPath, mode: u8) {
+        // Relaxed: the fast path is closed, and opening it releases the selection.
         self.0[path as usize].store(mode, Ordering::Relaxed);
     }
 }
@@ -54,15 +56,18 @@ impl<T: ResourceType> Resource<T> {
         if T::MODE_LEVELS.is_empty() {
             return self.pass(path);
         }
+
         if self.modes.get(path) != mode {
             return None;
         }
         let (pass, fence) = self.pass(path)?;
+
         // Another thread may have reopened the fast path for a different mode in the meantime.
         if self.modes.get(path) != mode {
             self.leave_fast_path(pass);
             return None;
         }
+
         Some((pass, fence))
     }
 
@@ -71,47 +76,58 @@ impl<T: ResourceType> Resource<T> {
         let selected = || T::MODE_LEVELS.get(self.modes.get(path)).cloned();
         match (T::MODE_LEVELS, path) {
             ([], FastPath::Shared) => T::shared(&self.capital),
-            ([], FastPath::Sole) => T::exclusive(&self.capital),
+            ([], FastPath::Exclusive) => T::exclusive(&self.capital),
             // An open fast path always admits shared holders. If no mode is selected, they get no
             // credit and leave immediately.
             (_, FastPath::Shared) => selected().or_else(|| Some(T::Level::of(&T::Credit::empty()))),
-            (_, FastPath::Sole) => selected(),
+            (_, FastPath::Exclusive) => selected(),
         }
     }
 }
 
 impl<T: ResourceType> ResourceState<T> {
-    /// Prepares the closed fast path to grant `ask`. Returns `false` if it cannot grant that amount.
+    /// Prepares the closed fast path to grant `ask`. Returns `false` if it cannot grant that
+    /// amount.
     pub(in crate::runtime::resource) fn select_mode(
         &self,
         resource: &Resource<T>,
         path: FastPath,
         ask: &T::Level,
     ) -> bool {
+        // A monitor must see every operation, and the fast path bypasses its hooks.
         if monitor::current().is_some() {
             return false;
         }
+
         if T::MODE_LEVELS.is_empty() {
             debug_assert!(
                 resource.fast_level(path).as_ref() == Some(ask),
-                "a fast-path request must use the level that its resource type defines for that path"
+                "a fast-path request must use the level that its resource type defines for \
+                 that path"
             );
             return true;
         }
+
         let mode = T::MODE_LEVELS.iter().position(|level| level == ask);
         let Some(mode) = mode.filter(|_| T::fast_path_for(ask, &resource.capital) == Some(path))
         else {
             return false;
         };
-        if self.passing.is_recorded() {
+
+        // The current holders were admitted in the selected mode, so the selection must not change.
+        if self.fast_holders.is_recorded() {
             return resource.modes.get(path) == mode;
         }
         resource.modes.set(path, mode as u8);
+
         // A shared mode that is not cached must not keep the exclusive fast path closed.
         let shared = resource.fast_level(FastPath::Shared);
-        if path == FastPath::Sole && !shared.is_some_and(|it| self.owner.allows_fast_path(&it)) {
+        if path == FastPath::Exclusive
+            && !shared.is_some_and(|level| self.owner.allows_fast_path(&level))
+        {
             resource.modes.set(FastPath::Shared, NO_MODE);
         }
+
         true
     }
 }
