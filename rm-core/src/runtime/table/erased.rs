@@ -32,19 +32,26 @@ pub(in crate::runtime) trait AnyTable:
     AnyInspect + AnyLeases + AnyPermit + AnyRelease + AnyWaits + LenderTable + Send + Sync
 {
     fn as_any(&self) -> &dyn Any;
+    /// Passes a peer's message to its resource. `now` is the message's arrival time, if known.
     fn deliver(&self, now: Option<Time>, from: PeerId, item: Item) -> Result<(), PeerMisbehaved>;
     /// Passes an event to each affected resource.
     fn on_event(&self, event: NodeEvent<'_>);
+    /// Counts the guards whose credit was borrowed or claimed over the session with `peer`.
     fn holds_over(&self, peer: PeerId) -> u64;
     /// Returns a resource that has a hold on credit borrowed or claimed over the session with
     /// `peer`.
     fn find_hold_over(&self, peer: PeerId) -> Option<Weak<dyn Connect>>;
     /// Reclaims a debtor's loans in one shard. Returns the number of resources affected.
     fn on_debtor_down(&self, shard: usize, peer: PeerId) -> usize;
+    /// Counts the waiting requests of the debtor `of`, or of all debtors.
     fn count_wants(&self, of: Option<PeerId>) -> u64;
     fn has_waiters(&self) -> bool;
+    /// Marks the values that this node does not know as possibly stale.
     fn doubt_values(&self);
+    /// Returns the spare credit of resources whose value the creditor does not have yet, up to a
+    /// limit on the values' total size.
     fn return_values(&self);
+    /// Returns `true` if any resource needs its root to start a new epoch.
     fn needs_epoch(&self) -> bool;
     /// Runs one eviction sweep. Returns `true` if any credit was used or transferred since the
     /// previous sweep.
@@ -63,6 +70,7 @@ pub(in crate::runtime) trait AnyTable:
     fn has_own_capital(&self, key: &ResourceKey) -> bool;
     /// Returns a resource's total credit in human-readable form.
     fn describe_capital(&self, key: &ResourceKey) -> String;
+    /// Returns the number of shards.
     fn shards(&self) -> usize;
     /// Starts the graceful shutdown of the resources in one shard. Returns the number that produced
     /// messages or other effects.
@@ -129,6 +137,8 @@ impl LongestWaits {
     pub(in crate::runtime) fn add(&mut self, wait: LongWait) {
         self.seen += 1;
         self.waits.push(wait);
+
+        // Trim in batches, so that not every addition needs a sort.
         if self.waits.len() >= 2 * self.limit {
             self.trim();
         }
@@ -236,8 +246,8 @@ pub(in crate::runtime) trait LenderTable {
     /// Resumes lending for the resources in one shard whose previous root sent no ledger. Returns
     /// the number of resources examined.
     fn open_recovering(&self, now: Time, term: &History, shard: usize) -> usize;
-    /// Reclaims the loans of `pseudo_debtor` in one shard that are outside `kept`. Returns the number
-    /// of resources examined.
+    /// Reclaims the loans of `pseudo_debtor` in one shard that are outside `kept`. Returns the
+    /// number of resources examined.
     fn reclaim_outside(&self, shard: usize, pseudo_debtor: PeerId, kept: &NameSummary) -> usize;
     /// Appends the names of the resources in one shard that `debtor` has borrowed or requested.
     fn list_used(&self, shard: usize, debtor: PeerId, names: &mut Vec<ResourceKey>);

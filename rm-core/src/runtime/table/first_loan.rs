@@ -1,5 +1,6 @@
 //! An optimization for a resource's first loan, which creates the resource directly in compact
-//! form. If the debtor returns that loan without a recall, the resource is evicted just as directly.
+//! form. If the debtor returns that loan without a recall, the resource is evicted just as
+//! directly.
 //!
 //! **Invariant.** Making the first loan, including queuing the grant, runs entirely under the
 //! shard's lock. A recall therefore cannot overtake the grant. A node-wide change (a new view, a
@@ -34,23 +35,29 @@ impl<T: ResourceType> Table<T> {
         if !matches!(item.message, Message::Want(_)) {
             return false;
         }
-        let (context, key) = (&self.context, &item.key);
+
+        let context = &self.context;
+        let key = &item.key;
         let shard = self.shard(key);
         let mut locked = shard.lock();
         if locked.find(key).is_some() {
             return false;
         }
+
+        // Reserve capacity last, so that a failed check leaves no reservation behind.
         let now = now.unwrap_or_else(|| context.host.now());
-        let first = self.first_loan(now, (from, may_have), item, locked.numbers);
+        let first = self.first_loan(now, from, may_have, item, locked.numbers);
         let Some(first) = first.filter(|_| self.reserve_capacity(from)) else {
             return false;
         };
+
         locked.insert(ShardEntry::of_compact(Box::new(CompactResource {
             key: key.clone(),
             ledger: CompactLedger::new(first.ledger, Age::default()),
         })));
         locked.note_known(key, &[from]);
-        self.note_filled(key);
+        self.mark_filled(key);
+
         context.tally.count_grant(first.has_extra);
         context.hot_keys.count(
             T::identity(&self.usual_capital),
@@ -60,6 +67,8 @@ impl<T: ResourceType> Table<T> {
                 recalls: 0,
             },
         );
+
+        // Queue the grant under the shard's lock, so that a recall cannot overtake it.
         let grant = Item {
             type_id: self.kind_id(),
             key: key.clone(),
@@ -69,6 +78,7 @@ impl<T: ResourceType> Table<T> {
         };
         context.queue(from, grant);
         drop(locked);
+
         context.host.flush(from);
         self.on_insert_compact(shard);
         true
@@ -83,35 +93,41 @@ impl<T: ResourceType> Table<T> {
         if !Owner::<T>::is_read_only(want.note.as_ref()) {
             return false;
         }
-        let (context, key) = (&self.context, &item.key);
+
+        let context = &self.context;
+        let key = &item.key;
 
         // A client of a lost predecessor may still show that the name was used.
         if !context.host.owns_epoch() {
             return false;
         }
+
         let mut shard = self.shard(key).lock();
         if shard.find(key).is_some() || !self.is_new_name(key) || context.is_shut() {
             return false;
         }
+
         let owner = self.new_owner(key, shard.numbers, || context.host.now());
         let Some(answer) = owner.answer_to_read(owner.cached()) else {
             return false;
         };
+
         let message = Message::Deny {
             order: want.order,
             version: want.version,
             why: Refusal::Busy,
             blockers: [answer].into_iter().collect(),
         };
-        let answer = Item {
+        let denial = Item {
             type_id: self.kind_id(),
             key: key.clone(),
             message,
             let_go: None,
             capital: None,
         };
-        context.queue(from, answer);
+        context.queue(from, denial);
         drop(shard);
+
         context.host.flush(from);
         true
     }
@@ -122,24 +138,35 @@ impl<T: ResourceType> Table<T> {
         if !matches!(item.message, Message::Return { value: None, .. }) {
             return false;
         }
-        let (context, key) = (&self.context, &item.key);
+
+        let context = &self.context;
+        let key = &item.key;
         let mut shard = self.shard(key).lock();
         let Some(ShardEntry::Compact(compact, _)) = shard.find(key) else {
             return false;
         };
-        let (ledger, now) = (&compact.ledger, now.unwrap_or_else(|| context.host.now()));
+
+        let ledger = &compact.ledger;
+        let now = now.unwrap_or_else(|| context.host.now());
         let may_evict = context.term().is_none_or(|term| term.grace(now).is_zero());
         if !may_evict || ledger.owner.creditor().is_some() || ledger.owner.debtors() != 1 {
             return false;
         }
+
+        // Apply the return to a copy of the ledger. If the return is invalid or has any other
+        // consequence, the ordinary path can then process it from the start.
         let mut owner = ledger.restore(context, self.capital(key), self.policy(key));
         let message = item.message.clone();
         let message = message.try_map(|credit| credit.read(), |level| level.read_level());
         let mut fx = Effects::new();
-        let is_valid = message.is_ok_and(|it| owner.on_message(now, from, it, &mut fx).is_ok());
+        let is_valid =
+            message.is_ok_and(|message| owner.on_message(now, from, message, &mut fx).is_ok());
         if !is_valid || !fx.is_empty() || !owner.is_idle() {
             return false;
         }
+
+        // Take the high-water marks from the copy, because the entry lacks the debtor's latest
+        // fencing token.
         shard.numbers.add(HighWaterMarks::of(&owner));
         self.forget_name(key, &owner);
         if let Some(entry) = shard.remove(key) {
@@ -153,21 +180,28 @@ impl<T: ResourceType> Table<T> {
     fn first_loan(
         &self,
         now: Time,
-        (from, may_have): (PeerId, Access),
+        from: PeerId,
+        may_have: Access,
         item: &Item,
-        numbers: HighWaterMarks,
+        marks: HighWaterMarks,
     ) -> Option<FirstLoan<T::Credit>> {
         let context = &self.context;
-        let ends = context.is_shut() || context.shut_down_types.of(self.kind_id()).is_some();
-        if ends || context.is_suspended(now) || context.unresponsive.has(from) {
+        let is_shutting_down =
+            context.is_shut() || context.shut_down_types.of(self.kind_id()).is_some();
+        if is_shutting_down || context.is_suspended(now) || context.unresponsive.has(from) {
             return None;
         }
+
         let Message::Want(want) = &item.message else {
             return None;
         };
+
+        // A reader must borrow nothing, and the host must record a new name before its first loan.
+        // Only the ordinary path handles these cases.
         if Owner::<T>::is_read_only(want.note.as_ref()) || self.is_new_name(&item.key) {
             return None;
         }
+
         let want = Want {
             order: want.order,
             version: want.version,
@@ -178,18 +212,19 @@ impl<T: ResourceType> Table<T> {
             // requests.
             note: None,
         };
-        let mut owner = self.new_owner(&item.key, numbers, || now);
+
+        let mut owner = self.new_owner(&item.key, marks, || now);
         owner.first_loan(from, may_have, &want)
     }
 
     /// Adds one resource to the table's count and the debtor's quota, if both limits allow it.
     /// Returns `true` on success.
     fn reserve_capacity(&self, debtor: PeerId) -> bool {
-        let own = self.context.debtor_resources_max as u64;
+        let quota = self.context.debtor_resources_max as u64;
         // Relaxed: slightly exceeding the limit is harmless.
-        let has_room = self.count.load(Ordering::Relaxed) < self.context.resources_max as u64
-            && self.quotas.lock().entry(debtor).or_default().take(own);
-        self.count.fetch_add(has_room.into(), Ordering::Relaxed);
-        has_room
+        let has_capacity = self.count.load(Ordering::Relaxed) < self.context.resources_max as u64
+            && self.quotas.lock().entry(debtor).or_default().take(quota);
+        self.count.fetch_add(has_capacity.into(), Ordering::Relaxed);
+        has_capacity
     }
 }

@@ -47,8 +47,10 @@ impl<T: ResourceType> AnyTable for Table<T> {
                 None => return Ok(()),
             }
         }
-        let asks = matches!(item.message, Message::Want(_) | Message::Claim(_));
-        let generation = asks.then(|| self.context.host.rules_generation());
+
+        // Read the generation before checking the rules, so that no change of the rules is missed.
+        let is_request = matches!(item.message, Message::Want(_) | Message::Claim(_));
+        let generation = is_request.then(|| self.context.host.rules_generation());
         let may_have = match self.allowed(from, &item)? {
             Ok(may_have) => may_have,
             Err(why) => {
@@ -56,10 +58,13 @@ impl<T: ResourceType> AnyTable for Table<T> {
                 return Ok(());
             }
         };
+
         // The access rules may change after this message was checked, and `enforce` may then
         // process the resource before the message reaches it.
         let has_new_rules =
-            || generation.is_some_and(|was| was != self.context.host.rules_generation());
+            || generation.is_some_and(|checked| checked != self.context.host.rules_generation());
+
+        // These three cases need no live resource. Each one changes nothing unless it applies.
         if self.lend_first(now, from, may_have, &item) {
             if has_new_rules()
                 && let Some(resource) = self.find(&item.key)
@@ -71,49 +76,62 @@ impl<T: ResourceType> AnyTable for Table<T> {
         if self.take_last_return(now, from, &item) || self.answer_first_read(from, &item) {
             return Ok(());
         }
-        let is_made = Cell::new(false);
-        match self.find_or_create(from, &item, &is_made) {
+
+        let is_created = Cell::new(false);
+        match self.find_or_create(from, &item, &is_created) {
             Ok(resource) => {
-                if resource.on_message(now, from, item.message, (may_have, item.let_go))? {
+                let is_waiting =
+                    resource.on_message(now, from, item.message, (may_have, item.let_go))?;
+                if is_waiting {
+                    // The resource must be notified if the debtor's responsiveness changes.
                     let shard = self.shard(&item.key);
                     shard.lock().note(from, DebtorRelation::Waits, &item.key);
                 }
+
                 if has_new_rules() {
                     resource.enforce();
                 }
-                if is_made.get() && asks {
+
+                if is_created.get() && is_request {
                     // Compact the new resource right away, because most resources are requested
                     // once and then stay with that debtor.
                     self.compact_again(self.shard(&item.key), SmallVec::from([resource]));
                 }
             }
-            Err(NoResource::Crowded) => self.turn_away(from, item, Blockers::new()),
-            Err(NoResource::Unwelcome) => {}
+            Err(NoResource::LimitReached) => self.refuse(from, item, Blockers::new()),
+            Err(NoResource::StaleMessage) => {}
         }
         Ok(())
     }
 
     fn on_event(&self, event: NodeEvent<'_>) {
-        let tell = |resource: &Arc<Resource<T>>| resource.on_event(event);
+        let notify = |resource: &Arc<Resource<T>>| resource.on_event(event);
+
+        // A debtor's responsiveness affects only its waiting requests.
         if let NodeEvent::DebtorHeard(peer) | NodeEvent::DebtorSilent(peer) = event {
-            return self.each_awaited_by(peer, tell);
+            return self.each_awaited_by(peer, notify);
         }
+
         if let NodeEvent::CreditorDown(peer, _) = event {
             self.forget_fragments(peer);
         }
+
         for shard in &self.shards {
             let mut shard = shard.lock();
-            let mut lost = Vec::new();
+
             // Compacted resources must be updated immediately only for a new view or a lost
             // creditor. They catch up on other events when they are expanded.
+            let mut lost = Vec::new();
             if let NodeEvent::Adopted(adoption) = event {
-                self.wake_moved(&mut shard, adoption);
+                self.expand_moved(&mut shard, adoption);
             } else if let NodeEvent::CreditorDown(peer, _) = event {
                 lost = self.take_borrowed(&mut shard, peer);
             }
+
+            // Unlock first, because a notified resource may call wakers.
             let live = shard.live();
             drop((shard, lost));
-            live.iter().for_each(tell);
+            live.iter().for_each(notify);
         }
     }
 
@@ -137,7 +155,7 @@ impl<T: ResourceType> AnyTable for Table<T> {
     fn on_debtor_down(&self, shard: usize, peer: PeerId) -> usize {
         self.quotas.lock().remove(&peer);
         self.forget_fragments(peer);
-        self.forget_debtor(&self.shards[shard], peer)
+        self.reclaim_from_debtor(&self.shards[shard], peer)
     }
 
     fn shards(&self) -> usize {
@@ -145,11 +163,11 @@ impl<T: ResourceType> AnyTable for Table<T> {
     }
 
     fn shut_down_gracefully(&self, shard: usize, order: Order, drain: &Arc<dyn Draining>) -> usize {
-        let mut busy = 0;
+        let mut affected = 0;
         self.each_of(shard, |resource| {
-            busy += usize::from(resource.shut_down_gracefully(order, Some(drain)));
+            affected += usize::from(resource.shut_down_gracefully(order, Some(drain)));
         });
-        busy
+        affected
     }
 
     fn shut_down_one_gracefully(&self, key: &ResourceKey, order: Order, drain: &Arc<dyn Draining>) {
@@ -162,6 +180,7 @@ impl<T: ResourceType> AnyTable for Table<T> {
         let mut add = |resource: &Arc<Resource<T>>| {
             resource.with_owner(|owner| resource.list_shutdown_blockers(owner, report));
         };
+
         match key {
             Some(key) => self.find(key).iter().for_each(add),
             // A resource that is shutting down is never compacted.
@@ -171,13 +190,14 @@ impl<T: ResourceType> AnyTable for Table<T> {
 
     fn count_wants(&self, of: Option<PeerId>) -> u64 {
         let mut wants = 0;
-        let is_meant = |waiting: &WaitingView<'_, T::Level>| {
-            let is_its = |debtor| of.is_none_or(|of| of == debtor);
-            waiting.debtor.is_some_and(is_its)
+        let is_counted = |waiting: &WaitingView<'_, T::Level>| {
+            let is_selected = |debtor| of.is_none_or(|selected| selected == debtor);
+            waiting.debtor.is_some_and(is_selected)
         };
         let mut count = |resource: &Arc<Resource<T>>| {
-            wants += resource.with_owner(|owner| owner.waiting().filter(is_meant).count() as u64);
+            wants += resource.with_owner(|owner| owner.waiting().filter(is_counted).count() as u64);
         };
+
         match of {
             Some(debtor) => self.each_awaited_by(debtor, &mut count),
             // Compact ledgers have no waiters.
@@ -189,15 +209,18 @@ impl<T: ResourceType> AnyTable for Table<T> {
     fn has_waiters(&self) -> bool {
         let mut has_waiters = false;
         self.each_awake(|resource| {
-            has_waiters = has_waiters || resource.with_owner(|it| it.waiting().next().is_some());
+            has_waiters =
+                has_waiters || resource.with_owner(|owner| owner.waiting().next().is_some());
         });
         has_waiters
     }
 
     fn doubt_values(&self) {
+        // Mark the shards first, so that a resource that is created during the scan is covered.
         for shard in &self.shards {
             shard.lock().numbers.is_doubtful = true;
         }
+
         self.each_live(|resource| {
             resource.lend(|owner, _, _| {
                 if owner.is_root() && owner.value().is_none() {
@@ -208,14 +231,15 @@ impl<T: ResourceType> AnyTable for Table<T> {
     }
 
     fn return_values(&self) {
-        let mut room = RETURNED_VALUE_BYTES_MAX;
+        let mut bytes_left = RETURNED_VALUE_BYTES_MAX;
+
         // On a debtor, a resource that has a value is never compacted.
         self.each_awake(|resource| {
             let weight = resource
                 .unreturned_bytes()
                 .map(|bytes| bytes + RETURNED_VALUE_WEIGHT);
-            if let Some(left) = weight.and_then(|weight| room.checked_sub(weight)) {
-                room = left;
+            if let Some(remaining) = weight.and_then(|weight| bytes_left.checked_sub(weight)) {
+                bytes_left = remaining;
                 resource.return_spare();
             }
         });
@@ -268,15 +292,17 @@ impl<T: ResourceType> AnyTable for Table<T> {
             // not be counted.
             let shard = shard.lock();
             totals.add(&shard.totals);
-            shard.places().for_each(|place| totals.add(&place.totals()));
+            shard
+                .entries()
+                .for_each(|entry| totals.add(&entry.totals()));
         }
         totals
     }
 }
 
 impl<T: ResourceType> Table<T> {
-    /// Prepares an item of a type whose credit can grow. Returns `None` if the item is a fragment or
-    /// has been refused.
+    /// Prepares an item of a type whose credit can grow. Returns `None` if the item is a fragment
+    /// or has been refused.
     fn receive_growing(
         &self,
         from: PeerId,
@@ -299,14 +325,15 @@ impl<T: ResourceType> Table<T> {
                 _ => false,
             };
         if is_rejected {
-            self.turn_away(from, item, too_large());
+            self.refuse(from, item, too_large());
             return Ok(None);
         }
+
         Ok(Some(item))
     }
 
     /// Refuses a request or a claim, or sends granted credit back.
-    fn turn_away(&self, from: PeerId, item: Item, blockers: Blockers) {
+    fn refuse(&self, from: PeerId, item: Item, blockers: Blockers) {
         if let Some(answer) = refusal_of(item, blockers) {
             Resource::<T>::in_fragments(answer, |item| self.context.queue(from, item));
             self.context.host.flush(from);
@@ -320,35 +347,28 @@ impl<T: ResourceType> Table<T> {
     }
 
     /// Expands those compact resources in a shard that may have a different root in the new view.
-    fn wake_moved(&self, shard: &mut Shard<T>, adoption: &Adoption) {
-        let seen = core::mem::replace(&mut shard.seen, adoption.view.epoch());
-        let moved = |place: &ShardEntry<T>| {
-            let ShardEntry::Compact(compact, _) = place else {
+    fn expand_moved(&self, shard: &mut Shard<T>, adoption: &Adoption) {
+        // Expand with the previous epoch. A resource ignores a view that it has already seen.
+        let view_epoch = core::mem::replace(&mut shard.seen, adoption.view.epoch());
+
+        let has_moved = |entry: &ShardEntry<T>| {
+            let ShardEntry::Compact(compact, _) = entry else {
                 return false;
             };
-            let former = compact.ledger.owner.creditor();
+
+            let creditor = compact.ledger.owner.creditor();
             let routes = self.context.routes();
-            let former = former.and_then(|peer| routes.find_peer(peer));
-            let root = adoption.view.root_id(self.kind_id(), place.key());
-            former.is_some_and(|link| !adoption.is_next || Some(link.root) != root)
+            let link = creditor.and_then(|peer| routes.find_peer(peer));
+            let root = adoption.view.root_id(self.kind_id(), entry.key());
+
+            // After a skipped view, even an unchanged root may have moved away and back.
+            link.is_some_and(|link| !adoption.is_next || Some(link.root) != root)
         };
-        for place in shard.iter_mut() {
-            if moved(place) {
-                self.wake(place, seen);
+
+        for entry in shard.iter_mut() {
+            if has_moved(entry) {
+                self.wake(entry, view_epoch);
             }
         }
-    }
-
-    /// Removes a shard's compact resources whose credit was borrowed over the ended session with
-    /// `peer`. The caller must drop them after unlocking the shard.
-    fn take_borrowed(&self, shard: &mut Shard<T>, peer: PeerId) -> Vec<ShardEntry<T>> {
-        // A resource that is stored compactly in the shard has no holders to notify that its credit
-        // is lost.
-        let lost = shard.take_compact(|compact| compact.ledger.owner.creditor() == Some(peer));
-        let lost: Vec<_> = lost.into_iter().map(ShardEntry::of_compact).collect();
-        for place in &lost {
-            self.on_gone(shard, place);
-        }
-        lost
     }
 }

@@ -1,4 +1,22 @@
 //! A table's operations on the resources that depend on one session and its lease.
+//!
+//! # When a lease expires
+//!
+//! The debtor and the creditor act independently, and the debtor's deadline comes first.
+//!
+//! * **The debtor loses the credit.** Each live resource checks its own lease, marks its holds as
+//!   lost and discards the borrowed credit (see
+//!   [`lease_deadline`](crate::runtime::routing::lease_deadline)). A compact resource in a shard
+//!   has no holders to notify. It checks the lease if it is expanded, and
+//!   [`Table::take_borrowed`] removes it when the end of the session is reported.
+//! * **The creditor reclaims the credit.** The host reports that the debtor's session has ended.
+//!   [`Table::reclaim_from_debtor`] then ends that debtor's loans and requests, so that other
+//!   waiters can be granted the credit.
+//! * **A relay does both.** When it loses credit that it has lent, it never renews the leases of
+//!   the affected debtors again. [`AnyLeases::review_loans`] finds those debtors.
+//!
+//! This file also returns idle credit on request, and saves and loads a relay's resources for a
+//! handover to its successor.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,23 +37,29 @@ use crate::session::packet::Item;
 use crate::sync::Mutex;
 use crate::time::Time;
 
+/// Maximum number of compact resources that are expanded at a time when a debtor's session ends.
+const EXPANDED_MAX: usize = 256;
+
 impl<T: ResourceType> AnyLeases for Table<T> {
     fn needs(&self, creditor: PeerId) -> bool {
-        let needs = |place: &ShardEntry<T>| match place {
+        let needs_creditor = |entry: &ShardEntry<T>| match entry {
             ShardEntry::Live(resource, _) => resource.needs(creditor),
             ShardEntry::Compact(compact, _) => compact.ledger.owner.creditor() == Some(creditor),
         };
+
         let mut shards = self.shards.iter();
-        shards.any(|shard| shard.lock().places().any(needs))
+        shards.any(|shard| shard.lock().entries().any(needs_creditor))
     }
 
     fn return_idle(&self) -> bool {
+        // Consumable credit cannot be reused once it is returned.
         if T::LENDING == Lending::UsedUp {
             return true;
         }
+
         let mut has_orphans = false;
-        let has_room = self.shards.iter().all(|shard| {
-            let mut idle = self.live_or_woken(shard, &CompactOwner::has_spare);
+        let has_capacity = self.shards.iter().all(|shard| {
+            let mut idle = self.live_or_expanded(shard, &CompactOwner::has_spare);
             idle.retain(|resource| {
                 resource.with_owner(|owner| {
                     let has_spare = !owner.cached().is_empty();
@@ -44,18 +68,24 @@ impl<T: ResourceType> AnyLeases for Table<T> {
                     has_spare
                 })
             });
+
+            // Stop at the first shard whose returns fill a send queue. The caller tries again.
             self.return_unused(idle, shard);
             self.flush_returns()
         });
-        has_room && !has_orphans
+
+        has_capacity && !has_orphans
     }
 
     fn review_loans(&self, link: &Arc<CreditorLink>, debtors: &mut BTreeSet<PeerId>) {
         let is_lent = |owner: &CompactOwner<T::Credit>| {
             owner.creditor() == Some(link.peer) && owner.debtors() > 0
         };
+
+        // A compact resource must be expanded if it has lent credit from this session, because its
+        // debtors depend on the lease too.
         for shard in &self.shards {
-            for resource in self.live_or_woken(shard, &is_lent) {
+            for resource in self.live_or_expanded(shard, &is_lent) {
                 resource.review_loans(link, debtors);
             }
         }
@@ -70,44 +100,53 @@ impl<T: ResourceType> AnyLeases for Table<T> {
     }
 
     fn each_lent_to(&self, debtor: PeerId, f: &mut dyn FnMut(&ResourceKey, usize)) {
-        let waiting = |owner: &Owner<T>| {
-            let others = owner.waiting().filter(|one| one.debtor != Some(debtor));
+        let count_others = |owner: &Owner<T>| {
+            let others = owner
+                .waiting()
+                .filter(|request| request.debtor != Some(debtor));
             owner.loan_id(debtor).map(|_| others.count())
         };
+
         for shard in &self.shards {
-            shard.lock().each_known_to(debtor, |place| {
-                let waiting = match place {
-                    ShardEntry::Live(resource, _) => resource.with_owner(waiting),
+            shard.lock().each_known_to(debtor, |entry| {
+                let waiting = match entry {
+                    ShardEntry::Live(resource, _) => resource.with_owner(count_others),
+                    // A compact resource has no waiters.
                     ShardEntry::Compact(..) => {
-                        place.concerns(debtor, DebtorRelation::Known).then_some(0)
+                        entry.concerns(debtor, DebtorRelation::Known).then_some(0)
                     }
                 };
                 if let Some(waiting) = waiting {
-                    f(place.key(), waiting);
+                    f(entry.key(), waiting);
                 }
             });
         }
     }
 
     fn save(&self, saved: &mut Vec<(PeerId, Item)>) -> Option<LoanId> {
-        let mut last = LoanId::default();
+        let mut last_loan = LoanId::default();
         for shard in &self.shards {
-            for resource in self.live_or_woken(shard, &|_| true) {
+            for resource in self.live_or_expanded(shard, &|_| true) {
                 saved.extend(resource.save()?);
-                last = last.max(resource.with_owner(Owner::last_lent));
+                last_loan = last_loan.max(resource.with_owner(Owner::last_lent));
             }
-            last = last.max(shard.lock().numbers.loan);
+
+            // Include evicted resources. A debtor that remembers one of their loan IDs would reject
+            // the successor's grants with lower IDs.
+            last_loan = last_loan.max(shard.lock().numbers.loan);
         }
+
+        // The sessions resume in the successor, so delivered fragments are not sent again.
         if let Some(buffers) = &self.fragments {
             saved.extend(buffers.lock().save(self.kind_id()));
         }
-        Some(last)
+        Some(last_loan)
     }
 
     fn lend_above(&self, last: LoanId) {
         for shard in &self.shards {
-            let numbers = &mut shard.lock().numbers;
-            numbers.loan = numbers.loan.max(last);
+            let marks = &mut shard.lock().numbers;
+            marks.loan = marks.loan.max(last);
         }
     }
 
@@ -119,21 +158,27 @@ impl<T: ResourceType> AnyLeases for Table<T> {
             .iter()
             .rposition(is_complete)
             .map_or(0, |last| last + 1);
-        let (saved, partial) = saved.split_at(end);
+        let (complete, partial) = saved.split_at(end);
+
         let deliver =
             |(peer, item): &(PeerId, Item)| self.deliver(None, *peer, item.clone()).is_ok();
         if !partial.iter().all(deliver) {
             return false;
         }
-        if saved.is_empty() {
+
+        if complete.is_empty() {
             return true;
         }
+
         let resource = self.resource_ignoring_limit(key, &[]);
-        let Some(resource) = resource.filter(|resource| resource.load(saved)) else {
+        let Some(resource) = resource.filter(|resource| resource.load(complete)) else {
             return false;
         };
+
+        // Rebuild the debtor index. Without it, the end of a debtor's session would not reach this
+        // resource.
         let mut shard = self.shard(key).lock();
-        for (peer, item) in saved {
+        for (peer, item) in complete {
             if resource.concerns(*peer, DebtorRelation::Known) {
                 shard.note(*peer, DebtorRelation::Known, key);
             }
@@ -146,19 +191,76 @@ impl<T: ResourceType> AnyLeases for Table<T> {
 }
 
 impl<T: ResourceType> Table<T> {
-    /// Returns the live resources of a shard, after expanding the compact ones that `wanted`
-    /// selects.
-    fn live_or_woken(
+    /// Removes a shard's compact resources whose credit was borrowed over the ended session with
+    /// `creditor`. The caller must drop them after unlocking the shard.
+    pub(super) fn take_borrowed(
+        &self,
+        shard: &mut Shard<T>,
+        creditor: PeerId,
+    ) -> Vec<ShardEntry<T>> {
+        // A resource that is stored compactly in the shard has no holders to notify that its credit
+        // is lost. If it stayed, the next session with the same peer would restore that credit.
+        let lost = shard.take_compact(|compact| compact.ledger.owner.creditor() == Some(creditor));
+        let lost: Vec<_> = lost.into_iter().map(ShardEntry::of_compact).collect();
+
+        for entry in &lost {
+            self.on_gone(shard, entry);
+        }
+        lost
+    }
+
+    /// Reclaims the loans of `debtor` in one shard and discards its requests, because its session
+    /// has ended. Returns the number of resources affected.
+    ///
+    /// Those resources are notified without holding the shard's lock. Other resources stay compact
+    /// and are not marked as used.
+    pub(super) fn reclaim_from_debtor(&self, shard: &Mutex<Shard<T>>, debtor: PeerId) -> usize {
+        let names = shard.lock().forget(debtor);
+
+        let mut count = 0;
+        for batch in names.chunks(EXPANDED_MAX) {
+            let mut live = Vec::new();
+            let mut expanded = Vec::new();
+
+            // Compact resources are included, because their loans would otherwise never end. The
+            // debtor index may be stale, so check each entry.
+            let mut locked = shard.lock();
+            let view_epoch = locked.seen;
+            for &name in batch {
+                let entries = locked.named(name);
+                for entry in entries.filter(|entry| entry.concerns(debtor, DebtorRelation::Known)) {
+                    let list = match entry {
+                        ShardEntry::Live(..) => &mut live,
+                        ShardEntry::Compact(..) => &mut expanded,
+                    };
+                    list.push(self.wake(entry, view_epoch));
+                }
+            }
+            drop(locked);
+
+            count += live.len() + expanded.len();
+            let affected = live.iter().chain(&expanded);
+            affected.for_each(|resource| resource.on_debtor_down(debtor));
+
+            self.compact_again(shard, expanded.into());
+        }
+        count
+    }
+
+    /// Returns the live resources of a shard, after expanding the compact ones for which
+    /// `is_selected` returns `true`.
+    fn live_or_expanded(
         &self,
         shard: &Mutex<Shard<T>>,
-        wanted: &dyn Fn(&CompactOwner<T::Credit>) -> bool,
+        is_selected: &dyn Fn(&CompactOwner<T::Credit>) -> bool,
     ) -> Vec<Arc<Resource<T>>> {
         let mut shard = shard.lock();
-        let seen = shard.seen;
-        let places = shard.iter_mut().filter(|place| match place {
+        let view_epoch = shard.seen;
+
+        let entries = shard.iter_mut().filter(|entry| match entry {
             ShardEntry::Live(..) => true,
-            ShardEntry::Compact(compact, _) => wanted(&compact.ledger.owner),
+            ShardEntry::Compact(compact, _) => is_selected(&compact.ledger.owner),
         });
-        places.map(|place| self.wake(place, seen)).collect()
+        entries.map(|entry| self.wake(entry, view_epoch)).collect()
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! This file defines [`Table`], which consists of [`shard`]s. A domain uses it through the
 //! type-[`erased`] interface, which [`inputs`] implements. [`reclaim`] evicts idle resources,
-//! [`quota`] limits each debtor, and [`pagination`] lists resources a page at a time.
+//! [`leases`] handles the end of a session, [`quota`] limits each debtor, and [`pagination`] lists
+//! resources a page at a time.
 //!
 //! A resource is created when it is first used locally or requested by a peer. It is evicted when
 //! it is unused and none of its credit is outstanding. A root's fencing counter and the loan IDs
@@ -39,7 +40,6 @@ use self::quota::Quota;
 use self::shard::{HighWaterMarks, Shard, ShardEntry};
 use super::context::DomainContext;
 use super::resource::Resource;
-use super::resource::debtor_index::DebtorRelation;
 use super::routing::fragments::{Reassembly, escape_of};
 use super::routing::mismatch::any_resource;
 use super::settings::{Role, UNKNOWN};
@@ -64,9 +64,6 @@ const SHARDS: usize = if IS_MODELLED { 1 } else { u64::BITS as usize };
 /// `RETURNED_VALUE_WEIGHT`.
 const RETURNED_VALUE_BYTES_MAX: usize = 16 << 20;
 const RETURNED_VALUE_WEIGHT: usize = 256;
-
-/// Maximum number of compact resources that are expanded at a time when a debtor's session ends.
-const WOKEN_MAX: usize = 256;
 
 pub(super) struct Table<T: ResourceType> {
     resource_type: T,
@@ -99,16 +96,17 @@ pub(super) struct Table<T: ResourceType> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum NoResource {
     /// A resource limit has been reached.
-    Crowded,
-    /// This kind of message does not create resources.
-    Unwelcome,
+    LimitReached,
+    /// The message is stale or misrouted, so it must not create a resource.
+    StaleMessage,
 }
 
 impl<T: ResourceType> Table<T> {
     pub(super) fn new(resource_type: T, context: Arc<DomainContext>) -> Self {
         // An application model has one thread, and creates its tables again for each execution.
-        let count = crate::monitor::current().map_or(SHARDS, |_| 1);
-        let shards = (0..count).map(|_| CachePadded::new(Mutex::default()));
+        let shard_count = crate::monitor::current().map_or(SHARDS, |_| 1);
+        let shards = (0..shard_count).map(|_| CachePadded::new(Mutex::default()));
+
         Self {
             usual_capital: resource_type.capital(&any_resource()),
             resource_type,
@@ -127,8 +125,8 @@ impl<T: ResourceType> Table<T> {
     /// Returns the resource `key`, creating it if necessary. Returns `None` if the resource limit
     /// has been reached.
     pub(super) fn resource(&self, key: &ResourceKey) -> Option<Arc<Resource<T>>> {
-        let most = self.context.resources_max as u64;
-        self.resource_within(key, most, &[], || true).ok()
+        let limit = self.context.resources_max as u64;
+        self.resource_within(key, limit, &[], || true).ok()
     }
 
     /// Like `resource`, but ignores the resource limit, because existing loans must be recorded.
@@ -142,40 +140,44 @@ impl<T: ResourceType> Table<T> {
     }
 
     /// Returns the resource `key`. A missing resource is created if `may_create` returns `true` and
-    /// there are fewer than `most` resources. Also adds the resource to the debtor index for each
+    /// there are fewer than `limit` resources. Also adds the resource to the debtor index for each
     /// of `debtors`.
     fn resource_within(
         &self,
         key: &ResourceKey,
-        most: u64,
+        limit: u64,
         debtors: &[PeerId],
         may_create: impl FnOnce() -> bool,
     ) -> Result<Arc<Resource<T>>, NoResource> {
         let shard = self.shard(key);
-        let resource = {
-            let mut shard = shard.lock();
-            let seen = shard.seen;
-            if let Some(place) = shard.find(key) {
-                let resource = self.wake(place, seen);
-                shard.note_known(key, debtors);
-                return Ok(resource);
-            }
-            if !may_create() {
-                return Err(NoResource::Unwelcome);
-            }
-            // Relaxed: slightly exceeding the limit is harmless.
-            if self.count.load(Ordering::Relaxed) >= most {
-                return Err(NoResource::Crowded);
-            }
-            self.count.fetch_add(1, Ordering::Relaxed);
-            self.live.fetch_add(1, Ordering::Relaxed);
-            let (resource, absent) = self.fresh(key, shard.numbers);
-            shard.insert(ShardEntry::of_live(Arc::clone(&resource)));
-            shard.note_known(key, debtors);
-            shard.note_known(key, absent.as_slice());
-            self.note_filled(key);
-            resource
-        };
+        let mut locked = shard.lock();
+        let view_epoch = locked.seen;
+        if let Some(entry) = locked.find(key) {
+            let resource = self.wake(entry, view_epoch);
+            locked.note_known(key, debtors);
+            return Ok(resource);
+        }
+
+        if !may_create() {
+            return Err(NoResource::StaleMessage);
+        }
+        // Relaxed: slightly exceeding the limit is harmless.
+        if self.count.load(Ordering::Relaxed) >= limit {
+            return Err(NoResource::LimitReached);
+        }
+
+        self.count.fetch_add(1, Ordering::Relaxed);
+        self.live.fetch_add(1, Ordering::Relaxed);
+        let (resource, placeholder) = self.new_resource(key, locked.numbers);
+        locked.insert(ShardEntry::of_live(Arc::clone(&resource)));
+
+        // A debtor's loan is reclaimed only if the debtor index leads to the resource.
+        locked.note_known(key, debtors);
+        locked.note_known(key, placeholder.as_slice());
+        self.mark_filled(key);
+        drop(locked);
+
+        // The eviction pass locks the shard itself.
         self.on_insert(shard);
         Ok(resource)
     }
@@ -183,26 +185,32 @@ impl<T: ResourceType> Table<T> {
     /// Creates a resource whose fencing tokens and loan IDs continue above those of the shard's
     /// evicted resources. If all of its credit is assumed to be lent to unknown holders, also
     /// returns the placeholder debtor that represents them. The caller must hold the shard's lock.
-    fn fresh(
+    fn new_resource(
         &self,
         key: &ResourceKey,
-        numbers: HighWaterMarks,
+        marks: HighWaterMarks,
     ) -> (Arc<Resource<T>>, Option<PeerId>) {
-        let owner = self.new_owner(key, numbers, || self.context.host.now());
-        let absent = owner.loans().next().map(|(peer, _)| peer);
+        let owner = self.new_owner(key, marks, || self.context.host.now());
+        let placeholder = owner.loans().next().map(|(peer, _)| peer);
         let resource = self.resource_of(key, owner);
+
         // Initialize the resource's route to its root under the shard's lock. A route change
         // updates the routes first and then scans all shards, so it cannot miss this resource.
         resource.on_new();
+
+        // A shutdown may have scanned this shard already. The resource would then miss the shutdown
+        // and grant new requests.
         if self.context.is_shut() {
             resource.shut_down();
         }
         if let Some(order) = self.context.shut_down_types.of(self.kind_id()) {
             resource.shut_down_gracefully(order, None);
         }
-        (resource, absent)
+
+        (resource, placeholder)
     }
 
+    /// Wraps `owner` in a resource that is not yet connected or in a shard.
     fn resource_of(&self, key: &ResourceKey, owner: Owner<T>) -> Arc<Resource<T>> {
         let context = Arc::clone(&self.context);
         Resource::new(key.clone(), context, owner, &self.usual_capital)
@@ -224,10 +232,12 @@ impl<T: ResourceType> Table<T> {
         self.resource_type.capital(key)
     }
 
+    /// Creates the owner for a resource that has no state on this node. `now` is called only if the
+    /// resource's root status is needed.
     fn new_owner(
         &self,
         key: &ResourceKey,
-        numbers: HighWaterMarks,
+        marks: HighWaterMarks,
         now: impl FnOnce() -> Time,
     ) -> Owner<T> {
         let settings = Arc::clone(&self.context.owner_settings);
@@ -236,7 +246,8 @@ impl<T: ResourceType> Table<T> {
             fence,
             loan,
             is_doubtful,
-        } = numbers;
+        } = marks;
+
         let Role::Root { epoch, grace } = self.context.role() else {
             // A debtor can start the fencing counter at 0. It passes the counter to the creditor
             // when it returns its last credit, and gets it back with the next grant.
@@ -247,33 +258,39 @@ impl<T: ResourceType> Table<T> {
             }
             return owner.with_policy(self.policy(key));
         };
+
         let mut owner = Owner::root(settings, capital, epoch, fence, loan);
         owner.set_policy(self.policy(key));
+
         let Some(term) = self.context.term() else {
             if is_doubtful {
                 owner.doubt_value();
             }
             if grace {
+                // Debtors of the previous process may still be using the credit.
                 owner.lend_all_to_unknown(UNKNOWN);
             }
             return owner;
         };
+
         let now = now();
         match term.root_status(now, self.kind_id(), key) {
             // Nothing is lent, so no recovery is needed. A newly created resource at a root already
             // has all its credit free.
             RootStatus::Active(MissingLedger::Free) if loan.epoch <= epoch => {}
-            RootStatus::Active(absent) => {
+            RootStatus::Active(missing) => {
                 owner.gather(epoch);
-                let opening = self.opening_without_ledger(key, absent);
+                let opening = self.opening_without_ledger(key, missing);
                 // There are no requests yet, so there are no effects to apply.
                 owner.activate(now, epoch, opening, &mut Effects::new());
             }
+            // Another member may have lent the credit. A recovering owner lends nothing.
             RootStatus::Recovering | RootStatus::NotMine => {
                 owner.gather(epoch);
                 return owner;
             }
         }
+
         if is_doubtful && !self.is_new_name(key) {
             owner.doubt_value();
         }
@@ -292,9 +309,11 @@ impl<T: ResourceType> Table<T> {
         }
     }
 
+    /// Returns the lending policy for the resource `key`. The domain's setting for the type
+    /// overrides the type's own choice, which overrides the domain's default.
     fn policy(&self, key: &ResourceKey) -> Policy {
-        let of_type = self.context.policies.get(&self.kind_id()).copied();
-        of_type
+        let configured = self.context.policies.get(&self.kind_id()).copied();
+        configured
             .or_else(|| self.resource_type.policy(key))
             .unwrap_or(self.context.owner_settings.policy)
     }
@@ -302,37 +321,48 @@ impl<T: ResourceType> Table<T> {
     /// Returns the resource in a shard entry, expanding it if it is compact. The caller must hold
     /// the shard's lock.
     ///
-    /// `seen` is the epoch of the view that the shard's compact resources use.
-    pub(super) fn wake(&self, place: &mut ShardEntry<T>, seen: u32) -> Arc<Resource<T>> {
-        let compact = match place {
+    /// `view_epoch` is the epoch of the view that the shard's compact resources use.
+    pub(super) fn wake(&self, entry: &mut ShardEntry<T>, view_epoch: u32) -> Arc<Resource<T>> {
+        let compact = match entry {
             ShardEntry::Live(resource, _) => return Arc::clone(resource),
             ShardEntry::Compact(compact, _) => compact,
         };
+
         let creditor = compact.ledger.owner.creditor();
         let link = creditor.and_then(|peer| self.context.routes().find_peer(peer).cloned());
+
         let resource = if creditor.is_some() && link.is_none() {
             // The session has ended, so the borrowed credit is lost.
-            let numbers = HighWaterMarks::of_compact(&compact.ledger.owner);
-            self.fresh(&compact.key, numbers).0
+            let marks = HighWaterMarks::of_compact(&compact.ledger.owner);
+            let (resource, _) = self.new_resource(&compact.key, marks);
+            resource
         } else {
-            let (capital, policy) = (self.capital(&compact.key), self.policy(&compact.key));
+            let capital = self.capital(&compact.key);
+            let policy = self.policy(&compact.key);
             let owner = compact.ledger.restore(&self.context, capital, policy);
             let resource = self.resource_of(&compact.key, owner);
-            resource.go_on(link, compact.ledger.age, seen);
+
+            // Without its link, the resource would use borrowed credit after the lease has ended.
+            resource.go_on(link, compact.ledger.age, view_epoch);
+
+            // The shutdown event skips compact resources.
             if self.context.is_shut() {
                 resource.shut_down();
             }
             resource
         };
+
+        // Replace the entry, or the next lookup would create a second owner of the same credit.
         self.live.fetch_add(1, Ordering::Relaxed);
-        *place = ShardEntry::of_live(Arc::clone(&resource));
+        *entry = ShardEntry::of_live(Arc::clone(&resource));
         resource
     }
 
+    /// Returns the resource `key` if it exists, expanding it if it is compact.
     pub(super) fn find(&self, key: &ResourceKey) -> Option<Arc<Resource<T>>> {
         let mut shard = self.shard(key).lock();
-        let seen = shard.seen;
-        shard.find(key).map(|place| self.wake(place, seen))
+        let view_epoch = shard.seen;
+        shard.find(key).map(|entry| self.wake(entry, view_epoch))
     }
 
     /// Calls `f` for every live (allocated) resource, without holding a shard's lock.
@@ -362,39 +392,11 @@ impl<T: ResourceType> Table<T> {
                 shard.compact().for_each(&mut f);
                 shard.live()
             };
+
             live.into_iter()
                 .map(ShardEntry::of_live)
-                .for_each(|place| f(&place));
+                .for_each(|entry| f(&entry));
         }
-    }
-
-    /// Removes the debtor `peer` from all resources in one shard that refer to it. Those resources
-    /// are notified without holding the shard's lock. Other resources stay compact and are not
-    /// marked as used. Returns the number of resources affected.
-    fn forget_debtor(&self, shard: &Mutex<Shard<T>>, peer: PeerId) -> usize {
-        let names = shard.lock().forget(peer);
-        let mut count = 0;
-        for names in names.chunks(WOKEN_MAX) {
-            let (mut live, mut woken) = (Vec::new(), Vec::new());
-            let mut locked = shard.lock();
-            let seen = locked.seen;
-            for &name in names {
-                let known = locked.named(name);
-                for place in known.filter(|place| place.concerns(peer, DebtorRelation::Known)) {
-                    let to = match place {
-                        ShardEntry::Live(..) => &mut live,
-                        ShardEntry::Compact(..) => &mut woken,
-                    };
-                    to.push(self.wake(place, seen));
-                }
-            }
-            drop(locked);
-            count += live.len() + woken.len();
-            let concerned = live.iter().chain(&woken);
-            concerned.for_each(|resource| resource.on_debtor_down(peer));
-            self.compact_again(shard, woken.into());
-        }
-        count
     }
 
     /// Calls `f` for every resource that a debtor is waiting for, without holding a shard's lock.
@@ -410,10 +412,11 @@ impl<T: ResourceType> Table<T> {
     pub(super) fn each_of(&self, shard: usize, f: impl FnMut(&Arc<Resource<T>>)) {
         let all: Vec<_> = {
             let mut shard = self.shards[shard].lock();
-            let seen = shard.seen;
-            let all = shard.iter_mut().map(|place| self.wake(place, seen));
-            all.collect()
+            let view_epoch = shard.seen;
+            let expanded = shard.iter_mut().map(|entry| self.wake(entry, view_epoch));
+            expanded.collect()
         };
+
         all.iter().for_each(f);
     }
 
@@ -422,7 +425,7 @@ impl<T: ResourceType> Table<T> {
     }
 
     /// Marks the shard of `key` as non-empty. The caller must hold the shard's lock.
-    fn note_filled(&self, key: &ResourceKey) {
+    fn mark_filled(&self, key: &ResourceKey) {
         let bit = 1 << self.shard_of(key);
         // Both accesses are relaxed, because the shard's lock orders the changes to the shard's bit
         // in `filled`.
@@ -432,52 +435,68 @@ impl<T: ResourceType> Table<T> {
     }
 
     /// Returns the resource that a message refers to. Some messages create the resource if it is
-    /// missing, subject to the table's limit and the debtor's quota. Sets `is_made` if the resource
-    /// was created.
+    /// missing, subject to the table's limit and the debtor's quota. Sets `is_created` if the
+    /// resource was created.
     fn find_or_create(
         &self,
         from: PeerId,
         item: &Item,
-        is_made: &Cell<bool>,
+        is_created: &Cell<bool>,
     ) -> Result<Arc<Resource<T>>, NoResource> {
-        let is_debtors = matches!(item.message, Message::Want(_) | Message::Claim(_));
-        let own = self.context.debtor_resources_max as u64;
+        let is_from_debtor = matches!(item.message, Message::Want(_) | Message::Claim(_));
+        let quota = self.context.debtor_resources_max as u64;
         // This closure runs under a shard's lock, so it must not recount the debtor's resources.
-        let take = || self.quotas.lock().entry(from).or_default().take(own);
-        let most = self.context.resources_max as u64;
-        let debtors = if is_debtors { &[from][..] } else { &[] };
-        let find = |is_full: &Cell<bool>| {
-            self.resource_within(&item.key, most, debtors, || {
-                let is_welcome = self.creates_resource(item);
-                is_full.set(is_welcome && is_debtors && !take());
-                is_made.set(is_welcome && !is_full.get());
-                is_made.get()
+        let take_quota = || self.quotas.lock().entry(from).or_default().take(quota);
+
+        let limit = self.context.resources_max as u64;
+        let debtors = if is_from_debtor { &[from][..] } else { &[] };
+        let find = |is_over_quota: &Cell<bool>| {
+            self.resource_within(&item.key, limit, debtors, || {
+                let needs_resource = self.creates_resource(item);
+                is_over_quota.set(needs_resource && is_from_debtor && !take_quota());
+                is_created.set(needs_resource && !is_over_quota.get());
+                is_created.get()
             })
         };
-        let is_full = Cell::new(false);
-        let found = find(&is_full);
-        if !is_full.get() {
+
+        let is_over_quota = Cell::new(false);
+        let found = find(&is_over_quota);
+        if !is_over_quota.get() {
             return found;
         }
-        let now = self.context.host.now();
-        if !self.quotas.lock().entry(from).or_default().is_due(now) {
-            return Err(NoResource::Crowded);
+
+        // A quota counts only an upper bound, so the debtor may be below its limit after all.
+        if !self.recount_quota(from) {
+            return Err(NoResource::LimitReached);
         }
-        let count = self.resources_of(from);
-        let mut quotas = self.quotas.lock();
-        quotas.entry(from).or_default().recount(now, count);
-        drop(quotas);
-        is_full.set(false);
-        let found = find(&is_full);
-        if is_full.get() {
-            Err(NoResource::Crowded)
+
+        is_over_quota.set(false);
+        let found = find(&is_over_quota);
+        if is_over_quota.get() {
+            Err(NoResource::LimitReached)
         } else {
             found
         }
     }
 
+    /// Replaces the count in a debtor's quota with the exact number of its resources. Returns
+    /// `false` and changes nothing if the previous recount was too recent.
+    #[inline]
+    fn recount_quota(&self, debtor: PeerId) -> bool {
+        let now = self.context.host.now();
+        if !self.quotas.lock().entry(debtor).or_default().is_due(now) {
+            return false;
+        }
+
+        // Counting locks every shard, so it must not run under the quotas' leaf lock.
+        let count = self.count_resources_of(debtor);
+        let mut quotas = self.quotas.lock();
+        quotas.entry(debtor).or_default().recount(now, count);
+        true
+    }
+
     /// Returns the number of resources for which a debtor has borrowed or requested credit.
-    fn resources_of(&self, debtor: PeerId) -> u64 {
+    fn count_resources_of(&self, debtor: PeerId) -> u64 {
         let shards = self.shards.iter();
         let counts = shards.map(|shard| shard.lock().count_of(debtor) as u64);
         counts.sum()

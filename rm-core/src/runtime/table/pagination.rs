@@ -9,7 +9,7 @@
 //! triggers a new scan.
 //!
 //! **Limits.** The cache holds at most [`CURSORS_MAX`] listings of [`PAGES_AHEAD`] pages each. A
-//! listing expires after [`GOOD_FOR`].
+//! listing expires after [`CURSOR_LIFETIME`].
 
 use core::time::Duration;
 
@@ -22,7 +22,7 @@ const PAGES_AHEAD: usize = 256;
 /// Maximum number of cached listings. A further listing replaces the oldest.
 const CURSORS_MAX: usize = 4;
 /// How long the result of a scan is reused.
-const GOOD_FOR: Duration = Duration::from_secs(10);
+const CURSOR_LIFETIME: Duration = Duration::from_secs(10);
 
 /// The cursors of the paginated listings that are in progress on one table.
 #[derive(Debug, Default)]
@@ -38,7 +38,7 @@ pub(in crate::runtime) struct ListCursor {
     names: Vec<ResourceKey>,
     /// Whether more names follow those in `names`.
     is_cut: bool,
-    checked_at: Time,
+    scanned_at: Time,
 }
 
 impl ListCursors {
@@ -50,39 +50,45 @@ impl ListCursors {
         prefix: &[u8],
         after: &ResourceKey,
     ) -> Option<ListCursor> {
-        let mut walks = self.0.lock();
-        let is_it = |walk: &ListCursor| walk.after.as_ref() == Some(after) && walk.prefix == prefix;
-        let place = walks.iter().position(is_it)?;
-        let walk = walks.swap_remove(place);
-        drop(walks);
-        Some(walk).filter(|walk| walk.is_good(now))
+        let mut cursors = self.0.lock();
+        let continues =
+            |cursor: &ListCursor| cursor.after.as_ref() == Some(after) && cursor.prefix == prefix;
+        let index = cursors.iter().position(continues)?;
+        let cursor = cursors.swap_remove(index);
+        drop(cursors);
+
+        Some(cursor).filter(|cursor| cursor.is_fresh(now))
     }
 
     /// Caches a cursor for the next page, which starts after the name `after`.
-    pub(in crate::runtime) fn keep(&self, mut walk: ListCursor, after: ResourceKey) {
-        walk.after = Some(after);
-        let mut walks = self.0.lock();
+    pub(in crate::runtime) fn keep(&self, mut cursor: ListCursor, after: ResourceKey) {
+        cursor.after = Some(after);
+
+        let mut cursors = self.0.lock();
         let oldest = || {
-            let ages = walks.iter().enumerate();
-            ages.min_by_key(|(_, walk)| walk.checked_at)
-                .map(|(place, _)| place)
+            let indexed = cursors.iter().enumerate();
+            indexed
+                .min_by_key(|(_, cursor)| cursor.scanned_at)
+                .map(|(index, _)| index)
         };
-        let place = oldest().filter(|_| walks.len() >= CURSORS_MAX);
-        let former = place.map(|place| walks.swap_remove(place));
-        walks.push(walk);
-        drop(walks);
+        let index = oldest().filter(|_| cursors.len() >= CURSORS_MAX);
+        let former = index.map(|index| cursors.swap_remove(index));
+        cursors.push(cursor);
+        drop(cursors);
+
         // The cursor may have many names, so drop it after releasing the lock.
         drop(former);
     }
 
     /// Discards expired cursors.
     pub(super) fn tidy(&self, now: Time) {
-        let mut over = Vec::new();
-        let mut walks = self.0.lock();
-        while let Some(place) = walks.iter().position(|walk| !walk.is_good(now)) {
-            over.push(walks.swap_remove(place));
+        // A cursor may have many names, so `expired` keeps it until the lock is released.
+        let mut expired = Vec::new();
+        let mut cursors = self.0.lock();
+        while let Some(index) = cursors.iter().position(|cursor| !cursor.is_fresh(now)) {
+            expired.push(cursors.swap_remove(index));
         }
-        drop(walks);
+        drop(cursors);
     }
 }
 
@@ -102,8 +108,8 @@ impl ListCursor {
         self.is_cut
     }
 
-    fn is_good(&self, now: Time) -> bool {
-        now.since(self.checked_at) < GOOD_FOR
+    fn is_fresh(&self, now: Time) -> bool {
+        now.since(self.scanned_at) < CURSOR_LIFETIME
     }
 }
 
@@ -112,11 +118,12 @@ impl ListCursor {
 pub(in crate::runtime) struct NameScan<'a> {
     prefix: &'a [u8],
     after: Option<&'a ResourceKey>,
-    most: usize,
+    /// Maximum number of names in the result.
+    limit: usize,
     names: Vec<ResourceKey>,
     /// The cutoff. Names that sort at or after it are skipped, because enough earlier names have
     /// been found.
-    last: Option<ResourceKey>,
+    cutoff: Option<ResourceKey>,
 }
 
 impl<'a> NameScan<'a> {
@@ -129,44 +136,48 @@ impl<'a> NameScan<'a> {
         Self {
             prefix,
             after,
-            most: page.saturating_mul(PAGES_AHEAD),
+            limit: page.saturating_mul(PAGES_AHEAD),
             names: Vec::new(),
-            last: None,
+            cutoff: None,
         }
     }
 
     /// Adds a name to the scan.
     pub(in crate::runtime) fn add(&mut self, name: &ResourceKey) {
-        let is_past = self.after.is_none_or(|after| name > after);
-        let is_near = self.last.as_ref().is_none_or(|last| name < last);
-        if !(is_past && is_near && name.as_bytes().starts_with(self.prefix)) {
+        let is_after_start = self.after.is_none_or(|after| name > after);
+        let is_before_cutoff = self.cutoff.as_ref().is_none_or(|cutoff| name < cutoff);
+        if !(is_after_start && is_before_cutoff && name.as_bytes().starts_with(self.prefix)) {
             return;
         }
+
         self.names.push(name.clone());
-        if self.names.len() >= 2 * self.most {
+
+        // Trimming only at twice the limit keeps the average cost per name constant.
+        if self.names.len() >= 2 * self.limit {
             self.trim();
         }
     }
 
     /// Discards the names beyond the limit.
     fn trim(&mut self) {
-        if self.names.len() > self.most {
-            let (_, last, _) = self.names.select_nth_unstable(self.most);
-            self.last = Some(last.clone());
-            self.names.truncate(self.most);
+        if self.names.len() > self.limit {
+            let (_, cutoff, _) = self.names.select_nth_unstable(self.limit);
+            self.cutoff = Some(cutoff.clone());
+            self.names.truncate(self.limit);
         }
     }
 
     /// Finishes the scan after all names have been added, and returns a cursor over the result.
     pub(in crate::runtime) fn finish(mut self, now: Time) -> ListCursor {
         self.trim();
-        self.names.sort_unstable_by(|one, other| other.cmp(one));
+        self.names.sort_unstable_by(|a, b| b.cmp(a));
+
         ListCursor {
             prefix: self.prefix.to_vec(),
             after: self.after.cloned(),
             names: self.names,
-            is_cut: self.last.is_some(),
-            checked_at: now,
+            is_cut: self.cutoff.is_some(),
+            scanned_at: now,
         }
     }
 }
@@ -214,7 +225,7 @@ mod tests {
             walks.keep(walk(100, None), name(number));
         }
         assert_eq!(walks.0.lock().len(), CURSORS_MAX);
-        walks.tidy(Time::ZERO.after(GOOD_FOR));
+        walks.tidy(Time::ZERO.after(CURSOR_LIFETIME));
         assert_eq!(walks.0.lock().len(), 0);
     }
 }

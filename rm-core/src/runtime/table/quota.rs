@@ -10,7 +10,7 @@ use core::time::Duration;
 use crate::time::Time;
 
 /// The minimum interval between two recounts for a debtor at its limit.
-const AGAIN: Duration = Duration::from_secs(1);
+const RECOUNT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An approximate count of how much one debtor uses of one limited quantity, such as the number of
 /// resources.
@@ -19,16 +19,16 @@ pub struct Quota {
     /// An upper bound on the debtor's usage.
     count: u64,
     /// The earliest time for the next recount.
-    again: Time,
+    next_recount: Time,
 }
 
 impl Quota {
-    /// Takes one unit if the count is below `most`. Returns `true` on success.
+    /// Takes one unit if the count is below `limit`. Returns `true` on success.
     #[must_use]
-    pub const fn take(&mut self, most: u64) -> bool {
-        let has_room = self.count < most;
-        self.count += has_room as u64;
-        has_room
+    pub const fn take(&mut self, limit: u64) -> bool {
+        let has_capacity = self.count < limit;
+        self.count += has_capacity as u64;
+        has_capacity
     }
 
     /// Takes one unit of the quota even if that exceeds the limit. Use this for a request that is
@@ -40,12 +40,12 @@ impl Quota {
     /// Returns `true` if the usage may be recounted.
     #[must_use]
     pub fn is_due(&self, now: Time) -> bool {
-        now >= self.again
+        now >= self.next_recount
     }
 
     /// Replaces the count with the result of a recount.
     pub fn recount(&mut self, now: Time, count: u64) {
-        self.again = now.after(AGAIN);
+        self.next_recount = now.after(RECOUNT_INTERVAL);
         self.count = count;
     }
 

@@ -80,21 +80,32 @@ const LIVE_FEW: u64 = 16;
 /// next resource.
 const STEPS_PER_VISIT: usize = 8;
 
+/// A resource that returns its credit if the cache is over its limits.
+#[derive(Clone, Copy)]
+struct Candidate {
+    /// The idle time, scaled down if the resource has had cache hits.
+    age: u32,
+    /// The resource's position in its shard.
+    position: usize,
+}
+
 impl<T: ResourceType> Table<T> {
     /// The size of a live resource in bytes, including its reference counts, its ledger, its shard
     /// entry and the hash table's overhead. A live resource with a compact ledger is charged the
     /// same size, although it uses only a third of it.
     const LIVE_BYTES: u64 =
-        (size_of::<Resource<T>>() + 16 + size_of::<ResourceState<T>>() + Self::PLACE_BYTES) as u64;
+        (size_of::<Resource<T>>() + 16 + size_of::<ResourceState<T>>() + Self::ENTRY_BYTES) as u64;
     /// The size of a compact resource in bytes, consisting of its name, ledger and shard entry.
-    const COMPACT_BYTES: u64 = (size_of::<CompactResource<T>>() + Self::PLACE_BYTES) as u64;
-    const PLACE_BYTES: usize = (size_of::<ShardEntry<T>>() + 1) * 3 / 2;
+    const COMPACT_BYTES: u64 = (size_of::<CompactResource<T>>() + Self::ENTRY_BYTES) as u64;
+    /// The size of a shard entry in bytes, including the hash table's overhead.
+    const ENTRY_BYTES: usize = (size_of::<ShardEntry<T>>() + 1) * 3 / 2;
 
     /// Returns the number of resources by which the cache exceeds its limits.
     fn excess(&self, budget: &CacheBudget) -> u64 {
         // Relaxed: the limits do not need exact counts.
         let count = self.count.load(Ordering::Relaxed);
         let live = self.live.load(Ordering::Relaxed).min(count);
+
         let bytes = live * Self::LIVE_BYTES + (count - live) * Self::COMPACT_BYTES;
         let by_bytes = bytes
             .saturating_sub(budget.bytes)
@@ -102,11 +113,13 @@ impl<T: ResourceType> Table<T> {
         count.saturating_sub(budget.resources).max(by_bytes)
     }
 
-    fn round(&self) -> Round {
+    /// Returns the initial state for one eviction pass or sweep.
+    fn begin_round(&self) -> Round {
         let budget = match self.context.role() {
             Role::Debtor => Some(self.context.budget),
             Role::Root { .. } => None,
         };
+
         let now = self.context.host.now();
         let term = self.context.term();
         Round {
@@ -128,7 +141,8 @@ impl<T: ResourceType> Table<T> {
         if !count.is_multiple_of(inserts as u64) {
             return;
         }
-        let mut round = self.round();
+
+        let mut round = self.begin_round();
         let visits = if round.excess == 0 {
             VISITS_AT_INSERT * inserts
         } else {
@@ -150,30 +164,36 @@ impl<T: ResourceType> Table<T> {
     /// Runs one eviction sweep. Returns `true` if any credit was used or transferred since the
     /// previous sweep.
     pub(super) fn reclaim_all(&self) -> bool {
-        let mut round = self.round();
+        let mut round = self.begin_round();
+
+        // Spread the returns evenly over the shards.
         let share = round.excess.div_ceil(self.shards.len() as u64);
-        let mut left = round.excess;
+        let mut excess_left = round.excess;
+
         // Relaxed: a concurrently inserted resource is left for the next sweep. Loom models always
         // visit the shard, so that they explore this race.
         let filled = self.filled.load(Ordering::Relaxed) | u64::from(IS_MODELLED);
         let shards = self.shards.iter().enumerate();
-        for (number, shard) in shards.filter(|(number, _)| filled & 1 << number != 0) {
-            let mine = share.min(left);
-            round.excess = mine;
+        for (index, shard) in shards.filter(|(index, _)| filled & 1 << index != 0) {
+            let shard_excess = share.min(excess_left);
+            round.excess = shard_excess;
             self.reclaim(shard, VISITS_AT_SWEEP, &mut round);
-            left -= mine - round.excess;
+            excess_left -= shard_excess - round.excess;
+
             if !self.flush_returns() {
                 // The send queue is full, which can happen because returns that carry values are
                 // large. Leave the remaining returns to a later sweep.
                 round.budget = None;
             }
+
             let mut shard = shard.lock();
             shard.trim();
             if shard.len() == 0 {
                 // Relaxed: the shard's lock orders the changes to the shard's bit in `filled`.
-                self.filled.fetch_and(!(1 << number), Ordering::Relaxed);
+                self.filled.fetch_and(!(1 << index), Ordering::Relaxed);
             }
         }
+
         self.flush_returns();
         round.is_busy
     }
@@ -184,6 +204,7 @@ impl<T: ResourceType> Table<T> {
         if !self.has_unflushed.swap(false, Ordering::Acquire) {
             return true;
         }
+
         let host = &self.context.host;
         let creditors = self.context.routes().peers();
         creditors.iter().for_each(|&peer| host.flush(peer));
@@ -196,59 +217,68 @@ impl<T: ResourceType> Table<T> {
         let mut returning = Vec::new();
         // Removed resources and replaced ledgers are collected here and dropped after the lock is
         // released.
-        let (mut gone, mut emptied) = (Vec::new(), Vec::new());
-        let creditors;
-        {
-            let mut shard = shard.lock();
-            // Read the list of sessions under the shard's lock. If a compact resource borrowed over
-            // a session that is not in the list, that session has definitely ended.
-            creditors = self.context.routes().peers();
-            let seen = shard.seen;
-            let mut crowd: SmallVec<[(u32, usize); VISITS_OVER_BUDGET]> = SmallVec::new();
-            for _ in 0..visits.min(shard.len()) {
-                let Some(place) = shard.next(STEPS_PER_VISIT) else {
-                    continue;
-                };
-                let verdict = self.judge(place, round, &creditors);
-                round.is_busy |= !matches!(verdict, EvictionVerdict::Stay);
-                match verdict {
-                    EvictionVerdict::Stay => {}
-                    EvictionVerdict::ReturnIfCrowded(age) => crowd.push((age, shard.hand())),
-                    EvictionVerdict::Return | EvictionVerdict::ReturnFirstUse => {
-                        let resource = self.wake(place, seen);
-                        if matches!(verdict, EvictionVerdict::ReturnFirstUse) {
-                            resource.on_first_use_expired();
-                        }
-                        returning.push(resource);
-                        shard.totals.idle_returns += 1;
+        let mut removed = Vec::new();
+        let mut replaced = Vec::new();
+
+        let mut locked = shard.lock();
+        // Read the list of sessions under the shard's lock. If a compact resource borrowed over a
+        // session that is not in the list, that session has definitely ended.
+        let creditors = self.context.routes().peers();
+        let view_epoch = locked.seen;
+
+        let mut candidates: SmallVec<[Candidate; VISITS_OVER_BUDGET]> = SmallVec::new();
+        for _ in 0..visits.min(locked.len()) {
+            let Some(entry) = locked.next(STEPS_PER_VISIT) else {
+                continue;
+            };
+
+            let verdict = Self::judge(entry, round, &creditors);
+            round.is_busy |= !matches!(verdict, EvictionVerdict::Stay);
+            match verdict {
+                EvictionVerdict::Stay => {}
+                EvictionVerdict::ReturnIfCrowded(age) => {
+                    let position = locked.cursor();
+                    candidates.push(Candidate { age, position });
+                }
+                EvictionVerdict::Return | EvictionVerdict::ReturnFirstUse => {
+                    let resource = self.wake(entry, view_epoch);
+                    if matches!(verdict, EvictionVerdict::ReturnFirstUse) {
+                        resource.on_first_use_expired();
                     }
-                    EvictionVerdict::CompactInShard(compact, age) => {
-                        let former = compact_in_shard(place, compact, age);
-                        self.live.fetch_sub(1, Ordering::Relaxed);
-                        shard.totals.add(&counted(&former));
-                        gone.push(former);
-                    }
-                    EvictionVerdict::CompactInCell => {
-                        let former = compact_in_cell(place);
-                        let counted = former.iter().map(|former| former.counted());
-                        counted.for_each(|counted| shard.totals.add(&counted));
-                        emptied.extend(former);
-                    }
-                    EvictionVerdict::Evict => {
-                        let place = shard.remove_at_hand();
-                        gone.extend(place.inspect(|place| self.on_gone(&mut shard, place)));
-                    }
+                    returning.push(resource);
+                    locked.totals.idle_returns += 1;
+                }
+                EvictionVerdict::CompactInShard(compact, age) => {
+                    let former = compact_in_shard(entry, compact, age);
+                    self.live.fetch_sub(1, Ordering::Relaxed);
+                    locked.totals.add(&cumulative_totals(&former));
+                    removed.push(former);
+                }
+                EvictionVerdict::CompactInCell => {
+                    let former = compact_in_cell(entry);
+                    let counted = former.iter().map(|state| state.counted());
+                    counted.for_each(|totals| locked.totals.add(&totals));
+                    replaced.extend(former);
+                }
+                EvictionVerdict::Evict => {
+                    let evicted = locked.remove_at_cursor();
+                    removed.extend(evicted.inspect(|entry| self.on_gone(&mut locked, entry)));
                 }
             }
-            // Evict the oldest first.
-            crowd.sort_unstable_by_key(|&(age, _)| core::cmp::Reverse(age));
-            for (_, place) in crowd.into_iter().take(round.excess as usize) {
-                returning.extend(shard.at(place).map(|place| self.wake(place, seen)));
-                shard.totals.evictions += 1;
-                round.excess -= 1;
-            }
         }
-        drop((gone, emptied));
+
+        // The least recently used credit is returned first. The positions are still valid, because
+        // nothing was inserted while the shard was locked.
+        candidates.sort_unstable_by_key(|candidate| core::cmp::Reverse(candidate.age));
+        for candidate in candidates.into_iter().take(round.excess as usize) {
+            let entry = locked.at(candidate.position);
+            returning.extend(entry.map(|entry| self.wake(entry, view_epoch)));
+            locked.totals.evictions += 1;
+            round.excess -= 1;
+        }
+        drop(locked);
+
+        drop((removed, replaced));
         self.return_unused(returning, shard);
     }
 
@@ -260,11 +290,13 @@ impl<T: ResourceType> Table<T> {
         if returning.is_empty() {
             return;
         }
+
         let mut has_value = false;
         for resource in &returning {
             has_value |= resource.unreturned_bytes().is_some();
             resource.return_unused();
         }
+
         // Release pairs with the swap in `flush_returns`, which then flushes the messages queued
         // above.
         self.has_unflushed.store(true, Ordering::Release);
@@ -274,64 +306,77 @@ impl<T: ResourceType> Table<T> {
                 .iter()
                 .for_each(|&peer| self.context.host.flush(peer));
         }
+
         self.compact_again(shard, returning.into());
     }
 
     /// Decides what to do with the resource in a shard entry.
     fn judge(
-        &self,
-        place: &mut ShardEntry<T>,
+        entry: &mut ShardEntry<T>,
         round: &mut Round,
         creditors: &[PeerId],
     ) -> EvictionVerdict<T::Credit> {
-        let resource = match place {
-            ShardEntry::Live(resource, _) => resource,
+        match entry {
+            ShardEntry::Live(resource, _) => Self::judge_live(resource, round),
             // At a root, a compact resource always has an outstanding loan and nothing to return,
             // so it stays. Inspecting it would only cost a CPU cache miss.
-            ShardEntry::Compact(..) if round.is_root => return EvictionVerdict::Stay,
+            ShardEntry::Compact(..) if round.is_root => EvictionVerdict::Stay,
             ShardEntry::Compact(compact, _) => {
-                let former = compact.ledger.owner.creditor();
-                return if former.is_some_and(|peer| !creditors.contains(&peer)) {
+                let creditor = compact.ledger.owner.creditor();
+                if creditor.is_some_and(|peer| !creditors.contains(&peer)) {
                     // The resource's credit was lost when the session with its creditor ended.
                     EvictionVerdict::Evict
                 } else {
                     compact.ledger.verdict(round)
-                };
+                }
             }
-        };
+        }
+    }
+
+    /// Decides what to do with a live resource. The caller must hold the shard's lock.
+    #[inline]
+    fn judge_live(resource: &Arc<Resource<T>>, round: &mut Round) -> EvictionVerdict<T::Credit> {
         // A count of 1 means that only the shard refers to the resource. We hold the shard's lock,
         // so no other thread can reach it.
-        let is_free = Arc::strong_count(resource) == 1;
-        if !is_free && resource.is_busy() {
+        let is_unshared = Arc::strong_count(resource) == 1;
+        if !is_unshared && resource.is_busy() {
             // The input may be expensive, and waiting for it would block the whole shard.
             round.is_busy = true;
             return EvictionVerdict::Stay;
         }
-        if let Some(verdict) = resource.compact_verdict(round, is_free) {
+
+        if let Some(verdict) = resource.compact_verdict(round, is_unshared) {
             return verdict;
         }
-        resource.visit(|found, age, owner| {
-            if is_free && round.may_evict && found.used != Use::Now && owner.is_idle() {
+
+        resource.visit(|usage, age, owner| {
+            if is_unshared && round.may_evict && usage.used != Use::Now && owner.is_idle() {
                 return EvictionVerdict::Evict;
             }
-            if found.is_only_held && !is_free {
+
+            if usage.is_only_held && !is_unshared {
                 age.refresh(round.now);
                 return EvictionVerdict::CompactInCell;
             }
-            if found.used != Use::No {
+
+            if usage.used != Use::No {
                 // A resource that is held continuously does not count as activity.
-                round.is_busy |= found.used == Use::Lately || age.is_first_use();
-                age.on_use(found, round.now);
+                round.is_busy |= usage.used == Use::Lately || age.is_first_use();
+                age.on_use(usage, round.now);
                 return EvictionVerdict::Stay;
             }
+
             if !owner.is_root() && !owner.cached().is_empty() {
                 let verdict = age.verdict::<T>(round, owner.loans().count());
                 if !matches!(verdict, EvictionVerdict::Stay) {
                     return verdict;
                 }
             }
+
+            // A handle keeps the resource alive. If the shard's entry were replaced, the next
+            // lookup would create a second owner of the same credit.
             match owner.compact() {
-                Some(compact) if is_free => EvictionVerdict::CompactInShard(compact, *age),
+                Some(compact) if is_unshared => EvictionVerdict::CompactInShard(compact, *age),
                 Some(_) => EvictionVerdict::CompactInCell,
                 None => EvictionVerdict::Stay,
             }
@@ -340,10 +385,13 @@ impl<T: ResourceType> Table<T> {
 
     /// Updates the shard's statistics, and its record of the highest fencing token and loan ID,
     /// after a resource was removed.
-    pub(in crate::runtime) fn on_gone(&self, shard: &mut Shard<T>, place: &ShardEntry<T>) {
+    pub(in crate::runtime) fn on_gone(&self, shard: &mut Shard<T>, entry: &ShardEntry<T>) {
         self.count.fetch_sub(1, Ordering::Relaxed);
-        shard.totals.add(&counted(place));
-        match place {
+        shard.totals.add(&cumulative_totals(entry));
+
+        // A recreated resource continues from the high-water marks, so that its fencing tokens and
+        // loan IDs never decrease.
+        match entry {
             ShardEntry::Live(resource, _) => {
                 self.live.fetch_sub(1, Ordering::Relaxed);
                 shard.numbers.add(resource.with_owner(|owner| {
@@ -362,59 +410,66 @@ impl<T: ResourceType> Table<T> {
     pub(in crate::runtime) fn compact_again(
         &self,
         shard: &Mutex<Shard<T>>,
-        woken: SmallVec<[Arc<Resource<T>>; 1]>,
+        expanded: SmallVec<[Arc<Resource<T>>; 1]>,
     ) {
-        if woken.is_empty() {
+        if expanded.is_empty() {
             return;
         }
-        let mut gone = SmallVec::<[ShardEntry<T>; 1]>::new();
+
+        let mut removed = SmallVec::<[ShardEntry<T>; 1]>::new();
         {
             let mut shard = shard.lock();
-            for resource in &woken {
-                gone.extend(self.compact_one_again(&mut shard, resource));
+            for resource in &expanded {
+                removed.extend(self.compact_one_again(&mut shard, resource));
             }
         }
+
         // Drop the resources after releasing the shard's lock.
-        drop((gone, woken));
+        drop((removed, expanded));
     }
 
+    /// Evicts or compacts one resource for `compact_again`. Returns the former entry, which the
+    /// caller must drop after unlocking the shard.
     fn compact_one_again(
         &self,
         shard: &mut Shard<T>,
         resource: &Arc<Resource<T>>,
     ) -> Option<ShardEntry<T>> {
-        let place = shard.find(resource.key())?;
-        let is_same = matches!(place, ShardEntry::Live(live, _) if Arc::ptr_eq(live, resource));
+        let entry = shard.find(resource.key())?;
+        let is_same = matches!(entry, ShardEntry::Live(live, _) if Arc::ptr_eq(live, resource));
         // An unused resource has exactly two references, the shard's and this function's.
         if !is_same || Arc::strong_count(resource) > 2 {
             return None;
         }
+
         let term = self.context.term();
         let now = self.context.host.now();
         let may_evict = term.is_none_or(|term| term.grace(now).is_zero());
-        let (is_idle, compact, age) = resource.visit(|found, age, owner| {
-            let is_free = found.used != Use::Now;
+        let (is_idle, compact, age) = resource.visit(|usage, age, owner| {
+            let is_unused = usage.used != Use::Now;
             (
-                is_free && may_evict && owner.is_idle(),
-                owner.compact().filter(|_| is_free),
+                is_unused && may_evict && owner.is_idle(),
+                owner.compact().filter(|_| is_unused),
                 *age,
             )
         });
+
         if is_idle {
-            let place = shard.remove(resource.key())?;
-            self.on_gone(shard, &place);
-            return Some(place);
+            let entry = shard.remove(resource.key())?;
+            self.on_gone(shard, &entry);
+            return Some(entry);
         }
-        let former = compact_in_shard(place, compact?, age);
+
+        let former = compact_in_shard(entry, compact?, age);
         self.live.fetch_sub(1, Ordering::Relaxed);
-        shard.totals.add(&counted(&former));
+        shard.totals.add(&cumulative_totals(&former));
         Some(former)
     }
 }
 
 /// Compacts the state of a resource that must stay allocated. Returns its previous state.
-fn compact_in_cell<T: ResourceType>(place: &ShardEntry<T>) -> Option<Box<ResourceState<T>>> {
-    match place {
+fn compact_in_cell<T: ResourceType>(entry: &ShardEntry<T>) -> Option<Box<ResourceState<T>>> {
+    match entry {
         ShardEntry::Live(resource, _) => resource.compact_in_cell(),
         ShardEntry::Compact(..) => None,
     }
@@ -423,23 +478,24 @@ fn compact_in_cell<T: ResourceType>(place: &ShardEntry<T>) -> Option<Box<Resourc
 /// Replaces a shard entry with its compact form. Returns the previous entry, which still has the
 /// resource's statistics.
 fn compact_in_shard<T: ResourceType>(
-    place: &mut ShardEntry<T>,
+    entry: &mut ShardEntry<T>,
     owner: CompactOwner<T::Credit>,
     age: Age,
 ) -> ShardEntry<T> {
-    let (key, ledger) = (place.key().clone(), CompactLedger::new(owner, age));
+    let key = entry.key().clone();
+    let ledger = CompactLedger::new(owner, age);
     let compact = ShardEntry::of_compact(Box::new(CompactResource { key, ledger }));
-    core::mem::replace(place, compact)
+    core::mem::replace(entry, compact)
 }
 
 /// Returns the cumulative counters of a resource that is being evicted or compacted. Gauges, such
 /// as the current number of holds, are set to zero.
-fn counted<T: ResourceType>(place: &ShardEntry<T>) -> Totals {
+fn cumulative_totals<T: ResourceType>(entry: &ShardEntry<T>) -> Totals {
     Totals {
         resources: 0,
         holds: 0,
         waiting: 0,
         loans: 0,
-        ..place.totals()
+        ..entry.totals()
     }
 }

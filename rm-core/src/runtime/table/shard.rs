@@ -29,10 +29,10 @@ use crate::runtime::stats::totals::Totals;
 use crate::runtime::stats::visits;
 
 /// A shard shrinks when its capacity is at least this multiple of its length.
-const ROOMY: usize = 16;
+const SHRINK_RATIO: usize = 16;
 
 /// The minimum capacity, in entries, to which a shard shrinks.
-const ROOM_MIN: usize = 64;
+const CAPACITY_MIN: usize = 64;
 
 /// One resource and its name hash. The hash fits in the padding next to the enum tag, and lets the
 /// table grow without reading the resources.
@@ -49,12 +49,12 @@ pub(in crate::runtime) struct CompactResource<T: ResourceType> {
 
 impl<T: ResourceType> ShardEntry<T> {
     pub(in crate::runtime) fn of_live(resource: Arc<Resource<T>>) -> Self {
-        let name = short_name(resource.key());
+        let name = name_hash(resource.key());
         Self::Live(resource, name)
     }
 
     pub(super) fn of_compact(compact: Box<CompactResource<T>>) -> Self {
-        let name = short_name(&compact.key);
+        let name = name_hash(&compact.key);
         Self::Compact(compact, name)
     }
 
@@ -78,11 +78,11 @@ impl<T: ResourceType> ShardEntry<T> {
     }
 
     /// Returns `true` if the debtor uses the resource or is waiting for it, as selected by
-    /// `concern`. This neither expands a compacted resource nor counts as a use.
-    pub(in crate::runtime) fn concerns(&self, debtor: PeerId, concern: DebtorRelation) -> bool {
+    /// `relation`. This neither expands a compacted resource nor counts as a use.
+    pub(in crate::runtime) fn concerns(&self, debtor: PeerId, relation: DebtorRelation) -> bool {
         match self {
-            Self::Live(resource, _) => resource.concerns(debtor, concern),
-            Self::Compact(compact, _) => compact.ledger.concerns(debtor, concern),
+            Self::Live(resource, _) => resource.concerns(debtor, relation),
+            Self::Compact(compact, _) => compact.ledger.concerns(debtor, relation),
         }
     }
 
@@ -139,11 +139,11 @@ impl HighWaterMarks {
 }
 
 pub(in crate::runtime) struct Shard<T: ResourceType> {
-    places: HashTable<ShardEntry<T>>,
+    entries: HashTable<ShardEntry<T>>,
     /// The index from debtors to their resources.
     debtors: DebtorIndex,
     /// The position of the eviction cursor, which is the hash bucket that it examined last.
-    hand: usize,
+    cursor: usize,
     /// The epoch of the view that the compact resources use.
     pub(in crate::runtime) seen: u32,
     /// The highest fencing token and loan ID of the shard's evicted resources.
@@ -156,9 +156,9 @@ pub(in crate::runtime) struct Shard<T: ResourceType> {
 impl<T: ResourceType> Default for Shard<T> {
     fn default() -> Self {
         Self {
-            places: HashTable::new(),
+            entries: HashTable::new(),
             debtors: DebtorIndex::default(),
-            hand: 0,
+            cursor: 0,
             seen: 0,
             numbers: HighWaterMarks::default(),
             totals: Totals::default(),
@@ -168,23 +168,24 @@ impl<T: ResourceType> Default for Shard<T> {
 
 impl<T: ResourceType> Shard<T> {
     pub(in crate::runtime) fn find(&mut self, key: &ResourceKey) -> Option<&mut ShardEntry<T>> {
-        let name = short_name(key);
-        self.places.find_mut(spread(name), |place| {
-            place.name() == name && place.key() == key
+        let name = name_hash(key);
+        self.entries.find_mut(spread(name), |entry| {
+            entry.name() == name && entry.key() == key
         })
     }
 
     /// Inserts a resource, which must not already be in the shard.
-    pub(in crate::runtime) fn insert(&mut self, place: ShardEntry<T>) {
-        let hash = spread(place.name());
-        self.places.insert_unique(hash, place, rehash);
+    pub(in crate::runtime) fn insert(&mut self, entry: ShardEntry<T>) {
+        let hash = spread(entry.name());
+        self.entries.insert_unique(hash, entry, rehash);
     }
 
     pub(in crate::runtime) fn remove(&mut self, key: &ResourceKey) -> Option<ShardEntry<T>> {
         let found = self
-            .places
-            .find_entry(place_of(key), |place| place.key() == key);
-        Some(found.ok()?.remove().0)
+            .entries
+            .find_entry(table_hash(key), |entry| entry.key() == key);
+        let (entry, _) = found.ok()?.remove();
+        Some(entry)
     }
 
     /// Records in the debtor index that these debtors are about to borrow or request the resource
@@ -200,18 +201,20 @@ impl<T: ResourceType> Shard<T> {
     pub(in crate::runtime) fn note(
         &mut self,
         debtor: PeerId,
-        concern: DebtorRelation,
+        relation: DebtorRelation,
         key: &ResourceKey,
     ) {
-        let name = short_name(key);
-        let places = &self.places;
+        let name = name_hash(key);
+        let entries = &self.entries;
+
+        // The closure decides which existing index entries to keep if the debtor's list is full.
         self.debtors
-            .note(debtor, concern, name, places.len(), |other| {
+            .note(debtor, relation, name, entries.len(), |other| {
                 // Keep a placeholder debtor's index entries until that debtor is removed. Several
                 // threads add the entries, so some may not be valid yet.
                 other == name
                     || is_pseudo_debtor(debtor)
-                    || named(places, other).any(|place| place.concerns(debtor, concern))
+                    || named(entries, other).any(|entry| entry.concerns(debtor, relation))
             });
     }
 
@@ -227,22 +230,25 @@ impl<T: ResourceType> Shard<T> {
         &mut self,
         name: NameHash,
     ) -> impl Iterator<Item = &mut ShardEntry<T>> {
-        let places = self.places.iter_hash_mut(spread(name));
-        places.filter(move |place| is_named(place, name))
+        let entries = self.entries.iter_hash_mut(spread(name));
+        entries.filter(move |entry| is_named(entry, name))
     }
 
     /// Returns the resources that a debtor is waiting for.
     pub(super) fn awaited_by(&mut self, debtor: PeerId) -> Vec<Arc<Resource<T>>> {
         let mut awaited = Vec::new();
-        let places = &self.places;
+        let entries = &self.entries;
+
         self.debtors.list(debtor, DebtorRelation::Waits, |name| {
             let before = awaited.len();
-            let waits = |place: &&ShardEntry<T>| place.concerns(debtor, DebtorRelation::Waits);
+            let is_awaited = |entry: &&ShardEntry<T>| entry.concerns(debtor, DebtorRelation::Waits);
             awaited.extend(
-                named(places, name)
-                    .filter(waits)
+                named(entries, name)
+                    .filter(is_awaited)
                     .filter_map(ShardEntry::live),
             );
+
+            // The index drops the name if the debtor no longer waits for it.
             awaited.len() > before
         });
         awaited
@@ -254,19 +260,20 @@ impl<T: ResourceType> Shard<T> {
         debtor: PeerId,
         mut f: impl FnMut(&ShardEntry<T>),
     ) {
-        let places = &self.places;
+        let entries = &self.entries;
         self.debtors.list(debtor, DebtorRelation::Known, |name| {
-            named(places, name).for_each(&mut f);
+            named(entries, name).for_each(&mut f);
             true
         });
     }
 
     /// Returns the number of resources for which a debtor has borrowed or requested credit.
     pub(super) fn count_of(&mut self, debtor: PeerId) -> usize {
-        let places = &self.places;
-        let knows = |place: &ShardEntry<T>| place.concerns(debtor, DebtorRelation::Known);
+        let entries = &self.entries;
+        let is_known = |entry: &ShardEntry<T>| entry.concerns(debtor, DebtorRelation::Known);
+
         let known = self.debtors.list(debtor, DebtorRelation::Known, |name| {
-            named(places, name).any(knows)
+            named(entries, name).any(is_known)
         });
         known.len()
     }
@@ -274,75 +281,82 @@ impl<T: ResourceType> Shard<T> {
     /// Advances the eviction cursor to the next occupied bucket. Returns `None` after `steps` empty
     /// buckets.
     pub(in crate::runtime) fn next(&mut self, steps: usize) -> Option<&mut ShardEntry<T>> {
-        let buckets = self.places.num_buckets();
+        let buckets = self.entries.num_buckets();
         for _ in 0..steps.min(buckets) {
-            self.hand = if self.hand + 1 < buckets {
-                self.hand + 1
+            self.cursor = if self.cursor + 1 < buckets {
+                self.cursor + 1
             } else {
                 0
             };
-            if self.places.get_bucket(self.hand).is_some() {
+            if self.entries.get_bucket(self.cursor).is_some() {
                 break;
             }
         }
-        self.at(self.hand)
+
+        self.at(self.cursor)
     }
 
     /// Returns the position of the eviction cursor, which is valid for [`at`](Self::at) until the
     /// next insertion.
-    pub(in crate::runtime) const fn hand(&self) -> usize {
-        self.hand
+    pub(in crate::runtime) const fn cursor(&self) -> usize {
+        self.cursor
     }
 
-    /// Returns the entry at the position `hand`, if it still exists.
-    pub(in crate::runtime) fn at(&mut self, hand: usize) -> Option<&mut ShardEntry<T>> {
-        self.places.get_bucket_mut(hand)
+    /// Returns the entry at `position`, if it still exists.
+    pub(in crate::runtime) fn at(&mut self, position: usize) -> Option<&mut ShardEntry<T>> {
+        self.entries.get_bucket_mut(position)
     }
 
-    pub(super) fn remove_at_hand(&mut self) -> Option<ShardEntry<T>> {
-        let found = self.places.get_bucket_entry(self.hand);
-        Some(found.ok()?.remove().0)
+    /// Removes the entry that [`next`](Self::next) returned last.
+    pub(super) fn remove_at_cursor(&mut self) -> Option<ShardEntry<T>> {
+        let found = self.entries.get_bucket_entry(self.cursor);
+        let (entry, _) = found.ok()?.remove();
+        Some(entry)
     }
 
     pub(in crate::runtime) fn len(&self) -> usize {
-        self.places.len()
+        self.entries.len()
     }
 
-    pub(super) fn places(&self) -> impl Iterator<Item = &ShardEntry<T>> {
-        visits::count(self.places.len());
-        self.places.iter()
+    pub(super) fn entries(&self) -> impl Iterator<Item = &ShardEntry<T>> {
+        visits::count(self.entries.len());
+        self.entries.iter()
     }
 
+    /// Returns the compact entries.
     pub(in crate::runtime) fn compact(&self) -> impl Iterator<Item = &ShardEntry<T>> {
-        let is_compact = |place: &&ShardEntry<T>| matches!(place, ShardEntry::Compact(..));
-        self.places().filter(is_compact)
+        let is_compact = |entry: &&ShardEntry<T>| matches!(entry, ShardEntry::Compact(..));
+        self.entries().filter(is_compact)
     }
 
     pub(in crate::runtime) fn keys(&self) -> impl Iterator<Item = &ResourceKey> {
-        self.places().map(ShardEntry::key)
+        self.entries().map(ShardEntry::key)
     }
 
     pub(in crate::runtime) fn iter_mut(&mut self) -> impl Iterator<Item = &mut ShardEntry<T>> {
-        visits::count(self.places.len());
-        self.places.iter_mut()
+        visits::count(self.entries.len());
+        self.entries.iter_mut()
     }
 
     /// Returns references to all live resources.
     pub(in crate::runtime) fn live(&self) -> Vec<Arc<Resource<T>>> {
-        self.places().filter_map(ShardEntry::live).collect()
+        self.entries().filter_map(ShardEntry::live).collect()
     }
 
-    /// Removes and returns the compact resources for which `is_over` returns `true`.
+    /// Removes and returns the compact resources for which `is_selected` returns `true`.
     pub(super) fn take_compact(
         &mut self,
-        is_over: impl Fn(&CompactResource<T>) -> bool,
+        is_selected: impl Fn(&CompactResource<T>) -> bool,
     ) -> Vec<Box<CompactResource<T>>> {
-        let is_taken =
-            |place: &mut ShardEntry<T>| matches!(place, ShardEntry::Compact(r, _) if is_over(r));
-        visits::count(self.places.len());
-        let taken = self.places.extract_if(is_taken);
+        let is_taken = |entry: &mut ShardEntry<T>| match entry {
+            ShardEntry::Live(..) => false,
+            ShardEntry::Compact(compact, _) => is_selected(compact),
+        };
+
+        visits::count(self.entries.len());
+        let taken = self.entries.extract_if(is_taken);
         taken
-            .filter_map(|place| match place {
+            .filter_map(|entry| match entry {
                 ShardEntry::Live(..) => None,
                 ShardEntry::Compact(compact, _) => Some(compact),
             })
@@ -351,41 +365,46 @@ impl<T: ResourceType> Shard<T> {
 
     /// Releases excess capacity.
     pub(in crate::runtime) fn trim(&mut self) {
-        let needed = self.places.len().max(ROOM_MIN);
-        // Count the buckets, because `capacity` omits those that hold the marker of a removed entry.
-        if self.places.num_buckets() / ROOMY > needed {
-            self.places.shrink_to(2 * needed, rehash);
-            let places = &self.places;
+        let needed = self.entries.len().max(CAPACITY_MIN);
+
+        // Count the buckets, because `capacity` omits those that hold the marker of a removed
+        // entry.
+        if self.entries.num_buckets() / SHRINK_RATIO > needed {
+            self.entries.shrink_to(2 * needed, rehash);
+
+            let entries = &self.entries;
             self.debtors
-                .trim(|name| named(places, name).next().is_some());
+                .trim(|name| named(entries, name).next().is_some());
         }
     }
 }
 
+/// Returns the entries with the given name hash. Unlike [`Shard::named`], this borrows only the
+/// entries, so the debtor index can change at the same time.
 fn named<T: ResourceType>(
-    places: &HashTable<ShardEntry<T>>,
+    entries: &HashTable<ShardEntry<T>>,
     name: NameHash,
 ) -> impl Iterator<Item = &ShardEntry<T>> {
-    let places = places.iter_hash(spread(name));
-    places.filter(move |place| is_named(place, name))
+    let entries = entries.iter_hash(spread(name));
+    entries.filter(move |entry| is_named(entry, name))
 }
 
-fn is_named<T: ResourceType>(place: &ShardEntry<T>, name: NameHash) -> bool {
+fn is_named<T: ResourceType>(entry: &ShardEntry<T>, name: NameHash) -> bool {
     visits::count(1);
-    place.name() == name
+    entry.name() == name
 }
 
-fn rehash<T: ResourceType>(place: &ShardEntry<T>) -> u64 {
-    spread(place.name())
+fn rehash<T: ResourceType>(entry: &ShardEntry<T>) -> u64 {
+    spread(entry.name())
 }
 
-fn short_name(key: &ResourceKey) -> NameHash {
+fn name_hash(key: &ResourceKey) -> NameHash {
     NameHash(key.hash() as u32)
 }
 
 /// Returns the hash that locates `key` in the shard's hash table.
-fn place_of(key: &ResourceKey) -> u64 {
-    spread(short_name(key))
+fn table_hash(key: &ResourceKey) -> u64 {
+    spread(name_hash(key))
 }
 
 /// Spreads a name hash over 64 bits, because the hash table uses both the lowest and the highest
