@@ -8,6 +8,7 @@ use crate::sync::{AtomicU64, Mutex, Ordering};
 /// Maximum total size of the unanswered claims on one session. The answers have about the same
 /// size.
 const CLAIMS_BYTES_MAX: u64 = 16 << 20;
+
 /// The resources that have yet to send their claims and requests over one session.
 pub(in crate::runtime) struct ConnectQueue<R> {
     list: Mutex<ConnectList<R>>,
@@ -20,12 +21,13 @@ struct ConnectList<R> {
     used: VecDeque<R>,
     /// Resources that only have cached credit.
     unused: VecDeque<R>,
-    is_in_flight: bool,
+    /// Whether the job that connects the queued resources has started and not yet finished.
+    is_job_running: bool,
     /// The number of table scans that are still adding resources to this queue.
-    listings: usize,
+    scans: usize,
     /// The epoch of the view for which all resources have been queued. Cleared when the creditor is
     /// told that all claims are complete.
-    listed: Option<u32>,
+    queued_epoch: Option<u32>,
 }
 
 impl<R> Default for ConnectQueue<R> {
@@ -33,9 +35,9 @@ impl<R> Default for ConnectQueue<R> {
         let list = ConnectList {
             used: VecDeque::new(),
             unused: VecDeque::new(),
-            is_in_flight: false,
-            listings: 0,
-            listed: None,
+            is_job_running: false,
+            scans: 0,
+            queued_epoch: None,
         };
         Self {
             list: Mutex::new(list),
@@ -55,17 +57,17 @@ impl<R> ConnectQueue<R> {
     /// Registers the start of a scan of the resource tables that adds resources to this queue.
     pub(super) fn begin_listing(&self) {
         let mut list = self.list.lock();
-        list.listings += 1;
-        list.listed = None;
+        list.scans += 1;
+        list.queued_epoch = None;
     }
 
     /// Registers the end of a scan that added resources to this queue. `epoch` identifies the view
     /// that the resources use.
     pub(in crate::runtime) fn end_listing(&self, epoch: u32) {
         let mut list = self.list.lock();
-        list.listings -= 1;
-        if list.listings == 0 {
-            list.listed = Some(epoch);
+        list.scans -= 1;
+        if list.scans == 0 {
+            list.queued_epoch = Some(epoch);
         }
     }
 
@@ -73,8 +75,9 @@ impl<R> ConnectQueue<R> {
     /// there is work and no job is running.
     pub(in crate::runtime) fn begin(&self) -> bool {
         let mut list = self.list.lock();
-        let is_needed = list.listed.is_some() || !list.used.is_empty() || !list.unused.is_empty();
-        is_needed && !core::mem::replace(&mut list.is_in_flight, true)
+        let has_work =
+            list.queued_epoch.is_some() || !list.used.is_empty() || !list.unused.is_empty();
+        has_work && !core::mem::replace(&mut list.is_job_running, true)
     }
 
     /// Takes the next resource, preferring those in use.
@@ -91,21 +94,25 @@ impl<R> ConnectQueue<R> {
     /// is nothing to report.
     pub(in crate::runtime) fn finish(&self, is_over: bool) -> Option<Option<u32>> {
         let mut list = self.list.lock();
-        // Acquire pairs with the release when the last claim is answered.
+
+        // A claim counts only once it is answered, because it may have to be sent again. Acquire
+        // pairs with the release when the last claim is answered.
         let has_claims = !is_over && self.claims.load(Ordering::Acquire) > 0;
         if has_claims || !list.used.is_empty() || !list.unused.is_empty() {
             return None;
         }
-        list.is_in_flight = false;
-        Some(list.listed.take())
+
+        list.is_job_running = false;
+        Some(list.queued_epoch.take())
     }
 
     /// Returns `true` if the creditor has yet to be notified that all claims are complete.
     pub(in crate::runtime) fn is_busy(&self) -> bool {
         let list = self.list.lock();
-        list.listings > 0 || list.listed.is_some() || list.is_in_flight
+        list.scans > 0 || list.queued_epoch.is_some() || list.is_job_running
     }
 
+    /// Returns `true` if the unanswered claims are below their size limit.
     pub(in crate::runtime) fn has_room(&self) -> bool {
         // Relaxed: see `OpenClaim::new`.
         self.claims.load(Ordering::Relaxed) < CLAIMS_BYTES_MAX

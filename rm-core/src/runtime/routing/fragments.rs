@@ -4,8 +4,9 @@
 //! before the message. In the message, each such amount is replaced with the credit type's escape
 //! bytes and the amount's length. The receiver restores the message before the owner sees it.
 //!
-//! **Invariant.** No amount in a message starts with the escape bytes, because such an amount is sent
-//! in fragments too. If any fragment is missing, the message is rejected instead of being misread.
+//! **Invariant.** No amount in a message starts with the escape bytes, because such an amount is
+//! sent in fragments too. If any fragment is missing, the message is rejected instead of being
+//! misread.
 
 use std::collections::BTreeMap;
 
@@ -52,12 +53,14 @@ impl Reassembly {
         mut item: Item,
         escape: &[u8],
     ) -> Result<Option<Item>, PeerMisbehaved> {
+        // Take the buffer out, so that a complete message or an error leaves nothing behind.
         let buffer = self
             .peers
             .get_mut(&from)
-            .and_then(|it| it.remove(&item.key));
+            .and_then(|buffers| buffers.remove(&item.key));
         let buffer = buffer.unwrap_or_default();
         self.weight -= weight(&buffer);
+
         if let Message::Fragment(fragment) = &item.message {
             let buffer = append(buffer, fragment).ok_or(PeerMisbehaved::MalformedCredit)?;
             self.weight += weight(&buffer);
@@ -65,12 +68,13 @@ impl Reassembly {
             self.enforce_limit();
             return Ok(None);
         }
+
         let mut rest = buffer.as_slice();
         for amount in amounts(&mut item.message) {
             if let Some(length) = amount.0.strip_prefix(escape) {
-                let length = number::decode(length).ok().filter(|it| it.1.is_empty());
-                let bytes = length.and_then(|it| rest.split_off(..usize::try_from(it.0).ok()?));
-                amount.0 = SmallVec::from_slice(bytes.ok_or(PeerMisbehaved::MalformedCredit)?);
+                let bytes =
+                    take_amount(&mut rest, length).ok_or(PeerMisbehaved::MalformedCredit)?;
+                amount.0 = SmallVec::from_slice(bytes);
             }
         }
         Ok(Some(item))
@@ -92,15 +96,16 @@ impl Reassembly {
     /// Discards the fragments from `peer`.
     pub(in crate::runtime) fn forget(&mut self, peer: PeerId) {
         let buffers = self.peers.remove(&peer).unwrap_or_default();
-        self.weight -= buffers.values().map(|it| weight(it)).sum::<usize>();
+        self.weight -= total_weight(&buffers);
     }
 
+    /// Discards the fragments of the peer that has the most, if the buffers exceed their limit.
     fn enforce_limit(&mut self) {
         if self.weight > BUFFERED_BYTES_MAX {
             let heaviest = self
                 .peers
                 .iter()
-                .max_by_key(|(_, buffers)| buffers.values().map(|it| weight(it)).sum::<usize>());
+                .max_by_key(|(_, buffers)| total_weight(buffers));
             if let Some((&peer, _)) = heaviest {
                 self.forget(peer);
             }
@@ -117,34 +122,51 @@ pub(in crate::runtime) fn is_partial(item: &mut Item, escape: &[u8]) -> bool {
 /// Moves the item's oversized amounts into fragments, which must be sent before the item.
 pub(in crate::runtime) fn split(item: &mut Item, escape: &[u8]) -> Vec<Item> {
     let mut bytes = Vec::new();
+
+    // A small amount that starts with the escape bytes would be misread as a reference.
     let is_moved =
         |amount: &&mut Opaque| amount.0.len() > CREDIT_BYTES_MAX || amount.0.starts_with(escape);
     for amount in amounts(&mut item.message).filter(is_moved) {
         bytes.extend_from_slice(&amount.0);
+
         let mut reference = escape.to_vec();
         number::encode(amount.0.len() as u64, &mut reference);
         amount.0 = reference.into();
     }
+
     fragments_of(&bytes, item.type_id, &item.key, item.message.is_downward())
 }
 
 fn fragments_of(bytes: &[u8], type_id: TypeId, key: &ResourceKey, is_downward: bool) -> Vec<Item> {
-    let fragment = |(index, bytes): (usize, &[u8])| Item {
+    let fragment = |(index, chunk): (usize, &[u8])| Item {
         type_id,
         key: key.clone(),
         message: Message::Fragment(Fragment {
             is_downward,
             offset: (index * CREDIT_BYTES_MAX) as u32,
-            bytes: bytes.into(),
+            bytes: chunk.into(),
         }),
         let_go: None,
         capital: None,
     };
+
     bytes
         .chunks(CREDIT_BYTES_MAX)
         .enumerate()
         .map(fragment)
         .collect()
+}
+
+/// Removes one amount from the front of `rest`. Returns `None` if `encoded_length` is not exactly
+/// one number, or if `rest` is too short because a fragment is missing.
+#[inline]
+fn take_amount<'a>(rest: &mut &'a [u8], encoded_length: &[u8]) -> Option<&'a [u8]> {
+    let (length, trailing) = number::decode(encoded_length).ok()?;
+    if !trailing.is_empty() {
+        return None;
+    }
+
+    rest.split_off(..usize::try_from(length).ok()?)
 }
 
 /// Appends a fragment to its predecessors. Returns `None` if the fragment is invalid.
@@ -153,13 +175,20 @@ fn append(mut buffer: Vec<u8>, fragment: &Fragment) -> Option<Vec<u8>> {
         // The previous message may have been superseded or refused after its fragments were sent.
         buffer = Vec::new();
     }
+
     let is_next = fragment.offset as usize == buffer.len() && !fragment.bytes.is_empty();
     buffer.extend_from_slice(&fragment.bytes);
     (is_next && buffer.len() <= FRAGMENTED_BYTES_MAX).then_some(buffer)
 }
 
+/// Returns the size that a buffer counts as, which is rounded up to whole fragments.
 const fn weight(buffer: &[u8]) -> usize {
     buffer.len().next_multiple_of(CREDIT_BYTES_MAX)
+}
+
+#[inline]
+fn total_weight(buffers: &BTreeMap<ResourceKey, Vec<u8>>) -> usize {
+    buffers.values().map(|buffer| weight(buffer)).sum()
 }
 
 /// Returns the amounts in a message, in the order in which fragments carry them.
@@ -180,6 +209,7 @@ fn amounts(message: &mut Message<Opaque>) -> impl Iterator<Item = &mut Opaque> {
         | Message::Unclaimed { .. }
         | Message::Unwant { .. } => (None, None),
     };
+
     let kept = steps.into_iter().flatten().map(|step| &mut step.keep);
     amount.into_iter().chain(kept)
 }

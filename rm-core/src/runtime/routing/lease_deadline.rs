@@ -1,4 +1,33 @@
 //! A debtor's lease deadline: the time until which credit borrowed over a session is valid.
+//!
+//! A lease starts out valid, and each acknowledged renewal moves its deadline forward. It ends
+//! permanently when it *expires* or when its *session ends*. Whichever is recorded first is the
+//! reason that holders see.
+//!
+//! # When a lease expires
+//!
+//! 1. **The expiry is recorded** by the first call to [`LeaseDeadline::is_good`] at or after the
+//!    deadline. A resource makes that call before every input, and the fast path also compares the
+//!    clock with the deadline, so safety does not depend on a timer. A late acknowledgment cannot
+//!    restore the lease.
+//! 2. **Each resource gives up its borrowed credit** (`ResourceState::lose_lease`) and sends no
+//!    message. Its holds are lost with [`LostReason::LeaseExpired`], and its cache is emptied.
+//!    Waiting requests keep waiting. Consumable credit is not a loan, so it is kept.
+//! 3. **Holders are woken** even if their resource gets no other input. The domain's timer finds
+//!    the expired lease (`Routes::take_expired`) and passes `NodeEvent::LeaseEnded` to the
+//!    resources.
+//! 4. **The session terminates** without a disconnect message, and the host calls
+//!    `Domain::on_creditor_down`. The waiting requests are sent again over the next session.
+//! 5. **The creditor reclaims the credit** slightly after this deadline, by its own clock. The
+//!    debtor has therefore lost its holds before the credit is lent again.
+//!
+//! `table::leases` describes the creditor's side, and what happens at a relay.
+//!
+//! # When a session ends first
+//!
+//! The creditor may then reclaim the credit before the deadline. [`LeaseDeadline::end`] therefore
+//! ends the lease immediately, with [`LostReason::SessionEnded`]. The clock does not reveal this to
+//! the fast path, which learns of it from [`EndedSessions`].
 
 use std::sync::{Arc, Weak};
 
@@ -7,9 +36,9 @@ use crate::sync::{AtomicU64, Mutex, Ordering};
 use crate::time::Time;
 
 /// Sentinel stored in place of the deadline when the lease has expired.
-const RAN_OUT: u64 = 0;
+const EXPIRED: u64 = 0;
 /// Sentinel stored in place of the deadline when the session ended before the lease expired.
-const ENDED: u64 = 1;
+const SESSION_ENDED: u64 = 1;
 
 /// One lease, as the debtor sees it. Each acknowledged renewal extends the deadline, until the
 /// lease ends permanently.
@@ -26,17 +55,24 @@ pub struct LeaseDeadline {
 /// separately from the deadline.
 #[derive(Debug, Default)]
 struct Dependents {
-    /// The set of ended sessions to update when the lease ends, and the number of the lease's
-    /// session.
-    told: Option<(Arc<EndedSessions>, u64)>,
+    /// Where to record the end of the lease's session.
+    report: Option<EndReport>,
     /// Other leases that end together with this one, because their loans were claimed over this
     /// lease's session.
-    along: Vec<Weak<LeaseDeadline>>,
+    claimed: Vec<Weak<LeaseDeadline>>,
     /// The latest lease deadline that has been received but not yet applied. Extensions are
     /// deferred while some of the lease's loans are being moved to another root.
-    held: Option<Time>,
-    /// The latest deadline of the leases that were added to `along`.
+    deferred: Option<Time>,
+    /// The latest deadline of the leases that were added to `claimed`.
     claimed_until: Option<Time>,
+}
+
+/// The place where fast paths check for the end of one session.
+#[derive(Debug)]
+struct EndReport {
+    ended: Arc<EndedSessions>,
+    /// The session's number.
+    session: u64,
 }
 
 /// A record of which creditor sessions have ended, for callers that cannot access the session's
@@ -78,34 +114,59 @@ impl EndedSessions {
 
 /// Allocates a domain's session numbers. Each number is used once, and the number modulo [`LANES`]
 /// selects the session's word in [`EndedSessions`].
-///
-/// For each atomic word of `EndedSessions`, this type stores the last session number issued and
-/// that session's lease.
 #[derive(Debug, Default)]
-pub(super) struct SessionNumbers(Vec<(u64, Weak<LeaseDeadline>)>);
+pub(super) struct SessionNumbers {
+    /// The latest session of each word of `EndedSessions` that has been used.
+    lanes: Vec<LatestSession>,
+}
+
+/// The session that was most recently assigned to one word of [`EndedSessions`].
+#[derive(Debug)]
+struct LatestSession {
+    number: u64,
+    lease: Weak<LeaseDeadline>,
+}
+
+impl LatestSession {
+    fn has_ended(&self) -> bool {
+        let lease = self.lease.upgrade();
+        lease.is_none_or(|lease| lease.why_over().is_some())
+    }
+}
 
 impl SessionNumbers {
     /// Returns the number for a new session, which is never 0. If possible, the number maps to a
     /// word of `EndedSessions` that no live session uses.
     pub(in crate::runtime) fn next(&mut self, lease: &Arc<LeaseDeadline>) -> u64 {
-        let is_over = |last: &Weak<LeaseDeadline>| {
-            last.upgrade().is_none_or(|last| last.why_over().is_some())
-        };
-        let free = self.0.iter().position(|(_, last)| is_over(last));
-        let lane = free.unwrap_or_else(|| {
-            if self.0.len() < LANES {
-                self.0.push((self.0.len() as u64, Weak::new()));
-                return self.0.len() - 1;
-            }
-            // All words of `EndedSessions` are in use, so share one with the session that has the
-            // lowest number.
-            let oldest = (0..LANES).min_by_key(|&lane| self.0[lane].0);
-            oldest.unwrap_or_default()
-        });
-        let (last, whose) = &mut self.0[lane];
-        *last += LANES as u64;
-        *whose = Arc::downgrade(lease);
-        *last
+        let lane = self.choose_lane();
+
+        // The new number maps to the same word and exceeds every number recorded there, so the
+        // session does not appear to have ended.
+        let latest = &mut self.lanes[lane];
+        latest.number += LANES as u64;
+        latest.lease = Arc::downgrade(lease);
+        latest.number
+    }
+
+    /// Returns the index in `lanes` for a new session.
+    fn choose_lane(&mut self) -> usize {
+        if let Some(lane) = self.lanes.iter().position(LatestSession::has_ended) {
+            return lane;
+        }
+
+        let unused = self.lanes.len();
+        if unused < LANES {
+            self.lanes.push(LatestSession {
+                number: unused as u64,
+                lease: Weak::new(),
+            });
+            return unused;
+        }
+
+        // All words of `EndedSessions` are in use, so share one with the session that has the
+        // lowest number.
+        let oldest = (0..LANES).min_by_key(|&lane| self.lanes[lane].number);
+        oldest.unwrap_or_default()
     }
 }
 
@@ -123,19 +184,22 @@ impl LeaseDeadline {
     /// Nothing is recorded if the lease has already ended. That is safe, because a fast path checks
     /// the lease before it opens.
     pub(in crate::runtime) fn report_end_to(&self, ended: Arc<EndedSessions>, session: u64) {
-        self.dependents.lock().told = Some((ended, session));
+        self.dependents.lock().report = Some(EndReport { ended, session });
     }
 
     /// Makes the lease `other` end when this one does, because the loans under `other` were claimed
     /// over this lease's session. If this lease expires instead, `other` keeps its own deadline.
-    pub(super) fn take_along(&self, other: &Arc<Self>) {
+    pub(super) fn add_claimed(&self, other: &Arc<Self>) {
         let mut dependents = self.dependents.lock();
         dependents.claimed_until = dependents.claimed_until.max(other.deadline());
+
+        // `end` has already run, so it will not find `other` in the list.
         if self.why_over() == Some(LostReason::SessionEnded) {
             other.end();
         }
-        dependents.along.retain(|other| other.strong_count() > 0);
-        dependents.along.push(Arc::downgrade(other));
+
+        dependents.claimed.retain(|lease| lease.strong_count() > 0);
+        dependents.claimed.push(Arc::downgrade(other));
     }
 
     /// Returns the time until which loans that were claimed over this lease's session may outlast
@@ -154,7 +218,10 @@ impl LeaseDeadline {
     #[doc(hidden)]
     pub fn shorten(&self, deadline: Time) {
         let mut dependents = self.dependents.lock();
-        dependents.held = dependents.held.map(|held| held.min(deadline));
+
+        // A deferred extension would otherwise restore the longer deadline later.
+        dependents.deferred = dependents.deferred.map(|deferred| deferred.min(deadline));
+
         let wanted = deadline.as_nanos();
         self.update(|word| (is_deadline(word) && word > wanted).then_some(wanted));
     }
@@ -164,15 +231,17 @@ impl LeaseDeadline {
         Self::until(self.deadline().unwrap_or(Time::ZERO))
     }
 
-    /// Defers extensions of the lease until [`resume`](Self::resume) is called.
-    pub(in crate::runtime) fn hold(&self) {
-        self.dependents.lock().held.get_or_insert(Time::ZERO);
+    /// Defers extensions of the lease until [`resume_extensions`](Self::resume_extensions) is
+    /// called.
+    pub(in crate::runtime) fn defer_extensions(&self) {
+        // `Time::ZERO` means that no extension has arrived yet.
+        self.dependents.lock().deferred.get_or_insert(Time::ZERO);
     }
 
     /// Stops deferring extensions of the lease, and applies any that arrived in the meantime.
-    pub(in crate::runtime) fn resume(&self) {
-        let held = self.dependents.lock().held.take();
-        if let Some(deadline) = held.filter(|&held| held > Time::ZERO) {
+    pub(in crate::runtime) fn resume_extensions(&self) {
+        let deferred = self.dependents.lock().deferred.take();
+        if let Some(deadline) = deferred.filter(|&deadline| deadline > Time::ZERO) {
             // If the lease has ended by now, the next call to `extend` reports it.
             let _ = self.extend(deadline);
         }
@@ -183,7 +252,7 @@ impl LeaseDeadline {
         // Record the expiry atomically before reporting it. A concurrent acknowledgment either wins
         // the race and keeps the lease valid, or arrives too late.
         let now = now.as_nanos();
-        let word = self.update(|word| (is_deadline(word) && word <= now).then_some(RAN_OUT));
+        let word = self.update(|word| (is_deadline(word) && word <= now).then_some(EXPIRED));
         is_deadline(word)
     }
 
@@ -196,29 +265,39 @@ impl LeaseDeadline {
     #[must_use = "the session must be ended if its lease has ended"]
     pub fn extend(&self, deadline: Time) -> bool {
         let mut dependents = self.dependents.lock();
-        if let Some(held) = &mut dependents.held {
-            *held = deadline.max(*held);
+
+        // While a view is being adopted, some loans under this lease may already belong to another
+        // root. A renewal from their former root must not extend them.
+        if let Some(deferred) = &mut dependents.deferred {
+            *deferred = deadline.max(*deferred);
             return self.why_over().is_none();
         }
+
+        // An ended lease stays ended, because its holders may have been told of the loss.
         let wanted = deadline.as_nanos();
         is_deadline(self.update(|word| (is_deadline(word) && word < wanted).then_some(wanted)))
     }
 
-    /// Ends the lease because its session has ended.
+    /// Ends the lease because its session has ended. A recorded expiry remains the reason.
     pub fn end(&self) {
         // Hold the lock throughout, so that a thread that concurrently adds a dependent finds the
         // lease already ended.
         let dependents = self.dependents.lock();
+
         // Record the end of the session first. Otherwise a thread could see that the lease has
         // ended while a fast path still treats it as valid.
-        if let Some((ended, session)) = &dependents.told {
+        if let Some(EndReport { ended, session }) = &dependents.report {
             ended.end(*session);
         }
+
+        // The creditor may have confirmed the claims, and reclaims those loans when the session
+        // ends. After an expiry they keep their own deadlines, which the next session waits for.
         if self.why_over() != Some(LostReason::LeaseExpired) {
-            let along = dependents.along.iter().filter_map(Weak::upgrade);
-            along.for_each(|other| other.end());
+            let claimed = dependents.claimed.iter().filter_map(Weak::upgrade);
+            claimed.for_each(|other| other.end());
         }
-        self.update(|word| is_deadline(word).then_some(ENDED));
+
+        self.update(|word| is_deadline(word).then_some(SESSION_ENDED));
     }
 
     /// Returns the deadline, or `None` if the lease has ended.
@@ -230,8 +309,8 @@ impl LeaseDeadline {
     /// Returns the reason that the lease ended, or `None` if it has not.
     pub fn why_over(&self) -> Option<LostReason> {
         match self.deadline.load(Ordering::Acquire) {
-            RAN_OUT => Some(LostReason::LeaseExpired),
-            ENDED => Some(LostReason::SessionEnded),
+            EXPIRED => Some(LostReason::LeaseExpired),
+            SESSION_ENDED => Some(LostReason::SessionEnded),
             _ => None,
         }
     }
@@ -241,25 +320,26 @@ impl LeaseDeadline {
     fn update(&self, next: impl Fn(u64) -> Option<u64>) -> u64 {
         // Acquire pairs with the release below, so a thread that sees the extended deadline also
         // sees the session as live.
-        let mut present = self.deadline.load(Ordering::Acquire);
-        while let Some(wanted) = next(present) {
+        let mut current = self.deadline.load(Ordering::Acquire);
+        while let Some(wanted) = next(current) {
             let swap = self.deadline.compare_exchange(
-                present,
+                current,
                 wanted,
                 Ordering::AcqRel,
                 Ordering::Acquire,
             );
             match swap {
                 Ok(_) => return wanted,
-                Err(other) => present = other,
+                Err(actual) => current = actual,
             }
         }
-        present
+        current
     }
 }
 
+/// Returns `true` if `word` is a deadline, and `false` if it is a sentinel for an ended lease.
 const fn is_deadline(word: u64) -> bool {
-    word > ENDED
+    word > SESSION_ENDED
 }
 
 #[cfg(all(test, not(rm_loom)))]

@@ -17,7 +17,7 @@ use crate::value::Value;
 /// to its capitals that differ from this node's.
 #[derive(Debug, Default)]
 pub(in crate::runtime) struct AnnouncedCapitals {
-    others: Mutex<BTreeMap<PeerId, Vec<Capital>>>,
+    mismatches: Mutex<BTreeMap<PeerId, Vec<Capital>>>,
     /// The total number of mismatched types. When it is zero, message handling skips the lookup.
     count: AtomicU64,
 }
@@ -25,7 +25,7 @@ pub(in crate::runtime) struct AnnouncedCapitals {
 impl AnnouncedCapitals {
     /// Returns `true` if the debtor has announced the total credit of its resource types.
     pub(in crate::runtime) fn has(&self, debtor: PeerId) -> bool {
-        self.others.lock().contains_key(&debtor)
+        self.mismatches.lock().contains_key(&debtor)
     }
 
     /// Returns the debtor's default capital for the type, if it differs from this node's.
@@ -34,25 +34,30 @@ impl AnnouncedCapitals {
         if self.count.load(Ordering::Relaxed) == 0 {
             return None;
         }
-        let others = self.others.lock();
-        let found = others.get(&debtor)?.iter().find(|it| it.type_id == type_id);
+
+        let mismatches = self.mismatches.lock();
+        let found = mismatches
+            .get(&debtor)?
+            .iter()
+            .find(|capital| capital.type_id == type_id);
         found.map(|capital| capital.amount.clone())
     }
 
     /// Records the capitals that a debtor announced and that differ from this node's.
     pub(in crate::runtime) fn add(&self, debtor: PeerId, types: Vec<Capital>) {
-        let mut others = self.others.lock();
+        let mut mismatches = self.mismatches.lock();
         self.count.fetch_add(types.len() as u64, Ordering::Relaxed);
-        self.forget(others.insert(debtor, types));
+        self.uncount(mismatches.insert(debtor, types));
     }
 
     /// Removes a debtor whose session has ended.
     pub(in crate::runtime) fn remove(&self, debtor: PeerId) {
-        let gone = self.others.lock().remove(&debtor);
-        self.forget(gone);
+        let removed = self.mismatches.lock().remove(&debtor);
+        self.uncount(removed);
     }
 
-    fn forget(&self, types: Option<Vec<Capital>>) {
+    /// Subtracts a debtor's removed or replaced mismatches from `count`.
+    fn uncount(&self, types: Option<Vec<Capital>>) {
         let count = types.map_or(0, |types| types.len() as u64);
         self.count.fetch_sub(count, Ordering::Relaxed);
     }
@@ -68,6 +73,10 @@ pub(in crate::runtime) fn any_resource() -> ResourceKey {
 const CAPITAL: &str = "capital";
 const TYPE: &str = "type";
 
+/// The phrases by which error messages refer to the creditor and to the requester.
+const THERE: &str = "on the server";
+const HERE: &str = "on this node";
+
 /// Returns the reason to report when denying a request whose type is not registered on this node.
 pub(in crate::runtime) fn unknown_type(node: &str) -> Blockers {
     Blocker::tagged(TYPE, "", node)
@@ -77,6 +86,8 @@ pub(in crate::runtime) fn unknown_type(node: &str) -> Blockers {
 /// resource. `here` describes this node's amount, and `table` is its conflict table, if any.
 pub(in crate::runtime) fn other_capital(here: &str, table: &ModeTable) -> Blockers {
     let mut blockers = Blocker::tagged(CAPITAL, here, "");
+
+    // With the conflict table, the debtor can report how the two definitions differ.
     let bytes = table.encode();
     if (1..=BLOCKER_VALUE_MAX).contains(&bytes.len()) {
         let bytes = bytes.into();
@@ -99,41 +110,56 @@ pub(in crate::runtime) fn describe<T: ResourceType>(
         note: Some(note),
         value,
         ..
-    }) = blockers.iter().find(|one| one.has_tag(CAPITAL))
+    }) = blockers.iter().find(|blocker| blocker.has_tag(CAPITAL))
     else {
-        let mut notes = blockers.iter().filter_map(|one| one.note.as_deref());
-        let node = match notes.find(|note| note.mode == TYPE && !note.node.is_empty()) {
-            Some(note) => format!("the node '{}'", note.node),
-            None => "the server or an agent".into(),
-        };
-        return format!(
-            "{node} does not know the type {name} (number {number}); register the type on every \
-             server, agent and relay"
-        );
+        return describe_unknown_type(blockers, name, TypeId(number));
     };
-    let theirs = value
+
+    let their_table = value
         .as_ref()
-        .and_then(|it| ModeTable::decode(&it.bytes).ok());
-    let (there, here) = ("on the server", "on this node");
-    let what = match (theirs, T::layout(capital)) {
-        (Some(theirs), Some(ours)) => theirs.difference(&ours.table(), there, here),
-        (Some(_), None) => Some(format!("it is a conflict table {there} but not {here}")),
-        (None, Some(_)) => Some(format!("the conflict table {here} is not the one {there}")),
-        (None, None) => {
-            let (theirs, ours) = (&note.label, format!("{capital:?}"));
-            let amounts = match ours.starts_with(theirs) && theirs.len() + 4 > NOTE_BYTES_MAX {
-                true => "differs between the server and this node beyond its first parts".into(),
-                false => format!("is {theirs} {there} but {ours} {here}"),
-            };
-            return format!(
-                "the capital of {key} (type {name}) {amounts}; register the type with the same \
-                 capital on every node"
-            );
-        }
+        .and_then(|value| ModeTable::decode(&value.bytes).ok());
+    let difference = match (their_table, T::layout(capital)) {
+        (Some(theirs), Some(ours)) => theirs.difference(&ours.table(), THERE, HERE),
+        (Some(_), None) => Some(format!("it is a conflict table {THERE} but not {HERE}")),
+        (None, Some(_)) => Some(format!("the conflict table {HERE} is not the one {THERE}")),
+        (None, None) => return describe_amounts(key, name, &note.label, &format!("{capital:?}")),
     };
-    let what = what.unwrap_or_else(|| "the capitals differ".into());
+
+    let difference = difference.unwrap_or_else(|| "the capitals differ".into());
     format!(
-        "the type {name} (number {number}) differs between the nodes: {what}; use the same \
+        "the type {name} (number {number}) differs between the nodes: {difference}; use the same \
          definition on every node"
+    )
+}
+
+/// Describes a denial from a node on which the type `name` is not registered.
+fn describe_unknown_type(blockers: &Blockers, name: &str, TypeId(number): TypeId) -> String {
+    let mut notes = blockers
+        .iter()
+        .filter_map(|blocker| blocker.note.as_deref());
+    let node = match notes.find(|note| note.mode == TYPE && !note.node.is_empty()) {
+        Some(note) => format!("the node '{}'", note.node),
+        None => "the server or an agent".into(),
+    };
+
+    format!(
+        "{node} does not know the type {name} (number {number}); register the type on every \
+         server, agent and relay"
+    )
+}
+
+/// Describes two different capitals of the resource `key`, whose type `name` has no conflict table.
+fn describe_amounts(key: &ResourceKey, name: &str, theirs: &str, ours: &str) -> String {
+    // The creditor's description is cut to fit in a note, which may have removed the difference.
+    let is_truncated = ours.starts_with(theirs) && theirs.len() + 4 > NOTE_BYTES_MAX;
+    let amounts = if is_truncated {
+        "differs between the server and this node beyond its first parts".into()
+    } else {
+        format!("is {theirs} {THERE} but {ours} {HERE}")
+    };
+
+    format!(
+        "the capital of {key} (type {name}) {amounts}; register the type with the same \
+         capital on every node"
     )
 }

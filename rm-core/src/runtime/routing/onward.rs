@@ -70,7 +70,10 @@ impl OnwardLending {
     /// The credit must be withheld.
     pub(in crate::runtime) fn learn_debtors(&self, scan: impl FnOnce() -> BTreeSet<PeerId>) {
         let generation = self.dependents().generation;
+
+        // The scan locks resources, which take this mutex, so the mutex must be free meanwhile.
         let found = scan();
+
         let mut dependents = self.dependents();
         if dependents.generation == generation {
             dependents.known = Some(found);

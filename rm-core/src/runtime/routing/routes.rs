@@ -9,11 +9,12 @@
 //! When a resource's root changes, its loan becomes an *orphan* and is claimed from the new root.
 //! An orphan stays valid until its existing deadline, which is never extended. To ensure this,
 //! lease extensions on all sessions are deferred while the resources are notified of the new view
-//! ([`LeaseDeadline::hold`]), and the orphan gets a separate `LeaseDeadline` with the same time.
+//! ([`LeaseDeadline::defer_extensions`]), and the orphan gets a separate `LeaseDeadline` with the
+//! same time.
 //!
 //! A claim ends with the session that it was sent over. All loans that move from one session to the
 //! same new root therefore share one `LeaseDeadline`, which ends when the new root's session does
-//! ([`LeaseDeadline::take_along`]). If that session's lease expires, the orphans keep their own
+//! ([`LeaseDeadline::add_claimed`]). If that session's lease expires, the orphans keep their own
 //! deadline, and the next session waits for it ([`LeaseDeadline::claims_valid_until`]).
 //!
 //! # Expiry
@@ -121,13 +122,12 @@ pub(in crate::runtime) struct Routes {
     /// Sessions with roots that have left the view. They are kept until all resources have been
     /// notified of the new view.
     leaving: Vec<Arc<CreditorLink>>,
-    /// The `CreditorLink`s of loans whose root has changed, keyed by the loans' previous session
-    /// and new root.
-    orphans: Vec<(u64, RootId, Arc<CreditorLink>)>,
+    /// The `CreditorLink`s of loans whose root has changed.
+    orphans: Vec<OrphanGroup>,
     /// The `CreditorLink`s that are watched for lease expiry. Each stays here until the resources
     /// are told that its lease has ended.
     watched: Vec<Weak<CreditorLink>>,
-    numbers: SessionNumbers,
+    session_numbers: SessionNumbers,
     /// Whether resources are currently being notified of a new view.
     is_adopting: bool,
     /// At a relay, the latest time until which any debtor's lease may be valid.
@@ -136,6 +136,15 @@ pub(in crate::runtime) struct Routes {
     pub(in crate::runtime) unclaimed_until: Option<Time>,
     /// Whether the node has given up all borrowed credit permanently.
     is_closed: bool,
+}
+
+/// The loans that move from one session to the same new root, and therefore share a lease.
+#[derive(Debug)]
+struct OrphanGroup {
+    /// The number of the session over which the loans were borrowed.
+    former_session: u64,
+    new_root: RootId,
+    link: Arc<CreditorLink>,
 }
 
 /// The information that a resource needs about an adopted view.
@@ -188,11 +197,11 @@ impl Routes {
     /// with yet.
     pub(in crate::runtime) fn lacks_root(&self) -> bool {
         let mut orphans = self.orphans.iter();
-        orphans.any(|(_, to, orphan)| {
+        orphans.any(|group| {
             // If only the `orphans` list refers to this `CreditorLink`, no resource depends on it.
-            Arc::strong_count(orphan) > 1
-                && orphan.lease.why_over().is_none()
-                && !self.links.iter().any(|link| link.root == *to)
+            Arc::strong_count(&group.link) > 1
+                && group.link.lease.why_over().is_none()
+                && !self.links.iter().any(|link| link.root == group.new_root)
         })
     }
 
@@ -213,7 +222,8 @@ impl Routes {
         &mut self,
     ) -> impl Iterator<Item = &Arc<CreditorLink>> + Clone {
         self.remove_unused_orphans();
-        let orphans = self.orphans.iter().map(|(_, _, link)| link);
+        let orphans = self.orphans.iter().map(|group| &group.link);
+
         // A resource keeps using its old session until it is notified of the new view.
         let all = self.links.iter().chain(&self.leaving);
         all.chain(orphans)
@@ -222,6 +232,9 @@ impl Routes {
     /// Returns the earliest time at which a lease ends, unless the lease is extended first.
     pub(in crate::runtime) fn next_expiry(&mut self) -> Option<Time> {
         self.remove_unused_orphans();
+
+        // A lease that has already ended is due immediately, because its resources have yet to be
+        // notified.
         let links = self.watched.iter().filter_map(Weak::upgrade);
         let deadlines = links.map(|link| link.lease.deadline().unwrap_or(Time::ZERO));
         deadlines.min().filter(|&deadline| deadline < Time::MAX)
@@ -231,6 +244,7 @@ impl Routes {
     /// which case the caller must notify the resources.
     pub(in crate::runtime) fn take_expired(&mut self, now: Time) -> bool {
         self.remove_unused_orphans();
+
         let mut has_expired = false;
         self.watched.retain(|link| {
             let is_good = link.upgrade().map(|link| link.lease.is_good(now));
@@ -244,7 +258,7 @@ impl Routes {
     /// changed.
     fn remove_unused_orphans(&mut self) {
         self.orphans
-            .retain(|(_, _, link)| Arc::strong_count(link) > 1);
+            .retain(|group| Arc::strong_count(&group.link) > 1);
     }
 
     /// Adds a session with a member, or with the only creditor if there is no view. The caller must
@@ -256,19 +270,26 @@ impl Routes {
         lease: Arc<LeaseDeadline>,
         ended: &Arc<EndedSessions>,
     ) -> Arc<CreditorLink> {
-        let link = self.link(root, peer, lease, ended);
-        let is_short = link.lease.deadline() < self.promised;
-        link.onward.set_withheld(is_short);
+        let link = self.new_link(root, peer, lease, ended);
+
+        // A relay must not lend credit whose lease ends before a lease that the relay has granted.
+        let ends_too_early = link.lease.deadline() < self.promised;
+        link.onward.set_withheld(ends_too_early);
+
+        // The claims must not be reported as complete until the caller has queued all resources.
         link.connects.begin_listing();
         if self.is_adopting {
             // Resources that have not seen the view yet are queued when they are notified of it.
             link.connects.begin_listing();
         }
-        for (_, to, orphan) in &self.orphans {
-            if *to == root {
-                link.lease.take_along(&orphan.lease);
+
+        // These loans will be claimed over the new session, so they must end with it.
+        for group in &self.orphans {
+            if group.new_root == root {
+                link.lease.add_claimed(&group.link.lease);
             }
         }
+
         // A session may be reported after its peer has left the view. In that case, nothing is
         // routed to the session.
         if self.view.as_ref().is_none_or(|view| view.has(root)) {
@@ -277,18 +298,23 @@ impl Routes {
         link
     }
 
-    fn link(
+    /// Creates a link with a new session number, and starts to watch its lease for expiry.
+    fn new_link(
         &mut self,
         root: RootId,
         peer: PeerId,
         lease: Arc<LeaseDeadline>,
         ended: &Arc<EndedSessions>,
     ) -> Arc<CreditorLink> {
-        let session = self.numbers.next(&lease);
+        let session = self.session_numbers.next(&lease);
         lease.report_end_to(Arc::clone(ended), session);
+
+        // A final close tells the cluster that this process will never claim a loan again, so no
+        // later lease may be valid.
         if self.is_closed {
             lease.end();
         }
+
         let link = Arc::new(CreditorLink {
             peer,
             root,
@@ -298,6 +324,8 @@ impl Routes {
             held: HeldResource::default(),
             onward: OnwardLending::default(),
         });
+
+        // Without the timer, an orphaned loan would expire without waking its holders.
         self.watched.retain(|link| link.strong_count() > 0);
         self.watched.push(Arc::downgrade(&link));
         link
@@ -305,8 +333,9 @@ impl Routes {
 
     /// Removes the link of a session that has ended. The caller must notify the resources.
     pub(in crate::runtime) fn remove(&mut self, peer: PeerId) -> Option<Arc<CreditorLink>> {
-        let place = self.links.iter().position(|link| link.peer == peer)?;
-        let link = self.links.remove(place);
+        let index = self.links.iter().position(|link| link.peer == peer)?;
+        let link = self.links.remove(index);
+
         self.watched
             .retain(|watched| watched.as_ptr() != Arc::as_ptr(&link));
         Some(link)
@@ -315,27 +344,36 @@ impl Routes {
     /// Starts adopting a view, if it is newer. Lease extensions are deferred until
     /// [`adopted`](Self::adopted) is called.
     pub(in crate::runtime) fn adopt(&mut self, view: &Arc<View>) -> Option<Adoption> {
-        let former = self.epoch();
-        if view.epoch() <= former {
+        let former_epoch = self.epoch();
+        if view.epoch() <= former_epoch {
             return None;
         }
+
+        // Until a resource has seen the view, its loan uses the former root's lease. Extending that
+        // lease would extend a loan that has moved to another root.
         for link in &self.links {
-            link.lease.hold();
+            link.lease.defer_extensions();
         }
+
+        // The view may add claims to any session, so none may report its claims as complete yet.
         for link in &self.links {
             link.connects.begin_listing();
         }
         self.is_adopting = true;
-        let is_next = former != 0 && view.epoch() == former + 1;
+
+        let is_next = former_epoch != 0 && view.epoch() == former_epoch + 1;
         self.view = Some(Arc::clone(view));
+
         // Remove only the unused entries of `orphans`. A loan that moved to a new root in an
         // earlier view may still need its entry, if its root has not changed again.
         self.remove_unused_orphans();
+
         let links = core::mem::take(&mut self.links);
-        let (links, leaving): (Vec<_>, Vec<_>) =
+        let (staying, leaving): (Vec<_>, Vec<_>) =
             links.into_iter().partition(|link| view.has(link.root));
-        self.links = links.into();
+        self.links = staying.into();
         self.leaving = leaving;
+
         let view = Arc::clone(view);
         Some(Adoption { view, is_next })
     }
@@ -348,21 +386,28 @@ impl Routes {
         root: RootId,
         ended: &Arc<EndedSessions>,
     ) -> Arc<CreditorLink> {
-        let key = (former.session, root);
-        let known = self
-            .orphans
-            .iter()
-            .find(|(session, to, _)| (*session, *to) == key);
-        if let Some((_, _, link)) = known {
-            link.onward.forget_debtors();
-            return link.clone();
+        let is_same =
+            |group: &&OrphanGroup| group.former_session == former.session && group.new_root == root;
+        if let Some(group) = self.orphans.iter().find(is_same) {
+            // The additional loan may have debtors that a relay's last scan did not find.
+            group.link.onward.forget_debtors();
+            return group.link.clone();
         }
+
+        // The former root's renewals no longer cover the loan, so its deadline is never extended.
         let lease = Arc::new(former.lease.frozen());
-        let orphan = self.link(former.root, former.peer, lease, ended);
+        let orphan = self.new_link(former.root, former.peer, lease, ended);
+
+        // If there is no session with the new root yet, `add` does this later.
         if let Some(link) = self.links.iter().find(|link| link.root == root) {
-            link.lease.take_along(&orphan.lease);
+            link.lease.add_claimed(&orphan.lease);
         }
-        self.orphans.push((former.session, root, orphan.clone()));
+
+        self.orphans.push(OrphanGroup {
+            former_session: former.session,
+            new_root: root,
+            link: orphan.clone(),
+        });
         orphan
     }
 
@@ -370,8 +415,9 @@ impl Routes {
     /// left the view.
     pub(in crate::runtime) fn adopted(&mut self) -> Vec<PeerId> {
         for link in &self.links {
-            link.lease.resume();
+            link.lease.resume_extensions();
         }
+
         self.is_adopting = false;
         self.leaving.drain(..).map(|link| link.peer).collect()
     }
