@@ -125,8 +125,8 @@ pub trait Host: Send + Sync + 'static {
         false
     }
 
-    /// Returns `false` while a lost predecessor may have used this root's epoch. The root then lends
-    /// no consumable credit, because each epoch has only one supply.
+    /// Returns `false` while a lost predecessor may have used this root's epoch. The root then
+    /// lends no consumable credit, because each epoch has only one supply.
     fn owns_epoch(&self) -> bool {
         true
     }
@@ -166,10 +166,12 @@ pub trait Host: Send + Sync + 'static {
         key: &'a ResourceKey,
         at: ObserveAt,
     ) -> Observation<'a> {
+        // In an application model, the monitor can answer in place of the root.
         let monitor = crate::monitor::current();
         if let Some(observation) = monitor.and_then(|monitor| monitor.observe(type_id, key, at)) {
             return observation;
         }
+
         let why = "only the locks of a client or node can be observed";
         Box::pin(core::future::ready(Err(AcquireError::BadRequest { why })))
     }

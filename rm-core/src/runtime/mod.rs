@@ -23,7 +23,8 @@
 //!
 //! **Lost holds.** A hold whose lease has expired is lost permanently. Every use first compares the
 //! clock with the lease deadline. A process that was suspended past the deadline therefore detects
-//! the loss before it acts, even if its timers have not fired.
+//! the loss before it acts, even if its timers have not fired. `routing::lease_deadline` lists the
+//! steps of an expiry.
 //!
 //! **Fork.** A domain belongs to the process that created it. In a forked child, any of its mutexes
 //! may be locked by a thread that does not exist there, and its sessions are the parent's. So each
@@ -37,7 +38,7 @@
 //!
 //! | Modules | Contents |
 //! |---|---|
-//! | `error`, `fast_path`, `settings`, `unwind` | errors, the lock-free fast path, settings, panic containment |
+//! | `error`, `fast_path`, `settings`, `unwind` | errors, fast path, settings, panic containment |
 //! | `request` | request parameters, and the methods that all lock types share |
 //! | `stats` | observers, counters and the hottest resources |
 //! | `host` | the clocks and the network that a node provides to its domain |

@@ -72,10 +72,10 @@ impl DomainSettings {
             policies: BTreeMap::new(),
             resources_max: 1 << 22,
             debtor_resources_max: 1 << 20,
-            idle_time: Some(Duration::from_secs(600)),
+            idle_time: Some(Duration::from_secs(10 * 60)),
             first_use_time: None,
             cached_max: 1 << 18,
-            cached_bytes_max: 1 << 28,
+            cached_bytes_max: 256 << 20,
             batch: 1 << 12,
         }
     }

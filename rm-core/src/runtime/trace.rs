@@ -7,7 +7,7 @@
 //! | span `lock.acquire` | TRACE | a request is served from the cache (`cached = true`) |
 //! | span `lock.convert` | INFO | a conversion does not complete immediately |
 //! | event `recall` | DEBUG | a recall is sent or received because lent credit is needed |
-//! | event `barrier` | DEBUG | a request starts waiting for a local hold, and blocks newer requests |
+//! | event `barrier` | DEBUG | a request starts to wait for a local hold, blocking newer ones |
 //! | event `lost` | WARN | holds of a resource are lost |
 //!
 //! **Cost.** An open fast path runs no tracing code, whether or not tracing is enabled. While TRACE
@@ -100,8 +100,8 @@ pub(super) fn on_cached<T: ResourceType>(
     let mode = T::mode_name(ask, capital);
     shielded(|| {
         drop(tracing::trace_span!(
-            target: TARGET, "lock.acquire", kind = T::identity(capital).1, resource = %key, mode, cached = true, fence,
-            outcome = Outcome::Granted.name(),
+            target: TARGET, "lock.acquire", kind = T::identity(capital).1, resource = %key, mode,
+            cached = true, fence, outcome = Outcome::Granted.name(),
         ));
     });
 }
@@ -125,17 +125,18 @@ pub(super) enum DeferredEvent {
 }
 
 impl DeferredEvent {
+    /// Emits the event. This runs subscribers, so the caller must hold no lock.
     pub(super) fn emit(self, kind: &'static str, key: &ResourceKey, host: &dyn Host) {
         match self {
             Self::Barrier { waiter, holder } => {
-                let (waiter, holder) = (
-                    RequesterFields::of(waiter.as_deref()),
-                    RequesterFields::of(holder.as_deref()),
-                );
+                let waiter = RequesterFields::of(waiter.as_deref());
+                let holder = RequesterFields::of(holder.as_deref());
                 tracing::debug!(
-                    target: TARGET, kind, resource = %key, waiter.node = waiter.node, waiter.label = waiter.label,
-                    waiter.mode = waiter.mode, waiter.trace = waiter.trace, holder.label = holder.label,
-                    holder.mode = holder.mode, holder.trace = holder.trace, "barrier"
+                    target: TARGET, kind, resource = %key,
+                    waiter.node = waiter.node, waiter.label = waiter.label,
+                    waiter.mode = waiter.mode, waiter.trace = waiter.trace,
+                    holder.label = holder.label, holder.mode = holder.mode,
+                    holder.trace = holder.trace, "barrier"
                 );
             }
             Self::Lost(why, holds) => {
@@ -146,9 +147,10 @@ impl DeferredEvent {
             Self::Recall { to, steps, waiter } => {
                 let waiter = RequesterFields::of(waiter.as_deref());
                 tracing::debug!(
-                    target: TARGET, kind, resource = %key, direction = "sent", peer = host.peer_name(to), steps,
-                    waiter.node = waiter.node, waiter.label = waiter.label, waiter.mode = waiter.mode,
-                    waiter.trace = waiter.trace, "recall"
+                    target: TARGET, kind, resource = %key, direction = "sent",
+                    peer = host.peer_name(to), steps,
+                    waiter.node = waiter.node, waiter.label = waiter.label,
+                    waiter.mode = waiter.mode, waiter.trace = waiter.trace, "recall"
                 );
             }
         }
@@ -157,7 +159,8 @@ impl DeferredEvent {
 
 /// Records that a request was denied because of a deadlock between lock transactions.
 pub(super) fn on_deadlock(kind: &'static str, victim: &Link, cycle: &Cycle) {
-    let told = RequesterFields::of(victim.note.as_deref());
+    let requester = RequesterFields::of(victim.note.as_deref());
+
     let others = cycle.others.iter().map(|other| {
         let note = other.note.as_deref();
         let node = note.map_or("", |note| &note.node);
@@ -168,9 +171,10 @@ pub(super) fn on_deadlock(kind: &'static str, victim: &Link, cycle: &Cycle) {
         )
     });
     let others = others.collect::<Vec<_>>().join("; ");
+
     tracing::warn!(
-        target: TARGET, kind, resource = %victim.key, victim.label = told.label, victim.mode = told.mode,
-        victim.trace = told.trace, others, "deadlock"
+        target: TARGET, kind, resource = %victim.key, victim.label = requester.label,
+        victim.mode = requester.mode, victim.trace = requester.trace, others, "deadlock"
     );
 }
 
@@ -185,8 +189,9 @@ pub(super) fn on_recall(
     let waiter = RequesterFields::of(waiter);
     shielded(|| {
         tracing::debug!(
-            target: TARGET, kind, resource = %key, direction = "received", peer, steps, waiter.node = waiter.node,
-            waiter.label = waiter.label, waiter.mode = waiter.mode, waiter.trace = waiter.trace, "recall"
+            target: TARGET, kind, resource = %key, direction = "received", peer, steps,
+            waiter.node = waiter.node, waiter.label = waiter.label,
+            waiter.mode = waiter.mode, waiter.trace = waiter.trace, "recall"
         );
     });
 }
@@ -201,7 +206,7 @@ struct RequesterFields<'a> {
 
 impl<'a> RequesterFields<'a> {
     fn of(note: Option<&'a Note>) -> Self {
-        let field = |of: fn(&Note) -> &str| note.map(of).filter(|text| !text.is_empty());
+        let field = |read: fn(&Note) -> &str| note.map(read).filter(|text| !text.is_empty());
         Self {
             node: field(|note| &note.node),
             label: field(|note| &note.label),

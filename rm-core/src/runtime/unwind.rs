@@ -15,6 +15,7 @@ pub(super) fn shielded(callback: impl FnOnce()) {
         // Loom models use panics to end an execution.
         return callback();
     }
+
     // The callback has no access to our state, so a panic cannot leave that state inconsistent.
     drop(catch_unwind(AssertUnwindSafe(callback)));
 }

@@ -57,7 +57,7 @@ struct Sketch {
     floor: u64,
     /// The cursor that searches for the slot with the smallest total count. All earlier slots have
     /// a count above `floor`.
-    hand: usize,
+    cursor: usize,
 }
 
 /// A resource whose credit transfers are currently being counted.
@@ -82,6 +82,8 @@ impl HotKeys {
         if moved == Moved::default() {
             return;
         }
+
+        // The caller holds a resource's or a shard's lock, so skip the count instead of waiting.
         if let Ok(mut sketch) = self.0.try_lock() {
             sketch.count(kind, key, moved);
         }
@@ -104,6 +106,7 @@ impl HotKeys {
             })
             .collect();
         drop(sketch);
+
         hot.sort_by_key(|resource| std::cmp::Reverse(resource.grants + resource.recalls));
         hot
     }
@@ -117,11 +120,13 @@ impl Sketch {
         moved: Moved,
     ) {
         let hash = key.hash() ^ u64::from(type_id.0);
-        let is_same =
-            |one: &CountedResource| one.hash == hash && one.type_id == type_id && one.key == *key;
+        let is_same = |counted: &CountedResource| {
+            counted.hash == hash && counted.type_id == type_id && counted.key == *key
+        };
         let found = self
             .index
             .find(hash, |&slot| is_same(&self.resources[slot]));
+
         let slot = found.copied().unwrap_or_else(|| {
             self.take_slot(CountedResource {
                 hash,
@@ -131,6 +136,7 @@ impl Sketch {
                 moved: Moved::default(),
             })
         });
+
         self.weights[slot] += moved.grants + moved.recalls;
         self.resources[slot].moved.grants += moved.grants;
         self.resources[slot].moved.recalls += moved.recalls;
@@ -144,11 +150,15 @@ impl Sketch {
             self.resources.push(resource);
             self.weights.push(0);
         } else {
+            // The slot keeps its weight, which becomes the new resource's uncertainty.
             slot = self.lightest();
             let former = core::mem::replace(&mut self.resources[slot], resource);
-            let entry = self.index.find_entry(former.hash, |&one| one == slot);
+            let entry = self
+                .index
+                .find_entry(former.hash, |&indexed| indexed == slot);
             entry.expect("each slot is in the index").remove();
         }
+
         self.index
             .insert_unique(hash, slot, |&slot| self.resources[slot].hash);
         slot
@@ -156,13 +166,13 @@ impl Sketch {
 
     /// Returns the first slot with the smallest total count.
     fn lightest(&mut self) -> usize {
-        while self.weights[self.hand] > self.floor {
-            self.hand = (self.hand + 1) % SLOTS;
-            if self.hand == 0 {
+        while self.weights[self.cursor] > self.floor {
+            self.cursor = (self.cursor + 1) % SLOTS;
+            if self.cursor == 0 {
                 self.floor = *self.weights.iter().min().expect("all slots are taken");
             }
         }
-        self.hand
+        self.cursor
     }
 }
 

@@ -77,8 +77,10 @@ impl Totals {
         self.recalls_received += other.recalls_received;
         self.looks += other.looks;
         self.deadlocks += other.deadlocks;
+
         self.oldest_hold = self.oldest_hold.max(other.oldest_hold);
         self.oldest_wait = self.oldest_wait.max(other.oldest_wait);
+
         for decision in Decision::ALL {
             self.decisions
                 .add(decision, other.decisions.count(decision));
@@ -97,9 +99,11 @@ impl Losses {
     /// Returns the number of holds that were lost for the given reason.
     #[must_use]
     pub const fn count(&self, why: LostReason) -> u64 {
+        // `LostReason::ALL` omits this reason, so it has no counter.
         if matches!(why, LostReason::Inherited) {
             return 0;
         }
+
         self.0[why as usize]
     }
 }
@@ -115,7 +119,7 @@ pub(in crate::runtime) struct DomainCounters {
     grants: AtomicU64,
     recalls_sent: AtomicU64,
     recalls_received: AtomicU64,
-    looks: AtomicU64,
+    probes: AtomicU64,
     deadlocks: AtomicU64,
     /// A histogram of the wait times of requests that were not granted immediately. The `waited`
     /// field is the sum of those times in nanoseconds.
@@ -127,10 +131,10 @@ impl DomainCounters {
     /// Updates the counters from the actions in `fx`, and returns the number of credit transfers
     /// among them. Removes the pending statistics from `fx` but leaves the actions.
     pub(in crate::runtime) fn count<T: ResourceType>(&self, fx: &mut Effects<T>) -> Moved {
-        let mut moved = Moved::default();
         for (decision, count) in fx.take_decisions() {
             add(&self.decided[decision as usize], count);
         }
+
         if let Some(wait) = fx.take_first_wait() {
             add(&self.waits[Waits::bucket_of(wait)], 1);
             add(&self.waited, wait.as_nanos() as u64);
@@ -138,6 +142,8 @@ impl DomainCounters {
         if let Some(counts) = fx.take_other_counts() {
             self.count_waits(counts.waits());
         }
+
+        let mut moved = Moved::default();
         for effect in fx.as_slice() {
             match effect {
                 Effect::Lost { why, .. } => add(&self.lost[*why as usize], 1),
@@ -160,6 +166,7 @@ impl DomainCounters {
                 | Effect::Wanted { .. } => {}
             }
         }
+
         if moved.grants > 0 {
             add(&self.grants, moved.grants);
         }
@@ -176,10 +183,12 @@ impl DomainCounters {
         );
     }
 
+    /// Adds `waits` to the histogram of wait times.
     fn count_waits(&self, waits: &Waits) {
         if *waits == Waits::default() {
             return;
         }
+
         for (count, more) in self.waits.iter().zip(waits.counts()) {
             if *more > 0 {
                 add(count, *more);
@@ -192,16 +201,17 @@ impl DomainCounters {
     /// first bucket.
     pub(in crate::runtime) fn waits(&self) -> Waits {
         let mut counts = self.waits.each_ref().map(read);
-        let waited: u64 = counts.iter().sum();
+        let delayed_grants: u64 = counts.iter().sum();
+
         // Saturate, because the grant counter and the histogram can change while they are being
         // read.
-        counts[0] += read(&self.grants).saturating_sub(waited);
+        counts[0] += read(&self.grants).saturating_sub(delayed_grants);
         Waits::new(counts, Duration::from_nanos(read(&self.waited)))
     }
 
     /// Counts sent deadlock probes.
     pub(in crate::runtime) fn count_probes(&self, sent: u64) {
-        add(&self.looks, sent);
+        add(&self.probes, sent);
     }
 
     /// Records that a request was denied because of a deadlock between lock transactions.
@@ -220,6 +230,7 @@ impl DomainCounters {
         for decision in Decision::ALL {
             decisions.add(decision, read(&self.decided[decision as usize]));
         }
+
         Totals {
             decisions,
             losses: Losses(LostReason::ALL.map(|why| read(&self.lost[why as usize]))),
@@ -228,7 +239,7 @@ impl DomainCounters {
             grants: read(&self.grants),
             recalls_sent: read(&self.recalls_sent),
             recalls_received: read(&self.recalls_received),
-            looks: read(&self.looks),
+            looks: read(&self.probes),
             deadlocks: read(&self.deadlocks),
             ..Totals::default()
         }
