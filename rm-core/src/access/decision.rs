@@ -64,6 +64,7 @@ impl Forbidden {
     /// Returns a human-readable description of the deciding rule.
     #[must_use]
     pub fn rule(&self) -> String {
+        // This text is sent to debtors, and `RuleMatch` parses it. It must not change.
         match self.deny {
             Some(number) => format!("[[deny]] rule {number}"),
             None => "no [[allow]] rule".into(),
@@ -98,6 +99,63 @@ impl fmt::Display for Forbidden {
         match deny {
             Some(_) => write!(f, "{rule} forbids {identity} to {action}"),
             None => write!(f, "{rule} lets {identity} {action}"),
+        }
+    }
+}
+
+/// The kind of match with the access rules that led to a denial.
+///
+/// A debtor receives only the text of [`Forbidden::rule`], as the label of a blocker. The creditor
+/// may run another release, so that text is part of the wire format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RuleMatch {
+    /// A deny rule matches the request.
+    DenyRule,
+    /// No allow rule matches the request.
+    NoAllowRule,
+}
+
+impl RuleMatch {
+    /// Parses a blocker's label. An unfamiliar label counts as the name of a deny rule, unless it
+    /// starts with the word "no".
+    pub(crate) fn from_label(label: &str) -> Self {
+        if label.starts_with("no ") {
+            Self::NoAllowRule
+        } else {
+            Self::DenyRule
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn label_sent_for(deny: Option<usize>) -> String {
+        let forbidden = Forbidden {
+            identity: Identity::anonymous(),
+            action: Some(Action::Write),
+            deny,
+        };
+        forbidden.blocker().note.unwrap().label.clone()
+    }
+
+    #[test]
+    fn labels_on_the_wire_do_not_change() {
+        assert_eq!(label_sent_for(None), "no [[allow]] rule");
+        assert_eq!(label_sent_for(Some(7)), "[[deny]] rule 7");
+    }
+
+    #[test]
+    fn labels_identify_the_kind_of_match() {
+        for (label, expected) in [
+            ("no [[allow]] rule", RuleMatch::NoAllowRule),
+            ("[[deny]] rule 7", RuleMatch::DenyRule),
+            ("no future rule", RuleMatch::NoAllowRule),
+            ("node rule", RuleMatch::DenyRule),
+            ("", RuleMatch::DenyRule),
+        ] {
+            assert_eq!(RuleMatch::from_label(label), expected, "{label:?}");
         }
     }
 }

@@ -28,6 +28,7 @@ mod names;
 mod rules;
 
 pub use action::{Access, Action, Target};
+pub(crate) use decision::RuleMatch;
 pub use decision::{Allowance, Forbidden};
 pub use identity::{BadIdentity, IDENTITY_BYTES_MAX, Identity};
 #[doc(hidden)]

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use thiserror::Error;
 
+use crate::access::RuleMatch;
 use crate::deadlock::Member;
 use crate::error::LostReason;
 use crate::id::BadName;
@@ -45,7 +46,7 @@ pub enum AcquireError {
         why: &'static str,
     },
     /// A `try` request failed because of a conflicting holder or an older request.
-    #[error("busy{}", list(holders))]
+    #[error("busy{}", list_holders(holders))]
     Busy {
         /// The known blockers.
         holders: Vec<Holder>,
@@ -108,8 +109,8 @@ pub enum AcquireError {
     /// The request was still blocked by a holder or an older request when its timeout expired.
     #[error(
         "not granted within {waited:.1?}{}{}",
-        older(*ahead),
-        list(holders)
+        describe_older(*ahead),
+        list_holders(holders)
     )]
     Timeout {
         /// How long the request waited.
@@ -133,7 +134,7 @@ pub enum AcquireError {
     /// * Lock transactions wait for each other in a cycle. The request of the youngest transaction
     ///   fails. Release everything that the transaction holds, then try again with
     ///   [`LockTransaction::retry`](super::LockTransaction::retry).
-    #[error("deadlock: {}", deadlock(holders))]
+    #[error("deadlock: {}", describe_deadlock(holders))]
     WouldDeadlock {
         /// The known blockers of the request. If lock transactions form a cycle, these are the
         /// other transactions in the cycle, and each one blocks the one listed before it. The
@@ -151,17 +152,7 @@ impl AcquireError {
             Self::Busy { holders }
             | Self::Timeout { holders, .. }
             | Self::WouldDeadlock { holders } => holders,
-            Self::BadName(_)
-            | Self::BadRequest { .. }
-            | Self::Inherited
-            | Self::Mismatch { .. }
-            | Self::NotAllowed { .. }
-            | Self::NotRegistered { .. }
-            | Self::Refused
-            | Self::SelfDeadlock { .. }
-            | Self::SessionLost(_)
-            | Self::ShuttingDown
-            | Self::Unavailable => &[],
+            _ => &[],
         }
     }
 
@@ -229,6 +220,7 @@ impl From<AcquireError> for io::Error {
                 ErrorKind::Deadlock
             }
         };
+
         Self::new(kind, error)
     }
 }
@@ -266,6 +258,7 @@ impl Holder {
             BlockerKind::Holder
         };
         let note = member.note.as_deref().cloned().unwrap_or_default();
+
         Self {
             trace: note.trace(),
             node: note.node,
@@ -299,18 +292,19 @@ impl From<Blocker> for Holder {
 
 impl fmt::Display for Holder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let does = match self.kind {
+        let verb = match self.kind {
             BlockerKind::Holder => "held",
             BlockerKind::Older => "asked for earlier",
             BlockerKind::Silent => "possibly held",
-            BlockerKind::Rule => return f.write_str(&describe(self)),
+            BlockerKind::Rule => return f.write_str(&describe_rule(self)),
         };
         let node = if self.node.is_empty() {
             "a node"
         } else {
             &self.node
         };
-        write!(f, "{does} by {node}")?;
+
+        write!(f, "{verb} by {node}")?;
         if !self.mode.is_empty() {
             write!(f, " ({})", self.mode)?;
         }
@@ -322,43 +316,46 @@ impl fmt::Display for Holder {
 }
 
 /// Describes an access rule that forbids a request.
-fn describe(rule: &Holder) -> String {
+fn describe_rule(rule: &Holder) -> String {
     let Holder {
         node, label, mode, ..
     } = rule;
-    if label.starts_with("no ") {
-        format!("{label} of the server lets {node} {mode} it")
-    } else {
-        format!("{label} of the server forbids {node} to {mode} it")
+    match RuleMatch::from_label(label) {
+        RuleMatch::NoAllowRule => format!("{label} of the server lets {node} {mode} it"),
+        RuleMatch::DenyRule => format!("{label} of the server forbids {node} to {mode} it"),
     }
 }
 
 /// Describes a deadlock and its participants.
-fn deadlock(holders: &[Holder]) -> String {
+fn describe_deadlock(holders: &[Holder]) -> String {
     let is_cycle = |holder: &Holder| !holder.waits_for.is_empty();
     match holders {
         [only] if is_cycle(only) && only.at == only.waits_for => format!(
             "this transaction waits for {}, which it already holds; release it first",
             only.at
         ),
-        [first, ..] if is_cycle(first) => {
-            let mut others: Vec<_> = holders.iter().map(describe_cycle_member).collect();
-            if let Some(gap) = holders
-                .windows(2)
-                .position(|pair| pair[0].waits_for != pair[1].at)
-            {
-                others.insert(gap + 1, "more transactions follow".into());
-            }
-            format!(
-                "{}, which this transaction holds; release all of its locks and try again",
-                others.join("; ")
-            )
-        }
+        [first, ..] if is_cycle(first) => describe_cycle(holders),
         _ => format!(
             "another holder is also converting, and each waits for the other{}",
-            list(holders)
+            list_holders(holders)
         ),
     }
+}
+
+/// Describes a cycle of lock transactions. `members` omits the transaction that reports the error.
+fn describe_cycle(members: &[Holder]) -> String {
+    let mut clauses: Vec<_> = members.iter().map(describe_cycle_member).collect();
+
+    // The middle of a long cycle is omitted. Without a marker, the text would skip a link silently.
+    let is_gap = |pair: &[Holder]| pair[0].waits_for != pair[1].at;
+    if let Some(gap) = members.windows(2).position(is_gap) {
+        clauses.insert(gap + 1, "more transactions follow".into());
+    }
+
+    format!(
+        "{}, which this transaction holds; release all of its locks and try again",
+        clauses.join("; ")
+    )
 }
 
 /// Describes one transaction in a deadlock: the resource on which it blocks another transaction,
@@ -371,21 +368,23 @@ fn describe_cycle_member(holder: &Holder) -> String {
         waits_for,
         ..
     } = holder;
+
     let node = if node.is_empty() { "a node" } else { node };
     let label = if label.is_empty() {
         String::new()
     } else {
         format!(" \"{label}\"")
     };
-    let does = match holder.kind {
+    let verb = match holder.kind {
         BlockerKind::Older => "is queued first for",
         BlockerKind::Holder | BlockerKind::Rule | BlockerKind::Silent => "holds",
     };
-    format!("{node}{label} {does} {at} and waits for {waits_for}")
+
+    format!("{node}{label} {verb} {at} and waits for {waits_for}")
 }
 
 /// Describes the number of older waiting requests. Returns an empty string if there are none.
-fn older(ahead: u32) -> String {
+fn describe_older(ahead: u32) -> String {
     match ahead {
         0 => String::new(),
         1 => "; 1 older request is also waiting on this node".into(),
@@ -394,7 +393,7 @@ fn older(ahead: u32) -> String {
 }
 
 /// Formats the holders as a list to append to an error message.
-fn list(holders: &[Holder]) -> String {
+fn list_holders(holders: &[Holder]) -> String {
     let mut text = String::new();
     for (index, holder) in holders.iter().enumerate() {
         text.push_str(if index == 0 { ": " } else { ", " });
