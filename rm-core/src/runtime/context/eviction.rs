@@ -149,7 +149,7 @@ impl Age {
         self.reuse = Reuse::FirstUse;
     }
 
-    /// Removes that mark.
+    /// Undoes [`begin_first_use`](Self::begin_first_use).
     pub(in crate::runtime) fn end_first_use(&mut self) {
         if self.is_first_use() {
             self.reuse = Reuse::Never;
@@ -178,9 +178,12 @@ impl Age {
         let Some(budget) = round.budget else {
             return EvictionVerdict::Stay;
         };
-        let unused = round.now.since(self.used_at);
-        let duration = Duration::from_nanos(u64::from(unused) << Tick::SHIFT);
+
+        let idle_ticks = round.now.since(self.used_at);
+        let duration = Duration::from_nanos(u64::from(idle_ticks) << Tick::SHIFT);
+
         if let Some(limit) = budget.first_use_time.filter(|_| self.is_first_use()) {
+            // A delayed sweep would keep this credit beyond the limit.
             round.is_busy = true;
             if duration >= limit {
                 return EvictionVerdict::ReturnFirstUse;
@@ -193,7 +196,7 @@ impl Age {
         {
             EvictionVerdict::Return
         } else if round.excess > 0 && debtors == 0 {
-            EvictionVerdict::ReturnIfCrowded(unused >> self.reuse.halvings())
+            EvictionVerdict::ReturnIfCrowded(idle_ticks >> self.reuse.halvings())
         } else {
             EvictionVerdict::Stay
         }

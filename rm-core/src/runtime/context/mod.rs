@@ -121,19 +121,19 @@ pub(super) struct UnresponsiveDebtors {
 impl UnresponsiveDebtors {
     /// Adds a debtor. Returns `true` if it was not already in the set.
     pub(super) fn add(&self, debtor: PeerId) -> bool {
-        let is_news = self.peers.lock().insert(debtor);
+        let is_added = self.peers.lock().insert(debtor);
         // Relaxed: a session's events are processed in order, and a session queries only its own
         // entry.
-        self.count.fetch_add(is_news.into(), Ordering::Relaxed);
-        is_news
+        self.count.fetch_add(is_added.into(), Ordering::Relaxed);
+        is_added
     }
 
     /// Removes a debtor. Returns `true` if it was in the set.
     pub(super) fn remove(&self, debtor: PeerId) -> bool {
-        let is_news = self.has(debtor) && self.peers.lock().remove(&debtor);
+        let is_removed = self.has(debtor) && self.peers.lock().remove(&debtor);
         // Relaxed: see `add`.
-        self.count.fetch_sub(is_news.into(), Ordering::Relaxed);
-        is_news
+        self.count.fetch_sub(is_removed.into(), Ordering::Relaxed);
+        is_removed
     }
 
     pub(super) fn has(&self, debtor: PeerId) -> bool {
@@ -153,6 +153,7 @@ impl DomainContext {
     /// backdated by `priority`.
     pub(super) fn next_order(&self, class: Class, priority: Duration) -> Order {
         let now = self.host.clocks();
+
         // Do not lock the clock in a forked child. The child gets here because it can create a lock
         // transaction, although it cannot use one.
         let stamp = if self.is_inherited() {
@@ -160,8 +161,9 @@ impl DomainContext {
         } else {
             self.stamps.lock().next(now)
         };
-        let shift = priority.min(self.priority_max).as_nanos() as u64;
-        self.order_at(class, Stamp(stamp.0.saturating_sub(shift)))
+
+        let backdating = priority.min(self.priority_max).as_nanos() as u64;
+        self.order_at(class, Stamp(stamp.0.saturating_sub(backdating)))
     }
 
     /// Returns a unique position in the global request order with the given timestamp.
@@ -181,10 +183,12 @@ impl DomainContext {
         if IS_MODELLED {
             return Note::new(mode, "", &self.name);
         }
+
         let mut notes = self.plain_notes.lock();
         if let Some(note) = notes.iter().find(|note| note.mode == mode) {
             return Arc::clone(note);
         }
+
         let note = Note::new(mode, "", &self.name);
         if notes.len() < PLAIN_NOTES_MAX {
             notes.push(Arc::clone(&note));
@@ -192,12 +196,13 @@ impl DomainContext {
         note
     }
 
-    /// Appends a message to a peer's send queue, unless the message must wait for the borrower list.
+    /// Appends a message to a peer's send queue, unless it must wait for the borrower list.
     #[inline]
     pub(super) fn queue(&self, to: PeerId, item: Item) {
         let Some(list) = self.own_list.get() else {
             return self.host.queue(to, item);
         };
+
         let admitted = list.lock().admit(&*self.host, to, item);
         if let Some(item) = admitted {
             self.host.queue(to, item);
@@ -211,6 +216,7 @@ impl DomainContext {
         let Some(answer) = refusal_of(item, blockers) else {
             return false;
         };
+
         self.queue(from, answer);
         self.host.flush(from);
         true
@@ -232,6 +238,7 @@ impl DomainContext {
             },
             _ => return,
         };
+
         let answer = Item {
             message,
             capital: None,
@@ -259,6 +266,7 @@ impl DomainContext {
     /// Adds to each denied request's list of blockers the debtors that have the credit it needed.
     /// The debtors are listed as holders, ahead of older waiters.
     pub(super) fn report_borrowers<T: ResourceType>(&self, fx: &mut Effects<T>) {
+        // Each holder is inserted at the front, so reversing the list preserves its order.
         for Borrower { denial, peer } in fx.take_borrowers().into_iter().rev() {
             let holder = Blocker {
                 party: self.host.party(peer).unwrap_or_default(),
@@ -266,6 +274,7 @@ impl DomainContext {
                 note: Some(Note::new("", "", &self.host.peer_name(peer))),
                 value: None,
             };
+
             if let Some(blockers) = fx.blockers_mut(denial) {
                 blockers.insert(0, holder);
                 blockers.truncate(BLOCKERS_MAX);
@@ -281,6 +290,7 @@ impl DomainContext {
         }
     }
 
+    /// Stops one debtor from relying on credit that this relay has lost.
     #[cold]
     fn strand<T: ResourceType>(&self, stranded: StrandedDebtor, fx: &mut Effects<T>) {
         match stranded.expired_loan {
@@ -372,6 +382,7 @@ pub(super) fn refusal_of(item: Item, blockers: Blockers) -> Option<Item> {
         },
         _ => return None,
     };
+
     Some(Item {
         message,
         capital: None,

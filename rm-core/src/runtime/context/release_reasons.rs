@@ -30,6 +30,7 @@ impl Reasons {
         if reasons.len() == REASONS_MAX {
             reasons.pop_front();
         }
+
         reasons.push_back(Reason {
             type_id,
             key: key.clone(),
@@ -37,11 +38,13 @@ impl Reasons {
         });
     }
 
+    /// Returns the reason for the latest forced release of a resource, if it is still retained.
     pub(in crate::runtime) fn of(&self, type_id: TypeId, key: &ResourceKey) -> Option<Arc<str>> {
         let reasons = self.0.lock();
-        let mut reasons = reasons.iter();
-        let reason = reasons.find(|reason| (reason.type_id, &reason.key) == (type_id, key));
-        reason.map(|reason| Arc::clone(&reason.text))
+        let found = reasons
+            .iter()
+            .find(|reason| (reason.type_id, &reason.key) == (type_id, key));
+        found.map(|reason| Arc::clone(&reason.text))
     }
 }
 

@@ -1,10 +1,10 @@
 //! Learns for each resource type whether a client should cache credit after its first use.
 //!
 //! A client starts by caching. Cached credit is then either used again, or recalled or evicted
-//! unused. If more than three quarters of the recent outcomes are the latter, the client returns such
-//! credit on release instead. Credit without an outcome yet is no evidence for either strategy. The
-//! client records the returned names, and caches a name that it requests again. If about a quarter of
-//! the returned names are requested again, it resumes caching.
+//! unused. If more than three quarters of the recent outcomes are the latter, the client returns
+//! such credit on release instead. Credit without an outcome yet is no evidence for either
+//! strategy. The client records the returned names, and caches a name that it requests again. If
+//! about a quarter of the returned names are requested again, it resumes caching.
 //!
 //! Credit that expires soon after its first use is recorded as returned too, so a lock that is used
 //! every minute stays cached from its second use.
@@ -59,6 +59,7 @@ pub(in crate::runtime) struct ReuseHistories {
 }
 
 impl ReuseHistories {
+    /// Decides what to do with the credit of `key`, which has no state on this node.
     pub(in crate::runtime) fn on_request(&self, type_id: TypeId, key: &ResourceKey) -> FirstUse {
         let mut histories = self.by_type.lock().unpoisoned();
         histories.entry(type_id).or_default().on_request(key.hash())
@@ -73,11 +74,8 @@ impl ReuseHistories {
     /// Records that the credit of `key` has expired after its first use.
     pub(in crate::runtime) fn on_returned(&self, type_id: TypeId, key: &ResourceKey) {
         let mut histories = self.by_type.lock().unpoisoned();
-        histories
-            .entry(type_id)
-            .or_default()
-            .returned
-            .insert(key.hash());
+        let history = histories.entry(type_id).or_default();
+        history.returned.insert(key.hash());
     }
 
     pub(in crate::runtime) fn allow_slow_sweeps(&self) {
@@ -134,7 +132,10 @@ impl ReturnedNames {
     fn slot(hash: u64) -> (usize, u16) {
         let half = RETURNED_NAMES_MAX / 2;
         let index = hash as usize % half + usize::from(Self::is_sampled(hash)) * half;
-        (index, ((hash >> 48) as u16).max(1))
+
+        // Zero marks an empty slot.
+        let fingerprint = ((hash >> 48) as u16).max(1);
+        (index, fingerprint)
     }
 
     fn contains(&self, hash: u64) -> bool {
@@ -146,6 +147,7 @@ impl ReturnedNames {
         if self.0.is_empty() {
             self.0 = vec![0; RETURNED_NAMES_MAX];
         }
+
         let (index, fingerprint) = Self::slot(hash);
         self.0[index] = fingerprint;
     }
@@ -167,6 +169,7 @@ impl ReuseHistory {
         };
 
         if is_repeated {
+            // A sampled name stands for the others, whose slots may have been overwritten.
             *mistakes += if ReturnedNames::is_sampled(hash) {
                 SAMPLE
             } else {
@@ -191,10 +194,12 @@ impl ReuseHistory {
         let FirstUseStrategy::Caching { mistakes } = &mut self.strategy else {
             return;
         };
+
         *mistakes = match outcome {
             FirstUseOutcome::Reused => mistakes.saturating_sub(3),
             FirstUseOutcome::Unused => *mistakes + 1,
         };
+
         if *mistakes >= MISTAKES_MIN {
             self.strategy = FirstUseStrategy::Returning {
                 first_uses: 0,
@@ -256,7 +261,8 @@ mod tests {
         let mut history = after_unused(10);
         let mut pass = || {
             let uses = (0..500_000).map(|name| request(&mut history, name));
-            uses.filter(|&it| it == FirstUse::Return).count()
+            uses.filter(|&decision| decision == FirstUse::Return)
+                .count()
         };
         assert!(pass() > 499_000);
         assert!(pass() < 5_000);

@@ -87,19 +87,22 @@ impl fmt::Display for ShutdownBlockerKind {
 impl fmt::Display for ShutdownBlocker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}: {}", self.type_name, self.key, self.what)?;
-        let with = match self.what {
+
+        let preposition = match self.what {
             ShutdownBlockerKind::Held => "by",
             ShutdownBlockerKind::Lent => "to",
             ShutdownBlockerKind::Returning => "by",
         };
         if !self.node.is_empty() {
-            write!(f, " {with} {}", self.node)?;
+            write!(f, " {preposition} {}", self.node)?;
         }
+
         // Omit the mode of a loan. It is an amount of credit in the resource type's internal
         // notation, which is meaningless to an operator.
         if !self.mode.is_empty() && self.what != ShutdownBlockerKind::Lent {
             write!(f, " ({})", self.mode)?;
         }
+
         if !self.label.is_empty() {
             write!(f, " \"{}\"", self.label)?;
         }
@@ -111,6 +114,7 @@ impl fmt::Display for ShutdownBlocker {
 }
 
 impl ShutdownReport {
+    /// Adds a blocker, or only counts it if the list is full.
     pub(in crate::runtime) fn push(&mut self, entry: impl FnOnce() -> ShutdownBlocker) {
         if self.in_the_way.len() < SHUTDOWN_BLOCKERS_MAX {
             self.in_the_way.push(entry());
@@ -160,6 +164,7 @@ impl Drains {
         self.0.lock().push(drain);
     }
 
+    /// Removes the shutdown at the address `ended`.
     pub(in crate::runtime) fn remove<D>(&self, ended: *const D) {
         let mut drains = self.0.lock();
         drains.retain(|drain| Arc::as_ptr(drain).cast::<D>() != ended);
@@ -167,6 +172,7 @@ impl Drains {
 
     /// Stops all graceful shutdowns because the node was shut down.
     pub(in crate::runtime) fn stop_all(&self) {
+        // Release the lock first, because a stopped shutdown removes itself from this list.
         let all = core::mem::take(&mut *self.0.lock());
         for drain in all {
             drain.stop();

@@ -21,15 +21,17 @@ impl Jobs {
         self.0.lock().push(job);
     }
 
+    /// Removes the job at the address `done`.
     pub(in crate::runtime) fn remove<D>(&self, done: *const D) {
         let mut jobs = self.0.lock();
-        let place = jobs
+        let index = jobs
             .iter()
             .position(|job| Arc::as_ptr(job).cast::<D>() == done);
-        let done = place.map(|place| jobs.swap_remove(place));
-        drop(jobs);
+        let removed = index.map(|index| jobs.swap_remove(index));
+
         // Drop the job after releasing the lock.
-        drop(done);
+        drop(jobs);
+        drop(removed);
     }
 }
 
@@ -46,13 +48,14 @@ pub(in crate::runtime) struct Timers {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::runtime) struct TimerKey {
     pub(in crate::runtime) at: Time,
+    /// Distinguishes entries that have the same time.
     number: u64,
 }
 
 #[derive(Default)]
 struct Entries {
     by_time: BTreeMap<TimerKey, Weak<dyn Due>>,
-    count: u64,
+    next_number: u64,
 }
 
 impl Timers {
@@ -68,12 +71,14 @@ impl Timers {
         if let Some(former) = former {
             entries.by_time.remove(&former);
         }
+
         let entry = TimerKey {
             at,
-            number: entries.count,
+            number: entries.next_number,
         };
-        entries.count += 1;
+        entries.next_number += 1;
         entries.by_time.insert(entry, due);
+
         let first = entries.by_time.first_key_value().map(|(first, _)| *first);
         (entry, first == Some(entry))
     }
@@ -83,6 +88,7 @@ impl Timers {
         self.entries.lock().by_time.remove(&entry);
     }
 
+    /// Returns the earliest deadline.
     pub(in crate::runtime) fn next(&self) -> Option<Time> {
         self.entries
             .lock()
@@ -102,6 +108,7 @@ impl Timers {
                     _ => return,
                 }
             };
+
             if let Some(due) = due.upgrade() {
                 due.on_due(now);
             }

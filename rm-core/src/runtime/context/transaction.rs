@@ -70,21 +70,22 @@ struct LabeledTransaction {
 impl LockTransaction {
     pub(in crate::runtime) fn new(context: &Arc<DomainContext>) -> Self {
         let born = context.next_order(Class::New, Duration::ZERO);
-        Self::born(context, born, "")
+        Self::with_age(context, born, "")
     }
 
-    fn born(context: &Arc<DomainContext>, born: Order, label: &str) -> Self {
-        let (timers, probes) = (&context.timers, &context.probes);
+    /// Creates a transaction whose ID and age are `born`.
+    fn with_age(context: &Arc<DomainContext>, born: Order, label: &str) -> Self {
         Self::bind(LabeledTransaction {
             label: label.into(),
             context: Arc::clone(context),
-            state: TransactionState::new(born, timers, probes),
+            state: TransactionState::new(born, &context.timers, &context.probes),
         })
     }
 
+    /// Creates a handle that is bound to the process that created the domain.
     fn bind(transaction: LabeledTransaction) -> Self {
-        let owner = transaction.context.process;
-        Self(Arc::new(ProcessBound::owned_by(owner, transaction)))
+        let process = transaction.context.process;
+        Self(Arc::new(ProcessBound::owned_by(process, transaction)))
     }
 
     /// Sets a human-readable label, which is used for every request that has no label of its own.
@@ -108,10 +109,11 @@ impl LockTransaction {
     #[must_use]
     pub fn retry(&self) -> Self {
         let LabeledTransaction { label, context, .. } = &**self.0;
+
         // This class sorts ahead of all first attempts.
         let next = context.next_order(Class::Convert, Duration::ZERO);
         let stamp = self.state().born.stamp;
-        Self::born(context, Order { stamp, ..next }, label)
+        Self::with_age(context, Order { stamp, ..next }, label)
     }
 
     /// Returns `true` if the transaction belongs to a process that this one was forked from.

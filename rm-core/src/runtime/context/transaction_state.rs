@@ -35,12 +35,14 @@ pub(in crate::runtime) struct TransactionState {
     pub(in crate::runtime) born: Order,
     timers: Arc<Timers>,
     probes: Arc<DueProbes>,
-    present: Mutex<TransactionActivity>,
+    activity: Mutex<TransactionActivity>,
 }
 
+/// The mutable part of a transaction's state.
 #[derive(Default)]
 struct TransactionActivity {
-    given_back: u64,
+    /// How many times the transaction has released a lock.
+    releases: u64,
     /// The number of requests and holds in the transaction.
     members: usize,
     counter: ProbeCounter,
@@ -57,39 +59,39 @@ impl TransactionState {
             born,
             timers: Arc::clone(timers),
             probes: Arc::clone(probes),
-            present: Mutex::default(),
+            activity: Mutex::default(),
         })
     }
 
     /// Returns how many times the transaction has released a lock, and its waiting requests.
-    pub(in crate::runtime) fn present(&self) -> (u64, Vec<Arc<DeadlockSearch>>) {
-        let present = self.present.lock();
-        let waits = present.waits.iter().filter_map(Weak::upgrade);
-        (present.given_back, waits.collect())
+    pub(in crate::runtime) fn snapshot(&self) -> (u64, Vec<Arc<DeadlockSearch>>) {
+        let activity = self.activity.lock();
+        let waits = activity.waits.iter().filter_map(Weak::upgrade);
+        (activity.releases, waits.collect())
     }
 
     /// Returns `true` if the transaction has a waiting request.
     pub(in crate::runtime) fn is_waiting(&self) -> bool {
-        let present = self.present.lock();
-        present.waits.iter().any(|wait| wait.strong_count() > 0)
+        let activity = self.activity.lock();
+        activity.waits.iter().any(|wait| wait.strong_count() > 0)
     }
 
     /// Returns `true` if the transaction has more than one request or hold.
     pub(in crate::runtime) fn has_several_members(&self) -> bool {
-        self.present.lock().members > 1
+        self.activity.lock().members > 1
     }
 
     /// Returns the queue position of a request that has just joined the transaction.
     ///
-    /// Once a retry has its first lock, its requests are as old as the transaction. At the back of a
-    /// long queue, they would almost certainly deadlock again. The advantage ends with the first
+    /// Once a retry has its first lock, its requests are as old as the transaction. At the back of
+    /// a long queue, they would almost certainly deadlock again. The advantage ends with the first
     /// release, so a long-lived transaction cannot starve other requests.
     pub(in crate::runtime) fn position(&self, mut request: Order) -> Order {
-        let mut present = self.present.lock();
+        let mut activity = self.activity.lock();
         let is_retry = self.born.class == Class::Convert;
-        if is_retry && present.members > 1 && present.given_back == 0 {
+        if is_retry && activity.members > 1 && activity.releases == 0 {
             // Probes are numbered from the actual time of the request.
-            present.counter.advance_to(request.stamp.0);
+            activity.counter.advance_to(request.stamp.0);
             request.stamp = request.stamp.min(self.born.stamp);
         }
         request
@@ -97,18 +99,18 @@ impl TransactionState {
 
     /// Allocates the number of a new probe for `request`.
     pub(in crate::runtime) fn next_probe_number(&self, request: Order) -> u64 {
-        self.present.lock().counter.next_for(request)
+        self.activity.lock().counter.next_for(request)
     }
 
     /// Returns `true` if the transaction takes over the search with this number.
     pub(in crate::runtime) fn takes_over(&self, number: u64) -> bool {
-        self.present.lock().counter.advance_to(number)
+        self.activity.lock().counter.advance_to(number)
     }
 
     /// Records that the transaction has released a lock. This invalidates anything that earlier
     /// deadlock probes observed about the transaction.
     pub(in crate::runtime) fn on_given_back(&self) {
-        self.present.lock().given_back += 1;
+        self.activity.lock().releases += 1;
     }
 }
 
@@ -120,7 +122,7 @@ pub(in crate::runtime) struct DeadlockSearch {
     pub(in crate::runtime) token: Token,
     pub(in crate::runtime) transaction: Arc<TransactionState>,
     own: Weak<Self>,
-    rhythm: Mutex<ProbeTimer>,
+    timer: Mutex<ProbeTimer>,
 }
 
 /// The schedule of one request's deadlock probes, and the timer for the next one.
@@ -135,7 +137,7 @@ impl DeadlockSearch {
     /// Starts deadlock detection for a request that has just begun to wait. Returns the search
     /// state and whether the node's timer must be rearmed.
     pub(in crate::runtime) fn begin(
-        of: &Arc<TransactionState>,
+        transaction: &Arc<TransactionState>,
         (type_id, key): (TypeId, &ResourceKey),
         token: Token,
         backoff: ProbeBackoff,
@@ -145,18 +147,21 @@ impl DeadlockSearch {
             type_id,
             key: key.clone(),
             token,
-            transaction: Arc::clone(of),
+            transaction: Arc::clone(transaction),
             own: own.clone(),
-            rhythm: Mutex::new(ProbeTimer {
+            timer: Mutex::new(ProbeTimer {
                 backoff,
                 pause: Duration::ZERO,
                 armed: None,
             }),
         });
-        let mut present = of.present.lock();
-        present.waits.retain(|wait| wait.strong_count() > 0);
-        present.waits.push(Arc::downgrade(&search));
-        drop(present);
+
+        // A request does not report the end of its wait, so its entry is removed here.
+        let mut activity = transaction.activity.lock();
+        activity.waits.retain(|wait| wait.strong_count() > 0);
+        activity.waits.push(Arc::downgrade(&search));
+        drop(activity);
+
         let is_first = search.arm(now);
         (search, is_first)
     }
@@ -164,13 +169,14 @@ impl DeadlockSearch {
     /// Schedules the next probe. Returns `true` if that is now the node's earliest deadline.
     fn arm(&self, now: Time) -> bool {
         let (at, former) = {
-            let mut rhythm = self.rhythm.lock();
-            rhythm.pause = rhythm.backoff.next_pause(self.transaction.born);
-            (now.after(rhythm.pause), rhythm.armed.take())
+            let mut timer = self.timer.lock();
+            timer.pause = timer.backoff.next_pause(self.transaction.born);
+            (now.after(timer.pause), timer.armed.take())
         };
+
         let due: Weak<Self> = self.own.clone();
         let (entry, is_first) = self.transaction.timers.set(former, at, due);
-        self.rhythm.lock().armed = Some(entry);
+        self.timer.lock().armed = Some(entry);
         is_first
     }
 }
@@ -179,18 +185,20 @@ impl Due for DeadlockSearch {
     /// Queues the request for a deadlock probe. The domain sends the probe after it has processed
     /// its expired deadlines.
     fn on_due(&self, now: Time) {
-        let mut rhythm = self.rhythm.lock();
-        rhythm.armed = None;
+        let mut timer = self.timer.lock();
+        timer.armed = None;
+
         // A first probe goes ahead of retries, but only of those that are not long overdue.
-        let rank = now.after(rhythm.pause);
-        drop(rhythm);
+        let rank = now.after(timer.pause);
+        drop(timer);
+
         self.transaction.probes.add(rank, &self.own);
     }
 }
 
 impl Drop for DeadlockSearch {
     fn drop(&mut self) {
-        let armed = self.rhythm.lock().armed;
+        let armed = self.timer.lock().armed;
         if let Some(armed) = armed {
             self.transaction.timers.remove(armed);
         }
@@ -209,7 +217,7 @@ pub(in crate::runtime) struct TransactionRef {
 
 impl TransactionRef {
     pub(in crate::runtime) fn of(transaction: &Arc<TransactionState>) -> Self {
-        transaction.present.lock().members += 1;
+        transaction.activity.lock().members += 1;
         Self {
             transaction: Arc::clone(transaction),
             search: None,
@@ -220,9 +228,9 @@ impl TransactionRef {
 
 impl Drop for TransactionRef {
     fn drop(&mut self) {
-        let mut present = self.transaction.present.lock();
-        present.members -= 1;
-        present.given_back += u64::from(self.holds);
+        let mut activity = self.transaction.activity.lock();
+        activity.members -= 1;
+        activity.releases += u64::from(self.holds);
     }
 }
 
@@ -242,6 +250,7 @@ pub(in crate::runtime) struct DueProbes(Mutex<ProbeQueue>);
 #[derive(Default)]
 struct ProbeQueue {
     by_rank: BTreeMap<(Time, u64), Weak<DeadlockSearch>>,
+    /// The number of entries ever added. It orders entries that have the same rank.
     added: u64,
     /// The time at which the next probe would start if there were no bursts.
     next_start: Time,
@@ -250,15 +259,15 @@ struct ProbeQueue {
 }
 
 impl DueProbes {
+    /// Queues a request for a probe. A lower `rank` is served first.
     fn add(&self, rank: Time, search: &Weak<DeadlockSearch>) {
         let queue = &mut *self.0.lock();
         queue.added += 1;
         queue.by_rank.insert((rank, queue.added), search.clone());
+
         // Under sustained overload, the entries of completed requests would otherwise accumulate.
-        if queue
-            .added
-            .is_multiple_of(queue.by_rank.len().next_power_of_two() as u64)
-        {
+        let purge_interval = queue.by_rank.len().next_power_of_two() as u64;
+        if queue.added.is_multiple_of(purge_interval) {
             queue.by_rank.retain(|_, search| search.strong_count() > 0);
         }
     }
@@ -277,19 +286,24 @@ impl DueProbes {
         loop {
             let mut queue = self.0.lock();
             if !queue.by_rank.is_empty() && queue.next_start > now.after(BURST) {
+                // The burst is exhausted, so resume when the average rate has caught up.
                 let at = now.after(queue.next_start.since(now.after(BURST)));
                 // The timer needs no callback, because every deadline leads to this function.
                 let (armed, is_next) = timers.set(queue.armed, at, Weak::<DeadlockSearch>::new());
                 queue.armed = Some(armed);
                 return is_first || is_next;
             }
+
             let Some((_, search)) = queue.by_rank.pop_first() else {
                 return is_first;
             };
             drop(queue);
+
+            // Sending a probe locks resources, so the queue must be unlocked.
             if let Some(search) = search.upgrade() {
                 let interval = START_INTERVAL + STEP_INTERVAL * send(&search);
                 is_first |= search.arm(now);
+
                 let mut queue = self.0.lock();
                 queue.next_start = queue.next_start.max(now).after(interval);
             }

@@ -38,31 +38,31 @@ impl<T: ResourceType> AnyPermit for Table<T> {
     }
 
     fn enforce_one(&self, key: &ResourceKey) -> bool {
-        let resource = self.find(key);
-        let is_late = resource
-            .as_ref()
-            .is_some_and(|resource| !resource.can_enforce());
-        if !is_late {
-            resource.iter().for_each(|resource| resource.enforce());
+        let Some(resource) = self.find(key) else {
+            return false;
+        };
+
+        let can_enforce = resource.can_enforce();
+        if can_enforce {
+            resource.enforce();
         }
-        is_late
+        !can_enforce
     }
 
     fn note_beyond_rules(&self, found: &mut BTreeSet<PeerId>) {
-        self.each(|place| match place {
+        self.each(|entry| match entry {
             ShardEntry::Live(resource, _) => {
-                let allowance = |peer| {
-                    self.context
-                        .host
-                        .allowance(peer, self.kind_id(), resource.key())
-                };
+                let host = &self.context.host;
+                let allowance = |peer| host.allowance(peer, self.kind_id(), resource.key());
                 resource.with_owner(|owner| found.extend(owner.beyond(&allowance)));
             }
             ShardEntry::Compact(compact, _) => {
-                compact.ledger.owner.any_loan(&mut |peer, loan| {
-                    if !self.may_have(&compact.key, peer, (loan, compact.ledger.owner.classes())) {
+                let owner = &compact.ledger.owner;
+                owner.any_loan(&mut |peer, loan| {
+                    if !self.may_have(&compact.key, peer, loan, owner.classes()) {
                         found.insert(peer);
                     }
+                    // Never stop early, because every offending debtor must be found.
                     false
                 });
             }
@@ -83,13 +83,16 @@ impl<T: ResourceType> Table<T> {
             // a creditor's messages.
             return Ok(Ok(Access::Exclusive));
         }
+
         let host = &self.context.host;
         let allowance = host.allowance(from, self.kind_id(), &item.key);
-        let may_have = match &allowance {
+        let permitted = match &allowance {
             Allowance::Everything => return Ok(Ok(Access::Exclusive)),
             Allowance::Shares(_) => Access::Share,
             Allowance::Nothing(why) => return Ok(Err(why.clone())),
         };
+
+        // The debtor may only share the resource, so the decision depends on the requested level.
         let capital = self.capital(&item.key);
         let level = match &item.message {
             Message::Want(want) => want.level.read_level::<T::Credit, T::Level>(),
@@ -97,48 +100,58 @@ impl<T: ResourceType> Table<T> {
                 let credit = claim.amount.read::<T::Credit>();
                 credit.map(|credit| level_in::<T>(&credit, claim.classes, &capital))
             }
-            _ => return Ok(Ok(may_have)),
+            _ => return Ok(Ok(permitted)),
         };
         let level = level.map_err(|_| PeerMisbehaved::MalformedCredit)?;
+
         let access = T::access(&level, &capital);
         Ok(match allowance.check(access) {
-            Ok(()) => Ok(may_have),
+            Ok(()) => Ok(permitted),
             Err(why) => Err(why.clone()),
         })
     }
 
-    /// Calls `f` for every resource in a shard, but skips idle (compacted) resources unless they
-    /// have a loan that the access rules forbid. The shard's lock is not held during the calls.
-    /// Returns the number of calls.
-    fn each_that_may_lend_too_much(&self, shard: usize, f: impl FnMut(&Arc<Resource<T>>)) -> usize {
-        let shard = &self.shards[shard];
+    /// Calls `visit` for every resource in a shard, but skips idle (compacted) resources unless
+    /// they have a loan that the access rules forbid. The shard's lock is not held during the
+    /// calls. Returns the number of calls.
+    fn each_that_may_lend_too_much(
+        &self,
+        index: usize,
+        visit: impl FnMut(&Arc<Resource<T>>),
+    ) -> usize {
+        let shard = &self.shards[index];
         let (live, woken) = {
-            let mut shard = shard.lock();
-            let (live, seen) = (shard.live(), shard.seen);
-            let concerned = shard.iter_mut().filter(|place| match place {
+            let mut locked = shard.lock();
+            let live = locked.live();
+            let seen = locked.seen;
+            let offending = locked.iter_mut().filter(|entry| match entry {
                 ShardEntry::Live(..) => false,
                 ShardEntry::Compact(compact, _) => {
                     self.lends_too_much(&compact.key, &compact.ledger.owner)
                 }
             });
-            let woken: Vec<_> = concerned.map(|place| self.wake(place, seen)).collect();
+            let woken: Vec<_> = offending.map(|entry| self.wake(entry, seen)).collect();
             (live, woken)
         };
+
         let count = live.len() + woken.len();
-        live.iter().chain(&woken).for_each(f);
+        live.iter().chain(&woken).for_each(visit);
         self.compact_again(shard, woken.into());
         count
     }
 
+    /// Returns `true` if the access rules forbid any loan of a compacted resource.
     fn lends_too_much(&self, key: &ResourceKey, owner: &CompactOwner<T::Credit>) -> bool {
-        owner.any_loan(&mut |peer, loan| !self.may_have(key, peer, (loan, owner.classes())))
+        owner.any_loan(&mut |peer, loan| !self.may_have(key, peer, loan, owner.classes()))
     }
 
+    /// Returns `true` if the access rules allow `peer` to have `loan`.
     fn may_have(
         &self,
         key: &ResourceKey,
         peer: PeerId,
-        (loan, classes): (&T::Credit, Classes),
+        loan: &T::Credit,
+        classes: Classes,
     ) -> bool {
         let capital = self.capital(key);
         let access = T::access(&level_in::<T>(loan, classes, &capital), &capital);
@@ -156,36 +169,55 @@ struct NotEnforced {
     /// Shards that have not been processed yet.
     shards: Vec<(TypeId, usize)>,
     /// Resources whose debtors could not be notified yet.
-    late: VecDeque<(TypeId, ResourceKey)>,
+    postponed: VecDeque<PostponedResource>,
+}
+
+/// A resource with a debtor whose send queue had no capacity for the revocation.
+struct PostponedResource {
+    type_id: TypeId,
+    key: ResourceKey,
+}
+
+impl NotEnforced {
+    /// Retries up to one batch of postponed resources. Those that fail again move to the back.
+    fn retry_postponed(&mut self, domain: &Domain) {
+        for _ in 0..self.postponed.len().min(domain.context().batch) {
+            if let Some(resource) = self.postponed.pop_front()
+                && let Some(table) = domain.table(resource.type_id)
+                && table.enforce_one(&resource.key)
+            {
+                self.postponed.push_back(resource);
+            }
+        }
+    }
+
+    /// Applies the rules to further shards, until about one batch of resources has been visited.
+    fn enforce_shards(&mut self, domain: &Domain) {
+        let mut visited = 0;
+        while visited < domain.context().batch
+            && let Some((type_id, shard)) = self.shards.pop()
+        {
+            let mut late = Vec::new();
+            let table = domain.table(type_id);
+            visited += table.map_or(0, |table| table.enforce(shard, &mut late));
+
+            let postpone = |key| PostponedResource { type_id, key };
+            self.postponed.extend(late.into_iter().map(postpone));
+        }
+    }
 }
 
 impl BatchJob for Enforcing {
     fn next_batch(&self, domain: &Domain) -> BatchProgress {
-        let batch = domain.context().batch;
-        let NotEnforced {
-            mut shards,
-            mut late,
-        } = core::mem::take(&mut *self.0.lock());
-        for _ in 0..late.len().min(batch) {
-            let next = late.pop_front();
-            late.extend(next.filter(|(type_id, key)| {
-                let table = domain.table(*type_id);
-                table.is_some_and(|table| table.enforce_one(key))
-            }));
-        }
-        let mut done = 0;
-        while done < batch
-            && let Some((type_id, shard)) = shards.pop()
-        {
-            let mut more = Vec::new();
-            let table = domain.table(type_id);
-            done += table.map_or(0, |table| table.enforce(shard, &mut more));
-            late.extend(more.into_iter().map(|key| (type_id, key)));
-        }
-        if shards.is_empty() && late.is_empty() {
+        // Take the work out of the mutex, so that no resource is locked under it.
+        let mut remaining = core::mem::take(&mut *self.0.lock());
+        remaining.retry_postponed(domain);
+        remaining.enforce_shards(domain);
+
+        if remaining.shards.is_empty() && remaining.postponed.is_empty() {
             return BatchProgress::Done;
         }
-        *self.0.lock() = NotEnforced { shards, late };
+        *self.0.lock() = remaining;
         BatchProgress::More
     }
 }
@@ -201,11 +233,11 @@ impl Domain {
     /// later to find such debtors.
     #[doc(hidden)]
     pub fn enforce(&self) {
-        let left = NotEnforced {
+        let remaining = NotEnforced {
             shards: self.shards(),
-            late: VecDeque::new(),
+            postponed: VecDeque::new(),
         };
-        self.run_job(Arc::new(Enforcing(Mutex::new(left))));
+        self.run_job(Arc::new(Enforcing(Mutex::new(remaining))));
     }
 
     /// Returns the debtors that have more credit than the rules allow, because they have not

@@ -35,28 +35,30 @@ pub(super) enum BatchProgress {
     More,
 }
 
-/// A job that processes one shard at a time. `f` returns the number of resources affected.
+/// A job that processes one shard at a time. `visit` returns the number of resources affected.
 pub(super) struct ByShard<F> {
-    f: F,
-    left: Mutex<Vec<(TypeId, usize)>>,
+    visit: F,
+    /// The shards that have not been visited yet.
+    remaining: Mutex<Vec<(TypeId, usize)>>,
 }
 
 impl<F: Fn(&dyn AnyTable, usize) -> usize + Send + Sync> ByShard<F> {
-    pub(in crate::runtime) fn new(domain: &Domain, f: F) -> Self {
-        let left = Mutex::new(domain.shards());
-        Self { f, left }
+    pub(in crate::runtime) fn new(domain: &Domain, visit: F) -> Self {
+        let remaining = Mutex::new(domain.shards());
+        Self { visit, remaining }
     }
 }
 
 impl<F: Fn(&dyn AnyTable, usize) -> usize + Send + Sync> BatchJob for ByShard<F> {
     fn next_batch(&self, domain: &Domain) -> BatchProgress {
-        let mut done = 0;
-        while done < domain.context().batch {
-            let Some((type_id, shard)) = self.left.lock().pop() else {
+        let mut affected = 0;
+        while affected < domain.context().batch {
+            let Some((type_id, shard)) = self.remaining.lock().pop() else {
                 return BatchProgress::Done;
             };
+
             let table = domain.table(type_id);
-            done += table.map_or(0, |table| (self.f)(table, shard));
+            affected += table.map_or(0, |table| (self.visit)(table, shard));
         }
         BatchProgress::More
     }
@@ -99,6 +101,8 @@ impl Domain {
             domain: self.downgrade(),
             own: own.clone(),
         });
+
+        // The timer holds only a weak reference, so the domain must keep the job alive.
         let context = self.context();
         self.jobs().add(Arc::clone(&scheduled) as Arc<dyn Due>);
         scheduled.arm(pause, context);
@@ -106,6 +110,7 @@ impl Domain {
 }
 
 impl Scheduled {
+    /// Sets the timer to start the next batch after `pause`.
     fn arm(&self, pause: Duration, context: &DomainContext) {
         let at = context.host.now().after(pause);
         let due: Weak<Self> = self.own.clone();
@@ -121,6 +126,7 @@ impl Due for Scheduled {
         let Some(domain) = self.domain.upgrade() else {
             return;
         };
+
         let context = domain.context();
         match self.job.next_batch(&domain) {
             BatchProgress::More => self.arm(PAUSE, context),

@@ -3,8 +3,8 @@
 //!
 //! A resource must have the same capital on every node. A node that assumes a smaller capital would
 //! mistake a part of it for exclusive access. A node that assumes a larger capital would wait for
-//! credit that does not exist. If this node has a different capital for a resource, or does not know
-//! its type, it lends the debtor none of that resource. The request fails immediately with a
+//! credit that does not exist. If this node has a different capital for a resource, or does not
+//! know its type, it lends the debtor none of that resource. The request fails immediately with a
 //! description of the mismatch.
 //!
 //! A debtor's hello message announces the default capital of each type. A request or claim states
@@ -30,16 +30,18 @@ impl Domain {
     #[must_use]
     pub fn capitals(&self) -> Vec<Capital> {
         let key = any_resource();
-        let capital = |type_id| {
+        let default_capital = |type_id| {
             let amount = self.table(type_id)?.capital_of(&key);
             (amount.0.len() <= CAPITAL_BYTES_MAX).then_some(Capital { type_id, amount })
         };
+
         let mut bytes = 0;
         let fits = |capital: &Capital| {
             bytes += CAPITAL_OVERHEAD + capital.amount.0.len();
             bytes <= ANNOUNCED_BYTES_MAX
         };
-        let capitals = self.type_ids().filter_map(capital);
+
+        let capitals = self.type_ids().filter_map(default_capital);
         capitals.take_while(fits).take(CAPITALS_MAX).collect()
     }
 
@@ -56,6 +58,7 @@ impl Domain {
                 table: table.modes(),
             })
         };
+
         let types = self.type_ids().filter_map(describe);
         types.take(TYPES_MAX).collect()
     }
@@ -66,13 +69,14 @@ impl Domain {
         if capitals.is_empty() {
             return;
         }
+
         let key = any_resource();
         let differs = |capital: &&Capital| {
             let table = self.table(capital.type_id);
             table.is_some_and(|table| table.capital_of(&key) != capital.amount)
         };
-        let others = capitals.iter().filter(differs).cloned().collect();
-        self.context().announced_capitals.add(debtor, others);
+        let mismatched = capitals.iter().filter(differs).cloned().collect();
+        self.context().announced_capitals.add(debtor, mismatched);
     }
 
     /// Returns `true` if `item` is a request or claim from a debtor that disagrees with this node
@@ -86,13 +90,14 @@ impl Domain {
         if !matches!(item.message, Message::Want(_) | Message::Claim(_)) {
             return false;
         }
-        let (announced, here) = (&self.context().announced_capitals, || {
-            table.capital_of(&item.key)
-        });
+
+        let here = || table.capital_of(&item.key);
         if let Some(stated) = &item.capital {
             return **stated != StatedCapital::of(here());
         }
+
         // The debtor assumes its default. Older versions do not state a long capital.
+        let announced = &self.context().announced_capitals;
         match announced.other(from, item.type_id) {
             Some(default) => default != here(),
             None => {

@@ -23,6 +23,7 @@ fn assert_may_block(context: &DomainContext) {
         crate::monitor::current().is_none(),
         "`blocking` cannot be used in a model; await the request"
     );
+
     // Skip the assertion in a forked child, where a request fails without blocking.
     assert!(
         context.is_inherited() || context.host.may_block(),

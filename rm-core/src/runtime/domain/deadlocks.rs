@@ -13,8 +13,8 @@ use std::sync::Arc;
 use super::Domain;
 use crate::deadlock::follow;
 use crate::deadlock::follow::{NodeView, Older, ProbeBlockers, TransactionSnapshot, Wait};
-use crate::deadlock::{Cycle, Probe};
-use crate::id::{Incarnation, Order, PeerId, ResourceKey, Token};
+use crate::deadlock::{Cycle, Link, Probe};
+use crate::id::{Incarnation, Order, PeerId, ResourceKey, Token, TypeId};
 use crate::message::CREDIT_BYTES_MAX;
 use crate::resource::ResourceType;
 use crate::runtime::context::transaction::LockTransaction;
@@ -48,58 +48,76 @@ impl Domain {
     pub(super) fn send_due_probes(&self, now: Time) {
         let context = self.context();
         let is_first = context.probes.send(now, &context.timers, |search| {
-            let here = LocalView::new(self);
-            let standing = here.standing(&search.transaction);
+            let view = LocalView::new(self);
+            let snapshot = view.standing(&search.transaction);
             if let Some(wait) = self.wait(&search.key, search.token, search.type_id) {
                 let number = search.transaction.next_probe_number(wait.request);
-                self.handle_probe(&here, None, follow::begin(number, &standing, &wait));
+                self.handle_probe(&view, None, follow::begin(number, &snapshot, &wait));
             }
-            here.steps.get()
+            view.steps.get()
         });
+
         if is_first {
             context.host.rearm();
         }
     }
 
-    fn wait(&self, key: &ResourceKey, token: Token, type_id: crate::id::TypeId) -> Option<Wait> {
+    /// Describes the local request `token`, or returns `None` if it no longer waits.
+    fn wait(&self, key: &ResourceKey, token: Token, type_id: TypeId) -> Option<Wait> {
         self.table(type_id)?.wait(key, token)
     }
 
-    fn handle_probe(&self, here: &LocalView<'_>, from: Option<PeerId>, probe: Probe) {
+    /// Follows a probe through this node, and forwards it to the next nodes. `from` is `None` for
+    /// a probe that starts here.
+    fn handle_probe(&self, view: &LocalView<'_>, from: Option<PeerId>, probe: Probe) {
         let context = self.context();
-        let now = here.now;
+        let now = view.now;
         let creditors = context.routes().peers();
+
         // Do not rate-limit probes from a creditor, which has already applied a limit to each
         // original sender. Dropping probes here would penalize all of those senders
         // indiscriminately.
-        let is_charged = from.is_some_and(|peer| creditors.contains(&peer));
-        if !is_charged && !context.schedule.lock().may_examine(now, from) {
+        let is_from_creditor = from.is_some_and(|peer| creditors.contains(&peer));
+        if !is_from_creditor && !context.schedule.lock().may_examine(now, from) {
             return;
         }
-        let mut out = Vec::new();
-        let path = follow::follow(here, from, probe, &mut out);
+
+        let mut outgoing = Vec::new();
+        let cycle_path = follow::follow(view, from, probe, &mut outgoing);
+
         // A probe is never sent in fragments.
-        out.retain(|(_, probe)| probe.level.0.len() <= CREDIT_BYTES_MAX);
-        out.retain(|(to, _)| {
+        outgoing.retain(|(_, probe)| probe.level.0.len() <= CREDIT_BYTES_MAX);
+
+        // A creditor limits this node as a whole. One debtor's flood must not exhaust that budget,
+        // or the creditor would drop the probes of the other debtors.
+        outgoing.retain(|(to, _)| {
             !creditors.contains(to) || context.schedule.lock().may_send_upstream(now, from)
         });
-        context.tally.count_probes(out.len() as u64);
-        for (to, probe) in out {
+
+        context.tally.count_probes(outgoing.len() as u64);
+        for (to, probe) in outgoing {
             context.host.look(to, probe);
         }
-        let Some(path) = path else {
-            return;
-        };
+
+        if let Some(path) = cycle_path {
+            self.deny_victim(&path);
+        }
+    }
+
+    /// Breaks a confirmed deadlock by denying the request that sent the probe.
+    fn deny_victim(&self, path: &[Link]) {
         let type_name = |type_id| self.table(type_id).map_or("", |table| table.type_name());
-        let cycle = Arc::new(Cycle::of(&path, type_name));
+        let cycle = Arc::new(Cycle::of(path, type_name));
+
         // The first wait-for edge in the probe's path belongs to the transaction that sent the
         // probe.
         let Some(victim) = path.first() else {
             return;
         };
+
         let table = self.table(victim.type_id);
         if table.is_some_and(|table| table.deny_in_cycle(&victim.key, victim.request, &cycle)) {
-            context.tally.count_victim();
+            self.context().tally.count_victim();
             shielded(|| trace::on_deadlock(type_name(victim.type_id), victim, &cycle));
         }
     }
@@ -148,14 +166,14 @@ impl NodeView for LocalView<'_> {
         table.map_or(Older::Gone, |table| table.older(probe, request))
     }
 
-    fn standing(&self, of: &Self::Transaction) -> TransactionSnapshot {
-        let (given_back, searches) = of.present();
+    fn standing(&self, transaction: &Self::Transaction) -> TransactionSnapshot {
+        let (releases, searches) = transaction.snapshot();
         let waits = searches
             .iter()
             .filter_map(|search| self.domain.wait(&search.key, search.token, search.type_id));
         TransactionSnapshot {
-            born: of.born,
-            given_back,
+            born: transaction.born,
+            given_back: releases,
             waits: waits.collect(),
         }
     }
@@ -197,12 +215,14 @@ impl<T: ResourceType> AnyWaits for Table<T> {
         probe: &Probe,
     ) -> ProbeBlockers<Arc<TransactionState>> {
         self.find(&probe.at().key)
-            .map_or_else(ProbeBlockers::default, |one| one.find_blockers(from, probe))
+            .map_or_else(ProbeBlockers::default, |resource| {
+                resource.find_blockers(from, probe)
+            })
     }
 
     fn older(&self, probe: &Probe, request: Order) -> Older<Arc<TransactionState>> {
         self.find(&probe.at().key)
-            .map_or(Older::Gone, |one| one.older(probe, request))
+            .map_or(Older::Gone, |resource| resource.older(probe, request))
     }
 
     fn wait(&self, key: &ResourceKey, token: Token) -> Option<Wait> {
@@ -211,6 +231,6 @@ impl<T: ResourceType> AnyWaits for Table<T> {
 
     fn deny_in_cycle(&self, key: &ResourceKey, request: Order, cycle: &Arc<Cycle>) -> bool {
         self.find(key)
-            .is_some_and(|one| one.deny_in_cycle(request, cycle))
+            .is_some_and(|resource| resource.deny_in_cycle(request, cycle))
     }
 }

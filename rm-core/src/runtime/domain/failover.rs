@@ -26,6 +26,7 @@ use crate::runtime::table::Table;
 use crate::runtime::table::erased::{
     AnyTable, IsAssignedHere, LenderTable, LoanHolders, RemovedLedger,
 };
+use crate::runtime::table::shard::Shard;
 use crate::sync::{Mutex, Ordering};
 use crate::time::Time;
 use crate::value::Value;
@@ -51,12 +52,12 @@ impl Domain {
     }
 
     /// Returns the resources that `debtor` has borrowed or requested, or `None` if there are more
-    /// than `most`.
-    pub(crate) fn names_used_by(&self, debtor: PeerId, most: usize) -> Option<Vec<ResourceKey>> {
+    /// than `limit`.
+    pub(crate) fn names_used_by(&self, debtor: PeerId, limit: usize) -> Option<Vec<ResourceKey>> {
         let mut keys = Vec::new();
         for (type_id, shard) in self.shards() {
             self.table(type_id)?.list_used(shard, debtor, &mut keys);
-            if keys.len() > most {
+            if keys.len() > limit {
                 return None;
             }
         }
@@ -66,14 +67,19 @@ impl Domain {
     /// Stores the view history, which determines the resources for which this node is the root. The
     /// history applies to resources created from now on.
     pub(crate) fn set_term(&self, term: &History) {
-        self.store_term(Arc::new(term.clone()));
+        let term = Arc::new(term.clone());
+        *self.context().term.lock() = Some(term);
     }
 
     /// Allows lending only before `until`. If `until` is later than `now`, resources that had
     /// stopped lending resume in batches. A resource that is used before its batch runs resumes at
     /// that point.
     pub(crate) fn set_good_until(&self, now: Time, until: Time) {
-        self.set_good_until_to(until);
+        // Release pairs with the acquire in `is_suspended`.
+        let good_until = &self.context().good_until;
+        good_until.store(until.as_nanos(), Ordering::Release);
+
+        // Clear the flag only if lending can resume. Otherwise a later call would skip the job.
         let has_waited = || self.context().has_suspended.swap(false, Ordering::AcqRel);
         if now < until && has_waited() {
             let resume = |table: &dyn AnyTable, shard| table.resume(shard);
@@ -81,7 +87,7 @@ impl Domain {
         }
     }
 
-    /// Resumes lending a resource whose name the host has [recorded](crate::runtime::Host::record_name).
+    /// Resumes lending a resource whose name the host has [recorded](Host::record_name).
     #[doc(hidden)]
     pub fn resume(&self, type_id: TypeId, key: &ResourceKey) {
         if let Some(table) = self.table(type_id) {
@@ -95,6 +101,7 @@ impl Domain {
         if peers.is_empty() {
             return;
         }
+
         let take_back = move |table: &dyn AnyTable, shard| {
             let counts = peers.iter().map(|&peer| table.on_debtor_down(shard, peer));
             counts.sum()
@@ -138,14 +145,15 @@ impl Domain {
 
     /// Returns the types of the resources that were evicted while their value was possibly stale.
     pub(crate) fn doubted_types(&self) -> impl Iterator<Item = TypeId> {
-        let has_doubts = |&type_id: &TypeId| self.table(type_id).is_some_and(|it| it.has_doubts());
+        let has_doubts =
+            |&type_id: &TypeId| self.table(type_id).is_some_and(|table| table.has_doubts());
         self.type_ids().filter(has_doubts)
     }
 
-    /// Returns the types that have more than `most` loans.
-    pub(crate) fn types_with_loans_above(&self, most: u64) -> Vec<TypeId> {
+    /// Returns the types that have more than `limit` loans.
+    pub(crate) fn types_with_loans_above(&self, limit: u64) -> Vec<TypeId> {
         let loans = |type_id| self.table(type_id).map_or(0, |table| table.totals().loans);
-        self.type_ids().filter(|&id| loans(id) > most).collect()
+        self.type_ids().filter(|&id| loans(id) > limit).collect()
     }
 
     /// Returns `true` if the type is registered.
@@ -174,27 +182,8 @@ impl<T: ResourceType> LenderTable for Table<T> {
         ledgers: &mut Vec<RemovedLedger>,
     ) {
         for shard in &self.shards {
-            let gone: Vec<_> = {
-                let mut shard = shard.lock();
-                let others = shard.keys().filter(|key| !is_mine(self.kind_id(), key));
-                let others: Vec<_> = others.cloned().collect();
-                let (seen, is_doubtful) = (shard.seen, shard.numbers.is_doubtful);
-                let gone = others.iter().filter_map(|key| {
-                    let place = shard.find(key)?;
-                    let resource = self.wake(place, seen);
-                    let place = shard.remove(key)?;
-                    self.on_gone(&mut shard, &place);
-                    Some(resource)
-                });
-                let gone = gone.collect();
-                // Removing a resource with a possibly stale value sets the shard's staleness flag,
-                // so restore it. Each exported ledger has its own flag, and the resources that stay
-                // in the shard must not be affected.
-                shard.numbers.is_doubtful = is_doubtful;
-                gone
-            };
-            for resource in gone {
-                if let Some((ledger, is_collapsed)) = resource.close_loan(holder) {
+            for resource in self.remove_reassigned(shard, is_mine) {
+                if let Some((ledger, is_collapsed)) = resource.export_ledger(holder) {
                     ledgers.push(RemovedLedger {
                         type_id: self.kind_id(),
                         key: resource.key().clone(),
@@ -214,21 +203,26 @@ impl<T: ResourceType> LenderTable for Table<T> {
         unknown: PeerId,
     ) -> bool {
         let capital = self.capital(key);
+
         // Loans that were made under another capital say nothing about the free credit.
         let differs = |digest| digest != Opaque::of(&capital).digest();
         let is_foreign = !ledger.loans.is_empty() && ledger.capital_digest.is_some_and(differs);
+
         let mut peers = peers.iter().copied();
-        let opening = ledger
+        let decoded = ledger
             .try_map(|credit| credit.read::<T::Credit>())
-            .map(|ledger| Opening::from_ledger(ledger, |_| peers.next().unwrap_or(unknown)));
-        let opening = opening
+            .map(|ledger| Opening::from_ledger(ledger, |_| peers.next().unwrap_or(unknown)))
             .ok()
-            .filter(|it| !is_foreign && it.is_sound(&capital));
-        let is_readable = opening.is_some();
-        let opening = opening.unwrap_or_else(|| {
+            .filter(|opening| !is_foreign && opening.is_sound(&capital));
+        let is_readable = decoded.is_some();
+
+        // Without a usable ledger, any of the credit may be in use, so none of it is free.
+        let opening = decoded.unwrap_or_else(|| {
             tracing::warn!(target: "rm_core::runtime::lending", kind = self.kind_name(), resource = %key, "cannot read a ledger received in a handover");
             Opening::unknown(unknown, capital)
         });
+
+        // These loans already exist, so they must be recorded even beyond the resource limit.
         let debtors: Vec<_> = opening.loans.iter().map(|loan| loan.peer).collect();
         if let Some(resource) = self.resource_ignoring_limit(key, &debtors) {
             resource.open(opening);
@@ -241,6 +235,8 @@ impl<T: ResourceType> LenderTable for Table<T> {
         for resource in live.iter().filter(|resource| resource.is_recovering()) {
             let key = resource.key();
             if let RootStatus::Active(absent) = term.root_status(now, self.kind_id(), key) {
+                // Index the loan first, because reclaiming visits only a debtor's indexed
+                // resources.
                 if let MissingLedger::Unknown(peer, _) = absent {
                     self.shard(key).lock().note_known(key, &[peer]);
                 }
@@ -253,6 +249,7 @@ impl<T: ResourceType> LenderTable for Table<T> {
     fn reclaim_outside(&self, shard: usize, pseudo_debtor: PeerId, kept: &NameSummary) -> usize {
         let mut lent = Vec::new();
         self.list_used(shard, pseudo_debtor, &mut lent);
+
         let outside = lent.iter().filter(|key| !kept.covers(key));
         for resource in outside.filter_map(|key| self.find(key)) {
             resource.on_debtor_down(pseudo_debtor);
@@ -261,9 +258,9 @@ impl<T: ResourceType> LenderTable for Table<T> {
     }
 
     fn list_used(&self, shard: usize, debtor: PeerId, names: &mut Vec<ResourceKey>) {
-        self.shards[shard].lock().each_known_to(debtor, |place| {
-            if place.concerns(debtor, DebtorRelation::Known) {
-                names.push(place.key().clone());
+        self.shards[shard].lock().each_known_to(debtor, |entry| {
+            if entry.concerns(debtor, DebtorRelation::Known) {
+                names.push(entry.key().clone());
             }
         });
     }
@@ -285,6 +282,33 @@ impl<T: ResourceType> LenderTable for Table<T> {
 }
 
 impl<T: ResourceType> Table<T> {
+    /// Removes the resources of one shard that now belong to another root, and returns them.
+    fn remove_reassigned(
+        &self,
+        shard: &Mutex<Shard<T>>,
+        is_mine: &IsAssignedHere<'_>,
+    ) -> Vec<Arc<Resource<T>>> {
+        let mut shard = shard.lock();
+        let reassigned = shard.keys().filter(|key| !is_mine(self.kind_id(), key));
+        let reassigned: Vec<_> = reassigned.cloned().collect();
+        let seen = shard.seen;
+        let was_possibly_stale = shard.numbers.is_doubtful;
+
+        let removed = reassigned.iter().filter_map(|key| {
+            let resource = self.wake(shard.find(key)?, seen);
+            let entry = shard.remove(key)?;
+            self.on_gone(&mut shard, &entry);
+            Some(resource)
+        });
+        let removed = removed.collect();
+
+        // Removing a resource with a possibly stale value sets the shard's staleness flag, so
+        // restore it. Each exported ledger has its own flag, and the resources that stay in the
+        // shard must not be affected.
+        shard.numbers.is_doubtful = was_possibly_stale;
+        removed
+    }
+
     /// Returns the initial state for a resource that has no ledger.
     pub(in crate::runtime) fn opening_without_ledger(
         &self,
@@ -307,7 +331,7 @@ impl<T: ResourceType> Resource<T> {
     /// Shuts down the resource's state machine and returns its ledger, with a flag that is set if
     /// the loans were merged into one. Returns `None` if the resource was still recovering its
     /// loans after a change of root.
-    fn close_loan(&self, holder: &LoanHolders<'_>) -> Option<(Ledger<Opaque>, bool)> {
+    fn export_ledger(&self, holder: &LoanHolders<'_>) -> Option<(Ledger<Opaque>, bool)> {
         let mut ledger = None;
         self.lend(|owner, _, fx| {
             if self.context().is_shut() {
@@ -315,19 +339,28 @@ impl<T: ResourceType> Resource<T> {
                 // holds, so end them first.
                 owner.shut_down(fx);
             }
+
             if !owner.is_recovering() {
-                let found = owner.ledger(|peer| (holder.borrow_mut())(peer));
-                let (found, is_collapsed) = collapse(found, owner.capital());
-                let encode = |it| Ok::<_, Infallible>(T::encode_credit(&it, owner.capital()));
-                let Ok(mut found) = found.try_map(encode);
-                found.capital_digest = (self.kind_id() >= FIRST_CUSTOM_ID)
-                    .then(|| Opaque::of(owner.capital()).digest());
-                omit_large_capital(&mut found);
-                ledger = Some((found, is_collapsed));
+                let current = owner.ledger(|peer| (holder.borrow_mut())(peer));
+                let (current, is_collapsed) = collapse(current, owner.capital());
+                ledger = Some((self.encode_ledger(current, owner.capital()), is_collapsed));
             }
+
             owner.shut_down(fx);
         });
         ledger
+    }
+
+    /// Encodes a ledger for the successor.
+    fn encode_ledger(&self, ledger: Ledger<T::Credit>, capital: &T::Credit) -> Ledger<Opaque> {
+        let encode = |credit| Ok::<_, Infallible>(T::encode_credit(&credit, capital));
+        let Ok(mut encoded) = ledger.try_map(encode);
+
+        // The successor may define a custom type with another capital. The digest reveals that.
+        let is_custom = self.kind_id() >= FIRST_CUSTOM_ID;
+        encoded.capital_digest = is_custom.then(|| Opaque::of(capital).digest());
+        omit_large_capital(&mut encoded);
+        encoded
     }
 
     /// Returns `true` if the resource is still recovering its loans after a change of root. A
@@ -377,16 +410,18 @@ fn collapse<C: Credit>(mut ledger: Ledger<C>, capital: &C) -> (Ledger<C>, bool) 
     let is_small = || ledger.loans.iter().map(bytes).sum::<usize>() <= PART_BYTES;
     if ledger.loans.len() <= LEDGER_LOANS_MAX
         && is_small()
-        && ledger.loans.iter().all(|it| fits(&it.credit))
+        && ledger.loans.iter().all(|loan| fits(&loan.credit))
     {
         return (ledger, false);
     }
+
     let loans = core::mem::take(&mut ledger.loans);
-    let sum = |lent: C, loan: &LedgerLoan<C>| {
+    let add = |lent: C, loan: &LedgerLoan<C>| {
         let sum = lent.join(&loan.credit);
         sum.expect("the loans of a resource never add up to more than its capital")
     };
-    let lent = loans.iter().fold(C::empty(), sum);
+    let lent = loans.iter().fold(C::empty(), add);
+
     ledger.loans.push(LedgerLoan {
         lessee: LoanHolder::Unknown,
         credit: if fits(&lent) { lent } else { capital.clone() },

@@ -117,6 +117,7 @@ impl Domain {
     }
 }
 
+/// Answers a query about the resources in `types`.
 fn answer(
     types: &BTreeMap<TypeId, Arc<dyn AnyTable>>,
     context: &DomainContext,
@@ -131,23 +132,7 @@ fn answer(
             limit,
         } => {
             let limit = (*limit).clamp(1, LIST_MAX) as usize;
-            let mut resources = Vec::new();
-            let first = after.as_ref().map_or(TypeId(0), |(type_id, _)| *type_id);
-            for (type_id, table) in types.range(first..) {
-                let after = after
-                    .as_ref()
-                    .filter(|(of, _)| of == type_id)
-                    .map(|(_, key)| key);
-                // Fetch one extra entry to find out whether another page follows.
-                let room = limit + 1 - resources.len();
-                resources.extend(table.list(prefix, after, room, is_visible));
-                if resources.len() > limit {
-                    break;
-                }
-            }
-            let more = resources.len() > limit;
-            resources.truncate(limit);
-            Answer::List { resources, more }
+            answer_list(types, prefix, after.as_ref(), limit, is_visible)
         }
         Query::Show { type_id, key } if !is_visible(*type_id, key) => Answer::Show(None),
         Query::Show { type_id, key } => {
@@ -156,26 +141,69 @@ fn answer(
         }
         Query::Top { prefix, limit } => {
             let limit = (*limit).clamp(1, TOP_MAX) as usize;
-            let mut longest = LongestWaits::new(context.host.now(), limit);
-            for table in types.values() {
-                table.waits(prefix, names, &mut longest, is_visible);
-            }
-            longest.trim();
-            // Filter after releasing the lock on the table of busiest resources, because
-            // `is_visible` may be slow.
-            let mut hot = context.hottest(prefix);
-            hot.retain(|resource| is_visible(resource.type_id, &resource.key));
-            hot.truncate(limit);
-            Answer::Top(Box::new(TopView {
-                node: context.name.clone(),
-                uptime: core::time::Duration::ZERO,
-                hot,
-                omitted: longest.seen - longest.waits.len() as u64,
-                waits: longest.waits,
-            }))
+            answer_top(types, context, prefix, limit, names, is_visible)
         }
         Query::Health | Query::Members | Query::Status | Query::Unknown => Answer::Unknown,
     }
+}
+
+/// Returns the page of up to `limit` resources that follows `after`, sorted by type and name.
+fn answer_list(
+    types: &BTreeMap<TypeId, Arc<dyn AnyTable>>,
+    prefix: &[u8],
+    after: Option<&(TypeId, ResourceKey)>,
+    limit: usize,
+    is_visible: &Visible<'_>,
+) -> Answer {
+    let mut resources = Vec::new();
+    let first_type = after.map_or(TypeId(0), |(type_id, _)| *type_id);
+    for (type_id, table) in types.range(first_type..) {
+        // The previous page ended within one type. Later types are listed from their start.
+        let after_key = after
+            .filter(|(after_type, _)| after_type == type_id)
+            .map(|(_, key)| key);
+
+        // Fetch one extra entry to find out whether another page follows.
+        let capacity = limit + 1 - resources.len();
+        resources.extend(table.list(prefix, after_key, capacity, is_visible));
+        if resources.len() > limit {
+            break;
+        }
+    }
+
+    let more = resources.len() > limit;
+    resources.truncate(limit);
+    Answer::List { resources, more }
+}
+
+/// Returns the longest waits and the busiest resources, up to `limit` of each.
+fn answer_top(
+    types: &BTreeMap<TypeId, Arc<dyn AnyTable>>,
+    context: &DomainContext,
+    prefix: &[u8],
+    limit: usize,
+    names: &PeerNames<'_>,
+    is_visible: &Visible<'_>,
+) -> Answer {
+    let mut longest = LongestWaits::new(context.host.now(), limit);
+    for table in types.values() {
+        table.waits(prefix, names, &mut longest, is_visible);
+    }
+    longest.trim();
+
+    // Filter after releasing the lock on the table of busiest resources, because `is_visible` may
+    // be slow.
+    let mut hot = context.hottest(prefix);
+    hot.retain(|resource| is_visible(resource.type_id, &resource.key));
+    hot.truncate(limit);
+
+    Answer::Top(Box::new(TopView {
+        node: context.name.clone(),
+        uptime: core::time::Duration::ZERO,
+        hot,
+        omitted: longest.seen - longest.waits.len() as u64,
+        waits: longest.waits,
+    }))
 }
 
 impl<T: ResourceType> AnyInspect for Table<T> {
@@ -186,29 +214,34 @@ impl<T: ResourceType> AnyInspect for Table<T> {
         limit: usize,
         is_visible: &Visible<'_>,
     ) -> Vec<Summary> {
+        // Continue with the previous page's cursor if possible, because a scan visits every name.
         let now = self.context.host.now();
-        let known = after.and_then(|after| self.walks.take(now, prefix, after));
-        let mut walk = known.unwrap_or_else(|| self.scan(prefix, after, limit));
+        let saved = after.and_then(|after| self.walks.take(now, prefix, after));
+        let mut cursor = saved.unwrap_or_else(|| self.scan(prefix, after, limit));
+
         let mut found: Vec<Summary> = Vec::new();
         let mut last = None;
         while found.len() < limit {
-            let Some(key) = walk.next() else {
-                if !walk.is_cut() {
+            let Some(key) = cursor.next() else {
+                if !cursor.is_cut() {
                     return found;
                 }
-                walk = self.scan(prefix, last.as_ref().or(after), limit);
+                // The scan kept only the first names, so scan again for the ones that follow.
+                cursor = self.scan(prefix, last.as_ref().or(after), limit);
                 continue;
             };
+
             if is_visible(self.kind_id(), &key) {
                 found.extend(self.summary(&key));
             }
             last = Some(key);
         }
+
         // The last entry is not shown on this page and only signals that another page follows. The
         // next page starts with that entry.
         if let ([.., before, _], Some(last)) = (&found[..], last) {
-            walk.put_back(last);
-            self.walks.keep(walk, before.key.clone());
+            cursor.put_back(last);
+            self.walks.keep(cursor, before.key.clone());
         }
         found
     }
@@ -225,6 +258,8 @@ impl<T: ResourceType> AnyInspect for Table<T> {
             // token of evicted resources, because the token may come from another service.
             return (HoldState::NotHeld, Vec::new());
         };
+
+        // A hold whose lease has expired must not be reported as live, even if no timer has fired.
         resource.expire_holds();
         resource.with_owner(|owner| {
             let held = owner.holds().map(|(_, hold)| hold.fence);
@@ -246,6 +281,7 @@ impl<T: ResourceType> AnyInspect for Table<T> {
             if !key.as_bytes().starts_with(prefix) || !is_visible(self.kind_id(), key) {
                 return;
             }
+
             resource.with_owner(|owner| {
                 for waiting in owner.waiting() {
                     let entry = waiting_entry(resource, &waiting, longest.now, names);
@@ -273,6 +309,7 @@ impl<T: ResourceType> AnyInspect for Table<T> {
     ) -> Option<(ResourceView, Vec<PeerId>)> {
         let resource = self.find(key)?;
         let now = resource.context().host.now();
+
         let shown = resource.with_holders(|owner, guards| {
             let view = view(&resource, owner, guards, now, names);
             (view, owner.loans().map(|(peer, _)| peer).collect())
@@ -285,11 +322,11 @@ impl<T: ResourceType> Table<T> {
     /// Returns a cursor over the sorted names that follow `after`, sized for pages of `page`
     /// entries.
     fn scan(&self, prefix: &[u8], after: Option<&ResourceKey>, page: usize) -> ListCursor {
-        let mut inspect = NameScan::new(prefix, after, page);
+        let mut scan = NameScan::new(prefix, after, page);
         for shard in &self.shards {
-            shard.lock().keys().for_each(|key| inspect.add(key));
+            shard.lock().keys().for_each(|key| scan.add(key));
         }
-        inspect.finish(self.context.host.now())
+        scan.finish(self.context.host.now())
     }
 
     /// Returns a summary of the named resource, or `None` if it is gone or idle. Does not expand a
@@ -297,37 +334,41 @@ impl<T: ResourceType> Table<T> {
     fn summary(&self, key: &ResourceKey) -> Option<Summary> {
         let live = {
             let mut shard = self.shard(key).lock();
-            let place = shard.find(key)?;
-            match place.live() {
+            let entry = shard.find(key)?;
+            match entry.live() {
                 Some(live) => live,
-                None => return summary(self, place),
+                None => return summary(self, entry),
             }
         };
+
         summary(self, &ShardEntry::of_live(live))
     }
 }
 
 /// Returns a summary of a resource, or `None` if it is idle.
-fn summary<T: ResourceType>(table: &Table<T>, place: &ShardEntry<T>) -> Option<Summary> {
+fn summary<T: ResourceType>(table: &Table<T>, entry: &ShardEntry<T>) -> Option<Summary> {
     // Only an uncompacted resource can be idle here. A resource without any state is evicted
     // instead of being compacted.
-    if let ShardEntry::Live(resource, _) = place
+    if let ShardEntry::Live(resource, _) = entry
         && resource.is_awake()
         && resource.with_owner(Owner::is_idle)
     {
         return None;
     }
-    let totals = place.totals();
+
+    let totals = entry.totals();
     Some(Summary {
         type_id: table.kind_id(),
         type_name: table.kind_name().into(),
-        key: place.key().clone(),
+        key: entry.key().clone(),
         holds: totals.holds as u32,
         debtors: totals.loans as u32,
         waiting: totals.waiting as u32,
     })
 }
 
+/// Builds the snapshot of one resource. It lists holds, then loans, then waiting requests, up to
+/// [`ENTRIES_MAX`] in total.
 fn view<T: ResourceType>(
     resource: &Resource<T>,
     owner: &Owner<T>,
@@ -336,7 +377,7 @@ fn view<T: ResourceType>(
     names: &PeerNames<'_>,
 ) -> ResourceView {
     let context = resource.context();
-    let here = (context.name.clone(), context.owner_settings.party.node);
+    let own_node = context.owner_settings.party.node;
     let mode = |held| describe_mode::<T>(&owner.level_held(held), owner.capital()).into_owned();
     // The amounts of a conflict table are derived, so only its mode names are meaningful to users.
     let amount = |loan| match T::layout(owner.capital()) {
@@ -344,8 +385,9 @@ fn view<T: ResourceType>(
         Some(_) => mode(loan),
     };
     let graph = owner.wait_graph();
+
     let mut entries = Vec::new();
-    let all = owner.holds().count() + owner.loans().count() + owner.waiting().len();
+    let total = owner.holds().count() + owner.loans().count() + owner.waiting().len();
     for (token, hold) in owner.holds().take(ENTRIES_MAX) {
         entries.push(Entry {
             guards: guards(token),
@@ -356,14 +398,20 @@ fn view<T: ResourceType>(
             age: now.since(hold.since),
             fence: Some(hold.fence),
             wanted_by: graph.wanting(token),
-            ..Entry::new(EntryKind::Holds, here.0.clone(), here.1, mode(&hold.credit))
+            ..Entry::new(
+                EntryKind::Holds,
+                context.name.clone(),
+                own_node,
+                mode(&hold.credit),
+            )
         });
     }
+
     // Divide the remaining entries in the answer between debtors and waiters, so that neither group
     // crowds out the other.
-    let room = ENTRIES_MAX - entries.len();
-    let waiting_room = owner.waiting().len().min(room / 2);
-    for (peer, loan) in owner.loans().take(room - waiting_room) {
+    let capacity = ENTRIES_MAX - entries.len();
+    let reserved_for_waiters = owner.waiting().len().min(capacity / 2);
+    for (peer, loan) in owner.loans().take(capacity - reserved_for_waiters) {
         let (node, node_id) = names(peer);
         entries.push(Entry {
             loan: owner.loan_id(peer),
@@ -371,13 +419,15 @@ fn view<T: ResourceType>(
             ..Entry::new(EntryKind::Caches, node, node_id, amount(loan))
         });
     }
+
     for waiting in owner.waiting().take(ENTRIES_MAX - entries.len()) {
         entries.push(Entry {
             behind: graph.behind(waiting.order),
             ..waiting_entry(resource, &waiting, now, names)
         });
     }
-    let omitted = (all - entries.len()) as u32;
+
+    let omitted = (total - entries.len()) as u32;
     ResourceView {
         type_id: resource.kind_id(),
         type_name: resource.kind_name().into(),
@@ -399,15 +449,17 @@ fn waiting_entry<T: ResourceType>(
     let context = resource.context();
     let note = waiting.note.map(|note| (**note).clone());
     let note = note.unwrap_or_default();
+
     let here = || (context.name.clone(), context.owner_settings.party.node);
-    let (through, node_id) = waiting.debtor.map_or_else(here, names);
-    let is_elsewhere = !note.node.is_empty() && note.node != through;
-    let (node, node_id, via) = if is_elsewhere {
+    let (sender, sender_id) = waiting.debtor.map_or_else(here, names);
+    let is_forwarded = !note.node.is_empty() && note.node != sender;
+    let (node, node_id, via) = if is_forwarded {
         let node_id = NodeId::of_name(note.node.as_bytes());
-        (note.node, node_id, through)
+        (note.node, node_id, sender)
     } else {
-        (through, node_id, String::new())
+        (sender, sender_id, String::new())
     };
+
     Entry {
         label: note.label,
         // Do not use the request's timestamp, because one wrong clock shifts the timestamps of all

@@ -41,8 +41,10 @@ impl Domain {
         // On a cluster member, ignore the arrival time. The membership that allows this node to
         // lend may have expired since the packet arrived.
         let now = now.filter(|_| self.context().lends_forever());
+
         match &item.message {
             Message::Revoke { reason, .. } => {
+                // Record the reason first, so that a holder finds it as soon as its hold is lost.
                 self.context().reasons.note(item.type_id, &item.key, reason);
             }
             Message::Unclaimed {
@@ -57,9 +59,11 @@ impl Domain {
             }
             _ => {}
         }
+
         self.dispatch(now, from, item)
     }
 
+    /// Passes a message to the table for its type, unless the sender disagrees about that type.
     #[inline]
     fn dispatch(&self, now: Option<Time>, from: PeerId, item: Item) -> Result<(), PeerMisbehaved> {
         match self.types().tables.get(&item.type_id) {
@@ -71,11 +75,9 @@ impl Domain {
             }
             Some(table) => table.deliver(now, from, item),
             None => {
-                if !self.context().turn_away(
-                    from,
-                    item,
-                    mismatch::unknown_type(&self.context().name),
-                ) {
+                let why = mismatch::unknown_type(&self.context().name);
+                let is_answered = self.context().turn_away(from, item, why);
+                if !is_answered {
                     // Relaxed: the counter is only for diagnostics.
                     self.context().unknown.fetch_add(1, Ordering::Relaxed);
                 }

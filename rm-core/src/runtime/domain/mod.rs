@@ -44,7 +44,6 @@ use super::stats::hot_keys::HotKeys;
 use super::stats::totals::DomainCounters;
 use super::table::Table;
 use super::table::erased::AnyTable;
-use crate::cluster::History;
 use crate::id::{ResourceKey, Stamp, TypeId};
 use crate::resource::ResourceType;
 use crate::sync::{AtomicBool, AtomicU64, Mutex, Ordering};
@@ -109,6 +108,7 @@ struct Tables {
     drains: Drains,
     /// The batch jobs in progress.
     jobs: Jobs,
+    /// Whether any reference still keeps the domain in use.
     is_used: AtomicBool,
 }
 
@@ -133,6 +133,8 @@ impl Drop for User {
 
         // Release pairs with the acquire in `upgrade`.
         types.is_used.store(false, Ordering::Release);
+
+        // Return the values before the host disconnects, or they would become possibly stale.
         for table in types.tables.values() {
             table.return_values();
         }
@@ -159,10 +161,10 @@ impl WeakDomain {
         Some(Domain(Reference::User(user)))
     }
 
-    /// Calls `f` with the graceful shutdowns in progress, even if the domain is no longer in use.
-    pub(super) fn with_drains(&self, f: impl FnOnce(&DomainContext, &Drains)) {
+    /// Calls `visit` with the pending graceful shutdowns, even if the domain is no longer in use.
+    pub(super) fn with_drains(&self, visit: impl FnOnce(&DomainContext, &Drains)) {
         if let Some(types) = self.types.upgrade() {
-            f(&types.context, &types.drains);
+            visit(&types.context, &types.drains);
         }
     }
 }
@@ -235,14 +237,14 @@ impl Domain {
             probes: Arc::default(),
             schedule: Mutex::default(),
         };
-        let types = Tables {
+
+        let types = Arc::new(Tables {
             tables: BTreeMap::new(),
             context: Arc::new(context),
             drains: Drains::default(),
             jobs: Jobs::default(),
             is_used: AtomicBool::new(true),
-        };
-        let types = Arc::new(types);
+        });
         Self(Reference::User(Arc::new(User { types })))
     }
 
@@ -256,12 +258,15 @@ impl Domain {
     pub fn with_type<T: ResourceType>(mut self, resource_type: T) -> Self {
         let table = Arc::new(Table::new(resource_type, Arc::clone(self.context())));
         let id = table.kind_id();
-        let types = match &mut self.0 {
+
+        let shared = match &mut self.0 {
             Reference::User(user) => Arc::get_mut(user).map(|user| &mut user.types),
             Reference::Task(types) => Some(types),
         };
-        let types = types.and_then(Arc::get_mut);
-        let types = types.expect("resource types must be registered before the domain is shared");
+        let types = shared
+            .and_then(Arc::get_mut)
+            .expect("resource types must be registered before the domain is shared");
+
         let former = types.tables.insert(id, table);
         assert!(former.is_none(), "type {} is registered twice", id.0);
         self
@@ -311,12 +316,13 @@ impl Domain {
         if self.is_inherited() {
             return Err(AcquireError::Inherited);
         }
-        let table = self
-            .types()
-            .tables
+
+        let table: &Table<T> = self
+            .tables()
             .get(&id)
-            .and_then(|table| table.as_any().downcast_ref());
-        let table: &Table<T> = table.ok_or(AcquireError::NotRegistered { type_name: T::NAME })?;
+            .and_then(|table| table.as_any().downcast_ref())
+            .ok_or(AcquireError::NotRegistered { type_name: T::NAME })?;
+
         let resource = table.resource(key).ok_or(AcquireError::Refused)?;
         Ok(Handle {
             resource,
@@ -350,6 +356,8 @@ impl Domain {
         if let Role::Root { grace, .. } = &mut *self.context().role.lock() {
             *grace = false;
         }
+
+        // The credit that the previous incarnation may have lent is recorded as lent to `UNKNOWN`.
         self.on_debtor_down(UNKNOWN);
     }
 
@@ -371,10 +379,12 @@ impl Domain {
     /// Advances this root to a new epoch.
     #[doc(hidden)]
     pub fn on_epoch(&self, new: u32) {
+        // Update the role first, so that a resource created during the broadcast has the new epoch.
         if let Role::Root { epoch, .. } = &mut *self.context().role.lock() {
             *epoch = new.max(*epoch);
         }
-        self.tell(NodeEvent::Epoch(new));
+
+        self.broadcast(NodeEvent::Epoch(new));
     }
 
     /// Returns `true` if any resource is running out of fencing tokens in the current epoch.
@@ -393,10 +403,13 @@ impl Domain {
         if self.is_inherited() {
             return;
         }
+
         // Release pairs with the acquire in `is_shut`, so any resource created after this store is
         // shut down from the start.
         self.context().is_shut.store(true, Ordering::Release);
-        self.tell(NodeEvent::ShutDown);
+        self.broadcast(NodeEvent::ShutDown);
+
+        // No more credit will be returned, so graceful shutdowns cannot complete.
         self.drains().stop_all();
     }
 
@@ -517,32 +530,27 @@ impl Domain {
         self.types().tables.keys().copied()
     }
 
+    /// Returns the resource table of a type. Returns `None` in a forked child, where the table's
+    /// mutexes may be locked by a thread that does not exist.
     pub(super) fn table(&self, type_id: TypeId) -> Option<&dyn AnyTable> {
         let table = self.types().tables.get(&type_id)?;
         (!self.is_inherited()).then_some(&**table)
     }
 
-    pub(super) fn store_term(&self, term: Arc<History>) {
-        *self.context().term.lock() = Some(term);
-    }
-
-    pub(super) fn set_good_until_to(&self, until: Time) {
-        // Release pairs with the acquire in `is_suspended`.
-        self.context()
-            .good_until
-            .store(until.as_nanos(), Ordering::Release);
-    }
-
     /// Passes an event to the resource table of every type.
-    pub(super) fn tell(&self, event: NodeEvent<'_>) {
+    pub(super) fn broadcast(&self, event: NodeEvent<'_>) {
         self.each(|table| table.on_event(event));
     }
 
-    pub(super) fn each(&self, mut f: impl FnMut(&dyn AnyTable)) {
+    /// Calls `visit` with the resource table of every type. Does nothing in a forked child.
+    pub(super) fn each(&self, mut visit: impl FnMut(&dyn AnyTable)) {
         if self.is_inherited() {
             return;
         }
-        self.types().tables.values().for_each(|table| f(&**table));
+        self.types()
+            .tables
+            .values()
+            .for_each(|table| visit(&**table));
     }
 }
 

@@ -1,7 +1,7 @@
 //! Requests for credit that a debtor sends with its hello, before any caller waits for the credit.
 //!
-//! To the creditor, a prefetch is a `try` request that is withdrawn after one round trip. The debtor
-//! keeps no state for it. A grant is cached, like the late grant of any canceled request.
+//! To the creditor, a prefetch is a `try` request that is withdrawn after one round trip. The
+//! debtor keeps no state for it. A grant is cached, like the late grant of any canceled request.
 
 use super::Domain;
 use crate::credit::Opaque;
@@ -22,11 +22,10 @@ impl Prefetch {
     /// Describes a request for `level` of the resource `key`.
     #[must_use]
     pub fn new<T: ResourceType>(key: ResourceKey, level: &T::Level) -> Self {
-        let (type_id, level) = (T::ID, Opaque::of_level::<T::Credit, _>(level));
         Self {
-            type_id,
+            type_id: T::ID,
             key,
-            level,
+            level: Opaque::of_level::<T::Credit, _>(level),
         }
     }
 
@@ -43,16 +42,10 @@ impl Prefetch {
         if level.0.len() > CREDIT_BYTES_MAX {
             return None;
         }
+
         // The service time is unknown before the handshake. As the youngest request, a prefetch
         // overtakes no waiter, whatever this host's wall clock says.
         let order = domain.context().order_at(Class::New, Stamp(u64::MAX / 2));
-        let item = |message, capital| Item {
-            type_id,
-            key: key.clone(),
-            message,
-            let_go: None,
-            capital,
-        };
         let want = Want {
             order,
             version: Version(1),
@@ -61,8 +54,18 @@ impl Prefetch {
             deadline: None,
             note: Some(domain.context().plain_note("")),
         };
+
+        // The hello announces only default capitals, and may lack room for a custom type.
         let is_stated = table.has_own_capital(&key) || type_id >= FIRST_CUSTOM_ID;
         let capital = is_stated.then(|| StatedCapital::of(table.capital_of(&key)));
+
+        let item = |message, capital| Item {
+            type_id,
+            key: key.clone(),
+            message,
+            let_go: None,
+            capital,
+        };
         let request = item(Message::Want(want), capital.map(Box::new));
         Some((request, item(Message::Unwant { order }, None)))
     }

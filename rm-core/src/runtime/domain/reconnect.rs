@@ -40,33 +40,43 @@ impl BatchJob for ConnectAll {
     fn next_batch(&self, domain: &Domain) -> BatchProgress {
         let Self(link) = self;
         let host = &domain.context().host;
-        for _ in 0..domain.context().batch {
-            // If the session has ended, no messages are sent, so the queue empties quickly.
-            let is_over = || link.lease.why_over().is_some();
-            let has_room = link.connects.has_room() && host.has_room(link.peer);
-            if !has_room && !is_over() {
-                break;
-            }
-            match link.connects.next() {
-                Some(resource) => resource
-                    .upgrade()
-                    .iter()
-                    .for_each(|resource| resource.connect_over(link)),
-                None => break,
-            }
-        }
+        connect_batch(domain, link);
+
         let is_over = link.lease.why_over().is_some();
-        let Some(claimed) = link.connects.finish(is_over) else {
+        let Some(claimed_epoch) = link.connects.finish(is_over) else {
             return BatchProgress::More;
         };
-        // Without a cluster view, no creditor waits to be told that all claims are complete.
-        if let Some(epoch) = claimed.filter(|&epoch| epoch > 0 && !is_over)
+
+        // Without a cluster view, no creditor waits to be told that all claims are complete. After
+        // a refused claim, the notification would free credit that a debtor may still use.
+        if let Some(epoch) = claimed_epoch.filter(|&epoch| epoch > 0 && !is_over)
             && !domain.may_have_lent_unclaimed()
         {
             host.on_claims_said(link.peer, epoch);
             host.flush(link.peer);
         }
         BatchProgress::Done
+    }
+}
+
+/// Connects up to one batch of the resources that are queued for `link`. Stops early under
+/// backpressure.
+fn connect_batch(domain: &Domain, link: &Arc<CreditorLink>) {
+    let host = &domain.context().host;
+    for _ in 0..domain.context().batch {
+        // If the session has ended, no messages are sent, so the queue empties quickly.
+        let is_over = || link.lease.why_over().is_some();
+        let has_room = link.connects.has_room() && host.has_room(link.peer);
+        if !has_room && !is_over() {
+            break;
+        }
+
+        let Some(queued) = link.connects.next() else {
+            break;
+        };
+        if let Some(resource) = queued.upgrade() {
+            resource.connect_over(link);
+        }
     }
 }
 
@@ -86,10 +96,12 @@ impl Domain {
             let mut routes = self.context().routes();
             routes.add(root, peer, lease, &self.context().ended)
         };
+
         // Rearm the timer for the new lease. The same timer suffices if this session's loans later
         // move to another root, because they cannot expire before the lease does.
         self.context().host.rearm();
-        self.tell(NodeEvent::CreditorUp(&link));
+
+        self.broadcast(NodeEvent::CreditorUp(&link));
         self.connect_all(&link);
     }
 
@@ -105,7 +117,7 @@ impl Domain {
     pub(super) fn expire_leases(&self, now: Time) {
         let has_expired = self.context().routes().take_expired(now);
         if has_expired {
-            self.tell(NodeEvent::LeaseEnded);
+            self.broadcast(NodeEvent::LeaseEnded);
         }
     }
 
@@ -119,14 +131,18 @@ impl Domain {
     /// Only one task may call this at a time.
     #[doc(hidden)]
     pub fn adopt(&self, view: &Arc<View>) -> Option<Vec<PeerId>> {
+        // Lease extensions are deferred until `adopted`. Otherwise a loan whose root has changed
+        // could be extended by its previous root.
         let adoption = self.context().routes().adopt(view)?;
-        self.tell(NodeEvent::Adopted(&adoption));
-        let (left, links) = {
-            let mut routes = self.context().routes();
-            (routes.adopted(), routes.links())
-        };
+        self.broadcast(NodeEvent::Adopted(&adoption));
+
+        let mut routes = self.context().routes();
+        let departed = routes.adopted();
+        let links = routes.links();
+        drop(routes);
+
         links.iter().for_each(|link| self.connect_all(link));
-        Some(left)
+        Some(departed)
     }
 
     /// Returns `true` if this node has not finished sending its claims to some creditor, including
@@ -135,8 +151,10 @@ impl Domain {
     #[must_use]
     pub fn is_claiming(&self) -> bool {
         let routes = self.context().routes();
-        let (lacks_root, links) = (routes.lacks_root(), routes.links());
+        let lacks_root = routes.lacks_root();
+        let links = routes.links();
         drop(routes);
+
         lacks_root || links.iter().any(|link| link.connects.is_busy())
     }
 
@@ -148,6 +166,7 @@ impl Domain {
         // scan starts before any resource uses that view.
         let epoch = self.context().routes().epoch();
         link.connects.end_listing(epoch);
+
         if link.connects.begin() {
             self.run_job(Arc::new(ConnectAll(Arc::clone(link))));
         }

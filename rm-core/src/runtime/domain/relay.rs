@@ -12,9 +12,9 @@
 //! The relay starts to withhold credit when a lease *lags*, which means that the lease has less
 //! than half as much time left as the relay's longest lease.
 //!
-//! A *proxy* in the relay's own process is exempt from the invariant, because the proxy asks for the
-//! validity of each loan before it promises that loan to a caller. A lease that expires therefore
-//! ends only the proxy's loans under that lease.
+//! A *proxy* in the relay's own process is exempt from the invariant, because the proxy asks for
+//! the validity of each loan before it promises that loan to a caller. A lease that expires
+//! therefore ends only the proxy's loans under that lease.
 
 use core::time::Duration;
 use std::collections::BTreeSet;
@@ -40,29 +40,42 @@ pub struct SavedDomain {
     pub promised: Time,
 }
 
+/// A lease whose credit is withheld, or was withheld until this review.
+struct AffectedLease {
+    link: Arc<CreditorLink>,
+    /// Whether the lease lags, or the host has [stopped lending](Domain::stop_lending) its credit.
+    is_at_risk: bool,
+}
+
 #[doc(hidden)]
 impl Domain {
     /// Returns the longest lease that this relay may grant to `debtor` now, on the local clock and
-    /// up to `most`. Returns `None` at a root, whose credit never expires.
+    /// up to `limit`. Returns `None` at a root, whose credit never expires.
     ///
     /// After this call, the host must check whether the debtor is
     /// [stranded](crate::runtime::Host::on_debtor_stranded).
     #[must_use]
-    pub fn lease_for(&self, debtor: PeerId, most: Duration) -> Option<Duration> {
+    pub fn lease_for(&self, debtor: PeerId, limit: Duration) -> Option<Duration> {
         if let Role::Root { .. } = self.context().role() {
             return None;
         }
+
+        // The debtor's lease must not outlast any lease under which the debtor may have credit.
         let mut routes = self.context().routes();
-        let deadline = {
+        let upstream_deadline = {
             let leases = routes.leases();
-            let limits = leases.clone().filter(|link| link.onward.may_reach(debtor));
-            limits
-                .map(deadline)
+            let limiting = leases.clone().filter(|link| link.onward.may_reach(debtor));
+            limiting
+                .map(lease_deadline)
                 .min()
-                .or_else(|| leases.map(deadline).max())
+                .or_else(|| leases.map(lease_deadline).max())
         };
         let now = self.context().host.now();
-        let deadline = deadline.unwrap_or(Time::ZERO).min(now.after(most));
+        let deadline = upstream_deadline
+            .unwrap_or(Time::ZERO)
+            .min(now.after(limit));
+
+        // Record the deadline, so that credit whose lease ends earlier stays withheld.
         routes.promised = routes.promised.max(Some(deadline));
         Some(deadline.since(now))
     }
@@ -93,23 +106,10 @@ impl Domain {
     ///
     /// Returns `true` if any credit is or was withheld. Only then does it visit the resources.
     pub fn review_leases(&self) -> bool {
-        let mut affected = Vec::new();
-        let mut routes = self.context().routes();
-        let (now, promised) = (self.context().host.now(), routes.promised);
-        let longest = routes.leases().map(deadline).max().unwrap_or(Time::ZERO);
-        for link in routes.leases() {
-            let lags = deadline(link).since(now) < longest.since(now) / 2;
-            if lags || link.onward.is_stopped() {
-                link.onward.set_withheld(true);
-                affected.push((Arc::clone(link), true));
-            } else if link.onward.is_withheld() {
-                link.onward.forget_debtors();
-                link.onward.set_withheld(Some(deadline(link)) < promised);
-                affected.push((Arc::clone(link), false));
-            }
-        }
-        drop(routes);
-        for (link, is_at_risk) in &affected {
+        let affected = self.update_withholding();
+
+        // The review locks resources, so it runs after the routes have been unlocked.
+        for AffectedLease { link, is_at_risk } in &affected {
             if *is_at_risk {
                 link.onward.learn_debtors(|| self.review_loans(link));
             } else {
@@ -117,6 +117,40 @@ impl Domain {
             }
         }
         !affected.is_empty()
+    }
+
+    /// Decides for each lease whether its credit is withheld. Returns the leases whose credit is
+    /// or was withheld.
+    fn update_withholding(&self) -> Vec<AffectedLease> {
+        let mut routes = self.context().routes();
+        let now = self.context().host.now();
+        let promised = routes.promised;
+        let longest = routes
+            .leases()
+            .map(lease_deadline)
+            .max()
+            .unwrap_or(Time::ZERO);
+
+        let mut affected = Vec::new();
+        for link in routes.leases() {
+            let lags = lease_deadline(link).since(now) < longest.since(now) / 2;
+            let is_at_risk = lags || link.onward.is_stopped();
+            if is_at_risk {
+                link.onward.set_withheld(true);
+            } else if link.onward.is_withheld() {
+                // Any debtor may soon borrow this credit, so its lease must limit every renewal
+                // again. The credit stays withheld while a debtor's lease could outlast it.
+                link.onward.forget_debtors();
+                link.onward
+                    .set_withheld(Some(lease_deadline(link)) < promised);
+            } else {
+                continue;
+            }
+
+            let link = Arc::clone(link);
+            affected.push(AffectedLease { link, is_at_risk });
+        }
+        affected
     }
 
     /// Returns `true` if this relay currently lends none of the credit from `creditor`.
@@ -166,10 +200,13 @@ impl Domain {
         if self.may_have_lent_unclaimed() {
             return None;
         }
-        let (mut entries, mut last_loan) = (Vec::new(), LoanId::default());
+
+        let mut entries = Vec::new();
+        let mut last_loan = LoanId::default();
         for table in self.tables().values() {
             last_loan = last_loan.max(table.save(&mut entries)?);
         }
+
         Some(SavedDomain {
             entries,
             last_loan,
@@ -191,15 +228,21 @@ impl Domain {
     /// been reported as unresponsive.
     #[must_use]
     pub fn load(&self, saved: &SavedDomain) -> bool {
+        // The debtors still rely on the leases that the predecessor granted.
         let mut routes = self.context().routes();
         routes.promised = Some(saved.promised);
         for link in routes.leases() {
-            link.onward.set_withheld(deadline(link) < saved.promised);
+            link.onward
+                .set_withheld(lease_deadline(link) < saved.promised);
         }
         drop(routes);
+
         // This process does not know which values its predecessor has returned.
         self.doubt_values();
+
+        // A debtor that remembers a higher loan ID would return new grants as stale.
         self.each(|table| table.lend_above(saved.last_loan));
+
         let mut resources = (saved.entries)
             .chunk_by(|(_, one), (_, next)| (one.type_id, &one.key) == (next.type_id, &next.key));
         resources.all(|entries| {
@@ -214,12 +257,14 @@ impl Domain {
     pub(super) fn strand_debtors(&self, creditor: PeerId) {
         let link = self.context().routes().find_peer(creditor).cloned();
         if let Some(link) = link {
+            // If the lease has expired, this check records expiry as the reason for the loss.
             link.lease.is_good(self.context().host.now());
             link.lease.end();
             self.review_loans(&link);
         }
     }
 
+    /// Applies the state of `link` to the resources. Returns the debtors that depend on its lease.
     fn review_loans(&self, link: &Arc<CreditorLink>) -> BTreeSet<PeerId> {
         let mut debtors = BTreeSet::new();
         self.each(|table| table.review_loans(link, &mut debtors));
@@ -227,6 +272,7 @@ impl Domain {
     }
 }
 
-fn deadline(link: &Arc<CreditorLink>) -> Time {
+/// Returns the deadline of a lease, or zero if the lease has ended.
+fn lease_deadline(link: &Arc<CreditorLink>) -> Time {
     link.lease.deadline().unwrap_or(Time::ZERO)
 }

@@ -33,9 +33,10 @@ impl Domain {
         self.tables().values().any(|table| table.has_waiters())
     }
 
-    fn count_wants(&self, of: Option<PeerId>) -> u64 {
+    /// Counts the waiting requests of `debtor`, or of all debtors if it is `None`.
+    fn count_wants(&self, debtor: Option<PeerId>) -> u64 {
         let mut wants = 0;
-        self.each(|table| wants += table.count_wants(of));
+        self.each(|table| wants += table.count_wants(debtor));
         wants
     }
 
@@ -60,9 +61,11 @@ impl Domain {
         if link.as_ref().is_some_and(is_still_held) {
             return true;
         }
+
         let mut tables = self.types().tables.values();
         let found = tables.find_map(|table| table.find_hold_over(peer));
         let is_held = found.is_some();
+
         if let Some(link) = link {
             link.held.set(found);
         }
@@ -103,11 +106,11 @@ impl Domain {
         }
     }
 
-    /// Calls `f` with the name of each resource that is lent to `debtor`, and with the number of
-    /// other nodes' requests that wait for it. `f` must not use the domain.
+    /// Calls `visit` with the name of each resource that is lent to `debtor`, and with the number
+    /// of other nodes' requests that wait for it. `visit` must not use the domain.
     #[doc(hidden)]
-    pub fn each_lent_to(&self, debtor: PeerId, mut f: impl FnMut(&ResourceKey, usize)) {
-        self.each(|table| table.each_lent_to(debtor, &mut f));
+    pub fn each_lent_to(&self, debtor: PeerId, mut visit: impl FnMut(&ResourceKey, usize)) {
+        self.each(|table| table.each_lent_to(debtor, &mut visit));
     }
 
     /// Returns how long this node's credit remains valid by its own clock if no lease is renewed.
@@ -119,14 +122,16 @@ impl Domain {
         if let Role::Root { .. } = self.context().role() {
             return None;
         }
-        let mut routes = self.context().routes();
+
         // Use the earliest lease deadline, because this code does not know which creditor lent
         // which credit.
+        let mut routes = self.context().routes();
         let deadline = routes
             .leases()
             .filter_map(|link| link.lease.deadline())
             .min();
         drop(routes);
+
         let now = self.context().host.now();
         Some(deadline.map_or(Duration::ZERO, |deadline| deadline.since(now)))
     }
@@ -148,21 +153,26 @@ impl Domain {
     /// lease has expired, so have theirs.
     #[doc(hidden)]
     pub fn on_creditor_down(&self, peer: PeerId, why: LostReason) {
+        // A relay strands its debtors before it removes the link. Until then, the ended lease
+        // blocks the renewal of their leases.
         let mut routes = self.context().routes();
         if routes.promised.is_some() {
             drop(routes);
             self.strand_debtors(peer);
             routes = self.context().routes();
         }
+
         let former = routes.remove(peer);
         drop(routes);
+
         if let Some(link) = former {
             // Check the lease first, so that if it has expired, expiry is recorded as the reason
             // for losing the credit. Either way, the lease is now invalid for every resource.
             link.lease.is_good(self.context().host.now());
             link.lease.end();
         }
-        self.tell(NodeEvent::CreditorDown(peer, why));
+
+        self.broadcast(NodeEvent::CreditorDown(peer, why));
     }
 
     /// Reports that the next session will be with a different creditor, or with a new process
@@ -173,7 +183,7 @@ impl Domain {
     /// root, because a root's loan IDs keep increasing across restarts.
     #[doc(hidden)]
     pub fn on_creditor_replaced(&self) {
-        self.tell(NodeEvent::CreditorReplaced);
+        self.broadcast(NodeEvent::CreditorReplaced);
     }
 
     /// Reclaims the loans of a debtor whose session and lease have ended. Visits only the resources
@@ -189,6 +199,7 @@ impl Domain {
     pub fn take_back(&self, peer: PeerId) -> usize {
         self.context().unresponsive.remove(peer);
         self.context().announced_capitals.remove(peer);
+
         let mut count = 0;
         self.each(|table| {
             let shards = 0..table.shards();
@@ -209,7 +220,7 @@ impl Domain {
     #[doc(hidden)]
     pub fn on_debtor_heard(&self, peer: PeerId) {
         if self.context().unresponsive.remove(peer) {
-            self.tell(NodeEvent::DebtorHeard(peer));
+            self.broadcast(NodeEvent::DebtorHeard(peer));
         }
     }
 
@@ -218,7 +229,7 @@ impl Domain {
     #[doc(hidden)]
     pub fn on_debtor_unresponsive(&self, peer: PeerId) {
         if self.context().unresponsive.add(peer) {
-            self.tell(NodeEvent::DebtorSilent(peer));
+            self.broadcast(NodeEvent::DebtorSilent(peer));
             if let Some(list) = self.context().own_list.get() {
                 list.lock().on_unresponsive(peer);
             }

@@ -1,16 +1,16 @@
 //! Graceful shutdown of a node, a resource type or one resource. A shutdown refuses new requests,
 //! waits for holders, recalls loans and returns all borrowed credit.
 //!
-//! **Bounded work.** Resources are shut down shard by shard. After [`TURN`] resources have produced
-//! messages or other effects, the next batch waits for [`PAUSE`], because a session's send window
-//! could not hold all the returns. Resources are not polled afterwards. Each one reports when it
-//! has finished. A resource created during the shutdown starts out shut down.
+//! **Bounded work.** Resources are shut down shard by shard. After [`BATCH_RESOURCES`] resources
+//! have produced messages or other effects, the next batch waits for [`PAUSE`], because a session's
+//! send window could not hold all the returns. Resources are not polled afterwards. Each one
+//! reports when it has finished. A resource created during the shutdown starts out shut down.
 //!
 //! **Cancellation.** A graceful shutdown runs independently of its future, and dropping the future
 //! loses only the report. The shutdown continues after its deadline and cannot be undone.
 //!
-//! **Locking.** A shutdown's mutex is a leaf lock. It may be taken while a resource's mutex is
-//! held, and no other lock is taken under it. Its waker is woken with no lock held.
+//! **Locking.** A shutdown's mutex may be taken while a resource's mutex is held. Only the timer's
+//! lock is taken under it. Its waker is woken with no lock held.
 
 use core::fmt;
 use core::future::Future;
@@ -33,10 +33,12 @@ use crate::sync::Mutex;
 use crate::time::Time;
 
 /// Number of resources that may produce messages or other effects in one shutdown batch.
-const TURN: usize = 1 << 14;
+const BATCH_RESOURCES: usize = 1 << 14;
+
 /// The delay between two batches. A peer acknowledges the messages it has received within this
 /// time.
 const PAUSE: Duration = Duration::from_millis(50);
+
 /// The future returned by [`Domain::shut_down_gracefully`]. It completes when everything in its
 /// scope has shut down or the timeout expires.
 ///
@@ -56,7 +58,7 @@ impl GracefulShutdown {
     #[doc(hidden)]
     #[must_use]
     pub fn refuses_all_requests(&self) -> bool {
-        self.drain.state.lock().is_told
+        self.drain.state.lock().has_notified_all
     }
 }
 
@@ -67,6 +69,7 @@ impl Future for GracefulShutdown {
         if self.domain.is_inherited() {
             return Poll::Ready(ShutdownReport::default());
         }
+
         let mut state = self.drain.state.lock();
         let Some(end) = state.end else {
             let former = state.waker.replace(cx.waker().clone());
@@ -76,6 +79,7 @@ impl Future for GracefulShutdown {
             return Poll::Pending;
         };
         drop(state);
+
         let mut report = ShutdownReport {
             is_complete: end == DrainEnd::Complete,
             ..ShutdownReport::default()
@@ -97,6 +101,7 @@ impl fmt::Debug for GracefulShutdown {
 
 /// The progress of one graceful shutdown.
 pub(super) struct DrainProgress {
+    /// The shutdown's position in the global request order.
     order: Order,
     deadline: Time,
     domain: WeakDomain,
@@ -111,10 +116,18 @@ struct DrainState {
     /// The number of notified resources that have not finished shutting down.
     pending: u64,
     /// Whether all resources have been told to shut down.
-    is_told: bool,
+    has_notified_all: bool,
     end: Option<DrainEnd>,
     waker: Option<Waker>,
     armed: Option<TimerKey>,
+}
+
+impl DrainState {
+    /// Returns `true` if every resource has finished shutting down. `pending` alone is not enough,
+    /// because it can reach zero between two batches.
+    const fn is_complete(&self) -> bool {
+        self.has_notified_all && self.pending == 0
+    }
 }
 
 /// How a graceful shutdown ended, from the caller's point of view.
@@ -137,8 +150,9 @@ impl Draining for DrainProgress {
     fn on_shutdown_complete(&self) {
         let mut state = self.state.lock();
         state.pending -= 1;
-        let is_complete = state.is_told && state.pending == 0;
+        let is_complete = state.is_complete();
         drop(state);
+
         if is_complete {
             self.end(DrainEnd::Complete);
         }
@@ -152,58 +166,62 @@ impl DrainProgress {
         state.end.get_or_insert(end);
         let waker = state.waker.take();
         drop(state);
-        self.leave();
+
+        self.unregister_if_finished();
         if let Some(waker) = waker {
             shielded(|| waker.wake());
         }
     }
 
     /// Notifies the resources in the next batch of shards.
-    fn turn(&self, now: Time, domain: &Domain, drain: &Arc<Self>) {
-        let mut told = 0;
-        while told < TURN {
+    fn run_batch(&self, now: Time, domain: &Domain, drain: &Arc<Self>) {
+        let mut affected = 0;
+        while affected < BATCH_RESOURCES {
             // Do not hold the lock across the call below, because the resources call back into this
             // object.
             let Some((type_id, shard)) = self.state.lock().shards.pop_front() else {
                 break;
             };
             if let Some(table) = domain.table(type_id) {
-                told += table.shut_down_gracefully(
-                    shard,
-                    self.order,
-                    &(Arc::clone(drain) as Arc<dyn Draining>),
-                );
+                let listener = Arc::clone(drain) as Arc<dyn Draining>;
+                affected += table.shut_down_gracefully(shard, self.order, &listener);
             }
         }
+
         let mut state = self.state.lock();
-        state.is_told = state.shards.is_empty();
-        let is_complete = state.is_told && state.pending == 0;
+        state.has_notified_all = state.shards.is_empty();
+        let is_complete = state.is_complete();
         drop(state);
+
         if is_complete {
             self.end(DrainEnd::Complete);
         } else if now >= self.deadline {
             self.end(DrainEnd::TimedOut);
         }
+
+        // The remaining shards must be notified even after the deadline.
         self.arm(now, domain.context());
     }
 
     /// Arms the timer for the next batch or for the deadline.
     fn arm(&self, now: Time, context: &DomainContext) {
         let mut state = self.state.lock();
-        let at = match (state.is_told, state.end) {
+        let at = match (state.has_notified_all, state.end) {
             (true, Some(_)) => {
                 drop(state);
-                self.leave();
+                self.unregister_if_finished();
                 return;
             }
             (true, None) => self.deadline,
             (false, Some(_)) => now.after(PAUSE),
             (false, None) => now.after(PAUSE).min(self.deadline),
         };
+
         let due: Weak<Self> = self.own.clone();
         let (entry, is_first) = context.timers.set(state.armed, at, due);
         state.armed = Some(entry);
         drop(state);
+
         if is_first {
             context.host.rearm();
         }
@@ -211,13 +229,15 @@ impl DrainProgress {
 
     /// Unregisters the shutdown from the domain if it has no work left. After that, only the
     /// shutdown's future refers to this object.
-    fn leave(&self) {
+    fn unregister_if_finished(&self) {
         let mut state = self.state.lock();
-        if !state.is_told || state.end.is_none() {
+        if !state.has_notified_all || state.end.is_none() {
             return;
         }
+
         let armed = state.armed.take();
         drop(state);
+
         self.domain.with_drains(|context, drains| {
             if let Some(armed) = armed {
                 context.timers.remove(armed);
@@ -231,7 +251,7 @@ impl Due for DrainProgress {
     fn on_due(&self, due: Time) {
         self.state.lock().armed = None;
         if let (Some(domain), Some(drain)) = (self.domain.upgrade(), self.own.upgrade()) {
-            self.turn(domain.context().host.now().max(due), &domain, &drain);
+            self.run_batch(domain.context().host.now().max(due), &domain, &drain);
         }
     }
 }
@@ -247,6 +267,7 @@ impl<T: ResourceType> Resource<T> {
         if self.is_inherited() {
             return;
         }
+
         let order = self.context().next_order(Class::New, Duration::ZERO);
         self.shut_down_gracefully(order, None);
     }
@@ -300,6 +321,7 @@ impl Domain {
             own: own.clone(),
             state: Mutex::default(),
         });
+
         if self.is_inherited() {
             return GracefulShutdown {
                 domain: self.clone(),
@@ -307,28 +329,16 @@ impl Domain {
                 drain,
             };
         }
+
         self.drains().add(Arc::clone(&drain) as Arc<dyn Draining>);
-        match &scope {
-            Scope::Everything => {
-                for type_id in self.type_ids() {
-                    self.close_type(type_id, &drain);
-                }
-            }
-            Scope::Type(type_id) => self.close_type(*type_id, &drain),
-            Scope::Resource(type_id, key) => {
-                if let Some(table) = self.table(*type_id) {
-                    table.shut_down_one_gracefully(
-                        key,
-                        order,
-                        &(Arc::clone(&drain) as Arc<dyn Draining>),
-                    );
-                }
-            }
-        }
-        drain.turn(now, self, &drain);
+        self.close_scope(&scope, &drain);
+        drain.run_batch(now, self, &drain);
+
+        // `Domain::shut_down` stops only the graceful shutdowns that were registered before it ran.
         if context.is_shut() {
             drain.end(DrainEnd::Stopped);
         }
+
         GracefulShutdown {
             domain: self.clone(),
             scope,
@@ -341,12 +351,33 @@ impl Domain {
         self.shut_down_gracefully(scope, within)
     }
 
+    /// Starts to shut down `scope`. A single resource is notified immediately, whereas the
+    /// resources of a type are queued for [`DrainProgress::run_batch`].
+    fn close_scope(&self, scope: &Scope, drain: &Arc<DrainProgress>) {
+        match scope {
+            Scope::Everything => {
+                for type_id in self.type_ids() {
+                    self.close_type(type_id, drain);
+                }
+            }
+            Scope::Type(type_id) => self.close_type(*type_id, drain),
+            Scope::Resource(type_id, key) => {
+                if let Some(table) = self.table(*type_id) {
+                    let listener = Arc::clone(drain) as Arc<dyn Draining>;
+                    table.shut_down_one_gracefully(key, drain.order, &listener);
+                }
+            }
+        }
+    }
+
     /// Shuts down a resource type. New resources of the type are shut down from the start, and
     /// existing ones are queued to be notified.
     fn close_type(&self, type_id: TypeId, drain: &DrainProgress) {
         let Some(table) = self.table(type_id) else {
             return;
         };
+
+        // Mark the type first, or a resource that is created in a visited shard would be missed.
         self.context().shut_down_types.add(type_id, drain.order);
         let shards = (0..table.shards()).map(|shard| (type_id, shard));
         drain.state.lock().shards.extend(shards);
@@ -364,6 +395,7 @@ impl Domain {
         }
     }
 
+    /// Adds the blockers of one type to `report`, or only those of the resource `key`.
     fn list_type(&self, type_id: TypeId, key: Option<&ResourceKey>, report: &mut ShutdownReport) {
         if let Some(table) = self.table(type_id) {
             table.list_shutdown_blockers(key, report);
