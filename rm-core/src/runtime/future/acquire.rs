@@ -1,4 +1,8 @@
 //! The future for a request.
+//!
+//! The first poll tries the lock-free fast path, and otherwise locks the resource's mutex. A
+//! request that the cache cannot serve is submitted to the resource, and later polls check for its
+//! outcome.
 
 use core::fmt;
 use core::future::Future;
@@ -51,18 +55,19 @@ use crate::time::Time;
 /// ```
 #[must_use = "futures do nothing unless polled"]
 pub struct Acquire<T: ResourceType, R: ResourceRef<T>> {
+    /// `Some` until the request is decided.
     resource: Option<R>,
     ask: Ask<T::Level>,
     /// Boxed to keep the future small for requests that are granted immediately.
     waiting: Option<Box<PendingAcquire>>,
     /// Rarely used fields, boxed to keep the future small.
-    rare: Option<Box<AcquireExtras<T, R>>>,
+    extras: Option<Box<AcquireExtras<T, R>>>,
 }
 
 /// The rarely used fields of a request.
 struct AcquireExtras<T: ResourceType, R: Deref<Target = Resource<T>>> {
     /// The outcome, saved while the task yields before returning it.
-    early: Option<Outcome<T, R>>,
+    saved_outcome: Option<Outcome<T, R>>,
     /// The lock transaction that the request belongs to.
     transaction: Option<LockTransaction>,
 }
@@ -71,10 +76,12 @@ type Outcome<T, R> = Result<Held<T, R>, AcquireError>;
 
 /// A request that has been submitted and is waiting for a decision.
 struct PendingAcquire {
+    /// Identifies the request's slot in the resource.
     token: Token,
+    /// The time at which the wait began.
     since: Time,
     /// Tracing and metrics state, if either is enabled.
-    watched: Option<RequestTelemetry>,
+    telemetry: Option<RequestTelemetry>,
 }
 
 impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
@@ -84,7 +91,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
             resource: Some(resource),
             ask,
             waiting: None,
-            rare: None,
+            extras: None,
         }
     }
 
@@ -104,8 +111,9 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
             .options()
             .label
             .get_or_insert_with(|| of.name().into());
-        self.rare = Some(Box::new(AcquireExtras {
-            early: None,
+
+        self.extras = Some(Box::new(AcquireExtras {
+            saved_outcome: None,
             transaction: Some(of.clone()),
         }));
         self
@@ -127,13 +135,20 @@ impl<T: ResourceType, R: ResourceRef<T>> Future for Acquire<T, R> {
     #[inline(always)]
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let this = &mut *self;
+
+        // The resource is gone if the request was decided before the task yielded.
         let Some(resource) = this.resource.as_ref() else {
-            return this.end_early();
+            return this.take_saved_outcome();
         };
+
         if this.waiting.is_none() {
+            // A cached lock is always ready, so a task that acquires it in a loop would otherwise
+            // never let the other tasks on its thread run.
             if resource.poll_ask(cx).is_pending() {
-                return this.poll_early(cx);
+                return this.submit_and_yield(cx);
             }
+
+            // The fast path cannot store options, because it does not track holds individually.
             if let Some(path) = this.ask.door
                 && this.ask.options.is_none()
                 && let Some((pass, fence)) = resource.pass_for(path, &this.ask.level)
@@ -145,7 +160,8 @@ impl<T: ResourceType, R: ResourceRef<T>> Future for Acquire<T, R> {
                 return Poll::Ready(Ok(Held::new(resource, HoldKey::FastPath(pass), fence)));
             }
         }
-        this.poll_at_lock(cx)
+
+        this.poll_with_mutex(cx)
     }
 }
 
@@ -155,8 +171,8 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
     #[doc(hidden)]
     pub fn poll_slow_path(&mut self, cx: &mut Context<'_>) -> Poll<Outcome<T, R>> {
         match &self.resource {
-            Some(resource) if resource.poll_ask(cx).is_pending() => self.poll_early(cx),
-            _ => self.poll_at_lock(cx),
+            Some(resource) if resource.poll_ask(cx).is_pending() => self.submit_and_yield(cx),
+            _ => self.poll_with_mutex(cx),
         }
     }
 
@@ -165,61 +181,74 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
         self.poll_slow_path(cx)
     }
 
-    /// Submits the request before the task yields, so that later requests queue behind it.
+    /// Submits the request before the task yields, so that later requests queue behind it. An
+    /// immediate outcome is saved for the next poll.
     #[cold]
-    fn poll_early(&mut self, cx: &Context<'_>) -> Poll<Outcome<T, R>> {
-        let outcome = ready!(self.poll_at_lock(cx));
-        self.rare = Some(Box::new(AcquireExtras {
-            early: Some(outcome),
+    fn submit_and_yield(&mut self, cx: &Context<'_>) -> Poll<Outcome<T, R>> {
+        let outcome = ready!(self.poll_with_mutex(cx));
+
+        self.extras = Some(Box::new(AcquireExtras {
+            saved_outcome: Some(outcome),
             transaction: None,
         }));
         Poll::Pending
     }
 
+    /// Returns the outcome that `submit_and_yield` saved.
     #[cold]
-    fn end_early(&mut self) -> Poll<Outcome<T, R>> {
-        let early = self.rare.take().and_then(|rare| rare.early);
-        Poll::Ready(
-            match early.expect("a finished future is not polled again") {
-                Ok(held) if held.resource.is_inherited() => Err(AcquireError::Inherited),
-                outcome => outcome,
-            },
-        )
+    fn take_saved_outcome(&mut self) -> Poll<Outcome<T, R>> {
+        let saved = self.extras.take().and_then(|extras| extras.saved_outcome);
+        let outcome = saved.expect("a finished future is not polled again");
+
+        // The process may have forked since the grant, and the hold belongs to the parent.
+        Poll::Ready(match outcome {
+            Ok(held) if held.resource.is_inherited() => Err(AcquireError::Inherited),
+            outcome => outcome,
+        })
     }
 
+    /// Submits the request, or checks for its outcome if it is already waiting. Both lock the
+    /// resource's mutex.
     #[inline(never)]
-    fn poll_at_lock(&mut self, cx: &Context<'_>) -> Poll<Result<Held<T, R>, AcquireError>> {
+    fn poll_with_mutex(&mut self, cx: &Context<'_>) -> Poll<Outcome<T, R>> {
         let resource = self
             .resource
             .as_deref()
             .expect("a finished future is not polled again");
+
+        // A forked child may have inherited the mutex in the locked state.
         if resource.is_inherited() {
             return Poll::Ready(Err(AcquireError::Inherited));
         }
+
         if self.waiting.is_none() {
-            let request = (&self.ask.level, self.ask.patience);
-            ready!(resource.poll_announce(cx, request, |mode| Operation::Acquire(mode)))?;
+            let operation: fn(&str) -> Operation<'_> = |mode| Operation::Acquire(mode);
+            ready!(resource.poll_announce(cx, &self.ask.level, self.ask.patience, operation))?;
         }
-        let decided = match &self.waiting {
-            None if self.rare.is_none()
+
+        let resolution = match &self.waiting {
+            // The ordinary first poll checks the cache and submits the request under one lock.
+            None if self.extras.is_none()
                 && self.ask.is_plain()
                 && !RequestTelemetry::may_be_traced() =>
             {
                 match resource.take_or_start(&self.ask, cx.waker()) {
-                    Started::Cached(claim, fence) => {
-                        return Poll::Ready(Ok(self.hold(claim, fence)));
+                    Started::Cached(hold_key, fence) => {
+                        return Poll::Ready(Ok(self.hold(hold_key, fence)));
                     }
                     started => {
-                        let watched = RequestTelemetry::untraced(resource, &self.ask);
-                        self.on_started(started, watched)
+                        let telemetry = RequestTelemetry::untraced(resource, &self.ask);
+                        self.on_started(started, telemetry)
                     }
                 }
             }
             None if self.is_in_inherited_transaction() => {
                 return Poll::Ready(Err(AcquireError::Inherited));
             }
+            // Any other first poll takes two steps. Creating a span calls external code, which must
+            // not run under the mutex.
             None => match resource.acquire_immediately(&self.ask) {
-                Some((claim, fence)) => return Poll::Ready(Ok(self.hold(claim, fence))),
+                Some((hold_key, fence)) => return Poll::Ready(Ok(self.hold(hold_key, fence))),
                 None => self.start(cx),
             },
             Some(waiting) => match resource.poll(waiting.token, cx.waker()) {
@@ -231,24 +260,30 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
                     },
                     now,
                 )) => Some(Resolution {
-                    outcome: outcome.map(|fence| (HoldKey::Slot(waiting.token), fence)),
+                    outcome: outcome.map(|fence| GrantedHold {
+                        hold_key: HoldKey::Slot(waiting.token),
+                        fence,
+                    }),
                     waited: now.since(waiting.since),
                     released_by,
-                    watched: self.waiting.take().and_then(|waiting| waiting.watched),
+                    // Clearing `waiting` also keeps `drop` from abandoning the decided request.
+                    telemetry: self.waiting.take().and_then(|waiting| waiting.telemetry),
                 }),
             },
         };
-        let Some(answer) = decided else {
+
+        let Some(resolution) = resolution else {
             return Poll::Pending;
         };
-        Poll::Ready(self.end(answer))
+        Poll::Ready(self.finish(resolution))
     }
 
+    /// Returns `true` if the request's lock transaction was inherited through `fork`.
     fn is_in_inherited_transaction(&self) -> bool {
         let transaction = self
-            .rare
+            .extras
             .as_ref()
-            .and_then(|rare| rare.transaction.as_ref());
+            .and_then(|extras| extras.transaction.as_ref());
         transaction.is_some_and(LockTransaction::is_inherited)
     }
 
@@ -258,69 +293,76 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
             .resource
             .as_deref()
             .expect("an unfinished request has its resource");
-        let (watched, trace) = RequestTelemetry::acquire(resource, &self.ask);
-        let rare = self.rare.as_deref();
-        let transaction = rare.and_then(|rare| rare.transaction.as_ref());
+
+        let (telemetry, trace) = RequestTelemetry::acquire(resource, &self.ask);
+        let extras = self.extras.as_deref();
+        let transaction = extras.and_then(|extras| extras.transaction.as_ref());
+
         let started = resource.start(&self.ask, (trace, transaction), cx.waker());
-        self.on_started(started, watched)
+        self.on_started(started, telemetry)
     }
 
     /// Handles the result of submitting the request. Returns `None` if it has to wait.
     fn on_started(
         &mut self,
         started: Started,
-        mut watched: Option<RequestTelemetry>,
+        mut telemetry: Option<RequestTelemetry>,
     ) -> Option<Resolution> {
         let outcome = match started {
-            Started::Cached(claim, fence) => {
-                if let Some(watched) = watched.take() {
-                    watched.on_cached(fence);
+            Started::Cached(hold_key, fence) => {
+                if let Some(telemetry) = telemetry.take() {
+                    telemetry.on_cached(fence);
                 }
-                Ok((claim, fence))
+                Ok(GrantedHold { hold_key, fence })
             }
-            Started::Granted(claim, fence) => Ok((claim, fence)),
+            Started::Granted(hold_key, fence) => Ok(GrantedHold { hold_key, fence }),
             Started::Denied(why) => Err(why),
             Started::Waiting(token, ahead, since) => {
-                if let Some(watched) = &watched {
-                    watched.on_waiting(ahead);
+                if let Some(telemetry) = &telemetry {
+                    telemetry.on_waiting(ahead);
                 }
+
                 self.waiting = Some(Box::new(PendingAcquire {
                     token,
                     since,
-                    watched,
+                    telemetry,
                 }));
                 return None;
             }
         };
+
         Some(Resolution {
             outcome,
             waited: Duration::ZERO,
             released_by: None,
-            watched,
+            telemetry,
         })
     }
 
-    fn end(&mut self, answer: Resolution) -> Result<Held<T, R>, AcquireError> {
+    /// Reports the outcome to the monitor and the telemetry, and returns the hold or the error.
+    fn finish(&mut self, resolution: Resolution) -> Outcome<T, R> {
         let Resolution {
             outcome,
             waited,
             released_by,
-            watched,
-        } = answer;
+            telemetry,
+        } = resolution;
+
         match outcome {
-            Ok((claim, fence)) => {
-                let held = self.hold(claim, fence);
-                if let Some(watched) = watched {
-                    watched.on_granted(&held.resource, waited, fence, released_by.as_deref());
+            Ok(GrantedHold { hold_key, fence }) => {
+                let held = self.hold(hold_key, fence);
+                if let Some(telemetry) = telemetry {
+                    telemetry.on_granted(&held.resource, waited, fence, released_by.as_deref());
                 }
                 Ok(held)
             }
             Err(why) => {
                 let resource = self.resource.take().expect("a request completes only once");
                 let error = resource.explain(why, waited);
+
                 monitor::on_request_end(resource.key(), RequestEnd::Failed(&error));
-                if let Some(watched) = watched {
-                    watched.on_failed(&resource, waited, &error);
+                if let Some(telemetry) = telemetry {
+                    telemetry.on_failed(&resource, waited, &error);
                 }
                 Err(error)
             }
@@ -337,29 +379,38 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
                 core::mem::forget(waiting);
                 return;
             }
+
             resource.abandon(waiting.token);
+
             monitor::on_request_end(resource.key(), RequestEnd::Dropped);
-            if let Some(watched) = waiting.watched {
+            if let Some(telemetry) = waiting.telemetry {
                 let waited = resource.context().host.now().since(waiting.since);
-                watched.on_cancelled(resource, waited);
+                telemetry.on_cancelled(resource, waited);
             }
         }
     }
 
-    fn hold(&mut self, claim: HoldKey, fence: u64) -> Held<T, R> {
+    /// Completes a granted request by moving its resource into a new hold.
+    fn hold(&mut self, hold_key: HoldKey, fence: u64) -> Held<T, R> {
         let resource = self.resource.take().expect("a request completes only once");
         resource.announce_grant(fence);
-        Held::new(resource, claim, fence)
+        Held::new(resource, hold_key, fence)
     }
 }
 
 /// The outcome of a request, with the details to report for tracing and metrics.
 struct Resolution {
-    outcome: Result<(HoldKey, u64), Denied>,
+    outcome: Result<GrantedHold, Denied>,
     waited: Duration,
     /// The last holder that released the credit, if that holder belongs to a distributed trace.
     released_by: Option<Arc<Note>>,
-    watched: Option<RequestTelemetry>,
+    telemetry: Option<RequestTelemetry>,
+}
+
+/// The key and the fencing token of a hold that has no [`Held`] yet.
+struct GrantedHold {
+    hold_key: HoldKey,
+    fence: u64,
 }
 
 impl<T: ResourceType, R: ResourceRef<T>> Drop for Acquire<T, R> {

@@ -21,7 +21,7 @@ use core::time::Duration;
 use super::held::Held;
 use super::request_span::RequestTelemetry;
 use crate::credit::Credit;
-use crate::error::LostReason;
+use crate::error::{Denied, LostReason};
 use crate::id::{Stamp, Token};
 use crate::monitor::{self, Operation, RequestEnd};
 use crate::resource::ResourceType;
@@ -33,13 +33,13 @@ use crate::runtime::resource::{HoldKey, ResourceRef};
 use crate::time::Time;
 
 /// The error text for an attempt to convert a shared hold.
-const SHARED: &str = "other guards share the hold: drop them first";
+const HOLD_IS_SHARED: &str = "other guards share the hold: drop them first";
 
 impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
     /// Returns the credit of this hold, which is empty once the hold is lost.
     #[must_use]
     pub fn credit(&self) -> T::Credit {
-        self.resource.credit_of(self.claim)
+        self.resource.credit_of(self.hold_key)
     }
 
     /// Returns the amount of credit that was requested for this hold, including its [compatibility
@@ -101,7 +101,9 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
             return;
         }
         monitor::before(self.resource.key(), Operation::Downgrade);
-        let token = match (self.own(), self.claim) {
+
+        // A hold in a slot can be reduced even if several guards share it.
+        let token = match (self.own_token(), self.hold_key) {
             (Some(token), _) | (None, HoldKey::Slot(token)) => token,
             (None, HoldKey::FastPath(_)) => {
                 assert!(
@@ -111,6 +113,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
                 return;
             }
         };
+
         if let Some(fence) = self.resource.reduce(token, keep) {
             self.fence = fence;
         }
@@ -136,9 +139,10 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
             };
             return Self::new(self.resource.clone(), HoldKey::Slot(unused), self.fence);
         }
-        let token = self.expect_own();
-        let token = self.resource.split(token, part);
-        Self::new(self.resource.clone(), HoldKey::Slot(token), self.fence)
+
+        let token = self.expect_own_token();
+        let part_token = self.resource.split(token, part);
+        Self::new(self.resource.clone(), HoldKey::Slot(part_token), self.fence)
     }
 
     /// Merges another hold of the same resource into this one.
@@ -155,16 +159,19 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
     /// * the holds promised to yield within different times, or
     /// * the loan currently has no fencing token left.
     pub fn merge(&mut self, mut other: Self) -> Result<(), Self> {
-        let is_same = core::ptr::eq(&raw const *self.resource, &raw const *other.resource);
-        if !is_same {
+        let is_same_resource = core::ptr::eq(&raw const *self.resource, &raw const *other.resource);
+        if !is_same_resource {
             return Err(other);
         }
-        let (Some(into), Some(from)) = (self.own(), other.own()) else {
+
+        let (Some(into), Some(from)) = (self.own_token(), other.own_token()) else {
             return Err(other);
         };
+
         match self.resource.merge(into, from) {
             Some(fence) => {
                 self.fence = fence;
+                // The credit now belongs to this hold, so dropping `other` must not release it.
                 other.is_transferred = true;
                 Ok(())
             }
@@ -187,8 +194,11 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
         if self.resource.is_inherited() {
             return Err(LostReason::Inherited);
         }
-        let token = self.expect_own();
+
+        let token = self.expect_own_token();
         self.resource.keep(token)?;
+
+        // The credit now belongs to the node, so dropping `self` must not release it.
         self.is_transferred = true;
         Ok(())
     }
@@ -196,7 +206,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
     /// Replaces the label of the hold, unless other guards share the hold.
     #[doc(hidden)]
     pub fn set_label(&mut self, label: &str) {
-        if let Some(token) = self.own() {
+        if let Some(token) = self.own_token() {
             self.resource.set_label(token, &self.level(), label);
         }
     }
@@ -211,29 +221,65 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
         if self.resource.is_inherited() {
             return Err(AcquireError::Inherited);
         }
-        let token = match self.claim {
+
+        let token = match self.hold_key {
             HoldKey::FastPath(pass @ Pass::Shared(_)) => self.resource.split_from_fast_path(pass),
-            HoldKey::FastPath(Pass::Exclusive) | HoldKey::Slot(_) => self.own(),
+            HoldKey::FastPath(Pass::Exclusive) | HoldKey::Slot(_) => self.own_token(),
         };
-        self.claim = HoldKey::Slot(token.ok_or(AcquireError::BadRequest { why: SHARED })?);
+        let token = token.ok_or(AcquireError::BadRequest {
+            why: HOLD_IS_SHARED,
+        })?;
+
+        self.hold_key = HoldKey::Slot(token);
         Ok(())
     }
 
     /// Returns the token under which the resource tracks this hold, or `None` if several guards
     /// share the hold. An exclusive fast-path hold has no token yet and is given one.
-    fn own(&mut self) -> Option<Token> {
-        let token = self.resource.own(self.claim)?;
-        self.claim = HoldKey::Slot(token);
+    fn own_token(&mut self) -> Option<Token> {
+        let token = self.resource.own(self.hold_key)?;
+        self.hold_key = HoldKey::Slot(token);
         Some(token)
     }
 
-    /// Like `own`, but panics if the hold is shared or belongs to a group. Call this before
+    /// Like `own_token`, but panics if the hold is shared or belongs to a group. Call this before
     /// changing any state, so that a panic cannot leave a partial update.
-    fn expect_own(&mut self) -> Token {
-        let own = self
-            .own()
+    fn expect_own_token(&mut self) -> Token {
+        let token = self
+            .own_token()
             .filter(|&token| !self.resource.is_of_group(token));
-        own.expect("the hold must not be shared or belong to a group")
+        token.expect("the hold must not be shared or belong to a group")
+    }
+
+    /// Reports the outcome of a conversion to the monitor and the telemetry. After a grant, the
+    /// hold takes the new fencing token.
+    #[inline]
+    fn finish_conversion(
+        &mut self,
+        outcome: Result<u64, Denied>,
+        waited: Duration,
+        telemetry: Option<Box<RequestTelemetry>>,
+    ) -> Result<(), AcquireError> {
+        match outcome {
+            Ok(fence) => {
+                self.resource.announce_grant(fence);
+                self.fence = fence;
+
+                if let Some(telemetry) = telemetry {
+                    telemetry.on_granted(&self.resource, waited, fence, None);
+                }
+                Ok(())
+            }
+            Err(why) => {
+                let error = self.resource.explain(why, waited);
+
+                monitor::on_request_end(self.resource.key(), RequestEnd::Failed(&error));
+                if let Some(telemetry) = telemetry {
+                    telemetry.on_failed(&self.resource, waited, &error);
+                }
+                Err(error)
+            }
+        }
     }
 }
 
@@ -250,12 +296,12 @@ where
     held: Option<H>,
     to: T::Level,
     wait_mode: WaitMode,
-    /// The arguments of `queued_at`.
+    /// The timestamp and the label that were passed to `queued_at`.
     position: Option<Box<(Stamp, String)>>,
     state: ConvertState<T::Credit>,
     /// Tracing and metrics state, if either is enabled.
-    watched: Option<Box<RequestTelemetry>>,
-    refers: PhantomData<fn() -> R>,
+    telemetry: Option<Box<RequestTelemetry>>,
+    resource_ref: PhantomData<fn() -> R>,
 }
 
 impl<T, R, H> Convert<T, R, H>
@@ -271,8 +317,8 @@ where
             wait_mode: WaitMode::Forever,
             position: None,
             state: ConvertState::New,
-            watched: None,
-            refers: PhantomData,
+            telemetry: None,
+            resource_ref: PhantomData,
         }
     }
 
@@ -320,9 +366,13 @@ where
     /// Like [`withdrawn`](Self::withdrawn), but does not undo a conversion that was granted.
     #[doc(hidden)]
     pub fn withdrawn_unless_granted(&mut self) -> Option<&Held<T, R>> {
-        if let (ConvertState::Waiting(_, keep, _), Some(held)) = (&mut self.state, &self.held) {
-            keep.clone_from(held.borrow().resource.capital());
+        // Withdrawing reduces the hold to `original`. Reducing it to the capital releases nothing.
+        if let ConvertState::Waiting { original, .. } = &mut self.state
+            && let Some(held) = &self.held
+        {
+            original.clone_from(held.borrow().resource.capital());
         }
+
         self.withdrawn()
     }
 
@@ -334,7 +384,7 @@ where
             self.state = ConvertState::Inherited;
         } else if let Some(held) = &mut self.held {
             let held = held.borrow_mut();
-            if let Some(token) = held.own() {
+            if let Some(token) = held.own_token() {
                 held.resource.join(token, of.state());
             }
         }
@@ -362,36 +412,53 @@ where
         self.held.take().expect("only `into_held` takes the hold")
     }
 
+    /// Ends the conversion. If it was waiting, the hold is reduced to its original credit, which
+    /// undoes a grant that the caller has not seen.
     fn withdraw(&mut self) {
-        if let ConvertState::Waiting(token, from, since) = &self.state
+        if let ConvertState::Waiting {
+            token,
+            original,
+            since,
+        } = &self.state
             && let Some(held) = &mut self.held
         {
             let held = held.borrow_mut();
             if held.resource.is_inherited() {
                 // In a forked child, leak the state. Dropping it would close its tracing span,
                 // which takes the subscriber's locks.
-                core::mem::forget(self.watched.take());
-            } else if let Some(fence) = held.resource.withdraw(*token, from) {
+                core::mem::forget(self.telemetry.take());
+            } else if let Some(fence) = held.resource.withdraw(*token, original) {
                 held.fence = fence;
             }
+
             monitor::on_request_end(held.resource.key(), RequestEnd::Dropped);
-            if let Some(watched) = self.watched.take() {
+            if let Some(telemetry) = self.telemetry.take() {
                 let now = held.resource.context().host.now();
-                watched.on_cancelled(&held.resource, now.since(*since));
+                telemetry.on_cancelled(&held.resource, now.since(*since));
             }
         }
+
         self.state = ConvertState::Done;
     }
 }
 
+/// The progress of a conversion. `C` is the credit type.
 enum ConvertState<C> {
+    /// The conversion has completed or was withdrawn.
     Done,
     /// The conversion was added to a transaction that was inherited through `fork`.
     Inherited,
+    /// The conversion has not been submitted yet.
     New,
-    /// The conversion is waiting. Contains the hold's token, its original credit, and the time at
-    /// which the wait began.
-    Waiting(Token, C, Time),
+    /// The conversion was submitted, and the future has not seen its outcome.
+    Waiting {
+        /// The hold's token.
+        token: Token,
+        /// The hold's credit before the conversion.
+        original: C,
+        /// The time at which the wait began.
+        since: Time,
+    },
 }
 
 // No field is structurally pinned.
@@ -415,16 +482,22 @@ where
         let this = &mut *self;
         let held = this.held.as_mut().expect("only `into_held` takes the hold");
         let held = held.borrow_mut();
+
+        // A forked child may have inherited the resource's mutex in the locked state.
         if held.resource.is_inherited() {
             return Poll::Ready(Err(AcquireError::Inherited));
         }
+
         let (poll, waited) = match &this.state {
             ConvertState::Done => panic!("a finished future is not polled again"),
             ConvertState::Inherited => return Poll::Ready(Err(AcquireError::Inherited)),
             ConvertState::New => {
-                let (resource, request) = (&*held.resource, (&this.to, this.wait_mode));
-                ready!(resource.poll_announce(cx, request, |mode| Operation::Convert(mode)))?;
-                if let HoldKey::Slot(token) = held.claim
+                let resource = &*held.resource;
+                let operation: fn(&str) -> Operation<'_> = |mode| Operation::Convert(mode);
+                ready!(resource.poll_announce(cx, &this.to, this.wait_mode, operation))?;
+
+                // A conversion that affects no other request does not have to be queued.
+                if let HoldKey::Slot(token) = held.hold_key
                     && let Some(fence) = held.resource.convert_immediately(token, &this.to)
                 {
                     this.state = ConvertState::Done;
@@ -432,47 +505,42 @@ where
                     held.resource.announce_grant(fence);
                     return Poll::Ready(Ok(()));
                 }
-                let Some(token) = held.own() else {
+
+                // Converting a shared hold would also change the mode of its other guards.
+                let Some(token) = held.own_token() else {
                     this.state = ConvertState::Done;
-                    return Poll::Ready(Err(AcquireError::BadRequest { why: SHARED }));
+                    return Poll::Ready(Err(AcquireError::BadRequest {
+                        why: HOLD_IS_SHARED,
+                    }));
                 };
+
+                // Read the credit before the conversion can change it, so that `withdraw` can undo
+                // a grant.
                 let resource = &*held.resource;
-                let from = resource.credit_of(held.claim);
-                this.watched = RequestTelemetry::convert(resource, &this.to).map(Box::new);
+                let original = resource.credit_of(held.hold_key);
+                this.telemetry = RequestTelemetry::convert(resource, &this.to).map(Box::new);
+
                 let position = this.position.as_deref();
                 let poll = resource.convert(token, &this.to, this.wait_mode, position, cx.waker());
-                this.state = ConvertState::Waiting(token, from, resource.context().host.now());
+                this.state = ConvertState::Waiting {
+                    token,
+                    original,
+                    since: resource.context().host.now(),
+                };
                 (poll, Duration::ZERO)
             }
-            ConvertState::Waiting(token, _, since) => {
+            ConvertState::Waiting { token, since, .. } => {
                 let resource = &*held.resource;
                 let poll = resource.poll_converted(*token, cx.waker());
                 (poll, resource.context().host.now().since(*since))
             }
         };
+
         let Poll::Ready(outcome) = poll else {
             return Poll::Pending;
         };
         this.state = ConvertState::Done;
-        let watched = this.watched.take();
-        Poll::Ready(match outcome {
-            Ok(fence) => {
-                held.resource.announce_grant(fence);
-                held.fence = fence;
-                if let Some(watched) = watched {
-                    watched.on_granted(&held.resource, waited, fence, None);
-                }
-                Ok(())
-            }
-            Err(why) => {
-                let error = held.resource.explain(why, waited);
-                monitor::on_request_end(held.resource.key(), RequestEnd::Failed(&error));
-                if let Some(watched) = watched {
-                    watched.on_failed(&held.resource, waited, &error);
-                }
-                Err(error)
-            }
-        })
+        Poll::Ready(held.finish_conversion(outcome, waited, this.telemetry.take()))
     }
 }
 

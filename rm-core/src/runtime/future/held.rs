@@ -44,11 +44,12 @@ use crate::value::{Value, WriteError};
 pub struct Held<T: ResourceType, R: Deref<Target = Resource<T>>> {
     pub(in crate::runtime) resource: R,
     pub(in crate::runtime) fence: u64,
-    pub(in crate::runtime) claim: HoldKey,
+    /// Identifies the hold within its resource, either as a fast-path hold or by its slot.
+    pub(in crate::runtime) hold_key: HoldKey,
     /// The sequence number of the last waiter notification that this guard reported. Loom does not
     /// need to model this atomic, because it is shared only among users of one hold and nothing
     /// depends on which of them is notified first.
-    pub(in crate::runtime) told: AtomicU32,
+    pub(in crate::runtime) last_notified: AtomicU32,
     /// Whether dropping this value must not release the hold, because the hold was handed over to
     /// the node or merged into another hold. Such a hold is never on the fast path.
     pub(super) is_transferred: bool,
@@ -56,12 +57,12 @@ pub struct Held<T: ResourceType, R: Deref<Target = Resource<T>>> {
 
 impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
     #[inline]
-    pub(in crate::runtime) const fn new(resource: R, claim: HoldKey, fence: u64) -> Self {
+    pub(in crate::runtime) const fn new(resource: R, hold_key: HoldKey, fence: u64) -> Self {
         Self {
             resource,
             fence,
-            claim,
-            told: AtomicU32::new(0),
+            hold_key,
+            last_notified: AtomicU32::new(0),
             is_transferred: false,
         }
     }
@@ -82,6 +83,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
         if !T::MODE_LEVELS.is_empty() {
             return Err(resource);
         }
+
         match resource.pass(path) {
             Some((pass, fence)) => Ok(Self::new(resource, HoldKey::FastPath(pass), fence)),
             None => Err(resource),
@@ -111,9 +113,10 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
             let mode = describe_mode::<T>(ask, resource.capital());
             monitor.before(resource.key(), Operation::Acquire(&mode));
         }
-        let (claim, fence) = resource.take(ask, path, label)?;
+
+        let (hold_key, fence) = resource.take(ask, path, label)?;
         resource.announce_grant(fence);
-        Some(Self::new(resource, claim, fence))
+        Some(Self::new(resource, hold_key, fence))
     }
 
     /// Creates another guard for the same hold. The hold is released when its last guard is
@@ -134,12 +137,14 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
     {
         let other = Self::new(
             self.resource.clone(),
-            self.resource.share(self.claim),
+            self.resource.share(self.hold_key),
             self.fence,
         );
-        // Relaxed: see the documentation of the `told` field.
-        let told = self.told.load(Ordering::Relaxed);
-        other.told.store(told, Ordering::Relaxed);
+
+        // The new guard must not report a waiter that this guard has already reported.
+        // Relaxed: see the documentation of the `last_notified` field.
+        let last_notified = self.last_notified.load(Ordering::Relaxed);
+        other.last_notified.store(last_notified, Ordering::Relaxed);
         other
     }
 
@@ -169,7 +174,8 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
     pub fn why_lost(&self) -> Option<LostReason> {
         let key = self.resource.key();
         monitor::before(key, Operation::Check);
-        let lost = self.resource.lost(self.claim);
+
+        let lost = self.resource.lost(self.hold_key);
         lost.inspect(|why| monitor::after(key, format_args!("lost: {why}")))
     }
 
@@ -178,13 +184,13 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
     #[must_use]
     pub fn valid_for(&self) -> Option<Duration> {
         monitor::before(self.resource.key(), Operation::Check);
-        self.resource.valid_for(self.claim)
+        self.resource.valid_for(self.hold_key)
     }
 
     /// Returns `true` if this node knows of a request that is waiting for this hold.
     #[must_use]
     pub fn is_wanted(&self) -> bool {
-        self.resource.is_wanted(self.claim)
+        self.resource.is_wanted(self.hold_key)
     }
 
     /// Returns the resource's value as set by the last writer, or `None` if it was never written.
@@ -198,7 +204,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
     /// Fails if the hold was lost, because other holders may have written the value since.
     pub fn value(&self) -> Result<Option<Arc<Value>>, LostReason> {
         monitor::before(self.resource.key(), Operation::ReadValue);
-        self.resource.value(self.claim)
+        self.resource.value(self.hold_key)
     }
 
     /// Returns this node's copy of the resource's value. Use this if the hold permits concurrent
@@ -210,7 +216,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
     /// Fails if the hold was lost.
     pub fn known_value(&self) -> Result<Option<Arc<Value>>, LostReason> {
         monitor::before(self.resource.key(), Operation::ReadValue);
-        self.resource.known_value(self.claim)
+        self.resource.known_value(self.hold_key)
     }
 
     /// Marks the value as *possibly stale* for all readers until the next write. Use this when a
@@ -221,7 +227,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
     /// Returns a [`WriteError`] if this hold cannot write the value. The value is then unchanged.
     pub fn mark_value_stale(&self) -> Result<(), WriteError> {
         monitor::before(self.resource.key(), Operation::WriteValue);
-        self.resource.doubt_value(self.claim)
+        self.resource.doubt_value(self.hold_key)
     }
 
     #[doc(hidden)]
@@ -242,7 +248,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
     /// Returns a [`WriteError`] if the value cannot be written. The value is then unchanged.
     pub fn set_value(&self, bytes: impl AsRef<[u8]>) -> Result<(), WriteError> {
         monitor::before(self.resource.key(), Operation::WriteValue);
-        self.resource.set_value(self.claim, bytes.as_ref())
+        self.resource.set_value(self.hold_key, bytes.as_ref())
     }
 
     /// Returns the reason that an operator gave for the latest forced release of this resource on
@@ -253,6 +259,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
         if resource.is_inherited() {
             return None;
         }
+
         let reasons = &resource.context().reasons;
         reasons.of(resource.kind_id(), resource.key())
     }
@@ -263,7 +270,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
     /// Returns the time until which the hold is valid by this node's clock, or `None` if it is
     /// known to be lost.
     pub(crate) fn valid_until(&self) -> Option<crate::time::Time> {
-        self.resource.valid_until(self.claim)
+        self.resource.valid_until(self.hold_key)
     }
 }
 
@@ -282,8 +289,9 @@ impl<T: ResourceType, R: ResourceRef<T>> crate::runtime::request::hold_check::Fe
 impl<T: ResourceType, R: ResourceRef<T>> Drop for Held<T, R> {
     #[inline]
     fn drop(&mut self) {
-        match self.claim {
+        match self.hold_key {
             HoldKey::FastPath(Pass::Exclusive) => {
+                // Mark the value before the release, so that the next holder sees the mark.
                 self.resource
                     .doubt_value_if_panicking(HoldKey::FastPath(Pass::Exclusive));
                 self.resource.leave_fast_path(Pass::Exclusive);
@@ -306,21 +314,25 @@ impl<T: ResourceType, R: ResourceRef<T>> fmt::Debug for Held<T, R> {
 
 /// Reports to the model checker's [`monitor`], if there is one.
 impl<T: ResourceType> Resource<T> {
+    /// Reports a request that is about to start. The monitor may delay the request or fail it.
     #[inline(always)]
     pub(super) fn poll_announce(
         &self,
         cx: &Context<'_>,
-        (ask, wait_mode): (&T::Level, WaitMode),
+        ask: &T::Level,
+        wait_mode: WaitMode,
         operation: fn(&str) -> Operation<'_>,
     ) -> Poll<Result<(), AcquireError>> {
         let Some(monitor) = monitor::current() else {
             return Poll::Ready(Ok(()));
         };
+
         let mode = describe_mode::<T>(ask, self.capital());
         monitor.on_node(&self.context().name);
         monitor.poll_request(cx, self.key(), operation(&mode), wait_mode)
     }
 
+    /// Reports that a request was granted with the fencing token `fence`.
     #[inline(always)]
     pub(super) fn announce_grant(&self, fence: u64) {
         monitor::on_request_end(self.key(), RequestEnd::Granted(fence));

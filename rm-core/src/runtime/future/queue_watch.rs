@@ -21,8 +21,10 @@ pub struct QueueWatch<'a, T: ResourceType> {
 impl<'a, T: ResourceType> QueueWatch<'a, T> {
     /// Creates a subscription, which starts with the first call to [`waiters`](Self::waiters).
     pub const fn new(resource: &'a Resource<T>) -> Self {
-        let watch = None;
-        Self { resource, watch }
+        Self {
+            resource,
+            watch: None,
+        }
     }
 
     /// Returns the oldest waiting requests. `waker` is woken when the list changes.

@@ -38,13 +38,30 @@ impl RequestTelemetry {
         ask: &Ask<T::Level>,
     ) -> (Option<Self>, Option<TraceContext>) {
         let mode = T::mode_name(&ask.level, resource.capital());
-        let (key, label) = (resource.key(), ask.label());
+        let key = resource.key();
+        let label = ask.label();
         let span = tracing::info_span!(
-            target: TARGET, "lock.acquire", kind = resource.kind_name(), resource = %key, mode, label, cached = Empty,
-            queue_pos = Empty, waited_us = Empty, fence = Empty, outcome = Empty, error = Empty, trace_id = Empty,
-            blocked_by.node = Empty, blocked_by.label = Empty, blocked_by.trace_id = Empty,
+            target: TARGET,
+            "lock.acquire",
+            kind = resource.kind_name(),
+            resource = %key,
+            mode,
+            label,
+            cached = Empty,
+            queue_pos = Empty,
+            waited_us = Empty,
+            fence = Empty,
+            outcome = Empty,
+            error = Empty,
+            trace_id = Empty,
+            blocked_by.node = Empty,
+            blocked_by.label = Empty,
+            blocked_by.trace_id = Empty,
             blocked_by.span_id = Empty,
         );
+
+        // The trace source and the subscriber are external code, whose panics must not fail the
+        // request.
         let mut trace = ask.trace();
         shielded(|| {
             if trace.is_none()
@@ -59,6 +76,7 @@ impl RequestTelemetry {
                 );
             }
         });
+
         (Self::new(resource, span, mode), trace)
     }
 
@@ -79,20 +97,32 @@ impl RequestTelemetry {
         let mode = T::mode_name(to, resource.capital());
         let key = resource.key();
         let span = tracing::info_span!(
-            target: TARGET, "lock.convert", kind = resource.kind_name(), resource = %key, mode, waited_us = Empty,
-            fence = Empty, outcome = Empty, error = Empty, blocked_by.node = Empty, blocked_by.label = Empty,
-            blocked_by.trace_id = Empty, blocked_by.span_id = Empty,
+            target: TARGET,
+            "lock.convert",
+            kind = resource.kind_name(),
+            resource = %key,
+            mode,
+            waited_us = Empty,
+            fence = Empty,
+            outcome = Empty,
+            error = Empty,
+            blocked_by.node = Empty,
+            blocked_by.label = Empty,
+            blocked_by.trace_id = Empty,
+            blocked_by.span_id = Empty,
         );
+
         Self::new(resource, span, mode)
     }
 
+    /// Returns `None` if neither a tracing subscriber nor a metrics observer is interested.
     fn new<T: ResourceType>(
         resource: &Resource<T>,
         span: Span,
         mode: &'static str,
     ) -> Option<Self> {
-        let is_watched = !span.is_disabled() || resource.context().observer.is_some();
-        is_watched.then_some(Self { span, mode })
+        let is_observed = !span.is_disabled() || resource.context().observer.is_some();
+        is_observed.then_some(Self { span, mode })
     }
 
     /// Records that the request is waiting behind `ahead` older requests on this node.
@@ -106,10 +136,10 @@ impl RequestTelemetry {
     /// Records that the request turned out to be a cache hit. The resource counts cache hits
     /// itself.
     pub(in crate::runtime) fn on_cached(self, fence: u64) {
-        self.close(|this| {
-            this.span.record("cached", true);
-            this.span.record("fence", fence);
-            this.span.record("outcome", Outcome::Granted.name());
+        self.close(|telemetry| {
+            telemetry.span.record("cached", true);
+            telemetry.span.record("fence", fence);
+            telemetry.span.record("outcome", Outcome::Granted.name());
         });
     }
 
@@ -122,12 +152,12 @@ impl RequestTelemetry {
         fence: u64,
         released_by: Option<&Note>,
     ) {
-        self.close(|this| {
-            this.span.record("fence", fence);
+        self.close(|telemetry| {
+            telemetry.span.record("fence", fence);
             if let Some(note) = released_by {
-                this.blocked_by(&note.node, &note.label, note.trace());
+                telemetry.record_blocker(&note.node, &note.label, note.trace());
             }
-            this.end(resource, Outcome::Granted, waited);
+            telemetry.record_outcome(resource, Outcome::Granted, waited);
         });
     }
 
@@ -138,53 +168,62 @@ impl RequestTelemetry {
         waited: Duration,
         error: &AcquireError,
     ) {
-        self.close(|this| {
-            if !this.span.is_disabled() {
-                this.span.record("error", display(error));
+        self.close(|telemetry| {
+            if !telemetry.span.is_disabled() {
+                telemetry.span.record("error", display(error));
                 if let Some(first) = error.holders().first() {
-                    this.blocked_by(&first.node, &first.label, first.trace);
+                    telemetry.record_blocker(&first.node, &first.label, first.trace);
                 }
             }
-            this.end(resource, Outcome::from(error), waited);
+            telemetry.record_outcome(resource, Outcome::from(error), waited);
         });
     }
 
     /// Records that the request's future was dropped.
     pub(super) fn on_cancelled<T: ResourceType>(self, resource: &Resource<T>, waited: Duration) {
-        self.close(|this| this.end(resource, Outcome::Cancelled, waited));
+        self.close(|telemetry| telemetry.record_outcome(resource, Outcome::Cancelled, waited));
     }
 
-    /// Calls `tell` to record the outcome, then closes the span. Panics are caught separately for
+    /// Calls `record` to record the outcome, then closes the span. Panics are caught separately for
     /// the two steps, because a panic during unwinding aborts the process.
-    fn close(self, tell: impl FnOnce(&Self)) {
-        shielded(|| tell(&self));
+    fn close(self, record: impl FnOnce(&Self)) {
+        shielded(|| record(&self));
         shielded(|| drop(self));
     }
 
-    fn blocked_by(&self, node: &str, label: &str, trace: Option<TraceContext>) {
+    /// Records the holder or request that blocked this request, and links the span to its trace.
+    fn record_blocker(&self, node: &str, label: &str, trace: Option<TraceContext>) {
         self.span.record("blocked_by.node", node);
         self.span.record("blocked_by.label", label);
+
         let Some(trace) = trace else {
             return;
         };
-        let ids = (trace.trace_id(), trace.span_id());
         self.span.record(
             "blocked_by.trace_id",
-            display(format_args!("{:032x}", ids.0)),
+            display(format_args!("{:032x}", trace.trace_id())),
         );
         self.span.record(
             "blocked_by.span_id",
-            display(format_args!("{:016x}", ids.1)),
+            display(format_args!("{:016x}", trace.span_id())),
         );
+
         if let Some(source) = SOURCE.get() {
             source.link(&self.span, trace);
         }
     }
 
-    fn end<T: ResourceType>(&self, resource: &Resource<T>, outcome: Outcome, waited: Duration) {
+    /// Records the outcome in the span, and reports it to the metrics observer.
+    fn record_outcome<T: ResourceType>(
+        &self,
+        resource: &Resource<T>,
+        outcome: Outcome,
+        waited: Duration,
+    ) {
         let micros = u64::try_from(waited.as_micros()).unwrap_or(u64::MAX);
         self.span.record("waited_us", micros);
         self.span.record("outcome", outcome.name());
+
         if let Some(observer) = &resource.context().observer {
             let subject = Subject {
                 type_name: resource.kind_name(),

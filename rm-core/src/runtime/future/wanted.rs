@@ -53,7 +53,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
     /// Returns a future that completes when the hold is lost or released. Unlike
     /// [`lost`](Self::lost), the future does not borrow the hold.
     pub fn loss_signal(&self) -> LossSignal {
-        self.resource.loss_signal(self.claim)
+        self.resource.loss_signal(self.hold_key)
     }
 }
 
@@ -61,6 +61,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
 #[must_use = "futures do nothing unless polled"]
 pub struct Wanted<'a, T: ResourceType, R: Deref<Target = Resource<T>>> {
     held: &'a Held<T, R>,
+    /// The registration of this future's waker, which is removed when the future is dropped.
     watch: Option<WatcherId>,
 }
 
@@ -76,7 +77,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Unpin for Wanted<'_, T, R> {}
 impl<T: ResourceType, R: ResourceRef<T>> Drop for Wanted<'_, T, R> {
     fn drop(&mut self) {
         if let Some(watch) = self.watch {
-            self.held.resource().unwatch(self.held.claim, watch);
+            self.held.resource().unwatch(self.held.hold_key, watch);
         }
     }
 }
@@ -87,7 +88,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Future for Wanted<'_, T, R> {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let Self { held, watch } = &mut *self;
         held.resource()
-            .poll_wanted(held.claim, &held.told, watch, cx.waker())
+            .poll_wanted(held.hold_key, &held.last_notified, watch, cx.waker())
     }
 }
 
@@ -101,6 +102,7 @@ impl<T: ResourceType, R: ResourceRef<T>> fmt::Debug for Wanted<'_, T, R> {
 #[must_use = "futures do nothing unless polled"]
 pub struct Lost<'a, T: ResourceType, R: Deref<Target = Resource<T>>> {
     held: &'a Held<T, R>,
+    /// The registration of this future's waker, which is removed when the future is dropped.
     watch: Option<WatcherId>,
 }
 
@@ -116,7 +118,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Unpin for Lost<'_, T, R> {}
 impl<T: ResourceType, R: ResourceRef<T>> Drop for Lost<'_, T, R> {
     fn drop(&mut self) {
         if let Some(watch) = self.watch {
-            self.held.resource().unwatch(self.held.claim, watch);
+            self.held.resource().unwatch(self.held.hold_key, watch);
         }
     }
 }
@@ -126,7 +128,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Future for Lost<'_, T, R> {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<LostReason> {
         let Self { held, watch } = &mut *self;
-        held.resource().poll_lost(held.claim, watch, cx.waker())
+        held.resource().poll_lost(held.hold_key, watch, cx.waker())
     }
 }
 
@@ -156,15 +158,16 @@ impl<T: ResourceType> Resource<T> {
 pub struct Leaving<'a, T: ResourceType> {
     resource: &'a Resource<T>,
     /// The number of times that credit had left the node when this future was created.
-    seen: u64,
+    departures_seen: u64,
+    /// The registration of this future's waker, which is removed when the future is dropped.
     watch: Option<WatcherId>,
 }
 
 impl<'a, T: ResourceType> Leaving<'a, T> {
-    pub(in crate::runtime) const fn new(resource: &'a Resource<T>, seen: u64) -> Self {
+    pub(in crate::runtime) const fn new(resource: &'a Resource<T>, departures_seen: u64) -> Self {
         Self {
             resource,
-            seen,
+            departures_seen,
             watch: None,
         }
     }
@@ -187,9 +190,9 @@ impl<T: ResourceType> Future for Leaving<'_, T> {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let Self {
             resource,
-            seen,
+            departures_seen,
             watch,
         } = &mut *self;
-        resource.poll_leaving(*seen, watch, cx.waker())
+        resource.poll_leaving(*departures_seen, watch, cx.waker())
     }
 }

@@ -126,7 +126,8 @@ impl<L> Ask<L> {
         options.map_or(Duration::ZERO, |options| options.priority)
     }
 
-    /// Returns `true` if the request has no option that must be stored with its hold, except a label.
+    /// Returns `true` if the request has no option that must be stored with its hold, except a
+    /// label.
     #[inline]
     pub(in crate::runtime) fn is_plain(&self) -> bool {
         let is_plain = |options: &Options| {

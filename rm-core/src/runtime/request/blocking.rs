@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Wake;
 use std::thread::{self, Thread};
 
+/// The waker of a thread that is blocked in [`block_on`].
 struct Parker {
     thread: Thread,
     is_woken: AtomicBool,
@@ -66,12 +67,14 @@ pub fn block_on<F: Future>(future: F) -> F::Output {
     let waker = Waker::from(Arc::clone(&parker));
     let mut cx = Context::from_waker(&waker);
     let mut future = pin!(future);
+
     loop {
         if let Poll::Ready(output) = future.as_mut().poll(&mut cx) {
             // An enclosing `block_on` may have been woken in the meantime, so make it poll again.
             waker.wake_by_ref();
             return output;
         }
+
         // Acquire pairs with the swap in `wake_by_ref`, so the next poll sees the waking thread's
         // writes.
         while !parker.is_woken.swap(false, Ordering::Acquire) {

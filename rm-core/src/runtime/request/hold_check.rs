@@ -66,6 +66,7 @@ impl HoldState {
         } else {
             Self::NotHeld
         };
+
         let by_hold = |other: u64| match other.cmp(&token) {
             core::cmp::Ordering::Less => Self::NotHeld,
             core::cmp::Ordering::Equal => Self::Live,
@@ -75,6 +76,9 @@ impl HoldState {
     }
 
     /// Combines the answers of two nodes.
+    ///
+    /// One node that has the hold proves that it is live. Otherwise, a node that did not answer may
+    /// still have the hold, so `Unknown` overrides the remaining states.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         let rank = |state: &Self| match *state {

@@ -24,11 +24,14 @@ use crate::sync::Mutex;
 #[must_use = "futures do nothing unless polled"]
 pub struct LossSignal(ProcessBound<Vec<LossReceiver>>);
 
+/// The receiving side for one hold. A combined signal has several.
 #[derive(Debug)]
 struct LossReceiver(Arc<SignalState>);
 
+/// The state that a sender and its receiver share.
 #[derive(Debug, Default)]
 struct SignalState {
+    /// Set when the hold ends, to the reason if it was lost and to `None` if it was released.
     outcome: OnceLock<Option<LostReason>>,
     waker: Mutex<Option<Waker>>,
 }
@@ -37,21 +40,24 @@ impl LossSignal {
     pub(in crate::runtime) fn new() -> (Arc<LossSender>, Self) {
         let state = Arc::default();
         let sender = LossSender(Arc::downgrade(&state));
-        (
-            Arc::new(sender),
-            Self(ProcessBound::new(vec![LossReceiver(state)])),
-        )
+        let receiver = LossReceiver(state);
+
+        (Arc::new(sender), Self(ProcessBound::new(vec![receiver])))
     }
 
     /// Combines signals into one that completes when any hold is lost, or when all are released.
     pub fn any(signals: impl IntoIterator<Item = Self>) -> Self {
         let mut receivers = Vec::new();
         for signal in signals {
+            // An inherited signal reports a loss immediately, which decides the combined signal.
             if ProcessBound::is_inherited(&signal.0) {
                 return signal;
             }
-            receivers.extend(ProcessBound::into_parts(signal.0).1);
+
+            let (_, signal_receivers) = ProcessBound::into_parts(signal.0);
+            receivers.extend(signal_receivers);
         }
+
         Self(ProcessBound::new(receivers))
     }
 }
@@ -63,10 +69,12 @@ impl Future for LossSignal {
         if ProcessBound::is_inherited(&self.0) {
             return Poll::Ready(Some(LostReason::Inherited));
         }
+
         let mut poll = Poll::Ready(None);
         for LossReceiver(state) in self.0.iter() {
             // Register first, so that an outcome that is set after the check finds the waker.
-            let _former = state.waker.lock().replace(cx.waker().clone());
+            let _previous_waker = state.waker.lock().replace(cx.waker().clone());
+
             match state.outcome.get() {
                 Some(Some(why)) => return Poll::Ready(Some(*why)),
                 Some(None) => {}
@@ -101,11 +109,14 @@ impl LossSender {
         self.0.strong_count() > 0
     }
 
+    /// Wakes the future. The hold counts as released unless a loss was recorded before.
     fn complete(&self) {
         let waker = self.0.upgrade().and_then(|state| {
             state.outcome.get_or_init(|| None);
             state.waker.lock().take()
         });
+
+        // Wake after the waker's mutex is released, because polling the future locks that mutex.
         if let Some(waker) = waker {
             waker.wake();
         }

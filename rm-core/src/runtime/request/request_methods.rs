@@ -46,7 +46,11 @@ impl<I: Copy + Ord + Sub<Output = Duration>> WaitLimit<I> {
             Self::Forever => WaitMode::Forever,
             Self::Never => WaitMode::Try,
             Self::Within(timeout) => WaitMode::AtMost(timeout),
-            Self::Until(deadline) => WaitMode::AtMost(repeatable(deadline - now().min(deadline))),
+            Self::Until(deadline) => {
+                // A deadline in the past becomes a zero timeout.
+                let remaining = deadline - now().min(deadline);
+                WaitMode::AtMost(round_up_in_model(remaining))
+            }
         }
     }
 
@@ -59,11 +63,11 @@ impl<I: Copy + Ord + Sub<Output = Duration>> WaitLimit<I> {
 /// Rounds the time until a deadline up to whole seconds if a model checker is running, because its
 /// executions must not depend on the real clock.
 #[inline]
-fn repeatable(left: Duration) -> Duration {
-    if crate::monitor::current().is_some() && left.subsec_nanos() > 0 {
-        return Duration::from_secs(left.as_secs().saturating_add(1));
+fn round_up_in_model(remaining: Duration) -> Duration {
+    if crate::monitor::current().is_some() && remaining.subsec_nanos() > 0 {
+        return Duration::from_secs(remaining.as_secs().saturating_add(1));
     }
-    left
+    remaining
 }
 
 impl<I> From<WaitMode> for WaitLimit<I> {

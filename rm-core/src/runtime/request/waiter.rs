@@ -29,6 +29,7 @@ impl fmt::Display for Waiter {
             &self.node
         };
         write!(f, "{node} has waited for {:.1?}", self.waited)?;
+
         if !self.mode.is_empty() {
             write!(f, " ({})", self.mode)?;
         }
