@@ -7,10 +7,29 @@
 //! | upgradable | 1 share and the intent |
 //! | write | every share and the intent |
 //!
-//! **Invariants.** A lock's total credit contains a fixed number of shares and one write intent
-//! (the right to upgrade). A writer has all the shares, so no other holder has any. A holder that
-//! can upgrade to a writer has the intent, so there is at most one such holder. Its upgrade waits
-//! only for plain readers, which eventually finish, so upgrades cannot deadlock with each other.
+//! This module only defines the amounts and their arithmetic. [`RwCredit`] is an amount, and
+//! [`RwLockType`] tells the framework how much credit a lock has. The framework queues requests,
+//! and lends, caches and recalls the credit.
+//!
+//! # Why these amounts make a read-write lock
+//!
+//! A lock's total credit, its *capital*, is a fixed number of shares and one intent. Credit moves
+//! between nodes, but is never created or copied. Two requests can therefore hold the lock
+//! concurrently only if the sum of their amounts fits in the capital. With four shares, and amounts
+//! written as `(shares, intent)`:
+//!
+//! | holders | sum | fits in `(4, 1)` |
+//! |---|---|---|
+//! | two readers | `(2, 0)` | yes |
+//! | a reader and an upgradable reader | `(2, 1)` | yes |
+//! | two upgradable readers | `(2, 2)` | no, there is only one intent |
+//! | a writer and a reader | `(5, 1)` | no, the writer needs every share |
+//!
+//! The intent exists to make upgrades safe. If two readers could both upgrade, each would wait for
+//! the other's share. Only the holder of the intent can upgrade, so an upgrade waits only for plain
+//! readers, which eventually finish.
+//!
+//! # The number of shares
 //!
 //! The number of shares is the maximum number of concurrent readers in the whole cluster. It must
 //! be the same on every node and never changes. Small values are useful for model checking, where
@@ -28,8 +47,8 @@ use rm_core::runtime::Domain;
 /// The default number of shares of a lock, which is the maximum number of concurrent readers.
 pub const SHARES: u64 = 1 << 32;
 
-/// Maximum number of extra shares in a grant. The slices of 250,000 crashed readers still leave
-/// shares for the next reader.
+/// Maximum number of extra shares in a grant. A crashed reader's shares are unavailable until its
+/// lease expires. With this limit, 250,000 crashed readers still leave shares for the next reader.
 const SLICE_MAX: u64 = 1 << 14;
 
 /// An amount of a read-write lock's credit.
@@ -64,6 +83,8 @@ impl fmt::Debug for RwCredit {
     }
 }
 
+// Shares and the intent are independent *components*. The arithmetic treats each one separately, so
+// no number of shares can substitute for the intent.
 impl Credit for RwCredit {
     fn empty() -> Self {
         Self::default()
@@ -73,6 +94,7 @@ impl Credit for RwCredit {
         *self == Self::default()
     }
 
+    /// Returns the sum, or `None` if a count overflows.
     fn join(&self, other: &Self) -> Option<Self> {
         Some(Self {
             shares: self.shares.checked_add(other.shares)?,
@@ -80,10 +102,12 @@ impl Credit for RwCredit {
         })
     }
 
+    /// Returns `true` if this credit has at least as much of each component as `part`.
     fn covers(&self, part: &Self) -> bool {
         self.shares >= part.shares && self.intent >= part.intent
     }
 
+    /// Returns the credit that both amounts contain, which is the minimum of each component.
     fn meet(&self, other: &Self) -> Self {
         Self {
             shares: self.shares.min(other.shares),
@@ -91,6 +115,8 @@ impl Credit for RwCredit {
         }
     }
 
+    /// Returns the smallest credit that covers both amounts, which is the maximum of each
+    /// component.
     fn sup(&self, other: &Self) -> Self {
         Self {
             shares: self.shares.max(other.shares),
@@ -98,6 +124,8 @@ impl Credit for RwCredit {
         }
     }
 
+    /// Returns the part of this credit that `other` does not cover. For example, a node that has
+    /// `(1, 1)` of `(4, 1)` lacks `(3, 0)` to write.
     fn less(&self, other: &Self) -> Self {
         Self {
             shares: self.shares.saturating_sub(other.shares),
@@ -105,6 +133,8 @@ impl Credit for RwCredit {
         }
     }
 
+    /// Returns the sum, capped at `capital`. A debtor adds up its requests in this way, because its
+    /// creditor refuses a want for more than the capital.
     fn raise(&self, other: &Self, capital: &Self) -> Self {
         Self {
             shares: self.shares.saturating_add(other.shares).min(capital.shares),
@@ -112,6 +142,8 @@ impl Credit for RwCredit {
         }
     }
 
+    /// Keeps only the components that are nonzero in `to`. For example, a node that lacks only
+    /// shares leaves the intent out of its want.
     fn restrict(&self, to: &Self) -> Self {
         Self {
             shares: if to.shares > 0 { self.shares } else { 0 },
@@ -122,12 +154,15 @@ impl Credit for RwCredit {
     /// A writer conflicts with any holder of a share. Two holders that both need the right to
     /// upgrade (the write intent) also conflict.
     fn conflicts(&self, other: &Self, capital: &Self) -> bool {
-        let writes = |a: &Self, b: &Self| a.shares >= capital.shares && b.shares > 0;
-        let both_have_the_intent = self.intent > 0 && other.intent > 0;
-        writes(self, other) || writes(other, self) || both_have_the_intent
+        let excludes =
+            |writer: &Self, reader: &Self| writer.shares >= capital.shares && reader.shares > 0;
+        let both_need_intent = self.intent > 0 && other.intent > 0;
+
+        excludes(self, other) || excludes(other, self) || both_need_intent
     }
 
-    /// Divides only the shares, because the write intent (the right to upgrade) is indivisible.
+    /// Returns the extra credit that a creditor may add to a grant, so that later requests need no
+    /// message. Divides only the shares, because the write intent is indivisible.
     fn slice(&self, parts: u32) -> Self {
         Self {
             shares: (self.shares / u64::from(parts.max(1))).min(SLICE_MAX),
@@ -144,6 +179,8 @@ impl Credit for RwCredit {
     fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         let (shares, rest) = number::decode(bytes)?;
         let (intent, rest) = number::decode(rest)?;
+
+        // Each credit has exactly one encoding, so trailing bytes are an error.
         if rest.is_empty() {
             Ok(Self { shares, intent })
         } else {
@@ -155,6 +192,7 @@ impl Credit for RwCredit {
 /// The resource type of read-write locks.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct RwLockType {
+    /// The number of shares in each lock's capital.
     shares: u64,
 }
 
@@ -188,7 +226,7 @@ impl Default for RwLockType {
 impl RwLockType {
     /// Registers the default configuration of this resource type with a domain.
     ///
-    /// This function is not generic, so the generic runtime code for counters is compiled once in
+    /// This function is not generic, so the generic runtime code for locks is compiled once in
     /// this crate instead of in every crate that registers the type.
     #[must_use]
     pub fn register(domain: Domain) -> Domain {
@@ -204,6 +242,8 @@ impl ResourceType for RwLockType {
 
     const NAME: &'static str = "rw-lock";
 
+    /// Returns a lock's total credit, which is the same for every name. A writer excludes all other
+    /// holders because it needs exactly this amount.
     fn capital(&self, _key: &ResourceKey) -> RwCredit {
         self.write()
     }
@@ -211,15 +251,20 @@ impl ResourceType for RwLockType {
     /// Returns `true` if the loan includes all shares or the right to upgrade (the write intent).
     /// The debtor may then have granted the lock to a writer or an upgradable reader, which
     /// advances the fencing counter.
+    ///
+    /// A creditor that reclaims such a loan skips every fencing token that the debtor could have
+    /// issued, so that the next holder gets a larger one.
     fn may_tick(loan: &RwCredit, capital: &RwCredit) -> bool {
         loan.intent > 0 || loan.shares >= capital.shares
     }
 
-    /// Returns one share, which is enough for all readers on a node.
+    /// Returns one share, which is enough for all readers on a node. Readers that take the fast
+    /// path share a single hold.
     fn shared(_: &RwCredit) -> Option<RwCredit> {
         Some(RwCredit::READ)
     }
 
+    /// Returns the amount that a writer acquires through the exclusive fast path.
     fn sole(capital: &RwCredit) -> Option<RwCredit> {
         Some(*capital)
     }
@@ -235,7 +280,9 @@ impl ResourceType for RwLockType {
         }
     }
 
+    /// Returns the name of the mode that requests `ask`, as shown in lists of holders and waiters.
     fn mode_name(ask: &RwCredit, capital: &RwCredit) -> &'static str {
+        // A writer also has the intent, so check the shares first.
         if ask.shares >= capital.shares {
             "write"
         } else if ask.intent > 0 {
