@@ -140,23 +140,31 @@ pub struct LockAll {
     options: Option<Options>,
     transaction: Option<LockTransaction>,
     site: Site,
-    taken: Vec<(Vec<u8>, AnyGuard)>,
-    asking: Option<(Vec<u8>, AnyRequest)>,
+    /// The names and guards of the locks acquired so far, in the form that `AllGuards` yields.
+    acquired: Vec<(Vec<u8>, AnyGuard)>,
+    pending: Option<PendingLock>,
     /// The locks not yet requested, in acquisition order.
-    left: vec::IntoIter<Named>,
-    stage: AllState,
+    remaining: vec::IntoIter<Named>,
+    state: LockAllState,
     /// When the request first had to wait.
-    waits_since: Option<Instant>,
+    waiting_since: Option<Instant>,
 }
 
 /// An alias for [`LockAll`], which is its own future.
 pub type LockingAll = LockAll;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum AllState {
+enum LockAllState {
     New,
-    Asked,
+    Started,
     Done,
+}
+
+/// The lock that is currently being requested.
+#[derive(Debug)]
+struct PendingLock {
+    name: Vec<u8>,
+    request: AnyRequest,
 }
 
 impl LockAll {
@@ -168,19 +176,23 @@ impl LockAll {
     ) -> Self {
         let mut names: Vec<Named> = names.into_iter().collect();
         rm_core::monitor::on_call(None);
+
+        // All callers acquire their locks in name order, so they cannot wait for each other in a
+        // cycle. Of several entries for one name, the strongest mode sorts first and is kept.
         names.sort_unstable();
         names.dedup_by(|next, first| next.name == first.name);
+
         Self {
             domain: domain.clone(),
             wait,
             options: None,
             transaction: None,
             site: Site::here(),
-            taken: Vec::new(),
-            asking: None,
-            left: names.into_iter(),
-            stage: AllState::New,
-            waits_since: None,
+            acquired: Vec::new(),
+            pending: None,
+            remaining: names.into_iter(),
+            state: LockAllState::New,
+            waiting_since: None,
         }
     }
 
@@ -220,33 +232,42 @@ impl LockAll {
 
     /// On the first poll, validates the request and converts its timeout into a deadline.
     fn start(&mut self) -> Result<(), LockAllError> {
-        if core::mem::replace(&mut self.stage, AllState::Asked) != AllState::New {
+        if core::mem::replace(&mut self.state, LockAllState::Started) != LockAllState::New {
             return Ok(());
         }
-        let names = self.left.len();
+
+        let names = self.remaining.len();
         if names > LOCKS_MAX {
             return Err(LockAllError::TooMany { names });
         }
+
+        // The locks share one deadline. Otherwise each lock could wait for the full timeout.
         self.wait
             .start(|timeout| Instant::now().checked_add(timeout));
-        self.taken.reserve_exact(names);
+        self.acquired.reserve_exact(names);
         Ok(())
     }
 
-    fn ask(&self, named: Named) -> (Vec<u8>, AnyRequest) {
+    /// Creates the request for one lock. The request starts when it is polled.
+    fn request_lock(&self, named: Named) -> PendingLock {
         let lock = RwLock::new(&self.domain, &named.name);
-        let asking = match named.mode() {
-            LockMode::Read => AnyRequest::Read(self.ask_as(&lock)),
-            LockMode::Upgradable => AnyRequest::Upgradable(self.ask_as(&lock)),
-            LockMode::Write => AnyRequest::Write(self.ask_as(&lock)),
+        let request = match named.mode() {
+            LockMode::Read => AnyRequest::Read(self.request_in_mode(&lock)),
+            LockMode::Upgradable => AnyRequest::Upgradable(self.request_in_mode(&lock)),
+            LockMode::Write => AnyRequest::Write(self.request_in_mode(&lock)),
         };
-        (named.name, asking)
+
+        PendingLock {
+            name: named.name,
+            request,
+        }
     }
 
-    fn ask_as<M: Mode>(&self, lock: &RwLock) -> Request<M, Handle<RwLockType>> {
+    /// Creates a request in mode `M` with the common wait limit, options and lock transaction.
+    fn request_in_mode<M: Mode>(&self, lock: &RwLock) -> Request<M, Handle<RwLockType>> {
         let mut request = Request::at(lock.owned(), self.wait, self.site);
         if let Some(options) = &self.options {
-            request = request.with_options(|own| own.clone_from(options));
+            request = request.with_options(|copy| copy.clone_from(options));
         }
         if let Some(transaction) = &self.transaction {
             request = request.transaction(transaction);
@@ -256,39 +277,52 @@ impl LockAll {
 }
 
 impl LockAll {
+    /// Acquires the remaining locks one at a time, until a request has to wait or fails.
     fn poll_all(&mut self, cx: &mut Context<'_>) -> Poll<Result<AllGuards, LockAllError>> {
         self.start()?;
+
         loop {
-            let Some((_, asking)) = &mut self.asking else {
-                let Some(next) = self.left.next() else {
-                    return Poll::Ready(self.all());
+            // Request a lock only after the previous one is held, which preserves the name order.
+            let Some(pending) = &mut self.pending else {
+                let Some(next) = self.remaining.next() else {
+                    return Poll::Ready(self.take_guards());
                 };
-                self.asking = Some(self.ask(next));
+                self.pending = Some(self.request_lock(next));
                 continue;
             };
-            let Poll::Ready(outcome) = asking.poll(cx) else {
-                self.waits_since.get_or_insert_with(Instant::now);
+
+            let Poll::Ready(outcome) = pending.request.poll(cx) else {
+                self.waiting_since.get_or_insert_with(Instant::now);
                 return Poll::Pending;
             };
-            let (name, _) = self.asking.take().expect("checked above");
-            match outcome.map_err(|why| {
-                why.waited_in_all(self.waits_since.map_or(Duration::ZERO, |it| it.elapsed()))
-            }) {
-                Ok(guard) => self.taken.push((name, guard)),
-                Err(why) => return Poll::Ready(Err(LockAllError::Lock { name, why })),
+
+            let PendingLock { name, .. } = self.pending.take().expect("checked above");
+            match outcome {
+                Ok(guard) => self.acquired.push((name, guard)),
+                Err(why) => {
+                    let why = why.waited_in_all(self.total_wait());
+                    return Poll::Ready(Err(LockAllError::Lock { name, why }));
+                }
             }
         }
     }
 
+    /// Returns the time since the request first had to wait for any of its locks.
+    fn total_wait(&self) -> Duration {
+        self.waiting_since
+            .map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
     /// Collects the guards after all locks were granted. Fails if an earlier lock was lost during
     /// the wait for a later one, because another node may now hold it.
-    fn all(&mut self) -> Result<AllGuards, LockAllError> {
-        let guards = core::mem::take(&mut self.taken);
+    fn take_guards(&mut self) -> Result<AllGuards, LockAllError> {
+        let guards = core::mem::take(&mut self.acquired);
         let lost = guards.iter().find_map(|(name, guard)| {
             let why = AcquireError::SessionLost(guard.why_lost()?);
             let name = name.clone();
             Some(LockAllError::Lock { name, why })
         });
+
         lost.map_or(Ok(AllGuards { guards }), Err)
     }
 }
@@ -298,17 +332,20 @@ impl Future for LockAll {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         assert!(
-            self.stage != AllState::Done,
+            self.state != LockAllState::Done,
             "a finished future is not polled again"
         );
+
         let outcome = ready!(self.poll_all(cx));
-        self.stage = AllState::Done;
+        self.state = LockAllState::Done;
+
         // Release everything after a failure, even if the caller keeps the future.
-        self.taken.clear();
+        self.acquired.clear();
         Poll::Ready(outcome)
     }
 }
 
+/// An owned request in any mode.
 #[derive(Debug)]
 enum AnyRequest {
     Read(Request<Read, Handle<RwLockType>>),
@@ -397,7 +434,7 @@ impl AnyGuard {
 
     /// Returns a future that completes when the guard is lost. [`AllGuards::lost`] polls one per
     /// guard.
-    fn watch(&self) -> crate::guard::Loss<'_, Handle<RwLockType>> {
+    fn loss(&self) -> crate::guard::Loss<'_, Handle<RwLockType>> {
         with_guard!(self, guard => guard.loss())
     }
 
@@ -421,8 +458,8 @@ impl AllGuards {
     /// Returns the guard of the lock called `name`, if it is in the set.
     #[must_use]
     pub fn get(&self, name: impl AsRef<[u8]>) -> Option<&AnyGuard> {
-        let find = |(one, _): &(Vec<u8>, AnyGuard)| one.as_slice().cmp(name.as_ref());
-        let index = self.guards.binary_search_by(find).ok()?;
+        let compare = |(other, _): &(Vec<u8>, AnyGuard)| other.as_slice().cmp(name.as_ref());
+        let index = self.guards.binary_search_by(compare).ok()?;
         self.guards.get(index).map(|(_, guard)| guard)
     }
 
@@ -465,7 +502,8 @@ impl AllGuards {
     /// This method is cancel safe. Dropping the future has no effect on the locks.
     pub async fn lost(&self) -> LostLock {
         let guards = self.guards.iter();
-        let mut losses: Vec<_> = guards.map(|(_, guard)| guard.watch()).collect();
+        let mut losses: Vec<_> = guards.map(|(_, guard)| guard.loss()).collect();
+
         core::future::poll_fn(|cx| {
             for ((name, _), loss) in self.guards.iter().zip(&mut losses) {
                 if let Poll::Ready(why) = Pin::new(loss).poll(cx) {
@@ -498,12 +536,12 @@ impl AllGuards {
     /// Returns the first lock that was lost, in name order. All locks are released regardless.
     #[expect(clippy::unused_async, reason = "matches `Guard::release`")]
     pub async fn release(self) -> Result<(), LostLock> {
-        let mut first = Ok(());
+        let mut outcome = Ok(());
         for (name, guard) in self.guards {
             let released = guard.release().map_err(|why| LostLock { name, why });
-            first = first.and(released);
+            outcome = outcome.and(released);
         }
-        first
+        outcome
     }
 }
 

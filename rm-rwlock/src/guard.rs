@@ -118,6 +118,7 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Guard<M, R> {
         self.held
     }
 
+    /// Releases the guard and reports whether it was still valid, like a synchronous `release`.
     pub(crate) fn release_now(self) -> Result<(), LostReason> {
         self.why_lost().map_or(Ok(()), Err)
     }
@@ -224,7 +225,7 @@ impl<M: SharedMode, R: ResourceRef<RwLockType> + Clone> Guard<M, R> {
     /// # })
     /// ```
     pub fn read_recursive(&self) -> Guard<Read, R> {
-        Guard::of_reader(self.held.share(), self.reader.again())
+        Guard::of_reader(self.held.share(), self.reader.duplicate())
     }
 }
 

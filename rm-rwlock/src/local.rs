@@ -21,14 +21,14 @@ use crate::credit::RwLockType;
 use crate::lock::RwLock;
 
 /// Interval between sweeps for unused locks.
-const SWEEP: Duration = Duration::from_secs(1);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A poll count high enough to exhaust tokio's cooperative budget, which allows 128 operations each
 /// time that a task runs.
-const TURN_MAX: u32 = 1_024;
+const BUDGET_POLLS: u32 = 1_024;
 
 /// The domain of all process-local locks, or `None` if its background thread could not be started.
-static LOCAL: ProcessLocal<Option<Domain>> = ProcessLocal::new(|| start().ok());
+static LOCAL: ProcessLocal<Option<Domain>> = ProcessLocal::new(|| start_domain().ok());
 
 /// Creates a new anonymous lock that works only within this process, like tokio's locks. Use it in
 /// tests and for data that other processes do not share. As with tokio's locks,
@@ -50,12 +50,14 @@ static LOCAL: ProcessLocal<Option<Domain>> = ProcessLocal::new(|| start().ok());
 /// ```
 impl Default for RwLock {
     fn default() -> Self {
-        if let Some((domain, name)) = in_model() {
+        if let Some((domain, name)) = model_domain_and_name() {
             return Self::new(&domain, name);
         }
+
         static NEXT: AtomicU64 = AtomicU64::new(1);
         // Relaxed is enough, because the numbers only need to be unique.
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
+
         match &*LOCAL {
             Some(domain) => Self::new(domain, number.to_string()),
             None => Self::refused(AcquireError::ShuttingDown),
@@ -66,21 +68,23 @@ impl Default for RwLock {
 /// Returns the domain and the name for a new lock if a model is running. Such a lock must not
 /// outlive one execution of the model.
 #[cfg(not(any(rm_loom, rm_shuttle)))]
-fn in_model() -> Option<(Domain, String)> {
+fn model_domain_and_name() -> Option<(Domain, String)> {
     Some(rm_core::monitor::current()?.local_lock())
 }
 
 #[cfg(any(rm_loom, rm_shuttle))]
-fn in_model() -> Option<(Domain, String)> {
+fn model_domain_and_name() -> Option<(Domain, String)> {
     Some((RwLockType::register(rm_core::doc::domain()), "local".into()))
 }
 
-fn start() -> std::io::Result<Domain> {
+/// Creates the domain of the process-local locks, and starts its timer thread.
+fn start_domain() -> std::io::Result<Domain> {
     let clock = Arc::new(LocalClock {
         started: Instant::now(),
         is_rearmed: Mutex::new(false),
         rearmed: Condvar::new(),
     });
+
     let name = "this process";
     let owner = Settings::default().with_incarnation(Incarnation::default(), name);
     let settings = DomainSettings::new(name, owner);
@@ -90,36 +94,42 @@ fn start() -> std::io::Result<Domain> {
     };
     let host = Arc::clone(&clock) as Arc<dyn Host>;
     let domain = Domain::new(settings, role, host).with_type(RwLockType::default());
-    let kept = domain.clone();
-    rm_process::spawn_thread("rm-local", move || clock.keep(&kept))?;
+
+    let timer_domain = domain.clone();
+    rm_process::spawn_thread("rm-local", move || clock.run_timers(&timer_domain))?;
     Ok(domain)
 }
 
 /// The local domain's clock, with a condition variable that wakes its timer thread.
 struct LocalClock {
     started: Instant,
+    /// Whether the timer thread must recompute its next deadline.
     is_rearmed: Mutex<bool>,
     rearmed: Condvar,
 }
 
 impl LocalClock {
     /// Runs the timer loop for the lifetime of the process.
-    fn keep(&self, domain: &Domain) {
-        let mut sweep_at = self.now().after(SWEEP);
+    fn run_timers(&self, domain: &Domain) {
+        let mut sweep_at = self.now().after(SWEEP_INTERVAL);
         loop {
             let now = self.now();
             domain.on_deadline(now);
+
             if now >= sweep_at {
                 domain.sweep();
-                sweep_at = now.after(SWEEP);
+                sweep_at = now.after(SWEEP_INTERVAL);
             }
+
+            // A deadline that is added after this read sets `is_rearmed`, which ends the wait.
             let due = domain.next_deadline().unwrap_or(sweep_at).min(sweep_at);
             let is_rearmed = self.is_rearmed.lock().unpoisoned();
-            let pause = due.since(self.now());
+            let timeout = due.since(self.now());
             let waited = self
                 .rearmed
-                .wait_timeout_while(is_rearmed, pause, |is_rearmed| !*is_rearmed);
-            *waited.unpoisoned().0 = false;
+                .wait_timeout_while(is_rearmed, timeout, |is_rearmed| !*is_rearmed);
+            let (mut is_rearmed, _) = waited.unpoisoned();
+            *is_rearmed = false;
         }
     }
 }
@@ -133,6 +143,7 @@ impl Host for LocalClock {
         self.now()
     }
 
+    // The domain has no peers, so it never sends a message.
     fn queue(&self, _: PeerId, _: Item) {}
 
     fn flush(&self, _: PeerId) {}
@@ -153,6 +164,6 @@ impl Host for LocalClock {
         // Only a tokio task has a limited cooperative scheduling budget. If repeated polling
         // exhausts the budget, the caller is an async task and must not block.
         let mut cx = Context::from_waker(Waker::noop());
-        (0..TURN_MAX).all(|_| self.poll_proceed(&mut cx).is_ready())
+        (0..BUDGET_POLLS).all(|_| self.poll_proceed(&mut cx).is_ready())
     }
 }

@@ -190,7 +190,7 @@ impl RwLock {
     #[inline]
     #[must_use]
     pub fn try_read_cached(&self) -> Option<ReadGuard<'_>> {
-        cached(self.resource.as_deref().ok()?)
+        try_cached(self.resource.as_deref().ok()?)
     }
 
     /// Acquires the lock for an upgradable read if it is available from this node's cache. It never
@@ -198,7 +198,7 @@ impl RwLock {
     #[inline]
     #[must_use]
     pub fn try_upgradable_read_cached(&self) -> Option<UpgradableGuard<'_>> {
-        cached(self.resource.as_deref().ok()?)
+        try_cached(self.resource.as_deref().ok()?)
     }
 
     /// Acquires the lock for writing if it is available from this node's cache. It never sends a
@@ -206,7 +206,7 @@ impl RwLock {
     #[inline]
     #[must_use]
     pub fn try_write_cached(&self) -> Option<WriteGuard<'_>> {
-        cached(self.resource.as_deref().ok()?)
+        try_cached(self.resource.as_deref().ok()?)
     }
 
     /// Like [`read`](Self::read), but the guard owns a handle to the lock instead of borrowing
@@ -285,21 +285,21 @@ impl RwLock {
     /// instead of borrowing `self`.
     #[must_use]
     pub fn try_read_cached_owned(&self) -> Option<OwnedReadGuard> {
-        cached(self.resource()?.clone())
+        try_cached(self.resource()?.clone())
     }
 
     /// Like [`try_upgradable_read_cached`](Self::try_upgradable_read_cached), but the guard owns a
     /// handle to the lock instead of borrowing `self`.
     #[must_use]
     pub fn try_upgradable_read_cached_owned(&self) -> Option<OwnedUpgradableGuard> {
-        cached(self.resource()?.clone())
+        try_cached(self.resource()?.clone())
     }
 
     /// Like [`try_write_cached`](Self::try_write_cached), but the guard owns a handle to the lock
     /// instead of borrowing `self`.
     #[must_use]
     pub fn try_write_cached_owned(&self) -> Option<OwnedWriteGuard> {
-        cached(self.resource()?.clone())
+        try_cached(self.resource()?.clone())
     }
 
     /// Returns the lock's name, or `None` if the handle is invalid (see [`new`](Self::new)).
@@ -315,18 +315,21 @@ impl RwLock {
         self.resource.as_ref().ok()
     }
 
+    /// Returns a new handle to the resource, or the error that made this handle invalid.
     pub(crate) fn owned(&self) -> Result<Handle<RwLockType>, Box<AcquireError>> {
         self.resource.clone()
     }
 
+    /// Returns a reference to the resource, or the error that made this handle invalid.
     #[inline]
     fn borrowed(&self) -> Result<&Resource<RwLockType>, Box<AcquireError>> {
         self.resource.as_deref().map_err(Clone::clone)
     }
 }
 
+/// Acquires the lock in mode `M` if this node's cache can serve the request.
 #[inline]
-fn cached<M: Mode, R: ResourceRef<RwLockType>>(resource: R) -> Option<Guard<M, R>> {
+fn try_cached<M: Mode, R: ResourceRef<RwLockType>>(resource: R) -> Option<Guard<M, R>> {
     let ask = M::ask(resource.capital());
     Held::try_cached(resource, &ask, M::FAST_PATH, None).map(Guard::new)
 }

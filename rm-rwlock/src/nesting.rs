@@ -29,7 +29,7 @@ impl Site {
     /// Turns a grant into a guard. A plain (non-upgradable) read is registered under the current
     /// task, so that nested reads can be detected.
     #[inline]
-    pub(crate) fn granted<M: Mode, R>(
+    pub(crate) fn guard_for<M: Mode, R>(
         self,
         held: Held<RwLockType, R>,
         cx: &Context<'_>,
@@ -37,7 +37,7 @@ impl Site {
     where
         R: ResourceRef<RwLockType>,
     {
-        let reader = self.reader(M::MODE, held.resource(), cx);
+        let reader = self.register_reader(M::MODE, held.resource(), cx);
         Guard::of_reader(held, reader)
     }
 }
@@ -59,7 +59,7 @@ mod imp {
         pub(crate) const NONE: Self = Self;
 
         #[inline]
-        pub(crate) const fn again(&self) -> Self {
+        pub(crate) const fn duplicate(&self) -> Self {
             Self
         }
     }
@@ -77,7 +77,7 @@ mod imp {
 
         #[inline]
         #[expect(clippy::unused_self, reason = "the debug-build version uses it")]
-        pub(super) const fn reader(
+        pub(super) const fn register_reader(
             self,
             _: LockMode,
             _: &Resource<RwLockType>,
@@ -92,7 +92,7 @@ mod imp {
             clippy::needless_pass_by_ref_mut,
             reason = "the debug-build version uses it"
         )]
-        pub(crate) const fn waits(
+        pub(crate) const fn warn_if_nested(
             &mut self,
             _: LockMode,
             _: Option<&Resource<RwLockType>>,
@@ -117,7 +117,7 @@ mod imp {
 
     /// The call sites of all held plain reads, keyed by task and lock. Each read guard has one
     /// entry.
-    static READS: ProcessLocal<Mutex<HashMap<Read, Vec<&'static Location<'static>>>>> =
+    static READS: ProcessLocal<Mutex<HashMap<ReadKey, Vec<&'static Location<'static>>>>> =
         ProcessLocal::new(Mutex::default);
 
     /// The call site of a request.
@@ -126,20 +126,28 @@ mod imp {
         location: &'static Location<'static>,
         /// Whether the nested-read warning is suppressed, because it was already logged or does not
         /// apply.
-        is_silent: bool,
+        is_suppressed: bool,
     }
 
     /// A task and a lock that it is reading, identified by their addresses.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-    struct Read {
+    struct ReadKey {
         lock: usize,
-        task: (usize, usize),
+        waker_data: usize,
+        waker_vtable: usize,
+    }
+
+    /// One read guard in the nested-read table.
+    #[derive(Clone, Copy, Debug)]
+    struct ReadEntry {
+        key: ReadKey,
+        location: &'static Location<'static>,
     }
 
     /// A read guard's entry in the table that detects nested read locks. The entry is removed when
     /// the guard is dropped.
     #[derive(Debug)]
-    pub(crate) struct Reader(Option<(Read, &'static Location<'static>)>);
+    pub(crate) struct Reader(Option<ReadEntry>);
 
     impl Reader {
         /// A value with no entry in the nested-read table. Only a non-upgradable read guard whose
@@ -148,27 +156,26 @@ mod imp {
 
         /// Adds a second entry to the nested-read table, for another guard that shares the same
         /// read lock.
-        pub(crate) fn again(&self) -> Self {
-            if let Some((read, place)) = self.0 {
-                reads().entry(read).or_default().push(place);
+        pub(crate) fn duplicate(&self) -> Self {
+            if let Some(ReadEntry { key, location }) = self.0 {
+                reads().entry(key).or_default().push(location);
             }
             Self(self.0)
         }
     }
 
-    impl Read {
+    impl ReadKey {
         fn new(lock: &Resource<RwLockType>, waker: &Waker) -> Self {
             Self {
                 lock: core::ptr::from_ref(lock).addr(),
-                task: (
-                    waker.data().addr(),
-                    core::ptr::from_ref(waker.vtable()).addr(),
-                ),
+                waker_data: waker.data().addr(),
+                waker_vtable: core::ptr::from_ref(waker.vtable()).addr(),
             }
         }
     }
 
-    fn reads() -> MutexGuard<'static, HashMap<Read, Vec<&'static Location<'static>>>> {
+    /// Locks the nested-read table.
+    fn reads() -> MutexGuard<'static, HashMap<ReadKey, Vec<&'static Location<'static>>>> {
         READS.lock().unpoisoned()
     }
 
@@ -177,18 +184,19 @@ mod imp {
         pub(crate) const fn here() -> Self {
             Self {
                 location: Location::caller(),
-                is_silent: false,
+                is_suppressed: false,
             }
         }
 
         /// Suppresses the nested-read warning. This is used for requests that do not wait, and for
         /// members of a group or a lock transaction.
         pub(crate) const fn without_warning(mut self) -> Self {
-            self.is_silent = true;
+            self.is_suppressed = true;
             self
         }
 
-        pub(super) fn reader(
+        /// Adds a granted plain read to the nested-read table. Other modes get no entry.
+        pub(super) fn register_reader(
             self,
             mode: LockMode,
             lock: &Resource<RwLockType>,
@@ -198,28 +206,35 @@ mod imp {
             if mode != LockMode::Read || cx.waker().will_wake(Waker::noop()) {
                 return Reader::NONE;
             }
-            let read = Read::new(lock, cx.waker());
-            reads().entry(read).or_default().push(self.location);
-            Reader(Some((read, self.location)))
+
+            let key = ReadKey::new(lock, cx.waker());
+            reads().entry(key).or_default().push(self.location);
+            Reader(Some(ReadEntry {
+                key,
+                location: self.location,
+            }))
         }
 
         /// Logs one warning if this waiting request is a deadlocked nested read.
-        pub(crate) fn waits(
+        pub(crate) fn warn_if_nested(
             &mut self,
             mode: LockMode,
             lock: Option<&Resource<RwLockType>>,
             cx: &Context<'_>,
         ) {
-            let Some(lock) = lock.filter(|_| !self.is_silent && mode == LockMode::Read) else {
+            let Some(lock) = lock.filter(|_| !self.is_suppressed && mode == LockMode::Read) else {
                 return;
             };
+
+            // Copy the location, so that the table is unlocked before the resource is locked.
             let first = reads()
-                .get(&Read::new(lock, cx.waker()))
-                .and_then(|places| places.first().copied());
+                .get(&ReadKey::new(lock, cx.waker()))
+                .and_then(|locations| locations.first().copied());
+
             if let Some(first) = first
                 && has_waiting_writer(lock)
             {
-                self.is_silent = true;
+                self.is_suppressed = true;
                 tracing::warn!(
                     lock = %lock.key(),
                     first = %first,
@@ -237,22 +252,23 @@ mod imp {
         let capital = lock.capital();
         lock.with_owner(|owner| {
             let conflicts = |level: &RwCredit| level.conflicts(&RwCredit::READ, capital);
-            owner.is_recalled() || owner.waiting().any(|one| conflicts(one.level))
+            owner.is_recalled() || owner.waiting().any(|request| conflicts(request.level))
         })
     }
 
     impl Drop for Reader {
         fn drop(&mut self) {
-            let Some((read, place)) = self.0 else {
+            let Some(ReadEntry { key, location }) = self.0 else {
                 return;
             };
+
             let mut reads = reads();
-            if let Some(places) = reads.get_mut(&read) {
-                if let Some(index) = places.iter().position(|one| *one == place) {
-                    places.swap_remove(index);
+            if let Some(locations) = reads.get_mut(&key) {
+                if let Some(index) = locations.iter().position(|other| *other == location) {
+                    locations.swap_remove(index);
                 }
-                if places.is_empty() {
-                    reads.remove(&read);
+                if locations.is_empty() {
+                    reads.remove(&key);
                 }
             }
         }

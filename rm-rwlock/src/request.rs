@@ -76,6 +76,7 @@ use crate::nesting::Site;
 #[must_use = "a request does nothing unless awaited"]
 pub struct Request<M: Mode, R: ResourceRef<RwLockType>> {
     state: LockRequestState<M, R>,
+    /// The call site, for the warning about nested reads.
     site: Site,
 }
 
@@ -101,11 +102,11 @@ pub type Acquiring<M, R> = Request<M, R>;
 #[repr(u8)]
 enum LockRequestState<M: Mode, R: ResourceRef<RwLockType>> {
     /// A request in progress. It is boxed so that requests that complete immediately stay small.
-    Asked(Box<Acquire<RwLockType, R>>),
+    Started(Box<Acquire<RwLockType, R>>),
     Done,
     /// A request that belongs to a lock transaction and has not been polled yet. It is boxed
     /// because such requests are rare.
-    Member(Box<(NewLockRequest<M, R>, LockTransaction)>),
+    InTransaction(Box<TransactionMember<M, R>>),
     New(NewLockRequest<M, R>),
 }
 
@@ -116,6 +117,13 @@ struct NewLockRequest<M: Mode, R: ResourceRef<RwLockType>> {
     wait: WaitLimit<Instant>,
     options: Option<Box<Options>>,
     mode: PhantomData<M>,
+}
+
+/// A request that has not started yet, and the lock transaction that it belongs to.
+#[derive(Debug)]
+struct TransactionMember<M: Mode, R: ResourceRef<RwLockType>> {
+    request: NewLockRequest<M, R>,
+    transaction: LockTransaction,
 }
 
 impl<M: Mode, R: ResourceRef<RwLockType>> Request<M, R> {
@@ -159,6 +167,7 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Request<M, R> {
     /// accesses. A member that needs a stronger mode than the group already holds is served before
     /// new requests.
     pub fn group(mut self, group: GroupId) -> Self {
+        // Members of a group share one hold, so a nested read does not queue behind a writer.
         self.site = self.site.without_warning();
         self.with_options(|options| options.group = Some(group))
     }
@@ -194,12 +203,18 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Request<M, R> {
     pub fn transaction(mut self, of: &LockTransaction) -> Self {
         // Deadlock detection covers this request, so the nested-read warning is not needed.
         self.site = self.site.without_warning();
+
+        let join = |request| {
+            let transaction = of.clone();
+            LockRequestState::InTransaction(Box::new(TransactionMember {
+                request,
+                transaction,
+            }))
+        };
         self.state = match self.state {
-            LockRequestState::New(new) => LockRequestState::Member(Box::new((new, of.clone()))),
-            LockRequestState::Member(member) => {
-                LockRequestState::Member(Box::new((member.0, of.clone())))
-            }
-            asked => asked,
+            LockRequestState::New(request) => join(request),
+            LockRequestState::InTransaction(member) => join(member.request),
+            started => started,
         };
         self
     }
@@ -247,26 +262,29 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Request<M, R> {
 
     #[track_caller]
     pub(crate) fn assert_may_block(&self) {
-        let new = match &self.state {
-            LockRequestState::New(new) => new,
-            LockRequestState::Member(member) => &member.0,
-            LockRequestState::Asked(_) | LockRequestState::Done => return,
+        let request = match &self.state {
+            LockRequestState::New(request) => request,
+            LockRequestState::InTransaction(member) => &member.request,
+            LockRequestState::Started(_) | LockRequestState::Done => return,
         };
-        if let Ok(resource) = &new.resource {
+
+        if let Ok(resource) = &request.resource {
             resource.assert_may_block();
         }
     }
 
+    /// Returns the wait limit for `wait_methods!`, or `None` if the request has started.
     pub(crate) const fn wait_mut(&mut self) -> Option<&mut WaitLimit<Instant>> {
-        match self.state.new_mut() {
-            Some(new) => Some(&mut new.wait),
+        match self.state.unstarted_mut() {
+            Some(request) => Some(&mut request.wait),
             None => None,
         }
     }
 
+    /// Changes the options for `option_methods!`, unless the request has started.
     pub(crate) fn with_options(mut self, set: impl FnOnce(&mut Options)) -> Self {
-        if let Some(new) = self.state.new_mut() {
-            set(new.options.get_or_insert_default());
+        if let Some(request) = self.state.unstarted_mut() {
+            set(request.options.get_or_insert_default());
         }
         self
     }
@@ -276,50 +294,56 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Request<M, R> {
     fn start(&mut self, cx: &mut Context<'_>) -> Poll<Result<Guard<M, R>, AcquireError>> {
         // Each arm moves out its own fields. Moving or dropping the state as a whole would first
         // copy it to the stack, even on the cached path.
-        let new = match mem::replace(&mut self.state, LockRequestState::Done) {
-            LockRequestState::New(new) => new,
-            LockRequestState::Member(member) => return self.start_member(member.0, member.1, cx),
-            LockRequestState::Asked(_acquire) => unreachable!("a request starts only once"),
+        let request = match mem::replace(&mut self.state, LockRequestState::Done) {
+            LockRequestState::New(request) => request,
+            LockRequestState::InTransaction(member) => {
+                return self.start_in_transaction(member.request, member.transaction, cx);
+            }
+            LockRequestState::Started(_acquire) => unreachable!("a request starts only once"),
             LockRequestState::Done => panic!("a finished future is not polled again"),
         };
-        match new.pass_or_ask(cx) {
-            Ok(held) => Poll::Ready(Ok(self.site.granted(held, cx))),
-            Err(asked) => self.ask(asked, cx),
+
+        match request.try_fast_path(cx) {
+            Ok(held) => Poll::Ready(Ok(self.site.guard_for(held, cx))),
+            Err(slow) => self.start_slow_path(slow, cx),
         }
     }
 
     /// Handles the first poll of a request that belongs to a lock transaction.
     #[cold]
     #[inline(never)]
-    fn start_member(
+    fn start_in_transaction(
         &mut self,
-        new: NewLockRequest<M, R>,
+        request: NewLockRequest<M, R>,
         transaction: LockTransaction,
         cx: &mut Context<'_>,
     ) -> Poll<Result<Guard<M, R>, AcquireError>> {
-        self.ask(new.ask_in(&transaction), cx)
+        self.start_slow_path(request.prepare_in_transaction(&transaction), cx)
     }
 
+    /// Handles the first poll of a request that did not take the fast path. The request is boxed
+    /// only if it does not complete in this poll.
     #[inline(never)]
-    fn ask(
+    fn start_slow_path(
         &mut self,
-        asked: StartedRequest<R>,
+        slow: SlowRequest<R>,
         cx: &mut Context<'_>,
     ) -> Poll<Result<Guard<M, R>, AcquireError>> {
-        let mut acquire = match asked {
-            StartedRequest::Lock(acquire) => acquire,
-            StartedRequest::Later(acquire) => {
-                self.state = LockRequestState::Asked(Box::new(acquire));
+        let mut acquire = match slow {
+            SlowRequest::Ready(acquire) => acquire,
+            SlowRequest::MustYield(acquire) => {
+                self.state = LockRequestState::Started(Box::new(acquire));
                 return Poll::Pending;
             }
-            StartedRequest::Refused(error) => return Poll::Ready(Err(*error)),
+            SlowRequest::Refused(error) => return Poll::Ready(Err(*error)),
         };
+
         match acquire.poll_slow_path(cx) {
-            Poll::Ready(outcome) => Poll::Ready(outcome.map(|held| self.site.granted(held, cx))),
+            Poll::Ready(outcome) => Poll::Ready(outcome.map(|held| self.site.guard_for(held, cx))),
             Poll::Pending => {
                 self.site
-                    .waits(M::MODE, acquire.resource().map(|lock| &**lock), cx);
-                self.state = LockRequestState::Asked(Box::new(acquire));
+                    .warn_if_nested(M::MODE, acquire.resource().map(|lock| &**lock), cx);
+                self.state = LockRequestState::Started(Box::new(acquire));
                 Poll::Pending
             }
         }
@@ -327,11 +351,13 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Request<M, R> {
 }
 
 /// A request that did not take the fast path.
-enum StartedRequest<R: ResourceRef<RwLockType>> {
-    Lock(Acquire<RwLockType, R>),
+enum SlowRequest<R: ResourceRef<RwLockType>> {
+    /// A request that can be polled immediately.
+    Ready(Acquire<RwLockType, R>),
     /// A request whose task has exhausted its cooperative scheduling budget, and must yield before
     /// polling the request. The runtime wakes the task afterward.
-    Later(Acquire<RwLockType, R>),
+    MustYield(Acquire<RwLockType, R>),
+    /// A request on an invalid handle.
     Refused(Box<AcquireError>),
 }
 
@@ -339,20 +365,23 @@ impl<M: Mode, R: ResourceRef<RwLockType>> NewLockRequest<M, R> {
     /// Takes the fast path if the lock is cached and uncontended, and otherwise builds the full
     /// request. This runs at the first poll, because that is when the timeout starts.
     #[inline(always)]
-    fn pass_or_ask(self, cx: &mut Context<'_>) -> Result<Held<RwLockType, R>, StartedRequest<R>> {
-        let mut resource = self.resource.map_err(StartedRequest::Refused)?;
-        let mut has_turn = true;
+    fn try_fast_path(self, cx: &mut Context<'_>) -> Result<Held<RwLockType, R>, SlowRequest<R>> {
+        let mut resource = self.resource.map_err(SlowRequest::Refused)?;
+
+        // The fast path cannot store options, because it does not track holds individually.
+        let mut has_budget = true;
         if self.options.is_none()
             && let Some(path) = M::FAST_PATH
         {
-            has_turn = resource.poll_pass(cx).is_ready();
-            if has_turn {
+            has_budget = resource.poll_pass(cx).is_ready();
+            if has_budget {
                 match Held::pass(resource, path) {
                     Ok(held) => return Ok(held),
-                    Err(back) => resource = back,
+                    Err(returned) => resource = returned,
                 }
             }
         }
+
         let ask = Ask {
             level: M::ask(resource.capital()),
             patience: self.wait.wait_mode(Instant::now),
@@ -360,39 +389,41 @@ impl<M: Mode, R: ResourceRef<RwLockType>> NewLockRequest<M, R> {
             door: M::FAST_PATH,
         };
         let acquire = Acquire::new(resource, ask);
+
         // If the task's cooperative budget ran out, do not poll again immediately. The runtime
         // would then assume that the task is blocking its thread, and let it continue without
         // yielding.
-        Err(if has_turn {
-            StartedRequest::Lock(acquire)
+        Err(if has_budget {
+            SlowRequest::Ready(acquire)
         } else {
-            StartedRequest::Later(acquire)
+            SlowRequest::MustYield(acquire)
         })
     }
 
     /// Builds a request that belongs to a lock transaction. Such a request cannot share a hold with
     /// other guards, so it cannot take the fast path.
     #[cold]
-    fn ask_in(self, transaction: &LockTransaction) -> StartedRequest<R> {
+    fn prepare_in_transaction(self, transaction: &LockTransaction) -> SlowRequest<R> {
         match self.resource {
             Ok(resource) => {
                 let ask = Ask::new(M::ask(resource.capital()))
                     .wait_mode(self.wait.wait_mode(Instant::now));
                 let options = self.options;
                 let acquire = Acquire::new(resource, Ask { options, ..ask });
-                StartedRequest::Lock(acquire.transaction(transaction))
+                SlowRequest::Ready(acquire.transaction(transaction))
             }
-            Err(error) => StartedRequest::Refused(error),
+            Err(error) => SlowRequest::Refused(error),
         }
     }
 }
 
 impl<M: Mode, R: ResourceRef<RwLockType>> LockRequestState<M, R> {
-    const fn new_mut(&mut self) -> Option<&mut NewLockRequest<M, R>> {
+    /// Returns the request if it has not been polled yet, and can therefore still be configured.
+    const fn unstarted_mut(&mut self) -> Option<&mut NewLockRequest<M, R>> {
         match self {
-            Self::New(new) => Some(new),
-            Self::Member(member) => Some(&mut member.0),
-            Self::Asked(_) | Self::Done => None,
+            Self::New(request) => Some(request),
+            Self::InTransaction(member) => Some(&mut member.request),
+            Self::Started(_) | Self::Done => None,
         }
     }
 }
@@ -403,15 +434,17 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Future for Request<M, R> {
     #[inline(always)]
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let Self { state, site } = &mut *self;
-        let LockRequestState::Asked(acquire) = state else {
+        let LockRequestState::Started(acquire) = state else {
             return self.start(cx);
         };
+
         let Poll::Ready(outcome) = Pin::new(&mut **acquire).poll(cx) else {
-            site.waits(M::MODE, acquire.resource().map(|lock| &**lock), cx);
+            site.warn_if_nested(M::MODE, acquire.resource().map(|lock| &**lock), cx);
             return Poll::Pending;
         };
+
         *state = LockRequestState::Done;
-        Poll::Ready(outcome.map(|held| site.granted(held, cx)))
+        Poll::Ready(outcome.map(|held| site.guard_for(held, cx)))
     }
 }
 

@@ -116,6 +116,7 @@ impl<R: ResourceRef<RwLockType>> Guard<Write, R> {
     }
 }
 
+/// Releases all of the credit of `held` except `keep`, and returns a guard for the weaker mode `M`.
 pub(crate) fn reduced<M, R>(mut held: Held<RwLockType, R>, keep: &RwCredit) -> Guard<M, R>
 where
     M: Mode,
@@ -143,7 +144,7 @@ pub type Upgrading<R> = Upgrade<R>;
 
 #[derive(Debug)]
 enum UpgradeState<R: ResourceRef<RwLockType>> {
-    Asked(Convert<RwLockType, R, Held<RwLockType, R>>),
+    Started(Convert<RwLockType, R, Held<RwLockType, R>>),
     Done,
     New(Guard<Upgradable, R>, WaitLimit<Instant>),
 }
@@ -173,7 +174,7 @@ impl<R: ResourceRef<RwLockType>> Upgrade<R> {
     /// Returns `None` if the request has completed.
     pub fn cancel(self) -> Option<Guard<Upgradable, R>> {
         match self.state {
-            UpgradeState::Asked(convert) => Some(Guard::new(convert.into_held())),
+            UpgradeState::Started(convert) => Some(Guard::new(convert.into_held())),
             UpgradeState::Done => None,
             UpgradeState::New(guard, _) => Some(guard),
         }
@@ -183,7 +184,7 @@ impl<R: ResourceRef<RwLockType>> Upgrade<R> {
     #[doc(hidden)]
     pub fn held(&self) -> Option<&Held<RwLockType, R>> {
         match &self.state {
-            UpgradeState::Asked(convert) => convert.held(),
+            UpgradeState::Started(convert) => convert.held(),
             UpgradeState::Done => None,
             UpgradeState::New(guard, _) => Some(&guard.held),
         }
@@ -206,10 +207,11 @@ impl<R: ResourceRef<RwLockType>> Upgrade<R> {
         block_on(self)
     }
 
+    /// Returns the wait limit for `wait_methods!`, or `None` if the upgrade has started.
     pub(crate) const fn wait_mut(&mut self) -> Option<&mut WaitLimit<Instant>> {
         match &mut self.state {
             UpgradeState::New(_, wait) => Some(wait),
-            UpgradeState::Asked(_) | UpgradeState::Done => None,
+            UpgradeState::Started(_) | UpgradeState::Done => None,
         }
     }
 
@@ -226,20 +228,24 @@ impl<R: ResourceRef<RwLockType>> Future for Upgrade<R> {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let mut convert = match mem::replace(&mut self.state, UpgradeState::Done) {
-            UpgradeState::Asked(convert) => convert,
+            UpgradeState::Started(convert) => convert,
             UpgradeState::Done => panic!("a finished future is not polled again"),
             UpgradeState::New(guard, wait) => {
                 let held = guard.into_held();
                 let to = LockMode::Write.ask(held.resource().capital());
+
                 // The upgrade's timeout starts now, at the first poll.
                 held.into_convert(to)
                     .wait_mode(wait.wait_mode(Instant::now))
             }
         };
+
         let Poll::Ready(outcome) = Pin::new(&mut convert).poll(cx) else {
-            self.state = UpgradeState::Asked(convert);
+            self.state = UpgradeState::Started(convert);
             return Poll::Pending;
         };
+
+        // A failed conversion leaves the hold unchanged, so the error can return the guard.
         let held = convert.into_held();
         Poll::Ready(match outcome {
             Ok(()) => Ok(Guard::new(held)),

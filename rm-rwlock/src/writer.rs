@@ -73,6 +73,7 @@ impl RwLock {
         }
     }
 
+    /// Queries the lock's state once, and returns its writer.
     async fn observe_writer(&self, at: ObserveAt) -> Result<Option<Writer>, AcquireError> {
         let resource = self.owned().map_err(|error| *error)?;
         let view = resource.observe(at).await?;
@@ -80,9 +81,11 @@ impl RwLock {
     }
 }
 
+/// Returns the writer in `view`. Fails if the view neither shows a writer nor rules one out.
 fn writer_in(view: ResourceView) -> Result<Option<Writer>, AcquireError> {
     let of_kind = |kind| view.entries.iter().filter(move |entry| entry.kind == kind);
-    let writers = of_kind(EntryKind::Holds).filter(|it| it.mode == LockMode::Write.name());
+    let writers = of_kind(EntryKind::Holds).filter(|entry| entry.mode == LockMode::Write.name());
+
     // The debtors answer at different times, so the view may span a handover.
     if let Some(writer) = writers.max_by_key(|entry| entry.fence) {
         return Ok(Some(Writer {
@@ -91,9 +94,12 @@ fn writer_in(view: ResourceView) -> Result<Option<Writer>, AcquireError> {
             fence: writer.fence.ok_or(AcquireError::Unavailable)?,
         }));
     }
-    // A writer would have all the credit.
+
+    // A writer would have all the credit, so another holder or several loans rule one out.
     let direct_loans = of_kind(EntryKind::Caches).filter(|entry| entry.via.is_empty());
     let is_shared = of_kind(EntryKind::Holds).next().is_some() || direct_loans.count() > 2;
+
+    // Otherwise, a writer could be among the omitted entries or on an unresponsive node.
     let is_complete = view.omitted == 0 && of_kind(EntryKind::Silent).next().is_none();
     (is_shared || is_complete)
         .then_some(None)

@@ -154,6 +154,7 @@ impl HighWaterMark {
         if !is_exclusive(token) {
             return Err(Refused::NotExclusive { token });
         }
+
         match self.admit_read(token) {
             Ok(()) => Ok(Self(token)),
             Err(refused) => Err(refused),

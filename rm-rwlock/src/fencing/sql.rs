@@ -120,6 +120,7 @@ pub const fn bind(token: u64) -> Result<i64, BindError> {
     if !is_exclusive(token) {
         return Err(BindError::Refused(Refused::NotExclusive { token }));
     }
+
     let signed = token.cast_signed();
     if signed < 0 {
         return Err(BindError::TooLarge { token });

@@ -185,7 +185,7 @@ pub fn fenced_get<S: CompareAndSet>(
     token: u64,
 ) -> Result<Option<S::Value>, FencedError<S::Error>> {
     let stored = store.load().map_err(FencedError::Store)?;
-    let mark = mark(stored.as_ref());
+    let mark = mark_of(stored.as_ref());
     mark.admit_read(token).map_err(FencedError::Refused)?;
     Ok(stored.map(|stored| stored.value))
 }
@@ -217,32 +217,41 @@ pub fn fenced_update<S: CompareAndSet>(
     token: u64,
     mut change: impl FnMut(Option<&S::Value>) -> S::Value,
 ) -> Result<(), FencedError<S::Error>> {
-    let mut tried = None;
+    let mut last_attempt = None;
     for _ in 0..ATTEMPTS_MAX {
         let stored = store.load().map_err(FencedError::Store)?;
         let stored = stored.as_ref();
-        let found = mark(stored);
-        let mark = found.admit_write(token);
-        let mark = mark.map_err(FencedError::Refused)?;
-        if let (Some(stored), Some(tried)) = (stored, &tried)
-            && found == mark
-            && store.is_own_write(&stored.value, tried)
+
+        // Check the token in every attempt, because a later holder may have caused the conflict.
+        let stored_mark = mark_of(stored);
+        let new_mark = stored_mark
+            .admit_write(token)
+            .map_err(FencedError::Refused)?;
+
+        // A store client that retries automatically can report a conflict with its own successful
+        // write. Applying `change` again would then repeat the update.
+        if let (Some(stored), Some(last_attempt)) = (stored, &last_attempt)
+            && stored_mark == new_mark
+            && store.is_own_write(&stored.value, last_attempt)
         {
             return Ok(());
         }
+
+        // The version check makes the write fail if the mark has changed since it was loaded.
         let value = change(stored.map(|stored| &stored.value));
-        let found = stored.map(|stored| &stored.version);
-        let swap = store.replace(found, mark, &value);
+        let version = stored.map(|stored| &stored.version);
+        let swap = store.replace(version, new_mark, &value);
         match swap.map_err(FencedError::Store)? {
             Swap::Done => return Ok(()),
-            Swap::Changed => tried = Some(value),
+            Swap::Changed => last_attempt = Some(value),
         }
     }
+
     Err(FencedError::Contended)
 }
 
 /// Returns the object's high-water mark, or `HighWaterMark::NONE` if the object does not exist.
-fn mark<T, V>(stored: Option<&Stored<T, V>>) -> HighWaterMark {
+fn mark_of<T, V>(stored: Option<&Stored<T, V>>) -> HighWaterMark {
     stored.map_or(HighWaterMark::NONE, |stored| stored.mark)
 }
 
@@ -264,8 +273,10 @@ pub fn seal(mark: HighWaterMark, value: &[u8]) -> Vec<u8> {
 pub fn unseal(content: &[u8]) -> Result<(HighWaterMark, &[u8]), UnsealError> {
     let sealed = content.strip_prefix(&MAGIC);
     let sealed = sealed.and_then(<[u8]>::split_first_chunk);
-    let (mark, value) = sealed.ok_or(UnsealError::NotSealed)?;
-    let mark = HighWaterMark::stored(u64::from_be_bytes(*mark)).map_err(UnsealError::BadMark)?;
+    let (mark_bytes, value) = sealed.ok_or(UnsealError::NotSealed)?;
+
+    let mark =
+        HighWaterMark::stored(u64::from_be_bytes(*mark_bytes)).map_err(UnsealError::BadMark)?;
     Ok((mark, value))
 }
 

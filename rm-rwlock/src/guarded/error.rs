@@ -43,6 +43,7 @@ impl From<OpenRefused> for AcquireError {
     fn from(why: OpenRefused) -> Self {
         match why {
             OpenRefused::InUse => {
+                // `Busy` lists the blocking holders, so describe the local borrow as one.
                 let label = "a lost guard that is still in use";
                 let blocker = Blocker {
                     party: Incarnation::default(),

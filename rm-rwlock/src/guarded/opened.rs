@@ -39,6 +39,7 @@ where
     /// have inherited in the locked state.
     pub(super) borrow: ProcessBound<B>,
     pub(super) guard: Guard<M, R>,
+    /// The value of the fencing counter when the data was last marked current.
     pub(super) current: Arc<AtomicU64>,
     data: PhantomData<fn() -> *const T>,
 }
@@ -77,7 +78,7 @@ where
     R: ResourceRef<RwLockType>,
 {
     /// Borrows the data, unless the guard was lost or a conflicting borrow exists.
-    pub(super) fn with(
+    pub(super) fn try_borrow(
         guard: Guard<M, R>,
         current: Arc<AtomicU64>,
         borrow: impl FnOnce() -> Option<B>,
@@ -86,6 +87,9 @@ where
             let why = OpenRefused::Lost(why);
             return Err(OpenError { guard, why });
         }
+
+        // The lock alone does not rule out a conflicting borrow. A lost guard or a member of the
+        // same group may still be using the data.
         match borrow() {
             Some(borrow) => Ok(Self::new(borrow, guard, current)),
             None => Err(OpenError {
@@ -96,10 +100,14 @@ where
     }
 
     pub(super) fn new(borrow: B, guard: Guard<M, R>, current: Arc<AtomicU64>) -> Self {
-        Self::bound(ProcessBound::new(borrow), guard, current)
+        Self::from_parts(ProcessBound::new(borrow), guard, current)
     }
 
-    const fn bound(borrow: ProcessBound<B>, guard: Guard<M, R>, current: Arc<AtomicU64>) -> Self {
+    const fn from_parts(
+        borrow: ProcessBound<B>,
+        guard: Guard<M, R>,
+        current: Arc<AtomicU64>,
+    ) -> Self {
         Self {
             borrow,
             guard,
@@ -128,10 +136,11 @@ where
     pub fn is_current(this: &Self) -> bool {
         let fence = this.guard.fence();
         // A writer's token is odd, and one above the fencing counter at the time of its grant.
-        let found = fence - fence % 2;
+        let counter_at_grant = fence - fence % 2;
+
         // This `Acquire` load pairs with the `Release` store in `mark_current`, which matters for
         // data that uses interior mutability.
-        this.current.load(Ordering::Acquire) == found
+        this.current.load(Ordering::Acquire) == counter_at_grant
     }
 
     /// Marks the data as up to date under this guard. Call this after reloading the data, or after
@@ -140,9 +149,10 @@ where
         let fence = this.guard.fence();
         // Store the counter value that the next holder sees if no other writer intervenes. A writer
         // advances the counter to the even number above its token.
-        let left = fence + fence % 2;
+        let counter_after_hold = fence + fence % 2;
+
         // This `Release` store pairs with the `Acquire` load in `is_current`.
-        this.current.store(left, Ordering::Release);
+        this.current.store(counter_after_hold, Ordering::Release);
     }
 
     /// Narrows the access to a part of the data, keeping the same guard. Returns `self` if there is
@@ -157,15 +167,18 @@ where
             current,
             ..
         } = self;
+
+        // The new borrow keeps the owning process of the original, so that a forked child still
+        // leaks it.
         let (owner, borrow) = ProcessBound::into_parts(borrow);
         match find(borrow) {
-            Ok(part) => Ok(Opened::bound(
+            Ok(part) => Ok(Opened::from_parts(
                 ProcessBound::owned_by(owner, part),
                 guard,
                 current,
             )),
-            Err(all) => Err(Self::bound(
-                ProcessBound::owned_by(owner, all),
+            Err(whole) => Err(Self::from_parts(
+                ProcessBound::owned_by(owner, whole),
                 guard,
                 current,
             )),
@@ -286,10 +299,13 @@ impl<T: ?Sized, M: Mode, R: ResourceRef<RwLockType>> Opened<T, M, R> {
     /// # }).unwrap();
     /// ```
     pub fn downgrade(this: Self) -> Opened<T, Read, R> {
+        // Downgrade the borrow before the lock. Otherwise a newly admitted reader could find the
+        // data still borrowed exclusively, and fail.
         let (owner, borrow) = ProcessBound::into_parts(this.borrow);
         let borrow = ProcessBound::owned_by(owner, M::downgrade(borrow));
+
         let guard = reduced(this.guard.into_held(), &RwCredit::READ);
-        Opened::bound(borrow, guard, this.current)
+        Opened::from_parts(borrow, guard, this.current)
     }
 }
 

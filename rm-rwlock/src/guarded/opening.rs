@@ -171,11 +171,15 @@ impl<T: ?Sized, R: ResourceRef<RwLockType>> Future for OpenUpgrade<T, R> {
     type Output = Result<Opened<T, Write, R>, UpgradeError<R>>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let guard = ready!(Pin::new(&mut self.upgrade).poll(cx));
+        let outcome = ready!(Pin::new(&mut self.upgrade).poll(cx));
+
         // The shared borrow was kept until now, so that the data could not change even if the lock
         // was lost.
         self.borrow = None;
-        let guard = guard?;
+        let guard = outcome?;
+
+        // The exclusive borrow can fail although the upgrade succeeded, because a lost guard may
+        // still be reading the data.
         let current = Arc::clone(&self.place.current);
         Poll::Ready(match Write::open(&self.place.cell) {
             Some(borrow) => Ok(Opened::new(borrow, guard, current)),

@@ -73,11 +73,13 @@ pub trait Open: Sized {
         place: &Place<Self::Cell>,
         guard: Guard<Self::Mode, Self::Refers>,
     ) -> Result<Self, OpenError<Self::Mode, Self::Refers>> {
-        let own = lock.resource().map(|own| core::ptr::from_ref(&**own));
-        if own != Some(core::ptr::from_ref(guard.resource())) {
+        // A guard of another lock would not exclude the other users of this data.
+        let expected = lock.resource().map(|handle| core::ptr::from_ref(&**handle));
+        if expected != Some(core::ptr::from_ref(guard.resource())) {
             let why = OpenRefused::OtherLock;
             return Err(OpenError { guard, why });
         }
+
         Self::open(place.clone(), guard)
     }
 }
@@ -88,7 +90,7 @@ impl<T: ?Sized, M: Mode, R: ResourceRef<RwLockType>> Open for Opened<T, M, R> {
     type Cell = tokio::sync::RwLock<T>;
 
     fn open(place: Place<Self::Cell>, guard: Guard<M, R>) -> Result<Self, OpenError<M, R>> {
-        Self::with(guard, place.current, || M::open(&place.cell))
+        Self::try_borrow(guard, place.current, || M::open(&place.cell))
     }
 }
 
@@ -98,7 +100,7 @@ impl<T: ?Sized, R: ResourceRef<RwLockType>> Open for Opened<T, Write, R, Alone<T
     type Cell = tokio::sync::Mutex<T>;
 
     fn open(place: Place<Self::Cell>, guard: Guard<Write, R>) -> Result<Self, OpenError<Write, R>> {
-        Self::with(guard, place.current, || place.cell.try_lock_owned().ok())
+        Self::try_borrow(guard, place.current, || place.cell.try_lock_owned().ok())
     }
 }
 
