@@ -37,8 +37,8 @@ use crate::resource::{Lending, ResourceType};
 /// resource had only one debtor.
 const SHARED_GRANTS: u8 = 2;
 
-/// A debtor's initial caching score. A recall of unused credit lowers the score by one, and a recall
-/// of reused credit raises it by one. At zero, the debtor returns credit on release.
+/// A debtor's initial caching score. A recall of unused credit lowers the score by one, and a
+/// recall of reused credit raises it by one. At zero, the debtor returns credit on release.
 const SCORE_START: u8 = 2;
 
 /// The highest caching score. It exceeds the initial score, so that two unlucky recalls do not end

@@ -22,8 +22,8 @@
 //!
 //! **Complexity.** A walk visits each item once. For each item that lacks credit, it also visits
 //! each debtor that has a loan. The walk stops early when all later requests can only wait (see
-//! [`tail`](super::shortcuts::tail)), and it skips [parked](super::tables::parking) requests. It is repeated only if
-//! a conversion has released credit, or requests have moved forward in the queue.
+//! [`tail`](super::shortcuts::tail)), and it skips [parked](super::tables::parking) requests. It is
+//! repeated only if a conversion has released credit, or requests have moved forward in the queue.
 //!
 //! After a walk, the owner retains only the ledger, its outstanding wants and the creditor's
 //! pending recall. Reservations, expected returns and requested amounts are recomputed for the next

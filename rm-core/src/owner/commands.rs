@@ -1,5 +1,5 @@
-//! Operations that local callers invoke on an owner. See [`resize`](super::features::resize) for those that
-//! change a hold.
+//! Operations that local callers invoke on an owner. See [`resize`](super::features::resize) for
+//! those that change a hold.
 //!
 //! Each operation records its input and then calls `balance`. Passing an unknown token is a bug in
 //! the caller and causes a panic. The async API never does this.

@@ -48,9 +48,9 @@ impl<T: ResourceType> Owner<T> {
         need.reaches(&self.obtainable(walk, request, available, &[], &all))
     }
 
-    /// Returns the largest amount that a request can still obtain. This is `available` plus the credit
-    /// that the creditor and the debtors could supply, excluding the requester and the debtors in
-    /// `busy`. The result may omit the positions that `scope` does not include.
+    /// Returns the largest amount that a request can still obtain. This is `available` plus the
+    /// credit that the creditor and the debtors could supply, excluding the requester and the
+    /// debtors in `busy`. The result may omit the positions that `scope` does not include.
     fn obtainable(
         &self,
         walk: &mut Walk<T>,

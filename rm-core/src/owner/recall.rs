@@ -8,9 +8,9 @@
 //! creditor might be in use while others are idle.
 //!
 //! A recall has at most [`STEPS_MAX`] steps, normally one per request. Requests for different
-//! [intervals](super::features::intervals) must not wait for each other, so a longer list of them is *merged*.
-//! A merged step has the order of its newest request. It therefore never takes credit from an older
-//! request at the debtor.
+//! [intervals](super::features::intervals) must not wait for each other, so a longer list of them
+//! is *merged*. A merged step has the order of its newest request. It therefore never takes credit
+//! from an older request at the debtor.
 //!
 //! Three kinds of request keep their own steps:
 //!
@@ -44,7 +44,8 @@ pub(super) struct RecallCause<'a> {
     pub(super) debtor: Option<PeerId>,
     pub(super) order: Order,
     pub(super) try_only: bool,
-    /// Whether the request needs all recalled credit, so that each debtor returns it in one message.
+    /// Whether the request needs all recalled credit, so that each debtor returns it in one
+    /// message.
     pub(super) whole: bool,
     pub(super) note: Option<&'a Arc<Note>>,
 }
@@ -173,8 +174,8 @@ fn shorten<C: Credit>(steps: &mut PlannedSteps<C>) {
     steps.sort_by_key(|step| step.order);
 }
 
-/// Returns a small amount that recalls the same credit as `keep` does after the older steps. The two
-/// remain equivalent until the loan grows, and every grant carries a new recall.
+/// Returns a small amount that recalls the same credit as `keep` does after the older steps. The
+/// two remain equivalent until the loan grows, and every grant carries a new recall.
 fn simplified<C: Credit>(keep: &C, recalled: &C, capital: &C) -> C {
     let intervals = C::INTERVALS.filter(|_| is_fragmented(keep));
     let simple = intervals.map(|intervals| (intervals.simplify)(keep, recalled, capital));

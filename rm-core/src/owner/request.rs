@@ -102,7 +102,8 @@ pub(super) struct Waiting<L> {
     pub(super) deadline: Option<Time>,
     /// For a `try` request, the time at which to stop waiting for peers and treat them as busy.
     pub(super) try_until: Option<Time>,
-    /// For a request in [overtime](super::recovery::outage), the want that was outstanding when it expired.
+    /// For a request in [overtime](super::recovery::outage), the want that was outstanding when it
+    /// expired.
     pub(super) overtime: Option<Version>,
     /// For a `try` request that has failed, the [inquiry](super::recovery::outage) into the cause.
     pub(super) inquiry: Option<Version>,
@@ -118,7 +119,8 @@ pub(super) struct Waiting<L> {
     /// For a local request that promises to yield, how long it may keep its hold once the hold is
     /// contended.
     pub(super) yields_within: Option<Duration>,
-    /// For a local conversion, the older conversion that it has [passed](super::features::conversions).
+    /// For a local conversion, the older conversion that it has
+    /// [passed](super::features::conversions).
     pub(super) passed: Option<Box<Order>>,
 }
 
@@ -216,7 +218,8 @@ impl<L> Waiting<L> {
         }
     }
 
-    /// Returns `true` if this is a `try` conversion that may have been placed ahead of new requests.
+    /// Returns `true` if this is a `try` conversion that may have been placed ahead of new
+    /// requests.
     pub(super) const fn is_overtaking_try(&self) -> bool {
         self.try_only
             && matches!(

@@ -4,9 +4,10 @@
 //! entry of the creditor's recall. Both draw only from `walk.free`, which is the cached credit that
 //! the older items have left. A newer item therefore cannot take what an older item needs.
 //!
-//! A read-write lock has no [compatibility classes](super::features::compatibility), so its `switches` and
-//! `switched` masks are always zero. It needs [conversions](super::features::conversions) only for upgrades,
-//! and [groups](super::features::group) only in lock transactions.
+//! A read-write lock has no [compatibility classes](super::features::compatibility), so its
+//! `switches` and `switched` masks are always zero. It needs
+//! [conversions](super::features::conversions) only for upgrades, and
+//! [groups](super::features::group) only in lock transactions.
 
 use super::features::conversions::Converter;
 use super::features::size::too_large;
@@ -489,7 +490,8 @@ impl<T: ResourceType> Owner<T> {
             walk.note_shortfall(shortfall);
         }
 
-        // A `try` request must learn that the credit is in use, or it would wait for its time limit.
+        // A `try` request must learn that the credit is in use, or it would wait for its time
+        // limit.
         if step.try_only && !recalled.busy_sent {
             let recallable = walk.recallable_except(self, None, &recalled.busy, &need);
             if !T::Level::of(&available.raise(&recallable, &self.capital)).reaches(&need) {

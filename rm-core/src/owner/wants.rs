@@ -177,9 +177,9 @@ impl<T: ResourceType> Owner<T> {
     /// Returns `true` if a want need not be lowered to `level` yet.
     ///
     /// Wants are cumulative, so each request that leaves the front of the queue lowers all later
-    /// wants. In a line with [parked](super::tables::parking) requests, only the oldest want is lowered
-    /// immediately. The others cannot be granted before it, and the parked requests will use any
-    /// surplus.
+    /// wants. In a line with [parked](super::tables::parking) requests, only the oldest want is
+    /// lowered immediately. The others cannot be granted before it, and the parked requests will
+    /// use any surplus.
     fn may_stay_high(
         &self,
         want: &PendingWant<T::Level>,

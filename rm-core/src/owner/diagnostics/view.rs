@@ -169,19 +169,7 @@ impl<T: ResourceType> Owner<T> {
             lending.learned.hash(state);
         }
 
-        match upstream {
-            Upstream::Root(term) => term.hash(state),
-            Upstream::Debtor {
-                peer,
-                loan,
-                dead,
-                since,
-            } => {
-                (peer.is_some(), since).hash(state);
-                numbers.note_loan(OWN_LINK, *loan);
-                numbers.note_loan(OWN_LINK, *dead);
-            }
-        }
+        hash_upstream(upstream, numbers, state);
 
         if clocks == FenceHashing::Kept {
             state.write_u64(fence.now());
@@ -223,6 +211,22 @@ impl<T: ResourceType> Owner<T> {
 
         for want in wants.iter() {
             hash_pending(want, numbers, state);
+        }
+    }
+}
+
+fn hash_upstream<H: Hasher>(upstream: &Upstream, numbers: &mut LinkNumbers, state: &mut H) {
+    match upstream {
+        Upstream::Root(term) => term.hash(state),
+        Upstream::Debtor {
+            peer,
+            loan,
+            dead,
+            since,
+        } => {
+            (peer.is_some(), since).hash(state);
+            numbers.note_loan(OWN_LINK, *loan);
+            numbers.note_loan(OWN_LINK, *dead);
         }
     }
 }

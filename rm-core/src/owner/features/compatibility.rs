@@ -156,9 +156,9 @@ impl<T: ResourceType> Owner<T> {
     /// Returns the groups whose class this owner may change when it grants `request`.
     ///
     /// The class cannot be changed for a debtor that already has credit of the group, or will
-    /// receive credit for an older request. Nor can it be changed for a request group, whose members
-    /// may ask for different classes. A request group instead holds the whole class group, in the
-    /// existing class.
+    /// receive credit for an older request. Nor can it be changed for a request group, whose
+    /// members may ask for different classes. A request group instead holds the whole class group,
+    /// in the existing class.
     fn switchable(
         &self,
         walk: &mut Walk<T>,

@@ -99,8 +99,8 @@ impl<T: ResourceType> Owner<T> {
         self.share_out(group)
     }
 
-    /// Moves the waiting requests of `groups` ahead of new requests if their group now holds credit.
-    /// Returns `true` if any request was moved.
+    /// Moves the waiting requests of `groups` ahead of new requests if their group now holds
+    /// credit. Returns `true` if any request was moved.
     pub(in crate::owner) fn promote_groups(
         &mut self,
         groups: &[GroupId],

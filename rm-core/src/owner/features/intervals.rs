@@ -2,12 +2,13 @@
 //! [intervals](crate::credit::Intervals). They do not affect other credit types.
 //!
 //! * A request examines only the positions that it asks for.
-//! * A [recall](crate::owner::recall) describes only the recalled positions precisely, so its size does not
-//!   depend on the size of the loan.
+//! * A [recall](crate::owner::recall) describes only the recalled positions precisely, so its size
+//!   does not depend on the size of the loan.
 //! * Overlapping shared requests would make a loan uneven, and each want would have to describe all
 //!   of those intervals. The creditor therefore *rounds up* such a loan, and the debtor keeps the
 //!   surplus until it is recalled.
-//! * Inputs are [batched](crate::owner::shortcuts::batch) while passes over the queue are expensive.
+//! * Inputs are [batched](crate::owner::shortcuts::batch) while passes over the queue are
+//!   expensive.
 
 use crate::credit::{Credit, Level as _, interval_count};
 use crate::id::PeerId;

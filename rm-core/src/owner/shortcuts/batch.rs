@@ -1,8 +1,8 @@
 //! Batching, which lets one expensive pass over the queue handle many inputs.
 //!
-//! Requests for different [intervals](crate::owner::features::intervals) are independent, so a pass must visit all of
-//! them. One request can also overlap many intervals. If every input caused such a pass, a burst of
-//! inputs would take quadratic time and delay the node's lease renewals.
+//! Requests for different [intervals](crate::owner::features::intervals) are independent, so a pass
+//! must visit all of them. One request can also overlap many intervals. If every input caused such
+//! a pass, a burst of inputs would take quadratic time and delay the node's lease renewals.
 //!
 //! A batched input updates the ledger immediately, but leaves the decisions to a later pass. This
 //! delays them by about the duration of one pass, and does not change the order of requests. Inputs

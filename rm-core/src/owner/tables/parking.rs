@@ -9,8 +9,8 @@
 //! **Invariant.** A parked request cannot be granted. An older request of its line lacks some
 //! credit, and has reserved all free credit of that kind.
 //!
-//! Unlike the [tail](crate::owner::shortcuts::tail) of a queue, parking also applies while some credit is free or has
-//! not been requested, as in a queue of readers.
+//! Unlike the [tail](crate::owner::shortcuts::tail) of a queue, parking also applies while some
+//! credit is free or has not been requested, as in a queue of readers.
 
 use core::hash::{BuildHasher as _, BuildHasherDefault, Hash};
 use core::ops::Bound;

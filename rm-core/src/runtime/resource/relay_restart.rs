@@ -1,19 +1,33 @@
 //! The encoding and decoding of one resource's state for a relay's successor.
 
 use super::slots::SlotState;
+use super::transition::ClockPrecision;
 use super::{HoldKey, Resource, ResourceRef};
+use crate::error::LostReason;
 use crate::id::PeerId;
 use crate::resource::ResourceType;
 use crate::runtime::Held;
 use crate::runtime::routing::fragments::{Reassembly, escape_of};
+use crate::runtime::trace::DeferredEvent;
 use crate::session::packet::Item;
 use crate::time::Time;
 
 impl<T: ResourceType> Resource<T> {
     /// Shuts the resource down and returns its state, or `None` if the state cannot be saved.
     pub(in crate::runtime) fn save(&self) -> Option<Vec<(PeerId, Item)>> {
-        let mut saved = None;
-        self.input(|inner, now| saved = inner.owner.save(now, &mut inner.fx));
+        let mut transition = self.enter(ClockPrecision::Exact);
+        let inner = &mut *transition.inner;
+        let saved = inner.owner.save(transition.now, &mut inner.fx);
+
+        // The holds end only in this process, so the log must not report them as lost.
+        self.apply(&mut transition);
+        let is_handed_over =
+            |event: &_| matches!(event, DeferredEvent::Lost(LostReason::ShutDown, _));
+        transition
+            .after
+            .events
+            .retain(|event| !is_handed_over(event));
+        self.leave(transition);
 
         let mut items = Vec::new();
         for (peer, message) in saved? {

@@ -22,6 +22,10 @@ impl<T: ResourceType> Resource<T> {
     #[doc(hidden)]
     #[must_use]
     pub fn lease_valid_for(&self) -> Option<Duration> {
+        if self.is_inherited() {
+            return Some(Duration::ZERO);
+        }
+
         let transition = self.enter(ClockPrecision::Exact);
 
         let link = transition.inner.link.as_ref();
