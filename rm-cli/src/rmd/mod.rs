@@ -273,6 +273,7 @@ fn builder(args: &Rmd, plan: &ServePlan, types: TypeList) -> NodeBuilder {
         .transport(plan.transport.clone())
         .socket_mode(args.socket_mode)
         .wait_if_empty(args.wait_if_empty)
+        .min_epoch(args.min_epoch.unwrap_or(0))
         .resources_max(args.capacity.resources_max)
         .session_resources_max(args.capacity.session_resources_max)
         .wants_max(args.capacity.wants_max)

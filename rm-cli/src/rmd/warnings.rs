@@ -94,7 +94,7 @@ impl SettingWarnings<'_> {
         }
         if !args.creditor.is_empty() {
             let why = "with a creditor: a relay stores nothing";
-            self.unused(&["data-dir"], why);
+            self.unused(&["data-dir", "min-epoch"], why);
             // The systemd unit and the image set this variable for every role.
             if !self.settings.is_from_environment("wait-if-empty") {
                 self.unused(&["wait-if-empty"], why);

@@ -196,6 +196,22 @@ fn member_with_wait_if_empty_does_not_create_a_cluster_immediately() {
 }
 
 #[test]
+fn min_epoch_raises_the_tokens_of_a_server_and_of_a_running_cluster() {
+    let Some(etcd) = Etcd::start() else { return };
+    let flags = ["--min-epoch", "900000000"];
+    let first = start(&etcd, "a", &[]);
+    until_active(&first, 1);
+    let member = start(&etcd, "b", &flags);
+    until_active(&member, 2);
+
+    for server in [first, Daemon::start_with(&flags)] {
+        let printed = stdout(&server.run(&["lock", "x", "--", "printenv", "RM_FENCE"]));
+        let token: u64 = printed.trim().parse().expect("a token");
+        assert!(token >> 32 >= 900_000_000, "{token}");
+    }
+}
+
+#[test]
 fn member_without_promises_restores_the_format_of_older_releases() {
     let Some(etcd) = Etcd::start() else { return };
     let _servers = start_with_promises(&etcd);

@@ -121,8 +121,8 @@ struct StateFile {
 }
 
 impl Store {
-    /// Creates the directory if necessary, locks it, and enters a new epoch. `lease` is the
-    /// server's configured lease.
+    /// Creates the directory if necessary, locks it, and enters a new epoch of at least
+    /// `min_epoch`. `lease` is the server's configured lease.
     ///
     /// Returns the store and, if clients of an earlier process may still hold locks, the longest
     /// lease that those clients may have.
@@ -130,6 +130,7 @@ impl Store {
         path: FixedPath,
         lease: Duration,
         if_empty: IfEmpty,
+        min_epoch: u32,
     ) -> Result<(Self, Option<Duration>), StartError> {
         let given = path.given().to_owned();
         let unusable = |source| StartError::DataDir {
@@ -144,6 +145,7 @@ impl Store {
             .map_or(Some(first_epoch()), |it| it.checked_add(1));
         let exhausted = "its epoch has reached the maximum value";
         let epoch = epoch.ok_or_else(|| damaged(&dir.file(STATE), exhausted.into()))?;
+        let epoch = epoch.max(min_epoch);
         let counters = (former.counters).map(|names| CounterList::create(dir.path(), names));
         let counters = counters.transpose().map_err(unusable)?;
         let origin = former.origin.unwrap_or_else(|| Origin {

@@ -9,7 +9,7 @@ use crate::sys::durable::staged;
 const LEASE: Duration = Duration::from_secs(15);
 
 fn open(dir: &Path, lease: Duration) -> (Store, Option<Duration>) {
-    Store::open(FixedPath::new(dir), lease, IfEmpty::Grant).expect("usable")
+    Store::open(FixedPath::new(dir), lease, IfEmpty::Grant, 0).expect("usable")
 }
 
 #[test]
@@ -51,7 +51,7 @@ fn a_shorter_lease_does_not_shorten_the_wait_for_loans_under_the_longer_one() {
 fn a_second_server_is_refused() {
     let dir = tempfile::tempdir().expect("a directory");
     let _first = open(dir.path(), LEASE);
-    let second = Store::open(FixedPath::new(dir.path()), LEASE, IfEmpty::Grant);
+    let second = Store::open(FixedPath::new(dir.path()), LEASE, IfEmpty::Grant, 0);
     assert!(matches!(second, Err(StartError::DataDirInUse { .. })));
 }
 
@@ -108,7 +108,7 @@ fn out_of_range_state_is_reported_as_damaged() {
         let text =
             format!("{{\"format\":1,\"epoch\":{epoch},\"lease_ms\":{lease_ms},\"lent\":true}}");
         fs::write(dir.path().join(STATE), text).expect("written");
-        let refused = Store::open(FixedPath::new(dir.path()), LEASE, IfEmpty::Grant);
+        let refused = Store::open(FixedPath::new(dir.path()), LEASE, IfEmpty::Grant, 0);
         assert!(
             matches!(refused, Err(StartError::DataDamaged { .. })),
             "epoch {epoch}, lease {lease_ms} ms"
@@ -120,7 +120,7 @@ fn out_of_range_state_is_reported_as_damaged() {
 fn a_damaged_state_is_refused_and_left_alone() {
     let dir = tempfile::tempdir().expect("a directory");
     fs::write(dir.path().join(STATE), b"{\"format\": 1, \"ep").expect("written");
-    let refused = Store::open(FixedPath::new(dir.path()), LEASE, IfEmpty::Grant);
+    let refused = Store::open(FixedPath::new(dir.path()), LEASE, IfEmpty::Grant, 0);
     assert!(matches!(refused, Err(StartError::DataDamaged { .. })));
     assert_eq!(
         fs::read(dir.path().join(STATE)).expect("there"),
@@ -242,7 +242,7 @@ fn only_the_original_directory_proves_a_death_and_only_in_the_same_cluster() {
 }
 
 fn open_waiting(dir: &Path) -> (Store, Option<Duration>) {
-    Store::open(FixedPath::new(dir), LEASE, IfEmpty::Wait).expect("usable")
+    Store::open(FixedPath::new(dir), LEASE, IfEmpty::Wait, 0).expect("usable")
 }
 
 /// Rewrites `state.json` as an older version does, which drops the fields that it does not know.

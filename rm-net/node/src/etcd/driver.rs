@@ -98,7 +98,7 @@ impl EtcdCoordinator {
         config: EtcdConfig,
         node: NodeRecord,
     ) -> Result<(EtcdHandle, watch::Receiver<State>), CoordinatorError> {
-        Self::start_in(None, IfEmpty::Grant, None, config, node)
+        Self::start_in(None, IfEmpty::Grant, 0, None, config, node)
     }
 
     /// Like [`start`](Self::start), for a node that may have a data directory. A node that passes
@@ -106,6 +106,7 @@ impl EtcdCoordinator {
     pub(crate) fn start_in(
         dir: Option<&MemberDir>,
         if_empty: IfEmpty,
+        min_epoch: u32,
         former_members: Option<Vec<String>>,
         config: EtcdConfig,
         node: NodeRecord,
@@ -124,8 +125,9 @@ impl EtcdCoordinator {
             endpoint: "this machine".into(),
             what: format!("cannot get random numbers: {error}"),
         })?;
+        let used_epoch = dir.map_or(0, |dir| dir.standalone_epoch);
         let mut machine = Coordination::new(clock.now(), &node.name, run, record)?
-            .above_epoch(dir.map_or(0, |dir| dir.standalone_epoch));
+            .above_epoch(used_epoch.max(min_epoch.saturating_sub(1)));
         if let Some(remembered) = dir.and_then(|dir| dir.remembered) {
             machine = machine.remembering(remembered);
         }

@@ -68,6 +68,7 @@ pub struct NodeBuilder {
     transport: Transport,
     data_dir: Option<FixedPath>,
     if_empty: IfEmpty,
+    min_epoch: u32,
     creditors: Vec<String>,
     lease: Option<Duration>,
     domain_limits: DomainLimits,
@@ -247,6 +248,14 @@ impl NodeBuilder {
     #[must_use]
     pub const fn wait_if_empty(mut self, wait: bool) -> Self {
         self.if_empty = if wait { IfEmpty::Wait } else { IfEmpty::Grant };
+        self
+    }
+
+    /// Makes a server grant locks only in `epoch` or later. A member raises its cluster's epoch.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn min_epoch(mut self, epoch: u32) -> Self {
+        self.min_epoch = epoch;
         self
     }
 

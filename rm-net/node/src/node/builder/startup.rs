@@ -70,7 +70,8 @@ impl NodeBuilder {
                 let own = listeners.addresses();
                 former_cluster::check_stopped(&context, &self.transport, &data_dir, own).await?;
                 let if_empty = self.if_empty;
-                let open = move || Store::open(data_dir, lease, if_empty);
+                let min_epoch = self.min_epoch;
+                let open = move || Store::open(data_dir, lease, if_empty, min_epoch);
                 let opened = task::spawn_blocking(open);
                 Some(opened.await.map_err(std::io::Error::other)??)
             }
@@ -250,7 +251,7 @@ impl NodeBuilder {
         let former = dir.as_ref().map(|dir| dir.former_members.clone());
         let (if_empty, former) = (self.if_empty, Some(former.unwrap_or_default()));
         let (handle, states) =
-            EtcdCoordinator::start_in(dir.as_deref(), if_empty, former, etcd.clone(), record)?;
+            EtcdCoordinator::start_in(dir.as_deref(), if_empty, self.min_epoch, former, etcd.clone(), record)?;
         let executor = context.executor.clone();
         #[cfg(feature = "tls")]
         monitor_etcd_certificates(&context, &etcd).await;
