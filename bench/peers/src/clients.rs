@@ -7,16 +7,19 @@ use std::time::Instant;
 
 use crate::peer::{Mode, Peer, failed};
 use crate::workload::processes::{Writer, Writes};
-use crate::workload::{Round, Sample, Workload, hold};
+use crate::workload::{Round, Sample, Workload, first_use, hold};
 
 type Turn<'a, T> = Pin<Box<dyn Future<Output = Result<T, String>> + 'a>>;
 /// A function that returns the memory use of the server and of the client, in bytes.
 type MeasureMemory<'a> = &'a dyn Fn() -> Result<(u64, u64), String>;
 
-/// One or more clients that use the same recipe. All methods except `run` use the first client.
+/// One or more clients that use the same recipe. A method that needs one client uses the first.
 pub(crate) trait Clients: fmt::Debug {
     /// Runs one round of a workload.
     fn run(&self, workload: Workload, round: Round) -> Turn<'_, Sample>;
+
+    /// Lets every client acquire unused locks, and returns the time per lock of all together.
+    fn first_use_by_all(&self, round: Round) -> Turn<'_, Sample>;
 
     /// Calls `measure` while holding `locks` locks.
     fn hold<'a>(&'a self, locks: usize, measure: MeasureMemory<'a>) -> Turn<'a, (u64, u64)>;
@@ -43,6 +46,10 @@ pub(crate) async fn connect<P: Peer>(
 impl<P: Peer> Clients for Vec<Arc<P>> {
     fn run(&self, workload: Workload, round: Round) -> Turn<'_, Sample> {
         Box::pin(workload.run(self, round))
+    }
+
+    fn first_use_by_all(&self, round: Round) -> Turn<'_, Sample> {
+        Box::pin(first_use(self, self.len(), round))
     }
 
     fn hold<'a>(&'a self, locks: usize, measure: MeasureMemory<'a>) -> Turn<'a, (u64, u64)> {

@@ -7,14 +7,13 @@ use std::time::{Duration, Instant};
 
 use rm_bench::baseline::process_cpu_time;
 use rm_bench::delay::delayed;
-use rm_net::Client;
 use serde::{Deserialize, Serialize};
 
 use crate::ALLOCATOR;
 use crate::clients::{Clients, connect};
 use crate::etcd::{Etcd, EtcdExclusive};
 use crate::helper::{Helper, Role};
-use crate::ours::Ours;
+use crate::ours::{self, Ours};
 use crate::peer::{Modes, failed};
 use crate::postgres::Postgres;
 use crate::redis::{Redis, RedisExclusive};
@@ -240,9 +239,7 @@ impl Contestant {
         if self.recipe.product() == Product::Rmd {
             let name = format!("prefetch-{}", round.number);
             let builder = || {
-                let builder = Client::builder()
-                    .endpoint(proxy.to_string())
-                    .prefetch_write(&name);
+                let builder = ours::builder(&proxy.to_string()).prefetch_write(&name);
                 if self.recipe == Recipe::Ours {
                     builder
                 } else {

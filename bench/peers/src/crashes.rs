@@ -11,14 +11,13 @@ use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use rm_bench::{stats, table};
-use rm_net::Client;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use crate::etcd::Etcd;
 use crate::helper::{Helper, Role};
 use crate::machine::Machine;
-use crate::ours::Ours;
+use crate::ours::{self, Ours};
 use crate::peer::{Mode, Peer, failed};
 use crate::postgres::Postgres;
 use crate::redis::Redis;
@@ -72,9 +71,9 @@ impl Locker {
     /// Connects, acquires the lock, and calls `held` before releasing it.
     async fn with_lock<T>(&self, held: impl FnOnce() -> T) -> Result<T, String> {
         let (port, address) = (self.port, format!("127.0.0.1:{}", self.port));
-        let tcp = Client::builder().endpoint(&address);
+        let tcp = ours::builder(&address);
         let builder = match self.setup {
-            Setup::Unix | Setup::Agent => Client::builder().endpoint(self.socket()),
+            Setup::Unix | Setup::Agent => ours::builder(&self.socket()),
             Setup::Tcp => tcp,
             Setup::ShortLease => tcp.lease(SHORT_LEASE),
             Setup::StateFile => tcp.state_file(self.dir.join(&self.lock)),

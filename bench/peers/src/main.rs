@@ -5,6 +5,7 @@
 //! cargo xtask peers                          whatever is installed
 //! cargo xtask peers --only redis --seconds 1
 //! cargo xtask peers --runs 5 --chart peers.svg
+//! cargo xtask peers --cluster                the recommended deployment
 //! ```
 //!
 //! docs/reference/performance.md has the results. The `peer` module defines the client interface,
@@ -42,6 +43,7 @@
 //!   servers, and each ratio is rm's figure divided by the other service's.
 
 mod clients;
+mod cluster;
 mod contest;
 mod crashes;
 mod etcd;
@@ -125,6 +127,10 @@ struct Options {
     /// Measure the wait for a lock whose holder is killed: rmd, PostgreSQL, Redis and etcd
     #[arg(long, conflicts_with_all = ["workloads", "json", "transactions"])]
     crashes: bool,
+    /// Measure three members with TLS, directly and through agents, three etcd servers and Redis
+    #[arg(long, conflicts_with_all = ["only", "workloads", "settings", "runs", "json"])]
+    #[arg(conflicts_with_all = ["transactions", "crashes"])]
+    cluster: bool,
     /// Run as a helper process, with this role in JSON
     #[arg(long, hide = true)]
     helper: Option<String>,
@@ -224,6 +230,9 @@ fn start(options: &Options) -> Result<(), String> {
 async fn run(options: &Options) -> Result<(), String> {
     if options.crashes {
         return crashes::run(&options.only, options.rounds).await;
+    }
+    if options.cluster {
+        return cluster::run(options.rounds, |number| options.round(number)).await;
     }
     if options.transactions {
         return transactions::run(options.seconds(), options.rounds).await;

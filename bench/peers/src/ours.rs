@@ -6,6 +6,11 @@ use rm_rwlock::{ReadGuard, RwLock, WriteGuard};
 
 use crate::peer::{Mode, Peer, failed};
 
+/// Returns a builder for a client of `address`, which is created as the README does.
+pub(crate) fn builder(address: &str) -> ClientBuilder {
+    Client::from_env().endpoint(address)
+}
+
 /// A client with its own session and cache.
 #[derive(Debug)]
 pub(crate) struct Ours {
@@ -21,18 +26,23 @@ pub(crate) enum Guard<'l> {
 
 impl Ours {
     pub(crate) async fn connect(address: &str) -> Result<Self, String> {
-        Self::of(Client::builder().endpoint(address)).await
+        Self::of(builder(address)).await
     }
 
     /// Connects a client that runs on the caller's runtime, as the Redis and PostgreSQL clients do.
     pub(crate) async fn without_thread(address: &str) -> Result<Self, String> {
-        Self::of(Client::builder().endpoint(address).without_thread()).await
+        Self::of(builder(address).without_thread()).await
     }
 
     pub(crate) async fn of(builder: ClientBuilder) -> Result<Self, String> {
-        let connecting = builder.read_on_runtime(true).connect();
-        let client = connecting.await.map_err(failed("rmd"))?;
+        let client = builder.await.map_err(failed("rmd"))?;
         Ok(Self { client })
+    }
+
+    /// Returns the number of members in the client's view of the cluster.
+    pub(crate) fn members(&self) -> usize {
+        let view = self.client.domain().view();
+        view.map_or(0, |view| view.members().len())
     }
 }
 

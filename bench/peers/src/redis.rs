@@ -20,10 +20,14 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use redis::aio::{MultiplexedConnection, PubSubSink, PubSubStream};
 use redis::io::tcp::TcpSettings;
-use redis::{AsyncConnectionConfig, Client, IntoConnectionInfo as _, Script};
+use redis::{
+    AsyncConnectionConfig, Client, ClientTlsConfig, ConnectionAddr, IntoConnectionInfo as _,
+    Script, TlsCertificates,
+};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
+use crate::cluster::Credentials;
 use crate::peer::{Mode, Peer, failed};
 
 /// Time until an unreleased lock expires, in milliseconds.
@@ -151,6 +155,26 @@ fn open(port: u16) -> Result<Client, String> {
     Client::open(info.set_tcp_settings(settings)).map_err(failed("redis"))
 }
 
+/// Like [`open`], for a port that requires TLS.
+fn open_with_tls(port: u16, tls: &Credentials) -> Result<Client, String> {
+    let address = ConnectionAddr::TcpTls {
+        host: "127.0.0.1".into(),
+        port,
+        insecure: false,
+        tls_params: None,
+    };
+    let info = open(port)?.get_connection_info().clone().set_addr(address);
+
+    let certificates = TlsCertificates {
+        client_tls: Some(ClientTlsConfig {
+            client_cert: tls.certificate.clone().into(),
+            client_key: tls.key.clone().into(),
+        }),
+        root_cert: Some(tls.certificate.clone().into()),
+    };
+    Client::build_with_tls(info, certificates).map_err(failed("redis"))
+}
+
 /// A client of the read-write lock.
 #[derive(Debug)]
 pub(crate) struct Redis {
@@ -160,10 +184,17 @@ pub(crate) struct Redis {
 
 impl Redis {
     pub(crate) async fn connect(port: u16) -> Result<Self, String> {
-        let client = open(port)?;
+        Self::of(&open(port)?).await
+    }
+
+    pub(crate) async fn with_tls(port: u16, tls: &Credentials) -> Result<Self, String> {
+        Self::of(&open_with_tls(port, tls)?).await
+    }
+
+    async fn of(client: &Client) -> Result<Self, String> {
         Ok(Self {
-            session: Session::connect(&client).await?,
-            channels: Channels::connect(&client).await?,
+            session: Session::connect(client).await?,
+            channels: Channels::connect(client).await?,
         })
     }
 
@@ -282,6 +313,11 @@ pub(crate) struct RedisExclusive {
 impl RedisExclusive {
     pub(crate) async fn connect(port: u16) -> Result<Self, String> {
         let session = Session::connect(&open(port)?).await?;
+        Ok(Self { session })
+    }
+
+    pub(crate) async fn with_tls(port: u16, tls: &Credentials) -> Result<Self, String> {
+        let session = Session::connect(&open_with_tls(port, tls)?).await?;
         Ok(Self { session })
     }
 }

@@ -234,8 +234,7 @@ impl Ours {
     /// Connects a client with one value on each of `servers`. The first server coordinates the
     /// transactions.
     async fn connect_to(servers: [&Server; 2], number: usize) -> Result<Self, String> {
-        let client = Client::builder().endpoint(servers[0].address());
-        let client = client.read_on_runtime(true).connect().await;
+        let client = crate::ours::builder(&servers[0].address()).await;
         let object = |place: usize| {
             let name = format!("{}:{number}/{place}", servers[place].name());
             name.parse::<Object>().map_err(failed("rmd"))

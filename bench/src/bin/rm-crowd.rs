@@ -274,10 +274,7 @@ where
 
 async fn run_clients(endpoint: &str, count: usize, lease: Duration) {
     let connected = connect_all(count, lease, |number| {
-        let builder = Client::builder()
-            .read_on_runtime(true)
-            .name(format!("client-{number}"))
-            .endpoint(endpoint);
+        let builder = rm_bench::client::builder(endpoint).name(format!("client-{number}"));
         async move {
             let client = builder.connect().await.expect("connected");
             let guard = client.rw_lock(format!("own/{number}")).write_owned().await;

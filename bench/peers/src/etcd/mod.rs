@@ -27,6 +27,7 @@ use self::wire::{
     ASCENDING, BY_CHANGE, BY_CREATION, CREATION, Compare, DESCENDING, Operation, PutRequest,
     RangeRequest, Request, Transaction, TransactionResponse,
 };
+use crate::cluster::Credentials;
 use crate::peer::{Mode, Peer};
 
 /// A client of the read-write lock.
@@ -109,6 +110,11 @@ pub(crate) struct EtcdExclusive {
 impl EtcdExclusive {
     pub(crate) async fn connect(address: &str) -> Result<Self, String> {
         let session = Session::connect(address, TTL).await?;
+        Ok(Self { session })
+    }
+
+    pub(crate) async fn with_tls(address: &str, tls: &Credentials) -> Result<Self, String> {
+        let session = Session::with_tls(address, tls).await?;
         Ok(Self { session })
     }
 

@@ -11,7 +11,7 @@ use tokio::task::JoinHandle;
 use tokio_stream::StreamExt as _;
 use tonic::Status;
 use tonic::client::Grpc;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 use tonic_prost::ProstCodec;
 
 use super::wire::{
@@ -19,6 +19,7 @@ use super::wire::{
     LeaseGrantResponse, RangeRequest, RangeResponse, Transaction, TransactionResponse, WatchCreate,
     WatchRequest, WatchResponse,
 };
+use crate::cluster::Credentials;
 use crate::peer::failed;
 
 /// The Go library's default lease TTL.
@@ -43,7 +44,20 @@ pub(super) struct Session {
 impl Session {
     pub(super) async fn connect(address: &str, ttl: Duration) -> Result<Self, String> {
         let endpoint = Endpoint::from_shared(format!("http://{address}"));
-        let endpoint = endpoint.map_err(failed("etcd"))?.tcp_nodelay(true);
+        Self::open(endpoint.map_err(failed("etcd"))?, ttl).await
+    }
+
+    pub(super) async fn with_tls(address: &str, tls: &Credentials) -> Result<Self, String> {
+        let config = ClientTlsConfig::new()
+            .ca_certificate(Certificate::from_pem(&tls.certificate))
+            .identity(Identity::from_pem(&tls.certificate, &tls.key));
+        let endpoint = Endpoint::from_shared(format!("https://{address}"));
+        let endpoint = endpoint.and_then(|endpoint| endpoint.tls_config(config));
+        Self::open(endpoint.map_err(failed("etcd"))?, TTL).await
+    }
+
+    async fn open(endpoint: Endpoint, ttl: Duration) -> Result<Self, String> {
+        let endpoint = endpoint.tcp_nodelay(true);
         let channel = endpoint.connect().await.map_err(failed("etcd"))?;
         let request = LeaseGrantRequest {
             ttl: ttl.as_secs().cast_signed(),

@@ -201,13 +201,27 @@ impl Server {
     }
 
     fn spawn(product: Product, data: Data, more: &[&str]) -> Result<Self, String> {
+        let port = free_port()?;
+        Self::spawn_with(product, data, port, |dir| {
+            let mut arguments = product.arguments(dir, port);
+            arguments.extend(more.iter().map(OsString::from));
+            arguments
+        })
+    }
+
+    /// Starts a server without waiting for it. `arguments` gets the server's directory.
+    pub(crate) fn spawn_with(
+        product: Product,
+        data: Data,
+        port: u16,
+        arguments: impl FnOnce(&Path) -> Vec<OsString>,
+    ) -> Result<Self, String> {
         let program = product.program();
         let program = program.ok_or_else(|| format!("not installed: {}", product.install()))?;
         let dir = data.directory()?;
-        let port = free_port()?;
         product.prepare(dir.path(), port)?;
-        let mut arguments = product.arguments(dir.path(), port);
-        arguments.extend(more.iter().map(OsString::from));
+
+        let arguments = arguments(dir.path());
         let ending = product.ending();
         let command = command(program, arguments, product.user(), ending);
         Ok(Self {
@@ -399,7 +413,7 @@ fn on_path(program: &str) -> Option<PathBuf> {
     found.into_iter().find(|program| program.is_file())
 }
 
-fn free_port() -> Result<u16, String> {
+pub(crate) fn free_port() -> Result<u16, String> {
     let listener = TcpListener::bind("127.0.0.1:0").map_err(failed("cannot find a free port"))?;
     let address = listener
         .local_addr()

@@ -16,14 +16,14 @@ use crate::peer::{Mode, Peer};
 /// client is timed while it acquires the same locks.
 const BATCH_SIZE: u64 = 32;
 
-/// Acquires previously unused locks from `at_a_time` concurrent tasks.
-pub(super) async fn first_use<P: Peer>(
-    client: &Arc<P>,
-    at_a_time: u64,
+/// Acquires previously unused locks from `at_a_time` concurrent tasks, which share `clients`.
+pub(crate) async fn first_use<P: Peer>(
+    clients: &[Arc<P>],
+    at_a_time: usize,
     round: Round,
 ) -> Result<Sample, String> {
     let mut tasks = JoinSet::new();
-    for task in 0..at_a_time {
+    for (task, client) in (0..at_a_time).zip(clients.iter().cycle()) {
         let client = Arc::clone(client);
         tasks.spawn(async move {
             let mut latencies = Latencies::default();
@@ -43,7 +43,7 @@ pub(super) async fn first_use<P: Peer>(
         });
     }
     let mut sample = average(tasks).await?;
-    // Report the time per operation of the whole client, not of each task.
+    // Report the time per operation of all clients together, not of each task.
     sample.nanos /= at_a_time as f64;
     Ok(sample)
 }

@@ -35,6 +35,7 @@ use self::timer::{Lap, LoopTimer};
 use crate::exclusion::ExclusionChecker;
 use crate::peer::{Mode, Modes, Peer};
 
+pub(crate) use self::fresh::first_use;
 pub(crate) use self::hold::hold;
 pub(crate) use self::latency::Latencies;
 
@@ -157,8 +158,8 @@ impl Workload {
             Self::Hot => crowd(&clients[..8], "hot", |seed| hot.draw(seed), round).await,
             Self::PingPong => ping_pong(&clients[..2], round).await,
             Self::Starve => starve::run(&clients[..8], &clients[8], round).await,
-            Self::FirstUse => fresh::first_use(&clients[0], 1, round).await,
-            Self::FirstUseMany => fresh::first_use(&clients[0], 64, round).await,
+            Self::FirstUse => first_use(&clients[..1], 1, round).await,
+            Self::FirstUseMany => first_use(&clients[..1], 64, round).await,
             Self::Elsewhere => fresh::elsewhere(&clients[0], &clients[1], round).await,
             Self::PingPongProcesses | Self::FirstGrant => {
                 Err("the workload needs new clients".into())

@@ -34,6 +34,7 @@ async fn compare(ours: &RwLock) {
     let baseline = tokio::sync::RwLock::new(());
     let (mut read, mut read_beside) = (Rounds::default(), Rounds::default());
     let (mut write, mut write_beside) = (Rounds::default(), Rounds::default());
+    let mut labeled = Rounds::default();
     // Acquire the write lock once to borrow all of the lock's credit, which then stays cached.
     drop(ours.write().await.expect("granted"));
     for _ in 0..ROUNDS {
@@ -43,6 +44,12 @@ async fn compare(ours: &RwLock) {
             }
         });
         read.add(spent.await, OPERATIONS);
+        let spent = timed(async {
+            for _ in 0..OPERATIONS {
+                drop(ours.read().label("report").await.expect("cached"));
+            }
+        });
+        labeled.add(spent.await, OPERATIONS);
         let spent = timed(async {
             for _ in 0..OPERATIONS {
                 drop(baseline.read().await);
@@ -65,6 +72,11 @@ async fn compare(ours: &RwLock) {
     line(
         "read, cached under a lease; tokio's",
         read.median(),
+        read_beside.median(),
+    );
+    line(
+        "read with a label, cached; tokio's without",
+        labeled.median(),
         read_beside.median(),
     );
     line(

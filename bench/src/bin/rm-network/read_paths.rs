@@ -78,7 +78,7 @@ fn runtime(workers: usize) -> Runtime {
 }
 
 fn connect(runtime: &Runtime, endpoint: &str, reads_on_runtime: bool) -> Client {
-    let builder = Client::builder().endpoint(endpoint);
+    let builder = rm_bench::client::builder(endpoint);
     let connecting = builder.read_on_runtime(reads_on_runtime).connect();
     runtime.block_on(connecting).expect("connected")
 }

@@ -270,7 +270,7 @@ impl Deployment {
 /// this number of `members`.
 pub(super) async fn connect(endpoints: &str, name: &str, members: usize) -> Result<Client, String> {
     let builder = || {
-        let builder = Client::builder().name(name).insecure();
+        let builder = Client::from_env().name(name).insecure();
         endpoints.split(',').fold(builder, ClientBuilder::endpoint)
     };
     if endpoints.starts_with("unix:") {

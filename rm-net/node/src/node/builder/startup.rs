@@ -250,8 +250,14 @@ impl NodeBuilder {
         };
         let former = dir.as_ref().map(|dir| dir.former_members.clone());
         let (if_empty, former) = (self.if_empty, Some(former.unwrap_or_default()));
-        let (handle, states) =
-            EtcdCoordinator::start_in(dir.as_deref(), if_empty, self.min_epoch, former, etcd.clone(), record)?;
+        let (handle, states) = EtcdCoordinator::start_in(
+            dir.as_deref(),
+            if_empty,
+            self.min_epoch,
+            former,
+            etcd.clone(),
+            record,
+        )?;
         let executor = context.executor.clone();
         #[cfg(feature = "tls")]
         monitor_etcd_certificates(&context, &etcd).await;
