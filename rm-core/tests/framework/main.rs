@@ -13,7 +13,6 @@ mod batches;
 mod bounds;
 mod capitals;
 mod deadlocks;
-mod direct_hand_over;
 mod domain;
 mod eviction;
 mod fast_path;

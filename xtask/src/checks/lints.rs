@@ -1,4 +1,4 @@
-//! Runs the formatter and the linters of every language in the project.
+//! Runs the formatter and the linters of every language in the project, and cargo-deny.
 
 use crate::cargo::Cargo;
 use crate::packages;
@@ -12,6 +12,8 @@ const EVERYTHING: [&str; 3] = [
     "--features",
     "rm-peers/services,rm-public-api/integrations",
 ];
+
+const NO_CARGO_DENY: &str = "as cargo-deny is missing (cargo install --locked cargo-deny)";
 
 /// Cargo arguments that enable the binaries that no test uses.
 pub(crate) const ALL_PROGRAMS: [&str; 2] = [
@@ -69,4 +71,34 @@ pub(crate) fn other_languages(workspace: &Workspace, report: &mut Report) -> Res
     };
 
     python.and(clients).and(workflows)
+}
+
+/// Checks the rules of `deny.toml` that need no advisory database: licenses, sources and bans.
+pub(crate) fn dependencies(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
+    if !has_cargo_deny(workspace) {
+        return report.missing_tool(format!(
+            "the licenses and sources of crates, {NO_CARGO_DENY}"
+        ));
+    }
+
+    // A build downloads only the crates for this platform, but cargo-deny reads all of them.
+    Cargo::new(workspace, ["fetch", "--locked"]).run(report)?;
+
+    let check = ["deny", "--offline", "check", "--hide-inclusion-graph"];
+    let rules = ["licenses", "sources", "bans"];
+    Cargo::new(workspace, [&check[..], &rules].concat()).run(report)
+}
+
+/// Checks all rules of `deny.toml`. This downloads the current security advisories.
+pub(crate) fn advisories(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
+    if !has_cargo_deny(workspace) {
+        return report.missing_tool(format!(
+            "security advisories and yanked crates, {NO_CARGO_DENY}"
+        ));
+    }
+    Cargo::new(workspace, ["deny", "check"]).run(report)
+}
+
+fn has_cargo_deny(workspace: &Workspace) -> bool {
+    Cargo::new(workspace, ["deny", "--version"]).succeeds()
 }

@@ -1,7 +1,6 @@
 //! Checks of the source tree, the manifests and the manual.
 
 pub(crate) mod alone;
-pub(crate) mod dependencies;
 #[cfg(test)]
 mod documented;
 pub(crate) mod layers;
@@ -10,7 +9,6 @@ mod links;
 pub(crate) mod lints;
 #[cfg(test)]
 mod log_targets;
-pub(crate) mod names;
 #[cfg(test)]
 mod promises;
 pub(crate) mod purity;

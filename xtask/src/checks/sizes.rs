@@ -1,4 +1,4 @@
-//! Checks the length of each Rust file and the number of Rust files in each folder.
+//! Checks the lines of code in each Rust file, and the number of Rust files in each folder.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -6,15 +6,11 @@ use std::fs;
 use crate::quick::git;
 use crate::workspace::Workspace;
 
-/// Maximum number of lines in a file that is not generated.
+/// Maximum number of lines of code in a file that is not generated.
 const LINES_MAX: usize = 600;
 
 /// Maximum number of files directly in a folder.
 const FILES_MAX: usize = 22;
-
-/// The only folder that is exempt from the file limit, because all its files implement the same
-/// type.
-const OWNER: &str = "rm-core/src/owner";
 
 /// Fails with a list of the files and folders that exceed a limit.
 pub(crate) fn run(workspace: &Workspace) -> Result<(), String> {
@@ -27,7 +23,7 @@ pub(crate) fn run(workspace: &Workspace) -> Result<(), String> {
         if path.is_file() {
             let text =
                 fs::read_to_string(path).map_err(|error| format!("cannot read {file}: {error}"))?;
-            lengths.push((file, text.lines().count()));
+            lengths.push((file, lines_of_code(&text)));
         }
     }
     let errors = violations(&lengths);
@@ -38,6 +34,12 @@ pub(crate) fn run(workspace: &Workspace) -> Result<(), String> {
     Err(errors.join("\n       "))
 }
 
+/// Counts the lines that are neither blank nor a line comment, so that explanations cost nothing.
+fn lines_of_code(text: &str) -> usize {
+    let is_code = |line: &&str| !line.is_empty() && !line.starts_with("//");
+    text.lines().map(str::trim).filter(is_code).count()
+}
+
 fn violations(lengths: &[(String, usize)]) -> Vec<String> {
     let mut errors = Vec::new();
     let mut folders: BTreeMap<&str, usize> = BTreeMap::new();
@@ -46,12 +48,12 @@ fn violations(lengths: &[(String, usize)]) -> Vec<String> {
         *folders.entry(folder).or_default() += 1;
         if *lines > LINES_MAX {
             errors.push(format!(
-                "{file} has {lines} lines; the limit is {LINES_MAX}"
+                "{file} has {lines} lines of code; the limit is {LINES_MAX}"
             ));
         }
     }
     for (folder, files) in folders {
-        if files > FILES_MAX && folder != OWNER {
+        if files > FILES_MAX {
             errors.push(format!(
                 "{folder} has {files} files; the limit is {FILES_MAX}"
             ));
@@ -65,9 +67,27 @@ mod tests {
     use super::*;
 
     #[test]
+    fn blank_lines_and_comments_are_not_code() {
+        let lines = [
+            "//! A module.",
+            "",
+            "/// A function.",
+            "fn main() {",
+            "    // A step.",
+            "    ",
+            "    run(); // A remark.",
+            "}",
+        ];
+        assert_eq!(lines_of_code(&lines.join("\n")), 3);
+    }
+
+    #[test]
     fn a_file_may_reach_the_limit_but_not_exceed_it() {
         let files = [("a.rs".into(), 600), ("b.rs".into(), 601)];
-        assert_eq!(violations(&files), ["b.rs has 601 lines; the limit is 600"]);
+        assert_eq!(
+            violations(&files),
+            ["b.rs has 601 lines of code; the limit is 600"]
+        );
     }
 
     #[test]
@@ -76,7 +96,7 @@ mod tests {
             let names = (0..count).map(|number| (format!("{folder}/{number}.rs"), 1));
             names.collect()
         };
-        let all = [files("a", 22), files("a/b", 23), files(OWNER, 31)].concat();
+        let all = [files("a", 22), files("a/b", 23)].concat();
         assert_eq!(violations(&all), ["a/b has 23 files; the limit is 22"]);
     }
 }

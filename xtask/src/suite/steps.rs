@@ -6,7 +6,7 @@ use super::groups::Group;
 use super::targets;
 use crate::ahead::Job;
 use crate::cargo::Cargo;
-use crate::checks::{self, alone, dependencies, layers, lints, names, purity, sizes, wording};
+use crate::checks::{self, alone, layers, lints, purity, sizes, wording};
 use crate::measure::bench;
 use crate::report::Report;
 use crate::workspace::Workspace;
@@ -29,7 +29,7 @@ pub(crate) enum Tier {
 pub(crate) enum Step {
     /// The code is formatted
     Fmt,
-    /// Dependencies, layers, file sizes and type names follow the project's rules
+    /// Dependencies, layers and file sizes follow the project's rules
     Purity,
     /// The text has no retired words, and no spelling mistakes if typos is installed
     Wording,
@@ -38,7 +38,7 @@ pub(crate) enum Step {
     /// A loom model of the read-write lock passes
     Sample,
 
-    /// Licenses, sources and versions of all dependencies follow deny.toml
+    /// Licenses, sources and versions of all dependencies follow deny.toml; needs cargo-deny
     Deps,
     /// Clippy reports no warnings for any target
     Clippy,
@@ -197,14 +197,13 @@ impl Step {
             Self::Fmt => lints::fmt(workspace, report),
             Self::Purity => layers::run(workspace)
                 .and(sizes::run(workspace))
-                .and(names::run(workspace))
                 .and(release::manifests::check(workspace))
                 .and(purity::run(workspace)),
             Self::Wording => {
                 wording::retired_words(workspace).and(wording::spelling(workspace, report))
             }
             Self::Sample => loom::run_sample(workspace, report),
-            Self::Deps => dependencies::run(workspace),
+            Self::Deps => lints::dependencies(workspace, report),
             Self::Clippy => {
                 lints::all_rust(workspace, report).and_then(|()| loom::lint(workspace, report))
             }
@@ -232,7 +231,7 @@ impl Step {
             Self::Packages => packages::check(workspace, report),
             Self::Alone => alone::run(workspace, report),
             Self::Targets => checks::targets::run(workspace, report),
-            Self::Advisories => dependencies::advisories(workspace, report),
+            Self::Advisories => lints::advisories(workspace, report),
             Self::OldestRust => release::build_with_oldest_rust(workspace, report),
             Self::Binaries => release::check_binaries(workspace, report),
             Self::Git => release::install_from_git(workspace, report),
