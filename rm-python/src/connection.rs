@@ -13,8 +13,8 @@ use rm_core::inspect::Query;
 use rm_process::{ProcessBound, Unpoisoned as _};
 
 use crate::backend::ConnectedClient;
+use crate::descriptors::check_descriptors;
 use crate::error::ConnectFailure;
-use crate::log::check_descriptors;
 use crate::settings::ConnectSettings;
 
 /// Minimum timeout of a repeated attempt, so that a tiny `connect_timeout` causes no busy loop.

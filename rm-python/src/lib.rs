@@ -15,6 +15,7 @@ mod arguments;
 mod backend;
 mod connection;
 mod connector;
+mod descriptors;
 mod error;
 mod exit;
 mod granted;

@@ -1,9 +1,8 @@
 //! The queue of the library's events that Python has not logged yet.
 
 use std::fmt::{self, Write as _};
+use std::mem;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::{mem, panic, thread};
 
 use pyo3::prelude::*;
 use rm_process::{ProcessLocal, Unpoisoned as _};
@@ -11,7 +10,7 @@ use tracing::field::{Field, Visit};
 use tracing::level_filters::LevelFilter;
 use tracing::{Event, Level, Metadata, Subscriber, span};
 
-use crate::error::UsageError;
+use crate::descriptors::install_panic_hook;
 
 /// Maximum number of queued events. Further events are only counted.
 const QUEUED_MAX: usize = 1_024;
@@ -24,12 +23,11 @@ const ERROR: u8 = 40;
 /// The targets whose informational events describe the connection.
 const CONNECTION_TARGETS: [&str; 2] = ["rm_net::supervisor", "rm_net::cluster_sessions"];
 
-const CLOSED_DESCRIPTORS: &str = "this process has closed the file descriptors of rmlock, so its \
-    clients no longer work: connect only after closing descriptors, for example in the workers \
-    instead of the master";
+/// The field that marks an informational event as the report of an outage. Python logs such an
+/// event as a warning.
+const OUTAGE_FIELD: &str = "outage";
 
 static QUEUE: ProcessLocal<Mutex<EventQueue>> = ProcessLocal::new(Mutex::default);
-static HAS_LOST_DESCRIPTORS: ProcessLocal<AtomicBool> = ProcessLocal::new(AtomicBool::default);
 
 #[derive(Default)]
 struct EventQueue {
@@ -43,7 +41,7 @@ impl Subscriber for QueueSubscriber {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
         let is_about_connection = CONNECTION_TARGETS
             .iter()
-            .any(|it| metadata.target().starts_with(it));
+            .any(|target| metadata.target().starts_with(target));
         let least = if is_about_connection {
             Level::INFO
         } else {
@@ -60,20 +58,18 @@ impl Subscriber for QueueSubscriber {
     }
 
     fn event(&self, event: &Event<'_>) {
-        // An informational event that gives a cause reports an outage.
-        let has_cause = event
-            .fields()
-            .any(|it| matches!(it.name(), "why" | "error"));
+        let mut fields = EventFields::default();
+        event.record(&mut fields);
+
         let level = match *event.metadata().level() {
             Level::ERROR => ERROR,
-            Level::INFO if !has_cause => INFO,
+            Level::INFO if !fields.is_outage => INFO,
             _ => WARNING,
         };
-        let mut text = EventText(String::new());
-        event.record(&mut text);
+
         let mut queue = QUEUE.lock().unpoisoned();
         if queue.events.len() < QUEUED_MAX {
-            queue.events.push((level, text.0));
+            queue.events.push((level, fields.text));
         } else {
             queue.dropped += 1;
         }
@@ -92,49 +88,38 @@ impl Subscriber for QueueSubscriber {
     fn exit(&self, _: &span::Id) {}
 }
 
-/// An event's message, followed by its other fields.
-struct EventText(String);
+/// The recorded fields of an event.
+#[derive(Default)]
+struct EventFields {
+    /// The message, followed by the other fields except [`OUTAGE_FIELD`].
+    text: String,
+    is_outage: bool,
+}
 
-impl Visit for EventText {
+impl Visit for EventFields {
+    fn record_bool(&mut self, field: &Field, value: bool) {
+        match field.name() {
+            OUTAGE_FIELD => self.is_outage = value,
+            _ => self.record_debug(field, &value),
+        }
+    }
+
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         match field.name() {
-            "message" => self.0.insert_str(0, &format!("{value:?}")),
-            name => drop(write!(self.0, " {name}={value:?}")),
+            "message" => self.text.insert_str(0, &format!("{value:?}")),
+            name => drop(write!(self.text, " {name}={value:?}")),
         }
     }
 }
 
-/// Starts to queue events. This module has its own copy of `tracing` and of the panic hook.
+/// Starts to queue events, and to watch for closed descriptors. This extension module has its own
+/// copy of `tracing`.
 #[pyfunction]
 pub(crate) fn capture_events() {
-    if tracing::subscriber::set_global_default(QueueSubscriber).is_err() {
-        return;
+    // Only the first call succeeds, so the hook is installed once.
+    if tracing::subscriber::set_global_default(QueueSubscriber).is_ok() {
+        install_panic_hook();
     }
-    let default = panic::take_hook();
-    panic::set_hook(Box::new(move |panic| {
-        let is_own_thread = thread::current()
-            .name()
-            .is_some_and(|it| it.starts_with("rm-"));
-        if !is_own_thread || !panic.to_string().contains("I/O driver") {
-            return default(panic);
-        }
-        if !HAS_LOST_DESCRIPTORS.swap(true, Ordering::Relaxed) {
-            tracing::error!("{CLOSED_DESCRIPTORS}");
-        }
-        // Unwinding would close descriptors whose numbers the application may have reused.
-        loop {
-            thread::park();
-        }
-    }));
-}
-
-/// Fails if the process has closed the descriptors of the library's threads.
-pub(crate) fn check_descriptors() -> PyResult<()> {
-    // Relaxed ordering suffices because the flag guards no data.
-    if HAS_LOST_DESCRIPTORS.load(Ordering::Relaxed) {
-        return Err(UsageError::new_err(CLOSED_DESCRIPTORS));
-    }
-    Ok(())
 }
 
 /// Removes and returns the queued events, each with its level.

@@ -435,7 +435,13 @@ impl Supervisor {
         });
         // Log only when the error changes, because connecting is retried many times per minute.
         if !matches!(former, ClientPhase::Connecting { last, .. } if last == text) {
-            tracing::info!(target: LOG_TARGET, endpoints = ?self.endpoints, why = text, "no connection");
+            tracing::info!(
+                target: LOG_TARGET,
+                endpoints = ?self.endpoints,
+                why = text,
+                outage = true,
+                "no connection"
+            );
         }
     }
 

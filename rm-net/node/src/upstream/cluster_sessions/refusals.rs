@@ -41,7 +41,13 @@ impl ClusterSessions {
             return;
         };
         if error.may_pass() {
-            tracing::info!(target: LOG_TARGET, %error, suppressed, "connection refused");
+            tracing::info!(
+                target: LOG_TARGET,
+                %error,
+                suppressed,
+                outage = true,
+                "connection refused"
+            );
             return;
         }
         tracing::warn!(target: LOG_TARGET, %error, suppressed, "connection refused");

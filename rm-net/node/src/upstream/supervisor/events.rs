@@ -162,7 +162,13 @@ impl ClientHandler {
             SessionEffect::Extended { deadline } => self.on_extended(domain, deadline),
             SessionEffect::Disconnected(why) => {
                 let why = self.reason(&why);
-                tracing::info!(target: LOG_TARGET, endpoint = self.endpoint, why, "reconnecting");
+                tracing::info!(
+                    target: LOG_TARGET,
+                    endpoint = self.endpoint,
+                    why,
+                    outage = true,
+                    "reconnecting"
+                );
                 self.cluster.stay_until_settled();
                 self.set(ClientPhase::Connecting {
                     last: self.reason(&why),
@@ -179,6 +185,7 @@ impl ClientHandler {
                     target: LOG_TARGET,
                     endpoint = self.endpoint,
                     why = why.to_string(),
+                    outage = true,
                     "the session cannot continue"
                 );
                 self.withhold_renewals();
