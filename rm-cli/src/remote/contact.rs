@@ -9,7 +9,7 @@ use rm_core::inspect::{Answer, MembersView, NodeRole, Query};
 use rm_core::view::View;
 use rm_node::Operator;
 use rm_node::internal::TransportExt as _;
-use rm_node::internal::{AWAITED, first_success, host_name};
+use rm_node::internal::{WarningKind, first_success, host_name};
 
 use super::endpoints::transport;
 use crate::io::exit::{Exit, Failure};
@@ -191,6 +191,7 @@ fn me() -> String {
 /// Returns the server's warning that names the clients for whose claims it withholds locks.
 pub(crate) fn awaited_clients(view: &MembersView) -> Option<String> {
     let mut warnings = view.coordinator.warnings.iter();
-    let warning = warnings.find(|warning| warning.starts_with(AWAITED))?;
+    let warning =
+        warnings.find(|warning| WarningKind::of(warning) == WarningKind::AwaitedClients)?;
     Some(escape_text(warning))
 }

@@ -24,6 +24,7 @@ pub(crate) mod promises;
 pub(crate) mod queries;
 pub(crate) mod runtime_clock;
 pub(crate) mod types;
+pub(crate) mod warning_kind;
 mod warnings;
 
 use std::cell::RefCell;

@@ -9,9 +9,7 @@ use rm_core::session::lease::{DRIFT_PER_MILLE, LeaseTerms};
 use rm_core::session::packet::WIRE_VERSION;
 use rm_core::timestamp::STAMP_AHEAD_MAX;
 use rm_core::view::View;
-use rm_node::internal::{
-    AWAITED, BROKEN_LINK, CERTIFICATE_EXPIRY, ETCD_SERVER_LOST, REFUSED, WRONG_CLOCK, for_clients,
-};
+use rm_node::internal::{WarningKind, for_clients};
 
 use super::finding::{Finding, Severity};
 use super::probe::{DoctorProbe, MachineFacts, ProbeError, ServerFacts};
@@ -237,39 +235,41 @@ fn faults(seen: &[(&str, &ServerFacts)]) -> Vec<Finding> {
     let warnings = seen
         .iter()
         .flat_map(|(_, seen)| &seen.members.coordinator.warnings);
-    // The redundancy check reports a lost etcd server.
-    let warnings = warnings.filter(|warning| !warning.starts_with(ETCD_SERVER_LOST));
-    let warnings: BTreeSet<_> = warnings.collect();
-    let finding = |warning: &String| {
-        let (what, advice) = if warning.starts_with(WRONG_CLOCK) {
-            ("wall clock", "synchronize the clock with NTP or PTP")
-        } else if warning.starts_with(CERTIFICATE_EXPIRY) {
+    let warnings: BTreeSet<&String> = warnings.collect();
+    let findings = warnings.into_iter().filter_map(|warning| fault(warning));
+    findings.collect()
+}
+
+/// Returns the finding for a server's warning, unless another check reports it.
+fn fault(warning: &str) -> Option<Finding> {
+    let (what, advice) = match WarningKind::of(warning) {
+        // The redundancy check reports a lost etcd server.
+        WarningKind::EtcdServerLost => return None,
+        WarningKind::WrongClock => ("wall clock", "synchronize the clock with NTP or PTP"),
+        WarningKind::CertificateExpiry | WarningKind::ClientCertificateExpiry => {
             ("tls", "renew it (the files are reloaded when they change)")
-        } else if warning.starts_with(REFUSED) {
-            (
-                "refusal",
-                "remove the cause; the caller keeps trying, but loses its locks when its lease expires",
-            )
-        } else if warning.starts_with(AWAITED) {
-            (
-                "claims",
-                "check those clients; only locks that they may hold wait for their leases",
-            )
-        } else if warning.starts_with(BROKEN_LINK) {
-            (
-                "link",
-                "check the route, the firewall and the access rules in both directions; until the \
-                 link works, the two members depend on etcd to communicate",
-            )
-        } else {
-            (
-                "coordinator",
-                "fix this in the coordinator's configuration or in the servers' flags",
-            )
-        };
-        Finding::bad(Severity::Warn, what, ALL, warning.clone(), advice)
+        }
+        WarningKind::RefusedConnection => (
+            "refusal",
+            "remove the cause; the caller keeps trying, but loses its locks when its lease expires",
+        ),
+        WarningKind::AwaitedClients => (
+            "claims",
+            "check those clients; only locks that they may hold wait for their leases",
+        ),
+        WarningKind::BrokenLink => (
+            "link",
+            "check the route, the firewall and the access rules in both directions; until the \
+             link works, the two members depend on etcd to communicate",
+        ),
+        WarningKind::Other => (
+            "coordinator",
+            "fix this in the coordinator's configuration or in the servers' flags",
+        ),
     };
-    warnings.into_iter().map(finding).collect()
+
+    let text = warning.to_owned();
+    Some(Finding::bad(Severity::Warn, what, ALL, text, advice))
 }
 
 /// Returns the interval at which a member renews its membership, which is a quarter of the member

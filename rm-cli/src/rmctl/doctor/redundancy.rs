@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use rm_core::inspect::{MembersView, NodeRole, NodeState};
-use rm_node::internal::ETCD_SERVER_LOST;
+use rm_node::internal::WarningKind;
 
 use super::checks::ALL;
 use super::finding::{Finding, Severity};
@@ -30,7 +30,8 @@ pub(super) fn check(probes: &[DoctorProbe], creditors: &[DoctorProbe]) -> Vec<Fi
         losses.extend(lost_servers(upstream));
 
         let warnings = server.coordinator.warnings.iter();
-        let lost_etcd = warnings.filter(|warning| warning.starts_with(ETCD_SERVER_LOST));
+        let lost_etcd =
+            warnings.filter(|warning| WarningKind::of(warning) == WarningKind::EtcdServerLost);
         losses.extend(lost_etcd.cloned());
     }
 

@@ -14,10 +14,7 @@ use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use rm_core::inspect::{HealthView, MembersView, NodeState, StatusView};
 use rm_core::policy::Decision;
 use rm_core::wait_histogram::Waits;
-use rm_node::internal::{
-    AWAITED, CERTIFICATE_EXPIRY, CLIENT_CERTIFICATE_EXPIRY, KEEPS_OBJECTS, OBJECTS_SUSPENDED,
-    REFUSED, for_clients,
-};
+use rm_node::internal::{KEEPS_OBJECTS, OBJECTS_SUSPENDED, WarningKind, for_clients};
 use rm_node::telemetry;
 
 use super::certificates::Expiry;
@@ -455,14 +452,27 @@ fn of_cluster(members: &MembersView, is_ready: bool) {
     let coordinator = &members.coordinator;
     set_switch("rmd_coordinator_connected", coordinator.is_connected);
     set_seconds("rmd_coordinator_latency_seconds", coordinator.latency);
-    // Certificates and the grace period have their own metrics.
-    let uncounted = [AWAITED, CERTIFICATE_EXPIRY, REFUSED];
-    let is_counted = |text: &&String| !uncounted.iter().any(|prefix| text.starts_with(prefix));
-    let warnings = coordinator.warnings.iter().filter(is_counted);
-    set("rmd_coordinator_warnings", warnings.count() as u64);
+    of_warnings(&coordinator.warnings);
+}
 
-    let is_of_client = |text: &String| text.starts_with(CLIENT_CERTIFICATE_EXPIRY);
-    let expires_soon = coordinator.warnings.iter().any(is_of_client);
+fn of_warnings(warnings: &[String]) {
+    let mut counted = 0;
+    let mut expires_soon = false;
+    for warning in warnings {
+        match WarningKind::of(warning) {
+            WarningKind::BrokenLink
+            | WarningKind::EtcdServerLost
+            | WarningKind::WrongClock
+            | WarningKind::Other => counted += 1,
+            WarningKind::ClientCertificateExpiry => expires_soon = true,
+            // Certificates and the grace period have their own metrics.
+            WarningKind::AwaitedClients
+            | WarningKind::CertificateExpiry
+            | WarningKind::RefusedConnection => {}
+        }
+    }
+
+    set("rmd_coordinator_warnings", counted);
     set_switch("rmd_client_certificate_expires_soon", expires_soon);
 }
 

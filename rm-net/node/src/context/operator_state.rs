@@ -11,6 +11,7 @@ use rm_core::inspect::CoordinatorView;
 use rm_process::Unpoisoned as _;
 use tokio::sync::watch;
 
+use crate::context::warning_kind::CERTIFICATE_EXPIRY;
 use crate::data_dir::DataDirMonitor;
 use crate::error::ConnectError;
 
@@ -19,12 +20,6 @@ pub const KEEPS_OBJECTS: &str = "keeps_objects";
 /// Name of the status counter that is 1 while access to the server's objects is suspended.
 pub const OBJECTS_SUSPENDED: &str = "objects_suspended";
 
-/// The start of a warning about a certificate that has expired or expires soon.
-pub const CERTIFICATE_EXPIRY: &str = "the certificate ";
-/// The start of such a warning if the certificate belongs to a client.
-pub const CLIENT_CERTIFICATE_EXPIRY: &str = "the certificate of the client ";
-/// Prefix of the warning about an etcd endpoint that fails while another endpoint works.
-pub const ETCD_SERVER_LOST: &str = "etcd runs without its server ";
 /// A certificate that expires within this time should be renewed.
 pub const RENEW_WITHIN: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 

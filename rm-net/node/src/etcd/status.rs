@@ -14,7 +14,8 @@ use super::config::EtcdConfig;
 use super::driver::EtcdCoordinator;
 use super::health::EndpointHealth;
 use super::state::State;
-use crate::context::operator_state::{ETCD_SERVER_LOST, OperatorState};
+use crate::context::operator_state::OperatorState;
+use crate::context::warning_kind::ETCD_SERVER_LOST;
 use crate::error::etcd::CoordinatorError;
 
 const LOG_TARGET: &str = "rm_net::etcd::status";

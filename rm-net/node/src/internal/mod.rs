@@ -35,16 +35,10 @@ pub mod objects {
 
 // Names and limits that are needed to interpret a server's status and health reports.
 pub use crate::context::BEFORE_RESTART;
-pub use crate::context::operator_state::{
-    CERTIFICATE_EXPIRY, CLIENT_CERTIFICATE_EXPIRY, ETCD_SERVER_LOST, KEEPS_OBJECTS,
-    OBJECTS_SUSPENDED, RENEW_WITHIN,
-};
-pub use crate::server::clock_skew::WARNING as WRONG_CLOCK;
+pub use crate::context::operator_state::{KEEPS_OBJECTS, OBJECTS_SUSPENDED, RENEW_WITHIN};
+pub use crate::context::warning_kind::WarningKind;
 pub use crate::server::fd_budget::{for_clients, is_short};
-pub use crate::server::lending::awaited::AWAITED;
-pub use crate::server::lending::links::BROKEN_LINK;
 pub use crate::server::queries::via::relays;
-pub use crate::server::refusals::REFUSED;
 
 // System helpers that `rmd` and `rmctl` share with the library so that they behave the same way.
 pub use crate::address::{is_loopback, mask_password};

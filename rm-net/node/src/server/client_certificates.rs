@@ -12,7 +12,8 @@ use rm_core::access::Identity;
 use rm_core::time::Time;
 use rm_process::Unpoisoned as _;
 
-use crate::context::operator_state::{CLIENT_CERTIFICATE_EXPIRY, RENEW_WITHIN};
+use crate::context::operator_state::RENEW_WITHIN;
+use crate::context::warning_kind::CLIENT_CERTIFICATE_EXPIRY;
 
 /// How long a client without a session is still reported.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(60 * 60);

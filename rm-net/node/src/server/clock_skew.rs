@@ -11,8 +11,7 @@ use std::time::Duration;
 use rm_core::time::Time;
 use rm_process::Unpoisoned as _;
 
-/// Prefix of every clock skew warning.
-pub const WARNING: &str = "the wall clock of ";
+use crate::context::warning_kind::WRONG_CLOCK;
 
 /// A client's clock is reported if it is ahead by at least this much. A smaller offset is harmless.
 const AHEAD_MIN: Duration = Duration::from_secs(1);
@@ -99,7 +98,7 @@ impl WrongClocks {
             .iter()
             .filter(|seen| now.since(seen.at) < FORGOTTEN_AFTER);
         let told = fresh.map(|WrongClock { node, off, .. }| {
-            format!("{WARNING}{node} is {off}: synchronize the clocks with NTP")
+            format!("{WRONG_CLOCK}{node} is {off}: synchronize the clocks with NTP")
         });
         told.collect()
     }

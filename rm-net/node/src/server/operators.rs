@@ -13,9 +13,9 @@ use rm_core::time::Time;
 use rm_core::view::{MemberState, RootId, View};
 use rustix::process::{Resource, getrlimit};
 
-use super::refusals::REFUSED;
 use super::{SESSIONS_MAX, Server};
 use crate::context::NodeContext;
+use crate::context::warning_kind::REFUSED;
 use crate::error::ConnectError;
 use crate::sys::clock::{BootClock, CLOCK_NAME, COUNTS_SUSPEND, stamp_now};
 
@@ -39,11 +39,8 @@ impl Server {
         let lender = self.lender();
         let warnings = &mut members.coordinator.warnings;
         warnings.extend(lender.iter().flat_map(|it| self.broken_links(it, now)));
-        warnings.extend(
-            lender
-                .iter()
-                .filter_map(|lender| self.awaited_warning(lender, now)),
-        );
+        let awaited = |lender| self.awaited_warning(lender, now);
+        warnings.extend(lender.as_deref().and_then(awaited));
         warnings.extend(self.wrong_clocks.warnings(now));
         #[cfg(feature = "tls")]
         warnings.extend(self.context.operators.expiry_warnings(&self.context.name));

@@ -9,10 +9,10 @@ use rm_core::session::packet::{Body, RefuseCode};
 use rm_core::time::Time;
 use rm_process::Unpoisoned as _;
 
+use crate::context::warning_kind::REFUSED;
+
 const LOG_TARGET: &str = "rm_net::server::refusals";
 
-/// Prefix of every warning about a refused connection.
-pub const REFUSED: &str = "a connection was refused: ";
 /// Maximum number of refused callers to remember. The most recent ones are kept.
 const CALLERS_MAX: usize = 8;
 /// How long a caller is remembered after its last refusal.

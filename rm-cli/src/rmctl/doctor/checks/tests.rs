@@ -344,7 +344,7 @@ fn missing_report_is_explained_by_the_link_instead_of_a_grace_period() {
         seen.members.standing = NodeState::Gathering;
         seen.members.missing = vec!["b".into()];
         seen.members.grace = LEASE;
-        seen.members.coordinator.warnings = vec![format!("{BROKEN_LINK}a and b is broken")];
+        seen.members.coordinator.warnings = vec!["the link between a and b is broken".into()];
     });
     assert_eq!(
         found,

@@ -9,12 +9,10 @@ use rm_core::runtime::Host as _;
 use rm_core::time::Time;
 
 use crate::context::BEFORE_RESTART;
+use crate::context::warning_kind::AWAITED;
 use crate::server::Server;
 
 const LOG_TARGET: &str = "rm_net::server::recovery";
-
-/// The prefix of the warning that names the awaited clients.
-pub const AWAITED: &str = "waiting for clients that have not claimed their locks from ";
 
 /// How long a client may take to claim its locks before it is named. A live client is faster.
 const NAMED_AFTER: Duration = Duration::from_secs(1);

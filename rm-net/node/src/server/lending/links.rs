@@ -17,14 +17,12 @@ use rm_core::view::{Member, RootId};
 use rm_process::Unpoisoned as _;
 
 #[cfg(feature = "etcd")]
+use crate::context::warning_kind::BROKEN_LINK;
 use crate::etcd::{EtcdHandle, MemberTraffic};
 use crate::peer::Peer;
 use crate::server::Server;
 
 const LOG_TARGET: &str = "rm_net::server::links";
-
-/// The prefix of a warning about a broken link between two members.
-pub const BROKEN_LINK: &str = "the link between ";
 
 /// How long a member may lack a session with another member before the link counts as broken.
 const BROKEN_AFTER: Duration = Duration::from_secs(2);
