@@ -184,7 +184,8 @@ pub(super) fn on_recall(
     kind: &'static str,
     key: &ResourceKey,
     peer: &str,
-    (steps, waiter): (usize, Option<&Note>),
+    steps: usize,
+    waiter: Option<&Note>,
 ) {
     let waiter = RequesterFields::of(waiter);
     shielded(|| {

@@ -149,8 +149,9 @@ impl Lender {
                     continue;
                 }
                 let peers = pending.peers_of(now, &copy, &mut self.pseudo_debtors);
-                let ledger = ((key.0, &key.1), copy.ledger);
-                pending.is_readable &= domain.open(ledger.0, ledger.1, &peers, pending.unknown);
+                let (type_id, name) = &key;
+                pending.is_readable &=
+                    domain.open(*type_id, name, copy.ledger, &peers, pending.unknown);
             }
         }
         if pending.keys.is_empty() {
@@ -161,9 +162,9 @@ impl Lender {
                 domain.shards()
             });
             while done < most
-                && let Some(shard) = shards.pop()
+                && let Some((type_id, shard)) = shards.pop()
             {
-                done += domain.open_recovering(now, &self.history, shard);
+                done += domain.open_recovering(now, &self.history, type_id, shard);
             }
             if shards.is_empty() {
                 for &(holder, ..) in pending.peers.keys() {

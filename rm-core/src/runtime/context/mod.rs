@@ -312,7 +312,8 @@ impl DomainContext {
         fx: &mut Effects<T>,
     ) {
         let moved = self.tally.count(fx);
-        self.hot_keys.count(T::identity(capital), key, moved);
+        let (type_id, type_name) = T::identity(capital);
+        self.hot_keys.count(type_id, type_name, key, moved);
     }
 
     /// Returns the resources with the most credit transfers.

@@ -138,7 +138,8 @@ impl DeadlockSearch {
     /// state and whether the node's timer must be rearmed.
     pub(in crate::runtime) fn begin(
         transaction: &Arc<TransactionState>,
-        (type_id, key): (TypeId, &ResourceKey),
+        type_id: TypeId,
+        key: &ResourceKey,
         token: Token,
         backoff: ProbeBackoff,
         now: Time,

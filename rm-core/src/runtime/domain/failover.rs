@@ -134,7 +134,8 @@ impl Domain {
     /// credit as lent to `unknown` and returns `false`.
     pub(crate) fn open(
         &self,
-        (type_id, key): (TypeId, &ResourceKey),
+        type_id: TypeId,
+        key: &ResourceKey,
         ledger: Ledger<Opaque>,
         peers: &[PeerId],
         unknown: PeerId,
@@ -167,7 +168,8 @@ impl Domain {
         &self,
         now: Time,
         term: &History,
-        (type_id, shard): (TypeId, usize),
+        type_id: TypeId,
+        shard: usize,
     ) -> usize {
         let table = self.table(type_id);
         table.map_or(0, |table| table.open_recovering(now, term, shard))

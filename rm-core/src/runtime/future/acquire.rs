@@ -298,7 +298,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
         let extras = self.extras.as_deref();
         let transaction = extras.and_then(|extras| extras.transaction.as_ref());
 
-        let started = resource.start(&self.ask, (trace, transaction), cx.waker());
+        let started = resource.start(&self.ask, trace, transaction, cx.waker());
         self.on_started(started, telemetry)
     }
 

@@ -163,8 +163,9 @@ impl<T: ResourceType> ResourceState<T> {
             ProbeBackoff::REGULAR
         };
 
-        let name = (resource.kind_id(), &resource.key);
-        let (search, must_rearm) = DeadlockSearch::begin(transaction, name, token, backoff, now);
+        let type_id = resource.kind_id();
+        let (search, must_rearm) =
+            DeadlockSearch::begin(transaction, type_id, &resource.key, token, backoff, now);
         self.slots.set_search(token, search);
         must_rearm
     }

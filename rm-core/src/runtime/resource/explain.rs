@@ -83,7 +83,7 @@ impl<T: ResourceType> Resource<T> {
                 }
             }
             Denied::Unlike { blockers } => AcquireError::Mismatch {
-                why: mismatch::describe::<T>(&blockers, (self.key(), self.capital())),
+                why: mismatch::describe::<T>(&blockers, self.key(), self.capital()),
             },
             Denied::Refused => AcquireError::Refused,
             Denied::Lost(why) => AcquireError::SessionLost(why),

@@ -25,7 +25,8 @@ impl<T: ResourceType> Resource<T> {
         arrival: Option<Time>,
         from: PeerId,
         message: Message<Opaque>,
-        (may_have, released_by): (Access, Option<Arc<Note>>),
+        may_have: Access,
+        released_by: Option<Arc<Note>>,
     ) -> Result<bool, PeerMisbehaved> {
         let decoded = message
             .try_map(
@@ -88,8 +89,8 @@ impl<T: ResourceType> Resource<T> {
 
             if trace::may_listen(Level::DEBUG) {
                 let peer = self.context.host.peer_name(from);
-                let asks = (steps.len(), first.note.as_deref());
-                trace::on_recall(self.kind_name(), &self.key, &peer, asks);
+                let waiter = first.note.as_deref();
+                trace::on_recall(self.kind_name(), &self.key, &peer, steps.len(), waiter);
             }
         }
     }

@@ -89,7 +89,8 @@ impl<T: ResourceType> Resource<T> {
     pub(in crate::runtime) fn start(
         &self,
         ask: &Ask<T::Level>,
-        (trace, transaction): (Option<TraceContext>, Option<&LockTransaction>),
+        trace: Option<TraceContext>,
+        transaction: Option<&LockTransaction>,
         waker: &Waker,
     ) -> Started {
         let part_of = PartOf { trace, transaction };

@@ -103,7 +103,8 @@ pub(in crate::runtime) fn other_capital(here: &str, table: &ModeTable) -> Blocke
 /// as this node defines it.
 pub(in crate::runtime) fn describe<T: ResourceType>(
     blockers: &Blockers,
-    (key, capital): (&ResourceKey, &T::Credit),
+    key: &ResourceKey,
+    capital: &T::Credit,
 ) -> String {
     let (TypeId(number), name) = T::identity(capital);
     let Some(Blocker {

@@ -75,7 +75,8 @@ impl HotKeys {
     /// Counts credit transfers for a resource.
     pub(in crate::runtime) fn count(
         &self,
-        kind: (TypeId, &'static str),
+        type_id: TypeId,
+        type_name: &'static str,
         key: &ResourceKey,
         moved: Moved,
     ) {
@@ -85,7 +86,7 @@ impl HotKeys {
 
         // The caller holds a resource's or a shard's lock, so skip the count instead of waiting.
         if let Ok(mut sketch) = self.0.try_lock() {
-            sketch.count(kind, key, moved);
+            sketch.count(type_id, type_name, key, moved);
         }
     }
 
@@ -113,12 +114,7 @@ impl HotKeys {
 }
 
 impl Sketch {
-    fn count(
-        &mut self,
-        (type_id, type_name): (TypeId, &'static str),
-        key: &ResourceKey,
-        moved: Moved,
-    ) {
+    fn count(&mut self, type_id: TypeId, type_name: &'static str, key: &ResourceKey, moved: Moved) {
         let hash = key.hash() ^ u64::from(type_id.0);
         let is_same = |counted: &CountedResource| {
             counted.hash == hash && counted.type_id == type_id && counted.key == *key
@@ -191,7 +187,7 @@ mod tests {
 
     fn count(hot_keys: &HotKeys, number: usize, moved: Moved) {
         let mut sketch = hot_keys.0.lock().expect("the mutex is not poisoned");
-        sketch.count((TypeId(1), "t"), &key(number), moved);
+        sketch.count(TypeId(1), "t", &key(number), moved);
     }
 
     #[test]

@@ -59,8 +59,10 @@ impl<T: ResourceType> Table<T> {
         self.mark_filled(key);
 
         context.tally.count_grant(first.has_extra);
+        let (type_id, type_name) = T::identity(&self.usual_capital);
         context.hot_keys.count(
-            T::identity(&self.usual_capital),
+            type_id,
+            type_name,
             key,
             Moved {
                 grants: 1,

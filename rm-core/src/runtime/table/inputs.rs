@@ -81,7 +81,7 @@ impl<T: ResourceType> AnyTable for Table<T> {
         match self.find_or_create(from, &item, &is_created) {
             Ok(resource) => {
                 let is_waiting =
-                    resource.on_message(now, from, item.message, (may_have, item.let_go))?;
+                    resource.on_message(now, from, item.message, may_have, item.let_go)?;
                 if is_waiting {
                     // The resource must be notified if the debtor's responsiveness changes.
                     let shard = self.shard(&item.key);
