@@ -11,8 +11,8 @@ set -eu
 action=$1 volume=$2 size=${3:-}
 
 if [ -z "${RM_OP:-}" ]; then
-    exec rmctl op run --alone "vol/$volume" --beside cluster --wait 30s --journal "${NODES%% *}" \
-        ${AFTER:+--after "$AFTER"} "$action $volume" -- "$0" "$@"
+    exec rmctl op run --exclusive "vol/$volume" --shared cluster --wait 30s \
+        --journal "${NODES%% *}" ${AFTER:+--after "$AFTER"} "$action $volume" -- "$0" "$@"
 fi
 
 # Records the current phase and runs the optional AT_PHASE hook, which tests use to inject crashes.

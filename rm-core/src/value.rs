@@ -81,8 +81,15 @@ impl Value {
 
     /// Returns `true` if a later write may have been lost.
     #[must_use]
-    pub fn is_doubtful(&self) -> bool {
+    pub fn may_be_stale(&self) -> bool {
         self.state == ValueState::Doubtful
+    }
+
+    /// The former name of [`may_be_stale`](Self::may_be_stale).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_doubtful(&self) -> bool {
+        self.may_be_stale()
     }
 
     /// Returns a copy of this value that is marked as possibly stale.

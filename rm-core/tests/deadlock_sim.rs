@@ -100,7 +100,7 @@ impl Simulation {
             number: self.numbers,
             node,
             plan: plan.collect(),
-            transaction: self.net.domain(node).transaction(),
+            transaction: self.net.domain(node).lock_transaction(),
             is_named: self.random.u8(..8) > 0,
             held: Vec::new(),
             waiting: None,

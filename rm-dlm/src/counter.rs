@@ -421,7 +421,7 @@ impl Counter {
 
     /// Decodes a value. A counter that was never written, or was deleted, is 0.
     fn number_in(&self, value: Option<&Value>) -> Result<u128, CounterError> {
-        let is_set = |value: &&Value| value.is_doubtful() || !value.bytes.is_empty();
+        let is_set = |value: &&Value| value.may_be_stale() || !value.bytes.is_empty();
         let Some(value) = value.filter(is_set) else {
             return Ok(0);
         };
@@ -433,7 +433,7 @@ impl Counter {
             return Err(CounterError::OtherWidth { is, asked });
         }
         match read {
-            Some((number, _)) if !value.is_doubtful() => Ok(number),
+            Some((number, _)) if !value.may_be_stale() => Ok(number),
             read => Err(CounterError::Doubtful {
                 last: read.map(|(number, _)| number),
             }),

@@ -180,7 +180,7 @@ impl<R: ResourceRef<DlmType>> Guard<R> {
     /// Returns the lock's value block (a small byte string stored with the lock), or `None` if it
     /// was never written. Sends no message, because the value arrives with the credit.
     ///
-    /// The value is *possibly stale* ([`Value::is_doubtful`]) if a holder that may have written a
+    /// The value is *possibly stale* ([`Value::may_be_stale`]) if a holder that may have written a
     /// newer value was lost.
     ///
     /// # Errors

@@ -35,7 +35,7 @@ async fn lock_path(
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), AcquireError> {
-    let node = Node::builder().name("web").register(Tree).standalone();
+    let node = Node::builder().name("web").register(Tree).in_process();
 
     // Unrelated paths do not wait for each other.
     let notes = lock_path(&node, "users/ann/notes", Mode::X).await?;

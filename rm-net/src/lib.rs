@@ -31,7 +31,7 @@
 //! | Survive the loss of a lock | [`LostReason`], [`LossSignal`], [`Guarded`], [`fenced_file`] |
 //! | Define a lock type | [`lock_type!`], [`Lock`], and the methods of its [guard](types::lock::Guard) |
 //! | Define a resource type | [`ResourceType`](framework::resource::ResourceType), [`Credit`](framework::credit::Credit) |
-//! | Test without a server | [`Node::standalone`] |
+//! | Test without a server | [`Node::in_process`] |
 //! | Run or manage a server | [`Node::builder`], [`Operator`] |
 //!
 //! This crate re-exports every type that its API uses. The common ones are at the top level, and
@@ -125,7 +125,9 @@ pub use rm_node::{
 #[doc(inline)]
 pub use rm_node::{CertificateRole, CertificateView, TlsConfig, TlsError, TlsFiles};
 pub use rm_rwlock as rwlock;
-pub use rm_rwlock::all::{AllGuards, LockAllError, Named};
+#[doc(hidden)]
+pub use rm_rwlock::all::Named;
+pub use rm_rwlock::all::{AllGuards, LockAllError, LockSpec};
 pub use rm_rwlock::guarded::Guarded;
 pub use rm_rwlock::{
     LostReason, OwnedReadGuard, OwnedUpgradableGuard, OwnedWriteGuard, ReadGuard, RwLock,

@@ -121,7 +121,7 @@ async fn reader_of_3_000_locks_receives_60_kb_values_concurrently() {
     let guards = read(&reader, 3_000).await;
     for guard in guards {
         let value = guard.value().expect("the lock is held").expect("written");
-        assert!(value.bytes.len() == BYTES && !value.is_doubtful());
+        assert!(value.bytes.len() == BYTES && !value.may_be_stale());
     }
     assert!(held.is_valid());
 }
@@ -150,7 +150,7 @@ async fn thousand_clients_acquire_one_lock_in_turn_without_stalls() {
             let granted = Instant::now();
             let count = guard.value().expect("the lock is held");
             let count = count.map_or(0, |value| {
-                assert!(!value.is_doubtful());
+                assert!(!value.may_be_stale());
                 String::from_utf8_lossy(&value.bytes)
                     .parse::<u32>()
                     .expect("a number")

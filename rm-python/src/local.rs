@@ -32,7 +32,7 @@ impl LocalServer {
         let node = self.node.get_or_init(|| {
             let types = self.declared.iter().copied();
             let builder = types.fold(Node::builder(), NodeBuilder::register);
-            builder.standalone()
+            builder.in_process()
         });
         Some(LocalSession {
             node: node.clone(),

@@ -37,13 +37,16 @@ pub const LOCKS_MAX: usize = 1_024;
 
 /// A lock name and the mode in which to acquire it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Named {
+pub struct LockSpec {
     name: Vec<u8>,
     // Reversed, so that the strongest mode sorts first.
     mode: Reverse<LockMode>,
 }
 
-impl Named {
+#[doc(hidden)]
+pub use self::LockSpec as Named;
+
+impl LockSpec {
     /// Names a lock to acquire in `mode`. An invalid name is reported when the locks are acquired.
     pub fn new(name: impl AsRef<[u8]>, mode: LockMode) -> Self {
         Self {
@@ -90,11 +93,11 @@ impl Named {
 ///
 /// ```
 /// # use rm_rwlock::doc::{block_on, domain};
-/// use rm_rwlock::all::{Named, lock_all};
+/// use rm_rwlock::all::{LockSpec, lock_all};
 ///
 /// # block_on(async {
 /// # let domain = domain();
-/// let guards = lock_all(&domain, [Named::write("b"), Named::read("a"), Named::read("b")])
+/// let guards = lock_all(&domain, [LockSpec::write("b"), LockSpec::read("a"), LockSpec::read("b")])
 ///     .label("move 7")
 ///     .await?;
 /// assert_eq!(guards.len(), 2);
@@ -109,7 +112,7 @@ impl Named {
 /// The request fails with a [`LockAllError`] if a lock cannot be acquired, or is lost before the
 /// last lock is acquired. The error names that lock. No lock is held after a failure.
 #[track_caller]
-pub fn lock_all(domain: &Domain, names: impl IntoIterator<Item = Named>) -> LockAll {
+pub fn lock_all(domain: &Domain, names: impl IntoIterator<Item = LockSpec>) -> LockAll {
     LockAll::new(domain, names, WaitLimit::Forever)
 }
 
@@ -121,7 +124,7 @@ pub fn lock_all(domain: &Domain, names: impl IntoIterator<Item = Named>) -> Lock
 /// The request fails with a [`LockAllError`] that contains [`AcquireError::Busy`] if a holder or an
 /// older request blocks one of the locks. It can also fail for the same reasons as [`lock_all`].
 #[track_caller]
-pub fn try_lock_all(domain: &Domain, names: impl IntoIterator<Item = Named>) -> LockAll {
+pub fn try_lock_all(domain: &Domain, names: impl IntoIterator<Item = LockSpec>) -> LockAll {
     LockAll::new(domain, names, WaitLimit::Never)
 }
 
@@ -144,7 +147,7 @@ pub struct LockAll {
     acquired: Vec<(Vec<u8>, AnyGuard)>,
     pending: Option<PendingLock>,
     /// The locks not yet requested, in acquisition order.
-    remaining: vec::IntoIter<Named>,
+    remaining: vec::IntoIter<LockSpec>,
     state: LockAllState,
     /// When the request first had to wait.
     waiting_since: Option<Instant>,
@@ -171,10 +174,10 @@ impl LockAll {
     #[track_caller]
     fn new(
         domain: &Domain,
-        names: impl IntoIterator<Item = Named>,
+        names: impl IntoIterator<Item = LockSpec>,
         wait: WaitLimit<Instant>,
     ) -> Self {
-        let mut names: Vec<Named> = names.into_iter().collect();
+        let mut names: Vec<LockSpec> = names.into_iter().collect();
         rm_core::monitor::on_call(None);
 
         // All callers acquire their locks in name order, so they cannot wait for each other in a
@@ -249,16 +252,16 @@ impl LockAll {
     }
 
     /// Creates the request for one lock. The request starts when it is polled.
-    fn request_lock(&self, named: Named) -> PendingLock {
-        let lock = RwLock::new(&self.domain, &named.name);
-        let request = match named.mode() {
+    fn request_lock(&self, spec: LockSpec) -> PendingLock {
+        let lock = RwLock::new(&self.domain, &spec.name);
+        let request = match spec.mode() {
             LockMode::Read => AnyRequest::Read(self.request_in_mode(&lock)),
             LockMode::Upgradable => AnyRequest::Upgradable(self.request_in_mode(&lock)),
             LockMode::Write => AnyRequest::Write(self.request_in_mode(&lock)),
         };
 
         PendingLock {
-            name: named.name,
+            name: spec.name,
             request,
         }
     }

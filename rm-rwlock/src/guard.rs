@@ -168,7 +168,7 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Guard<M, R> {
     /// drop(writer);
     /// let reader = lock.read().await.unwrap();
     /// match reader.value().unwrap() {
-    ///     Some(value) if !value.is_doubtful() => assert_eq!(&*value.bytes, b"size=10"),
+    ///     Some(value) if !value.may_be_stale() => assert_eq!(&*value.bytes, b"size=10"),
     ///     Some(_) | None => println!("read the size from the volume instead"),
     /// }
     /// # })

@@ -80,6 +80,8 @@ mod request;
 mod upgrade;
 mod writer;
 
+pub use self::all::LockSpec;
+#[doc(hidden)]
 pub use self::all::Named;
 pub use self::credit::{RwCredit, RwLockType};
 pub use self::guard::{

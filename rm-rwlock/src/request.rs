@@ -185,7 +185,7 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Request<M, R> {
     /// # block_on(async {
     /// # let domain = domain();
     /// let (from, to) = (RwLock::new(&domain, "accounts/7"), RwLock::new(&domain, "accounts/3"));
-    /// let mut transfer = domain.transaction().label("transfer 8");
+    /// let mut transfer = domain.lock_transaction().label("transfer 8");
     /// let guards = loop {
     ///     let from = from.write().transaction(&transfer).await?;
     ///     match to.write().transaction(&transfer).await {

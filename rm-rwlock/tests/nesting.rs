@@ -7,7 +7,7 @@ mod common;
 use core::fmt::Debug;
 use std::sync::{Arc, Mutex};
 
-use rm_rwlock::all::{Named, lock_all};
+use rm_rwlock::all::{LockSpec, lock_all};
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Level, Metadata, Subscriber};
@@ -161,7 +161,7 @@ fn lock_all_warning_shows_the_callers_location() {
         let mut writing = step_of(lock.write(), task());
         assert!(writing.is_pending());
         let second_line = line!() + 1;
-        let mut all = step_of(lock_all(&world.domain, [Named::read("x")]), reader);
+        let mut all = step_of(lock_all(&world.domain, [LockSpec::read("x")]), reader);
         assert!(all.is_pending());
         let said = warnings.take();
         let place = format!("second={}:{second_line}:", file!());

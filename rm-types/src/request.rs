@@ -142,7 +142,7 @@ impl<T: ResourceType, R: ResourceRef<T>, O: Outcome<T, R>, M: ModeOf<T>> Request
     ///     rm_types::Semaphore::new(&domain, "render/slots", 4),
     ///     rm_types::ByteRange::new(&domain, "frames"),
     /// );
-    /// let frame = domain.transaction().label("frame 7");
+    /// let frame = domain.lock_transaction().label("frame 7");
     /// let permit = slots.acquire(3).transaction(&frame).blocking()?;
     /// let header = file.write(0..512).transaction(&frame).blocking()?;
     /// # drop((permit, header));

@@ -1,5 +1,7 @@
 //! Calls to documented functions outside the stable API, under the names and paths that releases
 //! `3577b74` and `878391e3` used. The generated checks cover only the paths of these types.
+//!
+//! The last two functions check that each renamed stable item has the same type under both names.
 
 #![allow(
     dead_code,
@@ -7,6 +9,7 @@
     reason = "the functions only have to compile"
 )]
 
+use std::convert::identity;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,11 +22,14 @@ use rm_core::fake::FakeNetwork;
 use rm_core::id::{LoanId, Order, PeerId, Token};
 use rm_core::owner::{Owner, Settings};
 use rm_core::resource::ResourceType;
+use rm_core::runtime::{Domain, Handle, LockTransaction};
 use rm_core::session::{
     ClockLook, CreditorSession, DebtorLease, DebtorSession, JumpWatch, LeaseTerms, Session,
     VoidReason,
 };
 use rm_core::time::Time;
+use rm_net::{Node, NodeBuilder};
+use rm_rwlock::{Read, RwLockType, Value, guarded};
 use rm_txn::{Home, Standing, Storage, TransactionId};
 
 const _: Duration = LeaseTerms::trust(Duration::from_secs(15));
@@ -74,4 +80,33 @@ fn owners<T: ResourceType>(
 
 fn transactions(server: &Home, id: TransactionId, storage: &impl Storage) -> Standing {
     server.standing(id, storage)
+}
+
+fn stable_functions() {
+    let _: [fn() -> Node; 2] = [Node::standalone, Node::in_process];
+    let _: [fn(NodeBuilder) -> Node; 2] = [NodeBuilder::standalone, NodeBuilder::in_process];
+    let _: [fn(&Domain) -> LockTransaction; 2] = [Domain::transaction, Domain::lock_transaction];
+    let _: [fn(&Value) -> bool; 2] = [Value::is_doubtful, Value::may_be_stale];
+}
+
+fn stable_types() {
+    type Owned = Handle<RwLockType>;
+
+    let _: fn(rm_net::Named) -> rm_net::LockSpec = identity;
+    let _: fn(rm_rwlock::Named) -> rm_rwlock::LockSpec = identity;
+    let _: fn(rm_rwlock::all::Named) -> rm_rwlock::all::LockSpec = identity;
+
+    let _: fn(guarded::Opened<u8, Read, Owned>) -> guarded::DataGuard<u8, Read, Owned> = identity;
+    let _: fn(guarded::OpenRead<'static, u8>) -> guarded::DataReadGuard<'static, u8> = identity;
+    let _: fn(guarded::OpenUpgradable<'static, u8>) -> guarded::DataUpgradableGuard<'static, u8> =
+        identity;
+    let _: fn(guarded::OpenWrite<'static, u8>) -> guarded::DataWriteGuard<'static, u8> = identity;
+    let _: fn(guarded::OwnedOpenRead<u8>) -> guarded::OwnedDataReadGuard<u8> = identity;
+    let _: fn(guarded::OwnedOpenUpgradable<u8>) -> guarded::OwnedDataUpgradableGuard<u8> = identity;
+    let _: fn(guarded::OwnedOpenWrite<u8>) -> guarded::OwnedDataWriteGuard<u8> = identity;
+    let _: fn(guarded::OpenedAlone<u8, Owned>) -> guarded::GenericDataExclusiveGuard<u8, Owned> =
+        identity;
+    let _: fn(guarded::OpenExclusive<'static, u8>) -> guarded::DataExclusiveGuard<'static, u8> =
+        identity;
+    let _: fn(guarded::OwnedOpenExclusive<u8>) -> guarded::OwnedDataExclusiveGuard<u8> = identity;
 }

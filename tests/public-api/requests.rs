@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use rm_net::dlm::Mode;
 use rm_net::types::path::{PathMode, PathType};
-use rm_net::{Client, Guarded, LockTransaction, LossSignal, LostReason, Named, Waiter};
+use rm_net::{Client, Guarded, LockSpec, LockTransaction, LossSignal, LostReason, Waiter};
 
 /// Checks that each request has a timeout, a deadline, the listed options and both ways to run.
 macro_rules! requests {
@@ -38,7 +38,7 @@ async fn options(client: Client, of: LockTransaction) -> Result<(), Box<dyn Erro
         [.label(String::new()).label("").transaction(&of).priority(time).yields_within(time)]:
         client.rw_lock("a").write(),
         Guarded::new(client.rw_lock("a"), 0).write(),
-        client.lock_all([Named::write("a")]),
+        client.lock_all([LockSpec::write("a")]),
         client.resource::<PathType>("a").acquire(PathMode::Read),
         client.path_lock("a").write(),
         client.semaphore("a", 1).acquire(1),

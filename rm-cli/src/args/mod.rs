@@ -25,8 +25,8 @@ pub(crate) use self::objects::RestoreArgs;
 pub(crate) use self::objects::{BackupArgs, ObjectsArgs, ObjectsCommand, ServerCommandArgs};
 pub(crate) use self::op::{OpArgs, OpCommand, RunArgs};
 pub(crate) use self::parse::{
-    describe_type, in_one_line, mask_passwords, name_of, parse, parse_type, refuse, variable_name,
-    without_empty,
+    RENAMED_SETTINGS, current_key, describe_type, in_one_line, mask_passwords, name_of, parse,
+    parse_type, refuse, variable_name, without_empty,
 };
 use self::parse::{parse_address, parse_duration, parse_reason};
 pub(crate) use self::rmd::{LogFormat, Rmd};

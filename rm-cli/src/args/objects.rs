@@ -113,8 +113,8 @@ so that no version is reused.";
 
 const FORGET_HELP: &str = "\
 First stop the server and settle its transactions ('rmctl txn settle'). Also
-remove it from --homes, or the other servers will add it again when they
-restart.";
+remove it from --object-servers, or the other servers will add it again when
+they restart.";
 
 fn parse_server(text: &str) -> Result<String, String> {
     if text.is_empty() || text.len() > 255 || text.contains(':') {

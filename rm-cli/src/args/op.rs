@@ -50,11 +50,22 @@ pub(crate) enum OpCommand {
 #[derive(Args, Debug)]
 pub(crate) struct RunArgs {
     /// An entity (a named thing that the operation works on) to lock exclusively, such as vol/v0
-    #[arg(long, value_name = "ENTITY", value_parser = OsStringValueParser::new().try_map(name_of), required_unless_present = "beside")]
-    pub(crate) alone: Vec<ResourceKey>,
-    /// An entity to lock in shared mode, such as cluster. Other --beside operations can share it
-    #[arg(long, value_name = "ENTITY", value_parser = OsStringValueParser::new().try_map(name_of))]
-    pub(crate) beside: Vec<ResourceKey>,
+    #[arg(
+        long,
+        alias = "alone",
+        value_name = "ENTITY",
+        value_parser = OsStringValueParser::new().try_map(name_of),
+        required_unless_present = "shared"
+    )]
+    pub(crate) exclusive: Vec<ResourceKey>,
+    /// An entity to lock in shared mode, such as cluster. Other --shared operations can share it
+    #[arg(
+        long,
+        alias = "beside",
+        value_name = "ENTITY",
+        value_parser = OsStringValueParser::new().try_map(name_of)
+    )]
+    pub(crate) shared: Vec<ResourceKey>,
     /// Send SIGTERM once the command has run for this long, and SIGKILL shortly after
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     pub(crate) limit: Option<Duration>,
@@ -79,15 +90,16 @@ pub(crate) struct RunArgs {
 
 const RUN_HELP: &str = "\
 Example:
-  rmctl op run --alone vol/v0 --beside cluster --limit 10m \\
+  rmctl op run --exclusive vol/v0 --shared cluster --limit 10m \\
     'delete volume' -- ./delete.sh v0
 
 The command receives the operation's ID in RM_OP. It also receives RM_LOCK and
 RM_FENCE, as with 'rmctl lock', so it can use 'rmctl txn put --fenced'.
 
 With --journal, a command that fails or is killed leaves an entry for each
---alone entity. The entry blocks later operations on that entity, with --alone
-or --beside. A command that succeeds, or that never starts, leaves no entry.
+--exclusive entity. The entry blocks later operations on that entity, with
+--exclusive or --shared. A command that succeeds, or that never starts, leaves
+no entry.
 
 All operations must use the same server, or members of one cluster
 (rmd --coordinator). Standalone servers do not know about each other's

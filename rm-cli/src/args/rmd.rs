@@ -82,14 +82,15 @@ pub(crate) struct Rmd {
     #[cfg(feature = "objects")]
     #[arg(
         long,
-        env = "RM_HOMES",
+        alias = "homes",
+        env = "RM_OBJECT_SERVERS",
         value_name = "NAME=ADDR,..",
         value_delimiter = ',',
         value_parser = parse_object_server,
         requires = "objects",
         help_heading = "Objects"
     )]
-    pub(crate) homes: Vec<(String, String)>,
+    pub(crate) object_servers: Vec<(String, String)>,
     /// How long an unresponsive client keeps its locks
     #[arg(long, env = "RM_LEASE", value_name = "DURATION", default_value = "15s", value_parser = parse_duration)]
     pub(crate) lease: Duration,

@@ -13,7 +13,9 @@ const REQUEST_TIME_MIN: Duration = Duration::from_secs(1);
 
 /// Parts of the messages that report an object server as unavailable because of a wrong setting.
 /// These errors have no separate code.
-const MISCONFIGURED: [&str; 5] = [
+const MISCONFIGURED: [&str; 6] = [
+    "add it with --object-servers",
+    // Servers use the flag's former name.
     "add it with --homes",
     "keeps no objects",
     "add --insecure",

@@ -44,7 +44,7 @@ pub(crate) async fn run(
             let (from, to) = (escape_text(&from), escape_text(&to));
             let text = format!(
                 "the objects {from}:KEY are now {to}:KEY: start the server with --name {to}, and \
-                 update --homes and the access rules at the other servers"
+                 update --object-servers and the access rules at the other servers"
             );
             output.notice("rmctl", &text);
             Ok(Exit::OK)

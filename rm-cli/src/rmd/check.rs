@@ -1,7 +1,8 @@
 //! `rmd --check-config`: prints each setting with its source, and checks that the server could
 //! start. Warnings go to standard error and change the exit code only with `--strict`.
 //!
-//! The JSON output is stable: one [`SettingLine`] per setting.
+//! The JSON output is stable: one [`SettingLine`] per setting. A renamed setting has a second line
+//! with its former key.
 
 use rm_node::internal::TypeList;
 use serde::Serialize;
@@ -9,6 +10,7 @@ use serde::Serialize;
 use super::plan::ServePlan;
 use super::preflight;
 use super::settings::{DaemonSettings, Setting, SettingSource};
+use crate::args::RENAMED_SETTINGS;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{self, Output, escape_text};
 
@@ -30,6 +32,18 @@ struct SettingLine<'a> {
     live: bool,
 }
 
+/// Prints a setting under its key. If it was renamed, scripts may still select its former key.
+fn print_json(line: SettingLine<'_>) -> Result<(), Failure> {
+    output::line(&output::json(&line))?;
+
+    let mut renamed = RENAMED_SETTINGS.iter();
+    if let Some(setting) = renamed.find(|setting| setting.key == line.key) {
+        let key = setting.former_key;
+        output::line(&output::json(&SettingLine { key, ..line }))?;
+    }
+    Ok(())
+}
+
 /// Prints all settings, and fails if they are inconsistent.
 pub(super) fn run(
     settings: &DaemonSettings,
@@ -46,7 +60,7 @@ pub(super) fn run(
     });
     if output.is_json() {
         for line in lines {
-            output::line(&output::json(&line))?;
+            print_json(line)?;
         }
     } else {
         let header = ["SETTING", "VALUE", "FROM"].map(String::from).to_vec();

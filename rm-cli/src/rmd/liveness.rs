@@ -69,7 +69,7 @@ mod tests {
 
     #[tokio::test]
     async fn one_check_serves_all_callers_that_arrived_before_it() {
-        let liveness = LivenessCheck::of(&Node::standalone());
+        let liveness = LivenessCheck::of(&Node::in_process());
         let stuck = Arc::clone(&liveness.turn).lock_owned().await;
         let beats: Vec<_> = (0..100)
             .map(|_| {
@@ -88,7 +88,7 @@ mod tests {
 
     #[tokio::test]
     async fn node_is_alive_unless_a_check_is_stuck() {
-        let mut liveness = LivenessCheck::of(&Node::standalone());
+        let mut liveness = LivenessCheck::of(&Node::in_process());
         assert!(liveness.beats().await);
         liveness.timeout = Duration::from_millis(1);
         let stuck = Arc::clone(&liveness.turn).lock_owned().await;

@@ -299,7 +299,7 @@ fn builder(args: &Rmd, plan: &ServePlan, types: TypeList) -> NodeBuilder {
     }
     #[cfg(feature = "objects")]
     if args.objects {
-        let servers = args.homes.iter();
+        let servers = args.object_servers.iter();
         builder = servers.fold(builder.objects(), |builder, (name, address)| {
             builder.object_server(name, address)
         });

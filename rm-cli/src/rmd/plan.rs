@@ -164,7 +164,7 @@ impl ServePlan {
 fn rule_context(args: &Rmd, transport: &Transport) -> RuleContext {
     let servers = std::iter::once(args.server_name());
     #[cfg(feature = "objects")]
-    let servers = servers.chain(args.homes.iter().map(|(name, _)| name.clone()));
+    let servers = servers.chain(args.object_servers.iter().map(|(name, _)| name.clone()));
     RuleContext {
         has_unix_socket: args.listens_on_unix_socket(),
         has_client_ca: transport.knows_callers(),

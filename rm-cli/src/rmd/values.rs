@@ -41,7 +41,7 @@ pub(super) fn check(settings: &DaemonSettings) -> Result<(), Failure> {
     #[cfg(feature = "objects")]
     if args.objects {
         settings.locate("name", check_object_server_name(&args.server_name()))?;
-        settings.locate("homes", check_object_servers(&args.homes))?;
+        settings.locate("object-servers", check_object_servers(&args.object_servers))?;
     }
     #[cfg(target_os = "linux")]
     if args.serving.dlm {

@@ -226,7 +226,11 @@ impl SettingWarnings<'_> {
         }
         let peers = args.creditor.iter().map(|address| ("creditor", address));
         #[cfg(feature = "objects")]
-        let peers = peers.chain(args.homes.iter().map(|(_, address)| ("homes", address)));
+        let peers = peers.chain(
+            args.object_servers
+                .iter()
+                .map(|(_, address)| ("object-servers", address)),
+        );
         for (key, address) in peers.filter(|_| !args.tls.insecure) {
             if literal_address(address).is_some_and(|it| !it.ip().to_canonical().is_loopback()) {
                 let text = format!(

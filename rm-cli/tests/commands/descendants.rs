@@ -85,7 +85,7 @@ fn work_in_another_group_dies_with_rmctl_over_tcp() {
     let server = Daemon::start();
     for args in [
         &["lock", "--on-lost", "notify", "x"][..],
-        &["op", "run", "--alone", "y", "work"],
+        &["op", "run", "--exclusive", "y", "work"],
     ] {
         let (holder, work) = start(&server, args, UNDER_TIMEOUT, STUBBORN);
         holder.signal(Signal::KILL);
@@ -151,7 +151,7 @@ fn a_lost_lock_stops_work_in_another_group() {
     for (args, work) in [
         (&["lock", "x"][..], STUBBORN),
         (&["lock", "--on-lost", "term", "x"], PLAIN),
-        (&["op", "run", "--alone", "x", "work"], STUBBORN),
+        (&["op", "run", "--exclusive", "x", "work"], STUBBORN),
     ] {
         let server = Daemon::start();
         let (mut holder, _) = start(&server, args, UNDER_TIMEOUT, work);

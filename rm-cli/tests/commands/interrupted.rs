@@ -33,7 +33,7 @@ fn the_lock_is_kept_until_the_work_exits() {
     std::thread::scope(|scope| {
         scope.spawn(|| assert_kept(&["lock", "x"], Signal::INT));
         scope.spawn(|| assert_kept(&["lock", "x"], Signal::TERM));
-        scope.spawn(|| assert_kept(&["op", "run", "--alone", "x", "work"], Signal::TERM));
+        scope.spawn(|| assert_kept(&["op", "run", "--exclusive", "x", "work"], Signal::TERM));
     });
 }
 
@@ -79,7 +79,7 @@ fn a_lost_lock_kills_the_work() {
 #[test]
 fn the_time_limit_of_an_operation_kills_the_work() {
     let server = Daemon::start();
-    let args = ["op", "run", "--limit", "3s", "--alone", "x", "work"];
+    let args = ["op", "run", "--limit", "3s", "--exclusive", "x", "work"];
     let script = r#"sh -c "$WORK" $PPID & wait"#;
     let interrupting = "trap '' TERM; echo $$; kill -TERM $0; exec sleep 100";
     let (mut holder, work) = start(&server, &args, script, interrupting);

@@ -71,7 +71,7 @@ fn locks_of_a_killed_command_are_reclaimed() {
         (&["lock", "x"], &[]),
         (&["lock", "-s", "x"], &[]),
         (&["lock", "--mode", "ex", "x"], &["--mode", "ex"]),
-        (&["op", "run", "--alone", "x", "work"], &[]),
+        (&["op", "run", "--exclusive", "x", "work"], &[]),
     ] {
         let (mut holder, _) = start(&server, args);
         holder.signal(Signal::KILL);
@@ -157,7 +157,7 @@ fn short_lease_frees_the_lock_over_tcp() {
     let holders = [
         &["hold", "--lease", "2s", "x"][..],
         &["lock", "--lease", "2s", "y"],
-        &["op", "run", "--lease", "2s", "--alone", "z", "work"],
+        &["op", "run", "--lease", "2s", "--exclusive", "z", "work"],
     ];
     for args in holders {
         start(&server, args).0.signal(Signal::KILL);

@@ -28,7 +28,7 @@ fn commands_wait_for_a_server_for_as_long_as_they_may() {
     let waiters = [
         ("lock -w 600 x -- true", 0),
         ("lock -n -w 600 y -- true", 0),
-        ("op run -w 600 --alone v --journal n1 work -- true", 0),
+        ("op run -w 600 --exclusive v --journal n1 work -- true", 0),
         ("counter -w 600 c", 0),
         ("wait -w 600 free", 0),
         ("txn put -w 600 n1:a=1", 0),
@@ -100,7 +100,7 @@ fn signal_ends_the_wait_for_a_server() {
     let lines = [
         "lock -w 600 x -- true",
         "hold -w 600 x",
-        "op run -w 600 --alone v work -- true",
+        "op run -w 600 --exclusive v work -- true",
     ];
     for mut waiter in lines.map(|line| start(&socket_in(&dir), line)) {
         assert!(waiter.errors.find("still trying to connect").is_some());
@@ -118,7 +118,7 @@ fn wrong_object_server_is_not_waited_for() {
     ] {
         for line in [
             "txn get -w 600 n9:a",
-            "op run -w 600 --alone v --journal n9 work -- true",
+            "op run -w 600 --exclusive v --journal n9 work -- true",
         ] {
             assert!(!start(&server.address, line).end().success(), "{line}");
         }
@@ -144,7 +144,7 @@ fn assert_unavailable(server: &Daemon, agent: &Agent) {
         agent.rmctl(&["lock", "-n", "x", "--", "true"]),
         agent.rmctl(&["lock", "-n", "--mode", "ex", "x", "--", "true"]),
         agent.rmctl(&["lock", "-w", "0.2", "x", "--", "true"]),
-        agent.rmctl(&["op", "run", "--alone", "v", "work", "--", "true"]),
+        agent.rmctl(&["op", "run", "--exclusive", "v", "work", "--", "true"]),
     ];
     for mut command in commands.map(Running::start) {
         let error = command.errors.next();

@@ -30,7 +30,11 @@ fn a_lost_lock_stops_an_awaited_job() {
         (&["lock", "x"], r#"setsid sh -c "$WORK" | cat"#, STUBBORN),
         (&["lock", "x"], AWAITED, "(sleep 100 & echo $!); read line"),
         (&["lock", "--on-lost", "term", "x"], AWAITED, PLAIN),
-        (&["op", "run", "--alone", "x", "work"], AWAITED, STUBBORN),
+        (
+            &["op", "run", "--exclusive", "x", "work"],
+            AWAITED,
+            STUBBORN,
+        ),
     ] {
         let server = Daemon::start();
         let (mut holder, id) = start(&server, args, script, work);

@@ -96,7 +96,7 @@ impl Bank {
         let others = others.map(|other| format!("n{other}={}", address(dir, other)));
         let servers = others.collect::<Vec<_>>().join(",");
         command.args(["--name", &format!("n{node}"), "--objects"]);
-        command.args(["--homes", &servers]);
+        command.args(["--object-servers", &servers]);
         let server = Running::start(command);
         assert!(server.lines.next().is_some(), "{:?}", server.errors.next());
         self.servers[node] = Some(server);

@@ -234,7 +234,10 @@ fn rmctl_as_pid_1_reaps_orphans() {
     let server = Daemon::start();
     // A zombie can be signaled until it is reaped.
     let script = "orphan=$(sleep 100 >&- & echo $!); while kill $orphan; do sleep 0.01; done";
-    for args in [&["lock", "a"][..], &["op", "run", "--alone", "a", "work"]] {
+    for args in [
+        &["lock", "a"][..],
+        &["op", "run", "--exclusive", "a", "work"],
+    ] {
         let mut command = Command::new("unshare");
         command.args(isolated).arg(&*RMCTL).args(args);
         command.args(["--", "sh", "-c", script]);

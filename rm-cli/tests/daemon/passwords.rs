@@ -60,6 +60,8 @@ fn rmd_masks_passwords_from_flags_variables_and_files() {
         #[cfg(feature = "etcd")]
         ("advertise", ""),
         #[cfg(feature = "objects")]
+        ("object-servers", "n2="),
+        #[cfg(feature = "objects")]
         ("homes", "n2="),
         #[cfg(feature = "http")]
         ("http", ""),

@@ -7,8 +7,8 @@ use rm_core::access::{Action, Rule, Rules};
 use rm_core::id::GroupId;
 use rm_net::Client;
 use rm_net::dlm::Mode;
-use rm_rwlock::all::Named;
-use rm_rwlock::guarded::{Guarded, Opened};
+use rm_rwlock::all::LockSpec;
+use rm_rwlock::guarded::{DataGuard, Guarded};
 use rm_rwlock::{AcquireError, LostReason};
 use rm_test_support::net::{Cluster, connect, until, within};
 use rm_test_support::proxy::{Cable, Proxy};
@@ -135,7 +135,7 @@ async fn lock_all_holds_nothing_after_it_fails() {
     let (_cluster, a, b) = two_clients().await;
     let _blocker = write(&b, "y").await;
 
-    let request = a.lock_all(["x", "y", "z"].map(Named::write));
+    let request = a.lock_all(["x", "y", "z"].map(LockSpec::write));
     let outcome = request.timeout(Duration::from_millis(200)).await;
     assert!(outcome.is_err());
     drop((write(&b, "x").await, write(&b, "z").await));
@@ -146,7 +146,7 @@ async fn lock_all_does_not_deadlock_when_clients_name_locks_in_opposite_orders()
     let (_cluster, a, b) = two_clients().await;
     let take_turns = async |client: &Client, names: [&str; 3]| {
         for _ in 0..50 {
-            let _guards = granted(client.lock_all(names.map(Named::write))).await;
+            let _guards = granted(client.lock_all(names.map(LockSpec::write))).await;
             tokio::task::yield_now().await;
         }
     };
@@ -200,11 +200,11 @@ async fn a_group_shares_a_lock_on_one_node_only() {
 async fn guarded_data_is_not_current_after_another_client_wrote() {
     let (_cluster, a, b) = two_clients().await;
     let data = Guarded::new(a.rw_lock("x"), ());
-    Opened::mark_current(&granted(data.read()).await);
-    assert!(Opened::is_current(&granted(data.read()).await));
+    DataGuard::mark_current(&granted(data.read()).await);
+    assert!(DataGuard::is_current(&granted(data.read()).await));
 
     drop(write(&b, "x").await);
-    assert!(!Opened::is_current(&granted(data.read()).await));
+    assert!(!DataGuard::is_current(&granted(data.read()).await));
 }
 
 #[tokio::test]
@@ -283,7 +283,7 @@ async fn values_cached_below_a_relay_that_stops_are_possibly_stale() {
     relay.stop().await;
     let value = write(&cluster.client("other").await, "x").await.value();
     let value = value.expect("the guard is valid");
-    assert!(value.is_some_and(|value| value.is_doubtful()));
+    assert!(value.is_some_and(|value| value.may_be_stale()));
 }
 
 #[tokio::test]

@@ -26,13 +26,16 @@ fn start_operation(server: &Daemon, flags: &[&str]) -> Running {
 #[test]
 fn an_operation_shares_its_shared_entities_and_no_others() {
     let server = Daemon::start();
-    let _running = start_operation(&server, &["--alone", "v0", "--beside", "cluster"]);
+    let _running = start_operation(&server, &["--exclusive", "v0", "--shared", "cluster"]);
 
     for (flags, expected) in [
-        (&["--alone", "v0"][..], 1),
-        (&["--beside", "v0"], 1),
+        (&["--exclusive", "v0"][..], 1),
+        (&["--shared", "v0"], 1),
+        (&["--exclusive", "cluster"], 1),
+        (&["--exclusive", "v1", "--shared", "cluster"], 0),
+        // The former names of the flags.
         (&["--alone", "cluster"], 1),
-        (&["--alone", "v1", "--beside", "cluster"], 0),
+        (&["--beside", "cluster"], 0),
     ] {
         let output = run_operation(&server, flags, &["true"]);
         assert_eq!(code(&output), Some(expected), "{flags:?}");
@@ -43,20 +46,24 @@ fn an_operation_shares_its_shared_entities_and_no_others() {
 #[test]
 fn a_refused_operation_holds_none_of_its_entities() {
     let server = Daemon::start_with_lease("120s");
-    let _running = start_operation(&server, &["--alone", "v1"]);
+    let _running = start_operation(&server, &["--exclusive", "v1"]);
 
-    let refused = run_operation(&server, &["--alone", "v0", "--alone", "v1"], &["true"]);
+    let refused = run_operation(
+        &server,
+        &["--exclusive", "v0", "--exclusive", "v1"],
+        &["true"],
+    );
     assert_eq!(code(&refused), Some(1));
-    let next = run_operation(&server, &["--alone", "v0", "--wait", "20s"], &["true"]);
+    let next = run_operation(&server, &["--exclusive", "v0", "--wait", "20s"], &["true"]);
     assert_eq!(code(&next), Some(0), "{}", stderr(&next));
 }
 
 #[test]
 fn a_time_limit_ends_its_own_operation_and_no_other() {
     let server = Daemon::start();
-    let mut other = start_operation(&server, &["--beside", "cluster"]);
+    let mut other = start_operation(&server, &["--shared", "cluster"]);
 
-    let flags = ["--alone", "v0", "--beside", "cluster", "--limit", "1s"];
+    let flags = ["--exclusive", "v0", "--shared", "cluster", "--limit", "1s"];
     let limited = run_operation(&server, &flags, &["sleep", "1000"]);
     assert_eq!(code(&limited), Some(113), "{}", stderr(&limited));
     other.close_stdin();
@@ -66,9 +73,17 @@ fn a_time_limit_ends_its_own_operation_and_no_other() {
 #[test]
 fn a_waiting_operation_starts_after_the_running_one() {
     let server = Daemon::start();
-    let mut running = start_operation(&server, &["--alone", "v0"]);
+    let mut running = start_operation(&server, &["--exclusive", "v0"]);
     let args = [
-        "op", "run", "--alone", "v0", "--wait", "50s", "next", "--", "true",
+        "op",
+        "run",
+        "--exclusive",
+        "v0",
+        "--wait",
+        "50s",
+        "next",
+        "--",
+        "true",
     ];
     let mut waiter = Running::start(server.rmctl(&args));
     wait_for_waiter(&server, "v0");
@@ -80,7 +95,7 @@ fn a_waiting_operation_starts_after_the_running_one() {
 #[test]
 fn only_a_failed_command_leaves_a_journal_entry_that_blocks_the_next_operation() {
     let server = Daemon::start_with(&["--name", "n1", "--objects"]);
-    let flags = ["--alone", "v0", "--journal", "n1"];
+    let flags = ["--exclusive", "v0", "--journal", "n1"];
     let entries = || objects(&server.run(&["--json", "op", "ls"]));
     assert_eq!(code(&run_operation(&server, &flags, &["true"])), Some(0));
     assert!(entries().is_empty());
@@ -114,7 +129,7 @@ fn prepared_transaction(timeout: &str) -> ([Daemon; 3], Running, TempDir) {
             "--listen",
             &listen,
             "--objects",
-            "--homes",
+            "--object-servers",
             &all,
         ])
     });

@@ -39,7 +39,7 @@ fn listed(server: &Daemon) -> Vec<String> {
 /// Runs an operation on `entity` that fails, and returns its ID.
 fn fail(server: &Daemon, entity: &str) -> String {
     let script = ["sh", "-c", "echo $RM_OP; exit 3"];
-    let failed = run(server, &["--alone", entity], &script);
+    let failed = run(server, &["--exclusive", entity], &script);
     assert_eq!(code(&failed), Some(3), "{}", stderr(&failed));
     stdout(&failed).trim().into()
 }
@@ -179,7 +179,7 @@ async fn a_signal_during_the_first_write_leaves_no_entry() {
         resumed.recv().expect_err("the sender is only dropped");
     };
     let (_node, address, _dir) = hooked_server(hook).await;
-    let mut command = rmctl(&["op", "run", "--alone", "v0", "--journal", "n1", "test"]);
+    let mut command = rmctl(&["op", "run", "--exclusive", "v0", "--journal", "n1", "test"]);
     command.args(["--", "cat"]).env("RM_ENDPOINTS", &address);
     let mut running = Running::start(command);
 
@@ -195,7 +195,7 @@ async fn a_signal_during_the_first_write_leaves_no_entry() {
 fn a_command_that_cannot_be_executed_leaves_the_journal_unchanged() {
     let server = server();
     let former = fail(&server, "v0");
-    let flags = ["--alone", "v0", "--alone", "v1", "--after", &former];
+    let flags = ["--exclusive", "v0", "--exclusive", "v1", "--after", &former];
     for (program, expected) in [("/no/such/program", 127), ("/dev/null", 126)] {
         assert_eq!(code(&run(&server, &flags, &[program])), Some(expected));
         assert_eq!(listed(&server), [&*former]);
@@ -205,7 +205,7 @@ fn a_command_that_cannot_be_executed_leaves_the_journal_unchanged() {
 #[test]
 fn a_command_that_exits_with_127_has_run() {
     let server = server();
-    run(&server, &["--alone", "v0"], &["sh", "-c", "exit 127"]);
+    run(&server, &["--exclusive", "v0"], &["sh", "-c", "exit 127"]);
     assert_eq!(listed(&server).len(), 1);
 }
 
@@ -213,8 +213,8 @@ fn a_command_that_exits_with_127_has_run() {
 fn a_failed_exclusive_operation_blocks_shared_ones_until_it_is_resolved() {
     let server = server();
     let former = fail(&server, "cluster");
-    for flags in [&["--alone", "v0"][..], &[]] {
-        let flags = [flags, &["--beside", "cluster"]].concat();
+    for flags in [&["--exclusive", "v0"][..], &[]] {
+        let flags = [flags, &["--shared", "cluster"]].concat();
         let refused = run(&server, &flags, &["echo", "ran"]);
         assert_eq!((code(&refused), &*stdout(&refused)), (Some(1), ""));
         assert!(stderr(&refused).contains(&former));
@@ -231,10 +231,10 @@ fn a_failed_operation_does_not_block_the_entities_that_it_shared() {
     let server = server();
     run(
         &server,
-        &["--alone", "v0", "--beside", "cluster"],
+        &["--exclusive", "v0", "--shared", "cluster"],
         &["false"],
     );
-    let next = run(&server, &["--alone", "cluster"], &["true"]);
+    let next = run(&server, &["--exclusive", "cluster"], &["true"]);
     assert_eq!(code(&next), Some(0), "{}", stderr(&next));
 }
 
@@ -252,7 +252,7 @@ fn a_rule_for_the_keys_of_the_exclusive_entities_is_enough() {
     let server = Daemon::start_with(&["--name", "n1", "--objects", "--rules", path]);
     let done = run(
         &server,
-        &["--alone", "v0", "--beside", "cluster"],
+        &["--exclusive", "v0", "--shared", "cluster"],
         &["true"],
     );
     assert_eq!(code(&done), Some(0), "{}", stderr(&done));
@@ -264,7 +264,7 @@ fn a_refusal_names_the_current_holder_and_not_a_former_operation() {
     let former = fail(&server, "v0");
     let _holder = server.hold(&["--label", "night-backup", "v0"], "cat");
     for wait in [&[][..], &["--wait", "100ms"]] {
-        let refused = run(&server, &[&["--alone", "v0"], wait].concat(), &["true"]);
+        let refused = run(&server, &[&["--exclusive", "v0"], wait].concat(), &["true"]);
         let text = stderr(&refused);
         assert_eq!(code(&refused), Some(1), "{text}");
         assert!(
@@ -281,7 +281,7 @@ fn a_refusal_after_a_restart_blames_no_operation() {
     let _holder = server.hold(&["-s", "cluster"], "cat");
     server.kill_and_start_again_with(&flags);
 
-    let refused = run(&server, &["--alone", "cluster"], &["true"]);
+    let refused = run(&server, &["--exclusive", "cluster"], &["true"]);
     assert_eq!(code(&refused), Some(75), "{}", stderr(&refused));
     assert!(!stderr(&refused).contains("in use"));
 }
@@ -290,7 +290,7 @@ fn a_refusal_after_a_restart_blames_no_operation() {
 fn a_time_limit_gives_the_command_all_of_its_time() {
     let server = server();
     let start = std::time::Instant::now();
-    let flags = ["--alone", "v0", "--limit", "2s"];
+    let flags = ["--exclusive", "v0", "--limit", "2s"];
     assert_eq!(code(&run(&server, &flags, &["sleep", "1000"])), Some(113));
     assert!(start.elapsed() >= Duration::from_secs(2));
 }
@@ -303,9 +303,12 @@ fn an_operation_keeps_its_entry_apart_from_a_users_object() {
         put(&server, &format!("n1:op/v0={value}"));
         assert!(listed(&server).is_empty());
         let former = fail(&server, "v0");
-        assert_eq!(code(&run(&server, &["--alone", "v0"], &["true"])), Some(1));
+        assert_eq!(
+            code(&run(&server, &["--exclusive", "v0"], &["true"])),
+            Some(1)
+        );
 
-        let flags = ["--alone", "v0", "--after", &former];
+        let flags = ["--exclusive", "v0", "--after", &former];
         let next = run(&server, &flags, &[&RMCTL, "op", "phase", "commit"]);
         assert_eq!(code(&next), Some(0), "{}", stderr(&next));
         assert!(listed(&server).is_empty());
@@ -318,7 +321,10 @@ fn an_entry_survives_a_users_write_to_its_key() {
     let server = server();
     let former = fail(&server, "v0");
     put(&server, "n1:op/v0=mine");
-    assert_eq!(code(&run(&server, &["--alone", "v0"], &["true"])), Some(1));
+    assert_eq!(
+        code(&run(&server, &["--exclusive", "v0"], &["true"])),
+        Some(1)
+    );
 
     server.run(&["op", "end", &former, "--force", "--reason", "test"]);
     assert!(listed(&server).is_empty());
@@ -329,7 +335,10 @@ fn an_entry_survives_a_users_write_to_its_key() {
 fn an_object_that_is_written_during_an_operation_outlives_it() {
     let server = server();
     let command = [&RMCTL, "txn", "put", "n1:op/v0=mine"];
-    assert_eq!(code(&run(&server, &["--alone", "v0"], &command)), Some(0));
+    assert_eq!(
+        code(&run(&server, &["--exclusive", "v0"], &command)),
+        Some(0)
+    );
     assert!(listed(&server).is_empty());
     assert_eq!(get(&server, "n1:op/v0"), "mine");
 }
@@ -346,10 +355,13 @@ fn entries_are_shared_with_earlier_releases() {
     let fields = r#""name":"resize","phase":"begun","node":"old","since_ms":1798166400000"#;
     put(&server, &format!(r#"n1:op/v0={{"id":"{id}",{fields}}}"#));
     assert_eq!(listed(&server), [id]);
-    assert!(stderr(&run(&server, &["--alone", "v0"], &["true"])).contains(id));
+    assert!(stderr(&run(&server, &["--exclusive", "v0"], &["true"])).contains(id));
 
     server.run(&["txn", "put", "--delete", "n1:op/v0"]);
-    assert_eq!(code(&run(&server, &["--alone", "v0"], &["true"])), Some(0));
+    assert_eq!(
+        code(&run(&server, &["--exclusive", "v0"], &["true"])),
+        Some(0)
+    );
 }
 
 #[tokio::test]

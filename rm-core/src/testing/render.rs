@@ -79,7 +79,7 @@ fn describe_class(classes: Classes) -> String {
 /// Formats the value that a message carries, if any.
 fn of_value(value: Option<&Value>) -> String {
     value.map_or_else(String::new, |value| {
-        let doubtful = if value.is_doubtful() {
+        let doubtful = if value.may_be_stale() {
             ", doubtful"
         } else {
             ""

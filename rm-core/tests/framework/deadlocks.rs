@@ -62,7 +62,7 @@ fn ring(net: &mut Net, nodes: usize) -> Vec<(OwnedWriteGuard, Pin<Box<OwnedWrite
     let transactions: Vec<_> = (1..=nodes)
         .map(|node| {
             net.advance(Duration::from_millis(1));
-            let transaction = net.domain(node).transaction();
+            let transaction = net.domain(node).lock_transaction();
             transaction.label(format!("work {node}"))
         })
         .collect();
@@ -137,11 +137,11 @@ fn cycle_is_found_after_a_second_with_four_messages_per_member() {
 fn waiter_outside_a_cycle_costs_two_messages_per_probe() {
     for waiters in [1, 10, 100] {
         let mut net = star(waiters + 1);
-        let transaction = net.domain(1).transaction();
+        let transaction = net.domain(1).lock_transaction();
         let held = write(&mut net, 1, "x", &transaction);
         let mut waits = Vec::new();
         for node in 2..waiters + 2 {
-            let transaction = net.domain(node).transaction();
+            let transaction = net.domain(node).lock_transaction();
             waits.push(ask(&mut net, node, "x", &transaction));
         }
         net.advance(SECOND);
@@ -192,7 +192,7 @@ fn no_request_is_denied_if_a_waiter_cancels_between_the_two_probes() {
 #[test]
 fn request_without_a_transaction_is_never_denied_and_closes_no_cycle() {
     let mut net = star(2);
-    let transaction = net.domain(1).transaction();
+    let transaction = net.domain(1).lock_transaction();
     let held = write(&mut net, 1, "x", &transaction);
     let mut bystander = Box::pin(net.lock(2, "y").write_owned());
     assert!(poll(bystander.as_mut()).is_pending());
@@ -213,7 +213,7 @@ fn request_without_a_transaction_is_never_denied_and_closes_no_cycle() {
 fn retried_transaction_keeps_its_age() {
     let mut net = star(2);
     let mut ring_of_two = ring(&mut net, 2);
-    let first = net.domain(1).transaction().label("first");
+    let first = net.domain(1).lock_transaction().label("first");
     net.advance(SECOND);
     net.deliver_probes();
     let (held, mut victim) = ring_of_two.remove(1);
@@ -224,7 +224,7 @@ fn retried_transaction_keeps_its_age() {
     // A retry keeps the age of the first attempt, so the other transaction is younger even though
     // it starts before the retry.
     net.advance(SECOND);
-    let younger = net.domain(2).transaction();
+    let younger = net.domain(2).lock_transaction();
     let again = first.retry();
     let kept = write(&mut net, 1, "x", &again);
     let theirs = write(&mut net, 2, "y", &younger);
@@ -239,7 +239,7 @@ fn retried_transaction_keeps_its_age() {
 #[test]
 fn second_read_behind_a_waiting_writer_deadlocks_with_itself() {
     let mut net = star(2);
-    let transaction = net.domain(1).transaction();
+    let transaction = net.domain(1).lock_transaction();
     let held = read(&mut net, 1, "x", &transaction);
     let mut writer = Box::pin(net.lock(2, "x").write_owned());
     assert!(poll(writer.as_mut()).is_pending());
@@ -268,7 +268,7 @@ fn second_read_behind_a_waiting_writer_deadlocks_with_itself() {
 #[test]
 fn request_for_a_lock_held_by_its_own_transaction_reports_that() {
     let mut net = star(1);
-    let transaction = net.domain(1).transaction();
+    let transaction = net.domain(1).lock_transaction();
     let held = write(&mut net, 1, "x", &transaction);
     let mut again = ask(&mut net, 1, "x", &transaction);
     net.advance(SECOND);
@@ -295,7 +295,7 @@ fn probe_visits_each_of_many_reader_transactions_once() {
         }
     };
     for node in 1..=READERS {
-        let transaction = net.domain(node).transaction();
+        let transaction = net.domain(node).lock_transaction();
         readers.push((
             read(&mut net, node, names(node)[0], &transaction),
             transaction,
@@ -319,10 +319,10 @@ fn probe_visits_each_of_many_reader_transactions_once() {
 #[test]
 fn recalling_request_waits_behind_older_requests_at_the_debtor() {
     let mut net = star(2);
-    let oldest = net.domain(1).transaction();
-    let other = net.domain(2).transaction();
+    let oldest = net.domain(1).lock_transaction();
+    let other = net.domain(2).lock_transaction();
     net.advance(Duration::from_millis(1));
-    let youngest = net.domain(1).transaction();
+    let youngest = net.domain(1).lock_transaction();
     let reader = read(&mut net, 1, "x", &oldest);
     let theirs = write(&mut net, 2, "y", &other);
     // Node 1 has borrowed the whole lock, so the server does not see this request.
@@ -364,7 +364,7 @@ fn cycle_is_found_in_a_millisecond_whichever_member_closes_it() {
         let mut members = Vec::new();
         for node in 1..=5 {
             net.advance(MILLISECOND);
-            let transaction = net.domain(node).transaction();
+            let transaction = net.domain(node).lock_transaction();
             members.push((
                 write(&mut net, node, &node.to_string(), &transaction),
                 transaction,
@@ -395,7 +395,7 @@ fn cycle_is_found_in_a_millisecond_whichever_member_closes_it() {
 #[test]
 fn transaction_that_holds_nothing_sends_no_early_probe() {
     let mut net = star(2);
-    let [holder, waiter] = [1, 2].map(|node| net.domain(node).transaction());
+    let [holder, waiter] = [1, 2].map(|node| net.domain(node).lock_transaction());
     let _held = write(&mut net, 1, "x", &holder);
     drop(write(&mut net, 2, "y", &waiter));
     let _request = ask(&mut net, 2, "x", &waiter);
@@ -443,7 +443,7 @@ fn error_of_a_long_cycle_names_both_ends() {
 /// `holder`.
 fn probe_of(net: &mut Net, node: usize, holder: usize) -> (Probe, impl Sized + use<>) {
     let name = format!("wanted-by-{node}");
-    let [older, younger] = [holder, node].map(|node| net.domain(node).transaction());
+    let [older, younger] = [holder, node].map(|node| net.domain(node).lock_transaction());
     let held = write(net, holder, &name, &older);
     let request = ask(net, node, &name, &younger);
     net.advance(SECOND);

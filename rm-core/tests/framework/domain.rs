@@ -272,7 +272,7 @@ fn restarted_root_reports_values_as_unknown() {
             .value()
             .expect("held")
             .expect("written")
-            .is_doubtful()
+            .may_be_stale()
     );
 }
 

@@ -115,7 +115,7 @@ async fn granted(
         // If the read fails, a value may still exist, so report it as unknown.
         let read = read.unwrap_or_else(|_| Some(Arc::new(Value::unknown())));
         let read = read.unwrap_or_else(|| Arc::new(Value::not_written()));
-        flags.set(GrantFlags::VALNOTVALID, read.is_doubtful());
+        flags.set(GrantFlags::VALNOTVALID, read.may_be_stale());
         value = Some(read);
     }
     StepOutcome {

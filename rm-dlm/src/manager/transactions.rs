@@ -39,7 +39,9 @@ impl Transactions {
             .then(|| named.numbers.pop_front())
             .flatten();
         let forgotten = forgotten.and_then(|number| named.all.remove(&number));
-        let new = domain.transaction().label(format!("transaction {number}"));
+        let new = domain
+            .lock_transaction()
+            .label(format!("transaction {number}"));
         named.numbers.push_back(number);
         named.all.insert(number, new.clone());
         drop(named);

@@ -346,13 +346,13 @@ async fn orphans_are_purged_by_process() {
 async fn writer_exit_invalidates_value_only_if_it_was_used() {
     let space = space(&manager()).await;
     let other = space.session(2);
-    for (flags, is_doubtful) in [(Flags::empty(), false), (Flags::VALBLK, true)] {
+    for (flags, may_be_stale) in [(Flags::empty(), false), (Flags::VALBLK, true)] {
         let gone = space.session(1);
         done(&gone, Call::lock("a", Mode::Pw).flags(flags).value("")).await;
         drop(gone);
         let call = Call::lock("a", Mode::Pr).flags(Flags::VALBLK);
         let read = done(&other, call.value("")).await;
-        assert_eq!(read.flags.contains(GrantFlags::VALNOTVALID), is_doubtful);
+        assert_eq!(read.flags.contains(GrantFlags::VALNOTVALID), may_be_stale);
         other
             .unlock(read.lock, Unlock::release())
             .expect("the lock is held");

@@ -140,7 +140,7 @@ fn pw_writes_value_and_modes_above_cr_read_it() {
         let value = inspect
             .expect("the read should not wait for the writer")
             .expect("written");
-        (value.bytes.to_vec(), value.is_doubtful())
+        (value.bytes.to_vec(), value.may_be_stale())
     };
     assert_eq!(
         inspect(),
@@ -183,21 +183,21 @@ fn fallback_mode_is_used_if_first_is_blocked() {
 #[test]
 fn invalidated_value_is_stale_until_next_write() {
     let lock = lock();
-    let is_doubtful = || {
+    let may_be_stale = || {
         let reader = take(&lock, Mode::Pr);
         let value = reader
             .value()
             .expect("the guard should be valid")
             .expect("the value was written");
-        (value.bytes.to_vec(), value.is_doubtful())
+        (value.bytes.to_vec(), value.may_be_stale())
     };
     let writer = take(&lock, Mode::Pw);
     writer.set_value("one").expect("PW writes");
     writer.doubt_value().expect("PW may invalidate the value");
     drop(writer);
-    assert_eq!(is_doubtful(), (b"one".to_vec(), true));
+    assert_eq!(may_be_stale(), (b"one".to_vec(), true));
     take(&lock, Mode::Ex).set_value("two").expect("EX writes");
-    assert_eq!(is_doubtful(), (b"two".to_vec(), false));
+    assert_eq!(may_be_stale(), (b"two".to_vec(), false));
     let doubted = take(&lock, Mode::Cw).doubt_value();
     assert_eq!(doubted, Err(WriteError::NotExclusive));
 }

@@ -62,7 +62,7 @@ pub const DEFAULT_ENDPOINT: &str = "127.0.0.1:7600";
 ///
 /// Leases use the system clock even when tokio's clock is paused (`start_paused`). In such tests,
 /// `tokio::time::timeout` expires as soon as the test is idle, even if it is waiting for a lock.
-/// Use [`Node::standalone`](crate::Node::standalone) there, which follows tokio's clock.
+/// Use [`Node::in_process`](crate::Node::in_process) there, which follows tokio's clock.
 ///
 /// # Shutdown
 ///

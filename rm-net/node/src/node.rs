@@ -42,7 +42,7 @@ const STOPPING: Duration = Duration::from_secs(1);
 
 /// A lock manager that runs in this process and can serve clients over the network.
 ///
-/// Use [`Node::standalone`] for locks within one process, or [`Node::builder`] to start a server, a
+/// Use [`Node::in_process`] for locks within one process, or [`Node::builder`] to start a server, a
 /// cluster member or a relay. Clones are cheap. The node runs until you call [`stop`](Self::stop),
 /// or drop the last clone and the last lock handle.
 ///
@@ -61,7 +61,7 @@ const STOPPING: Duration = Duration::from_secs(1);
 ///
 /// ```
 /// # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
-/// let node = rm_net::Node::standalone();
+/// let node = rm_net::Node::in_process();
 /// let lock = node.rw_lock("volumes/42");
 /// let guard = lock.read().await?;
 /// assert!(guard.is_valid());
@@ -114,7 +114,7 @@ impl Node {
     /// ```
     /// use std::sync::LazyLock;
     ///
-    /// static LOCKS: LazyLock<rm_net::Node> = LazyLock::new(rm_net::Node::standalone);
+    /// static LOCKS: LazyLock<rm_net::Node> = LazyLock::new(rm_net::Node::in_process);
     ///
     /// let guard = LOCKS.rw_lock("volumes/42").write_owned().blocking()?;
     /// assert!(guard.is_valid());
@@ -126,8 +126,15 @@ impl Node {
     /// If the background thread cannot be started and no tokio runtime is available, the error is
     /// logged and all requests fail with [`ShuttingDown`](rm_rwlock::AcquireError::ShuttingDown).
     #[must_use]
+    pub fn in_process() -> Self {
+        Self::builder().in_process()
+    }
+
+    /// The former name of [`in_process`](Self::in_process).
+    #[doc(hidden)]
+    #[must_use]
     pub fn standalone() -> Self {
-        Self::builder().standalone()
+        Self::in_process()
     }
 
     fn alone(types: &TypeList, name: &str, threads: Threads) -> Self {
@@ -176,7 +183,7 @@ impl Node {
         NodeBuilder::default()
     }
 
-    lock_constructors!(" let locks = rm_net::Node::standalone();");
+    lock_constructors!(" let locks = rm_net::Node::in_process();");
 
     /// Returns the node's domain, which contains its resources of all types.
     #[must_use]

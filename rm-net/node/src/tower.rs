@@ -36,7 +36,7 @@ use std::time::Duration;
 use http::request::Parts;
 use http::{Method, Request};
 use rm_core::runtime::Domain;
-use rm_rwlock::all::{AnyGuard, Named};
+use rm_rwlock::all::{AnyGuard, LockSpec};
 use rm_rwlock::{AcquireError, LockMode, LostReason, RwLock};
 use tower_layer::Layer;
 use tower_service::Service;
@@ -49,7 +49,7 @@ const BLOCKER_QUERY_TIMEOUT: Duration = Duration::from_millis(250);
 /// A type-erased error, as used by `tower` layers.
 pub type BoxError = Box<dyn Error + Send + Sync>;
 
-type LockSelector = dyn Fn(&Parts) -> Option<Named> + Send + Sync;
+type LockSelector = dyn Fn(&Parts) -> Option<LockSpec> + Send + Sync;
 type Label = dyn Fn(&Parts) -> Option<String> + Send + Sync;
 
 /// A layer that serves each request while holding a lock. Clones are cheap.
@@ -66,13 +66,13 @@ impl LockLayer {
     /// [`Client::domain`](crate::Client::domain).
     ///
     /// `which` returns the name and mode of the lock that a request needs, or `None` if it needs no
-    /// lock. Build the result with [`Named::read`], [`Named::write`] or [`by_method`].
+    /// lock. Build the result with [`LockSpec::read`], [`LockSpec::write`] or [`by_method`].
     ///
     /// The name is derived from untrusted input, so build it from validated data such as route
     /// parameters. The request fails if the name is empty or longer than 255 bytes.
     pub fn new(
         locks: &Domain,
-        which: impl Fn(&Parts) -> Option<Named> + Send + Sync + 'static,
+        which: impl Fn(&Parts) -> Option<LockSpec> + Send + Sync + 'static,
     ) -> Self {
         Self {
             locks: locks.clone(),
@@ -108,11 +108,11 @@ impl LockLayer {
 
 /// Selects the lock called `name`, in read mode for safe methods (GET, HEAD, OPTIONS, TRACE) and in
 /// write mode otherwise.
-pub fn by_method(method: &Method, name: impl AsRef<[u8]>) -> Named {
+pub fn by_method(method: &Method, name: impl AsRef<[u8]>) -> LockSpec {
     if method.is_safe() {
-        Named::read(name)
+        LockSpec::read(name)
     } else {
-        Named::write(name)
+        LockSpec::write(name)
     }
 }
 
@@ -163,7 +163,7 @@ where
         let (mut parts, body) = request.into_parts();
         Box::pin(async move {
             let lock = match (layer.which)(&parts) {
-                Some(named) => Some(RequestLock(Arc::new(take(&layer, &named, &parts).await?))),
+                Some(spec) => Some(RequestLock(Arc::new(take(&layer, &spec, &parts).await?))),
                 None => None,
             };
             if let Some(lock) = &lock {
@@ -178,8 +178,8 @@ where
 
 /// Acquires the lock. After a timeout, makes one `try` request, because the error from such a
 /// request lists the blockers. That request is limited to [`BLOCKER_QUERY_TIMEOUT`].
-async fn take(layer: &LockLayer, named: &Named, parts: &Parts) -> Result<AnyGuard, AcquireError> {
-    let lock = RwLock::new(&layer.locks, named.name());
+async fn take(layer: &LockLayer, spec: &LockSpec, parts: &Parts) -> Result<AnyGuard, AcquireError> {
+    let lock = RwLock::new(&layer.locks, spec.name());
     let label = (layer.label)(parts);
     let timeout = layer.timeout;
     // A macro is needed because each mode has its own request type.
@@ -202,7 +202,7 @@ async fn take(layer: &LockLayer, named: &Named, parts: &Parts) -> Result<AnyGuar
             outcome.map(AnyGuard::$variant)
         }};
     }
-    match named.mode() {
+    match spec.mode() {
         LockMode::Read => take!(Read, read_owned, try_read_owned),
         LockMode::Upgradable => take!(Upgradable, upgradable_read_owned, try_upgradable_read_owned),
         LockMode::Write => take!(Write, write_owned, try_write_owned),

@@ -34,7 +34,7 @@ fn only_the_requested_seat_is_recalled() {
 
 #[tokio::test]
 async fn the_type_works_alone_in_one_process() {
-    let node = Node::builder().register(Train { seats: 40 }).standalone();
+    let node = Node::builder().register(Train { seats: 40 }).in_process();
     let train = node.resource::<Train>("IC 104");
     let mine = train.acquire(Seats(0b11)).await.expect("free");
     assert!(mine.is_valid());
@@ -42,7 +42,7 @@ async fn the_type_works_alone_in_one_process() {
 
 #[tokio::test]
 async fn request_for_any_gpus_reports_which_were_granted() {
-    let node = Node::builder().register(Pool { gpus: 4 }).standalone();
+    let node = Node::builder().register(Pool { gpus: 4 }).in_process();
     let rack = node.resource::<Pool>("rack-7");
     let two = rack.acquire(Count(2)).await.expect("free");
     assert_eq!(two.credit().iter().collect::<Vec<_>>(), [0, 1]);
@@ -52,7 +52,7 @@ async fn request_for_any_gpus_reports_which_were_granted() {
 async fn unused_journal_is_available_in_every_mode() {
     let journal = Journal { users: 100 };
     let cut = journal.cut();
-    let node = Node::builder().register(journal).standalone();
+    let node = Node::builder().register(journal).in_process();
     let journal = node.resource::<Journal>("orders");
     for mode in [READ, APPEND, cut, READ] {
         drop(journal.acquire(mode).await.expect("free"));

@@ -43,13 +43,19 @@ async fn value_written_in_pw_is_readable_by_another_client() {
         let value = inspect
             .expect("the read succeeds")
             .expect("a value was written");
-        assert_eq!((&*value.bytes, value.is_doubtful()), (&[number][..], false));
+        assert_eq!(
+            (&*value.bytes, value.may_be_stale()),
+            (&[number][..], false)
+        );
         drop(writer);
         let inspect = within("the read completes", reader.read_value()).await;
         let value = inspect
             .expect("there is no writer")
             .expect("a value was written");
-        assert_eq!((&*value.bytes, value.is_doubtful()), (&[number][..], false));
+        assert_eq!(
+            (&*value.bytes, value.may_be_stale()),
+            (&[number][..], false)
+        );
     }
 }
 

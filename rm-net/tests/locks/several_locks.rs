@@ -6,12 +6,12 @@ use rm_core::runtime::AcquireError;
 
 #[tokio::test]
 async fn timeout_of_several_locks_reports_the_whole_wait() {
-    let node = rm_net::Node::standalone();
+    let node = rm_net::Node::in_process();
     let (short, limit) = (Duration::from_millis(200), Duration::from_millis(400));
     let (first, last) = (node.rw_lock("a"), node.rw_lock("b"));
     let (ancestor, first) = (node.path_lock("a").read().await, first.read().await);
     let _blockers = (node.path_lock("a/b").read().await, last.read().await);
-    let names = ["a", "b"].map(|it| rm_rwlock::all::Named::new(it, rm_rwlock::LockMode::Write));
+    let names = ["a", "b"].map(|it| rm_rwlock::all::LockSpec::new(it, rm_rwlock::LockMode::Write));
     let (path, all, ()) = tokio::join!(
         node.path_lock("a/b").write().timeout(limit),
         node.lock_all(names).timeout(limit),

@@ -81,7 +81,7 @@ async fn stopped_server_is_not_reported_as_no_writer() {
 
 #[tokio::test]
 async fn in_process_node_reports_its_own_writer() {
-    let lock = Node::standalone().rw_lock("x");
+    let lock = Node::in_process().rw_lock("x");
     let _guard = lock.write().label("me").await.unwrap();
     assert_eq!(lock.writer().await.unwrap().unwrap().label, "me");
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rm_net::{AcquireError, Client, Named, Node, TlsConfig, TlsFiles};
+use rm_net::{AcquireError, Client, LockSpec, Node, TlsConfig, TlsFiles};
 use rm_test_support::net::process::Process;
 use rm_test_support::net::{Cluster, within};
 use rm_test_support::pki::{CertificateAuthority, Good, Pki};
@@ -73,7 +73,7 @@ async fn bad_settings_fail_without_a_server() {
 
 #[tokio::test]
 async fn one_error_type_serves_a_function_that_only_uses_locks() -> Result<(), AcquireError> {
-    let node = Node::standalone();
+    let node = Node::in_process();
     let lock = node.rw_lock("x");
     lock.upgradable_read()
         .await?
@@ -81,7 +81,7 @@ async fn one_error_type_serves_a_function_that_only_uses_locks() -> Result<(), A
         .await?
         .release()
         .await?;
-    node.lock_all(["x", "y"].map(Named::write))
+    node.lock_all(["x", "y"].map(LockSpec::write))
         .await?
         .release()
         .await?;

@@ -332,7 +332,7 @@ fn request_fails_if_its_runtime_has_shut_down() {
     let (standalone, borrowed) = home.block_on(async {
         let client = Client::builder().endpoint(&cluster.endpoint);
         let client = client.without_thread().connect().await;
-        let node = Node::builder().without_thread().standalone();
+        let node = Node::builder().without_thread().in_process();
         (node, client.expect("connected"))
     });
     let locks = [standalone.rw_lock("x"), borrowed.rw_lock("x")];

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rm_net::{Client, Named, Node};
+use rm_net::{Client, LockSpec, Node};
 use rm_node::internal::NodeExt as _;
 use rm_rwlock::AcquireError;
 use rm_test_support::net::{Cluster, connect, until};
@@ -134,7 +134,7 @@ async fn a_server_that_leaves_requests_to_its_successor_is_unavailable() {
 async fn a_holder_is_contention_at_every_depth() {
     let chain = Chain::new().await;
     let holder = chain.cluster.client("holder").await;
-    let names = (0..6).map(|number| Named::write(number.to_string()));
+    let names = (0..6).map(|number| LockSpec::write(number.to_string()));
     let _held = holder.lock_all(names).await.expect("free");
     for error in chain.errors().await {
         assert_eq!(error.holders()[0].node, "holder", "{error}");

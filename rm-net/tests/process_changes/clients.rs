@@ -101,7 +101,7 @@ fn a_child_that_closes_an_inherited_client_leaves_the_session_open() {
 fn inherited_guards_are_lost_in_the_child() {
     isolated(|| {
         let server = TestServer::start();
-        let (client, node) = (server.client(), Node::standalone());
+        let (client, node) = (server.client(), Node::in_process());
         for lock in [client.rw_lock("a"), node.rw_lock("a"), RwLock::default()] {
             drop(wait(lock.write()));
             // A request with a label cannot use the fast path.
@@ -128,7 +128,7 @@ fn inherited_guards_are_lost_in_the_child() {
 fn a_cached_lock_is_not_granted_in_the_child() {
     isolated(|| {
         let server = TestServer::start();
-        let (client, node) = (server.client(), Node::standalone());
+        let (client, node) = (server.client(), Node::in_process());
         let locks = [
             client.rw_lock("a"),
             server.node.rw_lock("b"),

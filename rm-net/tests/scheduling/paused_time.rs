@@ -20,8 +20,8 @@ async fn time_out(node: &Node, timeout: Duration) -> Duration {
 #[tokio::test(start_paused = true)]
 async fn timeout_of_an_in_process_node_follows_the_paused_clock() {
     for node in [
-        Node::standalone(),
-        Node::builder().without_thread().standalone(),
+        Node::in_process(),
+        Node::builder().without_thread().in_process(),
     ] {
         let elapsed = time_out(&node, HOUR).await;
         assert!(
@@ -33,7 +33,7 @@ async fn timeout_of_an_in_process_node_follows_the_paused_clock() {
 
 #[tokio::test]
 async fn node_on_the_runtime_follows_a_later_pause() {
-    let node = Node::builder().without_thread().standalone();
+    let node = Node::builder().without_thread().in_process();
     tokio::time::pause();
     assert_eq!(time_out(&node, HOUR).await.as_secs(), HOUR.as_secs());
 }
@@ -42,7 +42,7 @@ async fn node_on_the_runtime_follows_a_later_pause() {
 fn timeouts_still_expire_after_the_paused_runtime_has_ended() {
     let mut paused = tokio::runtime::Builder::new_current_thread();
     let paused = paused.enable_time().start_paused(true).build().unwrap();
-    let node = paused.block_on(async { Node::standalone() });
+    let node = paused.block_on(async { Node::in_process() });
     drop(paused);
     let lock = node.rw_lock("x");
     let _holder = lock.write().blocking().unwrap();

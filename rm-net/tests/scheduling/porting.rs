@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use rm_net::Node;
-use rm_rwlock::guarded::{Guarded, OpenRead, Opened};
+use rm_rwlock::guarded::{DataGuard, DataReadGuard, Guarded};
 use rm_rwlock::{AcquireError, RwLock};
 use tokio::time::timeout;
 
@@ -33,10 +33,10 @@ impl Accounts {
     async fn pay(&self, id: u64, sum: i64) -> Result<i64, AcquireError> {
         let mut all = self.0.write().await?;
         *all.entry(id).or_default() += sum;
-        Ok(Opened::downgrade(all)[&id])
+        Ok(DataGuard::downgrade(all)[&id])
     }
 
-    async fn all(&self) -> Result<OpenRead<'_, HashMap<u64, i64>>, AcquireError> {
+    async fn all(&self) -> Result<DataReadGuard<'_, HashMap<u64, i64>>, AcquireError> {
         self.0.read().await
     }
 
@@ -48,7 +48,7 @@ impl Accounts {
 
 #[tokio::test]
 async fn service_is_ported_by_renaming_types() -> Result<(), AcquireError> {
-    let lock = Node::standalone().rw_lock("accounts");
+    let lock = Node::in_process().rw_lock("accounts");
     let accounts = Accounts(Guarded::new(lock, HashMap::new()));
     assert_eq!(accounts.pay(7, 5).await?, 5);
     assert_eq!(accounts.all().await?.len(), 1);
@@ -64,7 +64,7 @@ async fn ends(task: impl Future<Output = ()>) -> bool {
 
 #[tokio::test]
 async fn timeout_interrupts_a_loop_of_uncontended_locks() {
-    let lock = Node::standalone().rw_lock("x");
+    let lock = Node::in_process().rw_lock("x");
     let endless = async {
         loop {
             drop(lock.read().await.expect("free"));
@@ -75,7 +75,7 @@ async fn timeout_interrupts_a_loop_of_uncontended_locks() {
 
 #[tokio::test]
 async fn timeout_interrupts_a_loop_of_uncontended_permits() {
-    let slots = Node::standalone().semaphore("x", 2);
+    let slots = Node::in_process().semaphore("x", 2);
     let endless = async {
         loop {
             drop(slots.acquire(1).await.expect("free"));
@@ -97,7 +97,7 @@ async fn timeout_interrupts_a_loop_on_a_local_lock() {
 
 #[tokio::test]
 async fn requests_work_with_future_combinators() {
-    let node = Node::standalone();
+    let node = Node::in_process();
     let locks = ["a", "b"].map(|name| node.rw_lock(name));
     let guards = join_all(locks.iter().map(RwLock::read)).await;
     assert!(guards.iter().all(Result::is_ok));
@@ -124,25 +124,30 @@ async fn blocking_on_the_nodes_own_runtime_panics_with_advice() {
     told(&|| drop(lock.read().blocking()));
     told(&|| drop(slots.acquire(1).blocking()));
     told(&|| drop(RwLock::default().read().blocking()));
-    told(&|| drop(node.lock_all([rm_rwlock::all::Named::read("x")]).blocking()));
+    told(&|| {
+        drop(
+            node.lock_all([rm_rwlock::all::LockSpec::read("x")])
+                .blocking(),
+        )
+    });
 }
 
 #[tokio::test]
 async fn repeated_blocking_calls_are_served_by_the_library_thread() {
-    let lock = Node::standalone().rw_lock("x");
+    let lock = Node::in_process().rw_lock("x");
     assert!((0..10_000).all(|_| lock.write().blocking().is_ok()));
 }
 
 #[tokio::test]
 async fn blocking_is_allowed_in_spawn_blocking() {
-    let lock = Node::standalone().rw_lock("x");
+    let lock = Node::in_process().rw_lock("x");
     let blocking = tokio::task::spawn_blocking(move || lock.write().blocking().map(drop));
     assert_eq!(blocking.await.expect("no panic"), Ok(()));
 }
 
 #[tokio::test]
 async fn loop_of_uncontended_locks_lets_other_tasks_run() {
-    let lock = Node::standalone().rw_lock("x");
+    let lock = Node::in_process().rw_lock("x");
     let other = tokio::spawn(async {});
     // Tokio makes a task yield once it has used its budget of 128 units, and at least one lock
     // request in sixteen uses a unit.
@@ -154,7 +159,7 @@ async fn loop_of_uncontended_locks_lets_other_tasks_run() {
 
 #[tokio::test]
 async fn request_keeps_its_place_when_the_task_budget_is_exhausted() {
-    let lock = Node::standalone().rw_lock("x");
+    let lock = Node::in_process().rw_lock("x");
     let held = lock.write().await.expect("free");
     while tokio::task::coop::consume_budget().now_or_never().is_some() {}
     let mut first = pin!(lock.write().into_future());
@@ -173,7 +178,7 @@ async fn request_keeps_its_place_when_the_task_budget_is_exhausted() {
 
 #[tokio::test]
 async fn dropping_a_request_that_yielded_for_budget_frees_the_lock() {
-    let lock = Node::standalone().rw_lock("x");
+    let lock = Node::in_process().rw_lock("x");
     drop(lock.write().await.expect("free"));
     while tokio::task::coop::consume_budget().now_or_never().is_some() {}
     let mut request = Box::pin(lock.write().into_future());

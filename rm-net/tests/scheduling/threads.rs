@@ -113,7 +113,7 @@ fn a_client_needs_no_runtime_at_all() {
 
 #[test]
 fn static_node_times_out_requests_with_or_without_a_runtime() {
-    static NODE: LazyLock<Node> = LazyLock::new(Node::standalone);
+    static NODE: LazyLock<Node> = LazyLock::new(Node::in_process);
     // This runtime shuts down before it has run any spawned task.
     one_thread().block_on(async { drop(NODE.rw_lock("x").write().await) });
     let lock = NODE.rw_lock("x");
@@ -131,7 +131,7 @@ fn static_node_times_out_requests_with_or_without_a_runtime() {
 #[test]
 fn threadless_node_stops_with_its_runtime_even_if_no_task_ran() {
     let runtime = one_thread();
-    let node = runtime.block_on(async { Node::builder().without_thread().standalone() });
+    let node = runtime.block_on(async { Node::builder().without_thread().in_process() });
     drop(runtime);
     let lock = node.rw_lock("x");
     let outcome = lock.write().blocking();

@@ -29,7 +29,8 @@ async fn sure(server: &Node, count: usize) -> usize {
         reads.spawn(async move {
             let guard = lock.read().await.expect("granted");
             let value = guard.value().expect("the lock is held");
-            value.is_some_and(|value| !value.is_doubtful() && *value.bytes == *process::value_of(n))
+            value
+                .is_some_and(|value| !value.may_be_stale() && *value.bytes == *process::value_of(n))
         });
     }
     let read = tokio::time::timeout(process::MANY, reads.join_all()).await;
@@ -205,7 +206,7 @@ async fn values_survive_closing_the_client_while_the_link_is_stalled() {
         let lock = cluster.server.rw_lock(format!("v/{n}"));
         let guard = lock.read().await.expect("granted");
         let found = guard.value().expect("the lock is held");
-        let is_sure = found.is_some_and(|found| !found.is_doubtful() && *found.bytes == *value(n));
+        let is_sure = found.is_some_and(|found| !found.may_be_stale() && *found.bytes == *value(n));
         sure += usize::from(is_sure);
     }
     assert_eq!(sure, COUNT);

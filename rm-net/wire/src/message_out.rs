@@ -158,7 +158,7 @@ pub(super) fn value(value: Option<&Value>) -> Result<Option<pb::Value>, WireErro
     limits::length("Value.bytes", value.bytes.len(), 0, VALUE_BYTES_MAX)?;
     Ok(Some(pb::Value {
         version: value.version,
-        doubtful: value.is_doubtful(),
+        doubtful: value.may_be_stale(),
         bytes: bytes(&value.bytes),
     }))
 }

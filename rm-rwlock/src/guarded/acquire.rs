@@ -3,9 +3,10 @@
 
 use super::Guarded;
 #[cfg(doc)]
-use super::opened::Opened;
+use super::opened::DataGuard;
 use super::opened::{
-    OpenRead, OpenUpgradable, OpenWrite, OwnedOpenRead, OwnedOpenUpgradable, OwnedOpenWrite,
+    DataReadGuard, DataUpgradableGuard, DataWriteGuard, OwnedDataReadGuard,
+    OwnedDataUpgradableGuard, OwnedDataWriteGuard,
 };
 use super::opening::Opening;
 use super::storage::opened;
@@ -23,11 +24,11 @@ impl<T: ?Sized> Guarded<T> {
     /// The request fails with an [`AcquireError`] if the lock cannot be acquired. It fails with
     /// [`AcquireError::Busy`] if a guard that has lost the lock is still borrowing the data.
     #[track_caller]
-    pub fn read(&self) -> Opening<OpenRead<'_, T>> {
+    pub fn read(&self) -> Opening<DataReadGuard<'_, T>> {
         Opening::new(self.lock.read(), &self.place)
     }
 
-    /// Like [`read`](Self::read), but the result can be [upgraded](Opened::upgrade) to write
+    /// Like [`read`](Self::read), but the result can be [upgraded](DataGuard::upgrade) to write
     /// access.
     ///
     /// # Errors
@@ -35,7 +36,7 @@ impl<T: ?Sized> Guarded<T> {
     /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
     /// timeout.
     #[track_caller]
-    pub fn upgradable_read(&self) -> Opening<OpenUpgradable<'_, T>> {
+    pub fn upgradable_read(&self) -> Opening<DataUpgradableGuard<'_, T>> {
         Opening::new(self.lock.upgradable_read(), &self.place)
     }
 
@@ -47,7 +48,7 @@ impl<T: ?Sized> Guarded<T> {
     /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
     /// timeout.
     #[track_caller]
-    pub fn write(&self) -> Opening<OpenWrite<'_, T>> {
+    pub fn write(&self) -> Opening<DataWriteGuard<'_, T>> {
         Opening::new(self.lock.write(), &self.place)
     }
 
@@ -60,11 +61,11 @@ impl<T: ?Sized> Guarded<T> {
     /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
     /// Other [`AcquireError`]s are also possible.
     #[track_caller]
-    pub fn try_read(&self) -> Opening<OpenRead<'_, T>> {
+    pub fn try_read(&self) -> Opening<DataReadGuard<'_, T>> {
         Opening::new(self.lock.try_read(), &self.place)
     }
 
-    /// Like [`try_read`](Self::try_read), but the result can be [upgraded](Opened::upgrade) to
+    /// Like [`try_read`](Self::try_read), but the result can be [upgraded](DataGuard::upgrade) to
     /// write access.
     ///
     /// # Errors
@@ -72,7 +73,7 @@ impl<T: ?Sized> Guarded<T> {
     /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
     /// Other [`AcquireError`]s are also possible.
     #[track_caller]
-    pub fn try_upgradable_read(&self) -> Opening<OpenUpgradable<'_, T>> {
+    pub fn try_upgradable_read(&self) -> Opening<DataUpgradableGuard<'_, T>> {
         Opening::new(self.lock.try_upgradable_read(), &self.place)
     }
 
@@ -83,27 +84,27 @@ impl<T: ?Sized> Guarded<T> {
     /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
     /// Other [`AcquireError`]s are also possible.
     #[track_caller]
-    pub fn try_write(&self) -> Opening<OpenWrite<'_, T>> {
+    pub fn try_write(&self) -> Opening<DataWriteGuard<'_, T>> {
         Opening::new(self.lock.try_write(), &self.place)
     }
 
     /// Borrows the data for reading if the lock can be acquired from this node's cached credit.
     /// This method never sends a message or waits.
     #[must_use]
-    pub fn try_read_cached(&self) -> Option<OpenRead<'_, T>> {
+    pub fn try_read_cached(&self) -> Option<DataReadGuard<'_, T>> {
         opened(&self.place, self.lock.try_read_cached()?)
     }
 
     /// Like [`try_read_cached`](Self::try_read_cached), but the result can be upgraded to write
     /// access.
     #[must_use]
-    pub fn try_upgradable_read_cached(&self) -> Option<OpenUpgradable<'_, T>> {
+    pub fn try_upgradable_read_cached(&self) -> Option<DataUpgradableGuard<'_, T>> {
         opened(&self.place, self.lock.try_upgradable_read_cached()?)
     }
 
     /// Like [`try_read_cached`](Self::try_read_cached), but gives write access to the data.
     #[must_use]
-    pub fn try_write_cached(&self) -> Option<OpenWrite<'_, T>> {
+    pub fn try_write_cached(&self) -> Option<DataWriteGuard<'_, T>> {
         opened(&self.place, self.lock.try_write_cached()?)
     }
 
@@ -115,7 +116,7 @@ impl<T: ?Sized> Guarded<T> {
     /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
     /// timeout.
     #[track_caller]
-    pub fn read_owned(&self) -> Opening<OwnedOpenRead<T>> {
+    pub fn read_owned(&self) -> Opening<OwnedDataReadGuard<T>> {
         Opening::new(self.lock.read_owned(), &self.place)
     }
 
@@ -127,7 +128,7 @@ impl<T: ?Sized> Guarded<T> {
     /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
     /// timeout.
     #[track_caller]
-    pub fn upgradable_read_owned(&self) -> Opening<OwnedOpenUpgradable<T>> {
+    pub fn upgradable_read_owned(&self) -> Opening<OwnedDataUpgradableGuard<T>> {
         Opening::new(self.lock.upgradable_read_owned(), &self.place)
     }
 
@@ -139,7 +140,7 @@ impl<T: ?Sized> Guarded<T> {
     /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
     /// timeout.
     #[track_caller]
-    pub fn write_owned(&self) -> Opening<OwnedOpenWrite<T>> {
+    pub fn write_owned(&self) -> Opening<OwnedDataWriteGuard<T>> {
         Opening::new(self.lock.write_owned(), &self.place)
     }
 
@@ -151,7 +152,7 @@ impl<T: ?Sized> Guarded<T> {
     /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
     /// Other [`AcquireError`]s are also possible.
     #[track_caller]
-    pub fn try_read_owned(&self) -> Opening<OwnedOpenRead<T>> {
+    pub fn try_read_owned(&self) -> Opening<OwnedDataReadGuard<T>> {
         Opening::new(self.lock.try_read_owned(), &self.place)
     }
 
@@ -163,7 +164,7 @@ impl<T: ?Sized> Guarded<T> {
     /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
     /// Other [`AcquireError`]s are also possible.
     #[track_caller]
-    pub fn try_upgradable_read_owned(&self) -> Opening<OwnedOpenUpgradable<T>> {
+    pub fn try_upgradable_read_owned(&self) -> Opening<OwnedDataUpgradableGuard<T>> {
         Opening::new(self.lock.try_upgradable_read_owned(), &self.place)
     }
 
@@ -175,28 +176,28 @@ impl<T: ?Sized> Guarded<T> {
     /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
     /// Other [`AcquireError`]s are also possible.
     #[track_caller]
-    pub fn try_write_owned(&self) -> Opening<OwnedOpenWrite<T>> {
+    pub fn try_write_owned(&self) -> Opening<OwnedDataWriteGuard<T>> {
         Opening::new(self.lock.try_write_owned(), &self.place)
     }
 
     /// Like [`try_read_cached`](Self::try_read_cached), but the result owns a handle to the lock
     /// instead of borrowing `self`.
     #[must_use]
-    pub fn try_read_cached_owned(&self) -> Option<OwnedOpenRead<T>> {
+    pub fn try_read_cached_owned(&self) -> Option<OwnedDataReadGuard<T>> {
         opened(&self.place, self.lock.try_read_cached_owned()?)
     }
 
     /// Like [`try_upgradable_read_cached`](Self::try_upgradable_read_cached), but the result owns a
     /// handle to the lock instead of borrowing `self`.
     #[must_use]
-    pub fn try_upgradable_read_cached_owned(&self) -> Option<OwnedOpenUpgradable<T>> {
+    pub fn try_upgradable_read_cached_owned(&self) -> Option<OwnedDataUpgradableGuard<T>> {
         opened(&self.place, self.lock.try_upgradable_read_cached_owned()?)
     }
 
     /// Like [`try_write_cached`](Self::try_write_cached), but the result owns a handle to the lock
     /// instead of borrowing `self`.
     #[must_use]
-    pub fn try_write_cached_owned(&self) -> Option<OwnedOpenWrite<T>> {
+    pub fn try_write_cached_owned(&self) -> Option<OwnedDataWriteGuard<T>> {
         opened(&self.place, self.lock.try_write_cached_owned()?)
     }
 }

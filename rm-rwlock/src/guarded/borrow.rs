@@ -19,7 +19,7 @@ pub(super) type Whole<T, M> = <M as Opens>::Borrow<T>;
 /// A shared borrow of the data.
 #[diagnostic::on_unimplemented(
     message = "this data is open for writing",
-    note = "use `Opened::map_mut` or `Opened::filter_map_mut` to borrow a part of it"
+    note = "use `DataGuard::map_mut` or `DataGuard::filter_map_mut` to borrow a part of it"
 )]
 pub trait Inspects: Deref + Sized {
     /// A shared borrow of a part of the data.
@@ -36,7 +36,7 @@ pub trait Inspects: Deref + Sized {
 /// An exclusive borrow of the data.
 #[diagnostic::on_unimplemented(
     message = "this data is open for reading",
-    note = "use `Opened::map` or `Opened::filter_map` to borrow a part of it",
+    note = "use `DataGuard::map` or `DataGuard::filter_map` to borrow a part of it",
     note = "a mapped part of an `Exclusive` cannot be mapped again; map to the inner part in one step"
 )]
 pub trait Changes: DerefMut + Sized {

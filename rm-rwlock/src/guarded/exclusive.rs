@@ -7,7 +7,7 @@ use rm_core::runtime::{Handle, Resource, ResourceRef};
 use tokio::sync::Mutex;
 
 use super::error::OpenError;
-use super::opened::{Alone, Opened};
+use super::opened::{Alone, DataGuard};
 use super::opening::Opening;
 use super::storage::{Open as _, Place, opened};
 #[cfg(doc)]
@@ -53,11 +53,11 @@ pub type CellAlone<T> = Arc<Mutex<T>>;
 
 /// Write access to the data of an [`Exclusive`]. `R` determines whether the guard borrows or owns
 /// the lock's handle.
-pub type OpenedAlone<T, R> = Opened<T, Write, R, Alone<T>>;
+pub type GenericDataExclusiveGuard<T, R> = DataGuard<T, Write, R, Alone<T>>;
 /// Write access to the data of an [`Exclusive`], through a borrowed lock handle.
-pub type OpenExclusive<'a, T> = OpenedAlone<T, &'a Resource<RwLockType>>;
+pub type DataExclusiveGuard<'a, T> = GenericDataExclusiveGuard<T, &'a Resource<RwLockType>>;
 /// Write access to the data of an [`Exclusive`], through an owned lock handle.
-pub type OwnedOpenExclusive<T> = OpenedAlone<T, Handle<RwLockType>>;
+pub type OwnedDataExclusiveGuard<T> = GenericDataExclusiveGuard<T, Handle<RwLockType>>;
 
 impl<T> Exclusive<T> {
     /// Wraps process-local `data` so that it is protected by `lock`.
@@ -115,11 +115,14 @@ impl<T: ?Sized> Exclusive<T> {
     ///
     /// Returns an [`OpenError`] that contains the guard if the guard belongs to another lock, the
     /// guard was lost, or the data is already borrowed.
-    pub fn open<R>(&self, guard: Guard<Write, R>) -> Result<OpenedAlone<T, R>, OpenError<Write, R>>
+    pub fn open<R>(
+        &self,
+        guard: Guard<Write, R>,
+    ) -> Result<GenericDataExclusiveGuard<T, R>, OpenError<Write, R>>
     where
         R: ResourceRef<RwLockType>,
     {
-        Opened::open_by(&self.lock, &self.place, guard)
+        DataGuard::open_by(&self.lock, &self.place, guard)
     }
 
     /// Acquires the lock for writing and borrows the data mutably.
@@ -132,7 +135,7 @@ impl<T: ?Sized> Exclusive<T> {
     /// The request fails with an [`AcquireError`] if the lock cannot be acquired. It fails with
     /// [`AcquireError::Busy`] if a guard that has lost the lock is still borrowing the data.
     #[track_caller]
-    pub fn write(&self) -> Opening<OpenExclusive<'_, T>> {
+    pub fn write(&self) -> Opening<DataExclusiveGuard<'_, T>> {
         Opening::new(self.lock.write(), &self.place)
     }
 
@@ -145,14 +148,14 @@ impl<T: ?Sized> Exclusive<T> {
     /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
     /// Other [`AcquireError`]s are also possible.
     #[track_caller]
-    pub fn try_write(&self) -> Opening<OpenExclusive<'_, T>> {
+    pub fn try_write(&self) -> Opening<DataExclusiveGuard<'_, T>> {
         Opening::new(self.lock.try_write(), &self.place)
     }
 
     /// Borrows the data mutably if the lock can be acquired from this node's cached credit. This
     /// method never sends a message or waits.
     #[must_use]
-    pub fn try_write_cached(&self) -> Option<OpenExclusive<'_, T>> {
+    pub fn try_write_cached(&self) -> Option<DataExclusiveGuard<'_, T>> {
         opened(&self.place, self.lock.try_write_cached()?)
     }
 
@@ -164,7 +167,7 @@ impl<T: ?Sized> Exclusive<T> {
     /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
     /// timeout.
     #[track_caller]
-    pub fn write_owned(&self) -> Opening<OwnedOpenExclusive<T>> {
+    pub fn write_owned(&self) -> Opening<OwnedDataExclusiveGuard<T>> {
         Opening::new(self.lock.write_owned(), &self.place)
     }
 
@@ -176,14 +179,14 @@ impl<T: ?Sized> Exclusive<T> {
     /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
     /// Other [`AcquireError`]s are also possible.
     #[track_caller]
-    pub fn try_write_owned(&self) -> Opening<OwnedOpenExclusive<T>> {
+    pub fn try_write_owned(&self) -> Opening<OwnedDataExclusiveGuard<T>> {
         Opening::new(self.lock.try_write_owned(), &self.place)
     }
 
     /// Like [`try_write_cached`](Self::try_write_cached), but the result owns a handle to the lock
     /// instead of borrowing `self`.
     #[must_use]
-    pub fn try_write_cached_owned(&self) -> Option<OwnedOpenExclusive<T>> {
+    pub fn try_write_cached_owned(&self) -> Option<OwnedDataExclusiveGuard<T>> {
         opened(&self.place, self.lock.try_write_cached_owned()?)
     }
 }

@@ -3,7 +3,7 @@
 //! The data is never sent over the network. Each process has its own data, such as an open file, a
 //! connection, or a cached copy of shared state. The wrapper ensures that the data is accessed only
 //! while the lock is held. It also lets you check whether another node may have changed the shared
-//! state since you copied it ([`Opened::is_current`]).
+//! state since you copied it ([`DataGuard::is_current`]).
 //!
 //! **Memory safety does not depend on leases.** A lost guard may still be in use when the lock is
 //! granted to another task in this process. The data therefore tracks its own borrows, and
@@ -25,10 +25,12 @@ use std::sync::Arc;
 use rm_core::runtime::ResourceRef;
 
 pub use self::error::{OpenError, OpenRefused};
-pub use self::exclusive::{CellAlone, Exclusive, OpenExclusive, OpenedAlone, OwnedOpenExclusive};
+pub use self::exclusive::{
+    CellAlone, DataExclusiveGuard, Exclusive, GenericDataExclusiveGuard, OwnedDataExclusiveGuard,
+};
 pub use self::opened::{
-    Alone, OpenRead, OpenUpgradable, OpenWrite, Opened, OwnedOpenRead, OwnedOpenUpgradable,
-    OwnedOpenWrite, PartOf, PartOfAlone, PartOfMut,
+    Alone, DataGuard, DataReadGuard, DataUpgradableGuard, DataWriteGuard, OwnedDataReadGuard,
+    OwnedDataUpgradableGuard, OwnedDataWriteGuard, PartOf, PartOfAlone, PartOfMut,
 };
 pub use self::opening::{OpenUpgrade, Opening};
 use self::storage::{Open as _, Place};
@@ -37,28 +39,38 @@ use crate::guard::Guard;
 use crate::lock::RwLock;
 use crate::mode::Mode;
 
+// The names that earlier releases used.
+#[doc(hidden)]
+pub use self::{
+    DataExclusiveGuard as OpenExclusive, DataGuard as Opened, DataReadGuard as OpenRead,
+    DataUpgradableGuard as OpenUpgradable, DataWriteGuard as OpenWrite,
+    GenericDataExclusiveGuard as OpenedAlone, OwnedDataExclusiveGuard as OwnedOpenExclusive,
+    OwnedDataReadGuard as OwnedOpenRead, OwnedDataUpgradableGuard as OwnedOpenUpgradable,
+    OwnedDataWriteGuard as OwnedOpenWrite,
+};
+
 /// Process-local data protected by a distributed read-write lock. Clones refer to the same data.
 ///
 /// # Examples
 ///
 /// ```
 /// # use rm_rwlock::doc::{block_on, domain};
-/// use rm_rwlock::guarded::{Guarded, Opened};
+/// use rm_rwlock::guarded::{Guarded, DataGuard};
 /// use rm_rwlock::RwLock;
 ///
 /// # block_on(async {
 /// # let domain = domain();
 /// let copy = Guarded::new(RwLock::new(&domain, "volumes/42"), Vec::new());
 /// let mut writer = copy.write().await?;
-/// if !Opened::is_current(&writer) {
+/// if !DataGuard::is_current(&writer) {
 ///     *writer = vec![1, 2]; // reload from the store
 /// }
 /// writer.push(3);
-/// Opened::mark_current(&writer);
+/// DataGuard::mark_current(&writer);
 /// drop(writer);
 ///
 /// let reader = copy.read().await?;
-/// assert!(Opened::is_current(&reader), "no other writer intervened");
+/// assert!(DataGuard::is_current(&reader), "no other writer intervened");
 /// assert_eq!(*reader, [1, 2, 3]);
 /// # Ok::<(), rm_rwlock::AcquireError>(())
 /// # }).unwrap();
@@ -145,13 +157,13 @@ impl<T: ?Sized> Guarded<T> {
     /// # use std::time::Duration;
     /// # use rm_rwlock::doc::{block_on, domain};
     /// # use rm_rwlock::RwLock;
-    /// # use rm_rwlock::guarded::{Guarded, Opened};
+    /// # use rm_rwlock::guarded::{Guarded, DataGuard};
     /// # block_on(async {
     /// # let data = Guarded::new(RwLock::new(&domain(), "x"), 7);
     /// let guard = data.lock().upgradable_read_owned().timeout(Duration::from_secs(5)).await?;
     /// let seen = data.open(guard)?;
     /// if *seen == 7 {
-    ///     *Opened::upgrade(seen).await? = 8; // no other writer can intervene
+    ///     *DataGuard::upgrade(seen).await? = 8; // no other writer can intervene
     /// }
     /// # Ok::<(), rm_rwlock::AcquireError>(())
     /// # }).unwrap();
@@ -162,12 +174,12 @@ impl<T: ?Sized> Guarded<T> {
     /// Returns an [`OpenError`] that contains the guard if the guard belongs to another lock or was
     /// lost. It also fails if the data is still borrowed through a lost guard, or through a guard
     /// that was requested with the same group ID.
-    pub fn open<M, R>(&self, guard: Guard<M, R>) -> Result<Opened<T, M, R>, OpenError<M, R>>
+    pub fn open<M, R>(&self, guard: Guard<M, R>) -> Result<DataGuard<T, M, R>, OpenError<M, R>>
     where
         M: Mode,
         R: ResourceRef<RwLockType>,
     {
-        Opened::open_by(&self.lock, &self.place, guard)
+        DataGuard::open_by(&self.lock, &self.place, guard)
     }
 }
 

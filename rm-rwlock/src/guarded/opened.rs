@@ -21,14 +21,14 @@ use crate::upgrade::reduced;
 /// Access to guarded data, together with the guard that protects it. It dereferences to the data,
 /// mutably if the guard is a write guard.
 ///
-/// The operations of this type are associated functions, such as `Opened::guard(&opened)`, so that
-/// they do not shadow methods of the data. The data stays accessible if the guard is lost. To
+/// The operations of this type are associated functions, such as `DataGuard::guard(&opened)`, so
+/// that they do not shadow methods of the data. The data stays accessible if the guard is lost. To
 /// detect a loss, check [`Guard::is_valid`] or wait for [`Guard::lost`].
 ///
-/// In signatures, use an alias such as [`OpenRead`] or [`OpenWrite`]. `B` is the type of the
-/// borrow, which covers the whole data unless you [map](Self::map) it to a part.
+/// In signatures, use an alias such as [`DataReadGuard`] or [`DataWriteGuard`]. `B` is the type of
+/// the borrow, which covers the whole data unless you [map](Self::map) it to a part.
 #[must_use = "dropping it releases the lock"]
-pub struct Opened<T, M, R, B = Whole<T, M>>
+pub struct DataGuard<T, M, R, B = Whole<T, M>>
 where
     T: ?Sized,
     M: Mode,
@@ -45,33 +45,34 @@ where
 }
 
 /// Read access to guarded data, through a borrowed lock handle.
-pub type OpenRead<'a, T, B = Whole<T, Read>> = Opened<T, Read, &'a Resource<RwLockType>, B>;
+pub type DataReadGuard<'a, T, B = Whole<T, Read>> = DataGuard<T, Read, &'a Resource<RwLockType>, B>;
 /// Upgradable read access to guarded data, through a borrowed lock handle.
-pub type OpenUpgradable<'a, T, B = Whole<T, Upgradable>> =
-    Opened<T, Upgradable, &'a Resource<RwLockType>, B>;
+pub type DataUpgradableGuard<'a, T, B = Whole<T, Upgradable>> =
+    DataGuard<T, Upgradable, &'a Resource<RwLockType>, B>;
 /// Write access to guarded data, through a borrowed lock handle.
-pub type OpenWrite<'a, T, B = Whole<T, Write>> = Opened<T, Write, &'a Resource<RwLockType>, B>;
+pub type DataWriteGuard<'a, T, B = Whole<T, Write>> =
+    DataGuard<T, Write, &'a Resource<RwLockType>, B>;
 /// Read access to guarded data, through an owned lock handle.
-pub type OwnedOpenRead<T, B = Whole<T, Read>> = Opened<T, Read, Handle<RwLockType>, B>;
+pub type OwnedDataReadGuard<T, B = Whole<T, Read>> = DataGuard<T, Read, Handle<RwLockType>, B>;
 /// Upgradable read access to guarded data, through an owned lock handle.
-pub type OwnedOpenUpgradable<T, B = Whole<T, Upgradable>> =
-    Opened<T, Upgradable, Handle<RwLockType>, B>;
+pub type OwnedDataUpgradableGuard<T, B = Whole<T, Upgradable>> =
+    DataGuard<T, Upgradable, Handle<RwLockType>, B>;
 /// Write access to guarded data, through an owned lock handle.
-pub type OwnedOpenWrite<T, B = Whole<T, Write>> = Opened<T, Write, Handle<RwLockType>, B>;
+pub type OwnedDataWriteGuard<T, B = Whole<T, Write>> = DataGuard<T, Write, Handle<RwLockType>, B>;
 
 /// The borrow type for the data of an [`Exclusive`](super::Exclusive).
 pub type Alone<T> = OwnedMutexGuard<T>;
 /// The borrow type for reading a part `U` of the data `T`, as in
-/// `OpenRead<'_, str, PartOf<Config, str>>`.
+/// `DataReadGuard<'_, str, PartOf<Config, str>>`.
 pub type PartOf<T, U> = <Whole<T, Read> as Inspects>::Part<U>;
 /// The borrow type for writing a part `U` of the data `T`, as in
-/// `OpenWrite<'_, str, PartOfMut<Config, str>>`.
+/// `DataWriteGuard<'_, str, PartOfMut<Config, str>>`.
 pub type PartOfMut<T, U> = <Whole<T, Write> as Changes>::Part<U>;
 /// The borrow type for accessing a part `U` of the data in an [`Exclusive<T>`](super::Exclusive),
-/// as in `OpenWrite<'_, str, PartOfAlone<Config, str>>`.
+/// as in `DataWriteGuard<'_, str, PartOfAlone<Config, str>>`.
 pub type PartOfAlone<T, U> = <Alone<T> as Changes>::Part<U>;
 
-impl<T, M, R, B> Opened<T, M, R, B>
+impl<T, M, R, B> DataGuard<T, M, R, B>
 where
     T: ?Sized,
     M: Mode,
@@ -160,7 +161,7 @@ where
     fn part<U: ?Sized, C>(
         self,
         find: impl FnOnce(B) -> Result<C, B>,
-    ) -> Result<Opened<U, M, R, C>, Self> {
+    ) -> Result<DataGuard<U, M, R, C>, Self> {
         let Self {
             borrow,
             guard,
@@ -172,7 +173,7 @@ where
         // leaks it.
         let (owner, borrow) = ProcessBound::into_parts(borrow);
         match find(borrow) {
-            Ok(part) => Ok(Opened::from_parts(
+            Ok(part) => Ok(DataGuard::from_parts(
                 ProcessBound::owned_by(owner, part),
                 guard,
                 current,
@@ -186,7 +187,7 @@ where
     }
 }
 
-impl<T, M, R, B> Opened<T, M, R, B>
+impl<T, M, R, B> DataGuard<T, M, R, B>
 where
     T: ?Sized,
     M: Mode,
@@ -200,15 +201,15 @@ where
     /// ```
     /// # use rm_rwlock::doc::{block_on, domain};
     /// use rm_rwlock::RwLock;
-    /// use rm_rwlock::guarded::{Guarded, OpenRead, Opened, PartOf};
+    /// use rm_rwlock::guarded::{Guarded, DataReadGuard, DataGuard, PartOf};
     ///
     /// struct Config {
     ///     name: String,
     /// }
-    /// type Name<'a> = OpenRead<'a, str, PartOf<Config, str>>;
+    /// type Name<'a> = DataReadGuard<'a, str, PartOf<Config, str>>;
     ///
-    /// fn name(open: OpenRead<'_, Config>) -> Name<'_> {
-    ///     Opened::map(open, |config| config.name.as_str())
+    /// fn name(open: DataReadGuard<'_, Config>) -> Name<'_> {
+    ///     DataGuard::map(open, |config| config.name.as_str())
     /// }
     /// # block_on(async {
     /// # let config = Config { name: "a".into() };
@@ -217,7 +218,10 @@ where
     /// # Ok::<(), rm_rwlock::AcquireError>(())
     /// # }).unwrap();
     /// ```
-    pub fn map<U: ?Sized>(this: Self, find: impl FnOnce(&T) -> &U) -> Opened<U, M, R, B::Part<U>> {
+    pub fn map<U: ?Sized>(
+        this: Self,
+        find: impl FnOnce(&T) -> &U,
+    ) -> DataGuard<U, M, R, B::Part<U>> {
         let part = Self::filter_map(this, |data| Some(find(data)));
         part.unwrap_or_else(|_| unreachable!("the closure always returns `Some`"))
     }
@@ -230,12 +234,12 @@ where
     pub fn filter_map<U: ?Sized>(
         this: Self,
         find: impl FnOnce(&T) -> Option<&U>,
-    ) -> Result<Opened<U, M, R, B::Part<U>>, Self> {
+    ) -> Result<DataGuard<U, M, R, B::Part<U>>, Self> {
         this.part(|borrow| borrow.part(find))
     }
 }
 
-impl<T, R, B> Opened<T, Write, R, B>
+impl<T, R, B> DataGuard<T, Write, R, B>
 where
     T: ?Sized,
     R: ResourceRef<RwLockType>,
@@ -248,10 +252,10 @@ where
     /// ```
     /// # use rm_rwlock::doc::{block_on, domain};
     /// # use rm_rwlock::RwLock;
-    /// # use rm_rwlock::guarded::{Guarded, Opened};
+    /// # use rm_rwlock::guarded::{Guarded, DataGuard};
     /// # block_on(async {
     /// # let pair = Guarded::new(RwLock::new(&domain(), "pair"), (1, 2));
-    /// let mut second = Opened::map_mut(pair.write().await?, |pair| &mut pair.1);
+    /// let mut second = DataGuard::map_mut(pair.write().await?, |pair| &mut pair.1);
     /// *second += 1;
     /// drop(second);
     /// assert_eq!(*pair.read().await?, (1, 3));
@@ -261,7 +265,7 @@ where
     pub fn map_mut<U: ?Sized>(
         this: Self,
         find: impl FnOnce(&mut T) -> &mut U,
-    ) -> Opened<U, Write, R, B::Part<U>> {
+    ) -> DataGuard<U, Write, R, B::Part<U>> {
         let part = Self::filter_map_mut(this, |data| Some(find(data)));
         part.unwrap_or_else(|_| unreachable!("the closure always returns `Some`"))
     }
@@ -274,12 +278,12 @@ where
     pub fn filter_map_mut<U: ?Sized>(
         this: Self,
         find: impl FnOnce(&mut T) -> Option<&mut U>,
-    ) -> Result<Opened<U, Write, R, B::Part<U>>, Self> {
+    ) -> Result<DataGuard<U, Write, R, B::Part<U>>, Self> {
         this.part(|borrow| borrow.part(find))
     }
 }
 
-impl<T: ?Sized, M: Mode, R: ResourceRef<RwLockType>> Opened<T, M, R> {
+impl<T: ?Sized, M: Mode, R: ResourceRef<RwLockType>> DataGuard<T, M, R> {
     /// Atomically downgrades to read access, like [`Guard::downgrade`]. Waiting readers are
     /// admitted, and no writer can intervene.
     ///
@@ -288,28 +292,28 @@ impl<T: ?Sized, M: Mode, R: ResourceRef<RwLockType>> Opened<T, M, R> {
     /// ```
     /// # use rm_rwlock::doc::{block_on, domain};
     /// # use rm_rwlock::RwLock;
-    /// # use rm_rwlock::guarded::{Guarded, Opened};
+    /// # use rm_rwlock::guarded::{Guarded, DataGuard};
     /// # block_on(async {
     /// # let all = Guarded::new(RwLock::new(&domain(), "all"), Vec::new());
     /// let mut writer = all.write().await?;
     /// writer.push(1);
-    /// let reader = Opened::downgrade(writer);
+    /// let reader = DataGuard::downgrade(writer);
     /// assert_eq!(all.try_read().await?.len(), reader.len());
     /// # Ok::<(), rm_rwlock::AcquireError>(())
     /// # }).unwrap();
     /// ```
-    pub fn downgrade(this: Self) -> Opened<T, Read, R> {
+    pub fn downgrade(this: Self) -> DataGuard<T, Read, R> {
         // Downgrade the borrow before the lock. Otherwise a newly admitted reader could find the
         // data still borrowed exclusively, and fail.
         let (owner, borrow) = ProcessBound::into_parts(this.borrow);
         let borrow = ProcessBound::owned_by(owner, M::downgrade(borrow));
 
         let guard = reduced(this.guard.into_held(), &RwCredit::READ);
-        Opened::from_parts(borrow, guard, this.current)
+        DataGuard::from_parts(borrow, guard, this.current)
     }
 }
 
-impl<T: ?Sized, R: ResourceRef<RwLockType>> Opened<T, Upgradable, R> {
+impl<T: ?Sized, R: ResourceRef<RwLockType>> DataGuard<T, Upgradable, R> {
     /// Upgrades to write access once the current readers have released the lock, like
     /// [`Guard::upgrade`]. No writer can intervene, so the data that you have read remains valid.
     ///
@@ -318,12 +322,12 @@ impl<T: ?Sized, R: ResourceRef<RwLockType>> Opened<T, Upgradable, R> {
     /// ```
     /// # use rm_rwlock::doc::{block_on, domain};
     /// # use rm_rwlock::RwLock;
-    /// # use rm_rwlock::guarded::{Guarded, Opened};
+    /// # use rm_rwlock::guarded::{Guarded, DataGuard};
     /// # block_on(async {
     /// # let count = Guarded::new(RwLock::new(&domain(), "count"), 7);
     /// let seen = count.upgradable_read().await?;
     /// if *seen == 7 {
-    ///     *Opened::upgrade(seen).await? = 8;
+    ///     *DataGuard::upgrade(seen).await? = 8;
     /// }
     /// # Ok::<(), rm_rwlock::AcquireError>(())
     /// # }).unwrap();
@@ -350,7 +354,7 @@ impl<T: ?Sized, R: ResourceRef<RwLockType>> Opened<T, Upgradable, R> {
     }
 }
 
-impl<T, M, R, B> Deref for Opened<T, M, R, B>
+impl<T, M, R, B> Deref for DataGuard<T, M, R, B>
 where
     T: ?Sized,
     M: Mode,
@@ -364,7 +368,7 @@ where
     }
 }
 
-impl<T, R, B> DerefMut for Opened<T, Write, R, B>
+impl<T, R, B> DerefMut for DataGuard<T, Write, R, B>
 where
     T: ?Sized,
     R: ResourceRef<RwLockType>,
@@ -375,20 +379,20 @@ where
     }
 }
 
-impl<T, M, R, B> fmt::Debug for Opened<T, M, R, B>
+impl<T, M, R, B> fmt::Debug for DataGuard<T, M, R, B>
 where
     T: ?Sized,
     M: Mode,
     R: ResourceRef<RwLockType>,
 {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Opened")
+        f.debug_struct("DataGuard")
             .field("guard", &self.guard)
             .finish_non_exhaustive()
     }
 }
 
-impl<T, M, R, B> fmt::Display for Opened<T, M, R, B>
+impl<T, M, R, B> fmt::Display for DataGuard<T, M, R, B>
 where
     T: ?Sized + fmt::Display,
     M: Mode,

@@ -17,7 +17,7 @@ use rm_process::ProcessBound;
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 
 use super::error::OpenRefused;
-use super::opened::Opened;
+use super::opened::DataGuard;
 use super::storage::{Open, Place};
 use crate::credit::RwLockType;
 use crate::mode::{Opens as _, Write};
@@ -25,7 +25,7 @@ use crate::request::Request;
 use crate::upgrade::{Upgrade, UpgradeError};
 
 /// A request that acquires the lock and yields access to the data. `O` is the type of that access,
-/// such as [`OpenRead`](super::OpenRead). Configure the request, then await it or call
+/// such as [`DataReadGuard`](super::DataReadGuard). Configure the request, then await it or call
 /// [`blocking`](Self::blocking). See [`Request`].
 ///
 /// The request is cancel safe, and dropping it withdraws it.
@@ -142,7 +142,7 @@ impl<T: ?Sized, R: ResourceRef<RwLockType>> OpenUpgrade<T, R> {
     /// # Errors
     ///
     /// Returns the reason why the upgrade failed.
-    pub async fn or_release(self) -> Result<Opened<T, Write, R>, AcquireError> {
+    pub async fn or_release(self) -> Result<DataGuard<T, Write, R>, AcquireError> {
         Ok(self.await?)
     }
 
@@ -157,7 +157,7 @@ impl<T: ?Sized, R: ResourceRef<RwLockType>> OpenUpgrade<T, R> {
     ///
     /// Panics in an async task under the same conditions as [`Request::blocking`].
     #[track_caller]
-    pub fn blocking(self) -> Result<Opened<T, Write, R>, UpgradeError<R>> {
+    pub fn blocking(self) -> Result<DataGuard<T, Write, R>, UpgradeError<R>> {
         self.upgrade.assert_may_block();
         block_on(self)
     }
@@ -168,7 +168,7 @@ impl<T: ?Sized, R: ResourceRef<RwLockType>> OpenUpgrade<T, R> {
 }
 
 impl<T: ?Sized, R: ResourceRef<RwLockType>> Future for OpenUpgrade<T, R> {
-    type Output = Result<Opened<T, Write, R>, UpgradeError<R>>;
+    type Output = Result<DataGuard<T, Write, R>, UpgradeError<R>>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let outcome = ready!(Pin::new(&mut self.upgrade).poll(cx));
@@ -182,7 +182,7 @@ impl<T: ?Sized, R: ResourceRef<RwLockType>> Future for OpenUpgrade<T, R> {
         // still be reading the data.
         let current = Arc::clone(&self.place.current);
         Poll::Ready(match Write::open(&self.place.cell) {
-            Some(borrow) => Ok(Opened::new(borrow, guard, current)),
+            Some(borrow) => Ok(DataGuard::new(borrow, guard, current)),
             None => Err(UpgradeError::<R> {
                 guard: guard.downgrade_to_upgradable(),
                 why: OpenRefused::InUse.into(),

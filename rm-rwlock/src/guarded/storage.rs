@@ -7,7 +7,7 @@ use rm_core::runtime::ResourceRef;
 use rm_core::sync::AtomicU64;
 
 use super::error::{OpenError, OpenRefused};
-use super::opened::{Alone, Opened};
+use super::opened::{Alone, DataGuard};
 use crate::credit::RwLockType;
 use crate::guard::Guard;
 use crate::lock::RwLock;
@@ -84,7 +84,7 @@ pub trait Open: Sized {
     }
 }
 
-impl<T: ?Sized, M: Mode, R: ResourceRef<RwLockType>> Open for Opened<T, M, R> {
+impl<T: ?Sized, M: Mode, R: ResourceRef<RwLockType>> Open for DataGuard<T, M, R> {
     type Mode = M;
     type Refers = R;
     type Cell = tokio::sync::RwLock<T>;
@@ -94,7 +94,7 @@ impl<T: ?Sized, M: Mode, R: ResourceRef<RwLockType>> Open for Opened<T, M, R> {
     }
 }
 
-impl<T: ?Sized, R: ResourceRef<RwLockType>> Open for Opened<T, Write, R, Alone<T>> {
+impl<T: ?Sized, R: ResourceRef<RwLockType>> Open for DataGuard<T, Write, R, Alone<T>> {
     type Mode = Write;
     type Refers = R;
     type Cell = tokio::sync::Mutex<T>;

@@ -5,7 +5,7 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
-use rm_rwlock::all::{Named, lock_all, try_lock_all};
+use rm_rwlock::all::{LockSpec, lock_all, try_lock_all};
 use rm_rwlock::{AcquireError, RwLock};
 
 use crate::common::World;
@@ -74,7 +74,7 @@ fn upgrading_thread_is_woken_by_the_last_reader() {
 #[test]
 fn lock_all_can_block() {
     let world = World::root();
-    let names = ["a", "b"].map(Named::write);
+    let names = ["a", "b"].map(LockSpec::write);
     let guards = lock_all(&world.domain, names.clone()).blocking();
     let guards = guards.expect("free");
     assert!(try_lock_all(&world.domain, names).blocking().is_err());

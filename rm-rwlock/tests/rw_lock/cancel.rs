@@ -4,8 +4,8 @@
 use core::future::IntoFuture;
 
 use rm_core::runtime::{Handle, Resource};
-use rm_rwlock::all::{AllGuards, AnyGuard, LockAll, LockingAll, Named, lock_all};
-use rm_rwlock::guarded::{Guarded, Opened};
+use rm_rwlock::all::{AllGuards, AnyGuard, LockAll, LockSpec, LockingAll, lock_all};
+use rm_rwlock::guarded::{DataGuard, Guarded};
 use rm_rwlock::{
     Acquiring, OwnedReadGuard, OwnedUpgradableGuard, OwnedWriteGuard, Read, ReadGuard, Request,
     RwLock, RwLockType, Upgradable, UpgradableGuard, Upgrade, Upgrading, Write, WriteGuard,
@@ -54,7 +54,13 @@ fn dropped_write_request_leaves_no_state() {
 #[test]
 fn dropped_lock_all_request_leaves_no_state() {
     let world = World::root();
-    let names = || [Named::read("a"), Named::write("x"), Named::write("z")];
+    let names = || {
+        [
+            LockSpec::read("a"),
+            LockSpec::write("x"),
+            LockSpec::write("z"),
+        ]
+    };
     assert_cancellation_leaves_no_state(&world, |_| lock_all(&world.domain, names()));
     assert!(world.lock("a").try_write_cached().is_some());
     assert!(world.lock("z").try_write_cached().is_some());
@@ -92,7 +98,7 @@ fn dropping_the_lost_future_of_several_guards_has_no_effect() {
     world.begin_session();
     world.grant_all("x");
     world.grant_all("y");
-    let names = [Named::write("x"), Named::read("y")];
+    let names = [LockSpec::write("x"), LockSpec::read("y")];
     let guards = step(lock_all(&world.domain, names))
         .ready()
         .expect("cached");
@@ -128,7 +134,7 @@ fn handles_requests_and_guards_are_send_sync_and_unpin() {
     bounds::<(Acquiring<Upgradable, Borrowed<'_>>, Acquiring<Write, Owned>)>();
     bounds::<(Upgrade<Borrowed<'_>>, Upgrading<Owned>)>();
     bounds::<(LockAll, LockingAll, AllGuards, AnyGuard)>();
-    bounds::<(Guarded<u8>, Opened<u8, Write, Owned>)>();
+    bounds::<(Guarded<u8>, DataGuard<u8, Write, Owned>)>();
 }
 
 #[test]
@@ -143,7 +149,7 @@ fn method_futures_are_send() {
     sendable(guard.release());
     sendable(data.read());
     sendable(data.write());
-    let guards = step(lock_all(&world.domain, [Named::read("x")])).ready();
+    let guards = step(lock_all(&world.domain, [LockSpec::read("x")])).ready();
     let guards = guards.expect("free");
     sendable(guards.lost());
     sendable(guards.release());

@@ -2,7 +2,7 @@
 
 use rm_core::id::GroupId;
 use rm_rwlock::AcquireError;
-use rm_rwlock::guarded::{Guarded, OpenRefused, Opened};
+use rm_rwlock::guarded::{DataGuard, Guarded, OpenRefused};
 
 use crate::common::{World, step};
 
@@ -30,7 +30,7 @@ fn lost_guard_with_open_data_excludes_the_next_holder() {
     world.grant_all("x");
     let mut former = step(data.write()).ready().expect("granted");
     world.end_session();
-    assert!(!Opened::guard(&former).is_valid());
+    assert!(!DataGuard::guard(&former).is_valid());
     world.begin_session();
     world.grant_all("x");
 
@@ -117,12 +117,12 @@ fn data_is_current_until_another_writer_holds_the_lock() {
     let data = Guarded::new(world.lock("x"), 1);
     let open = || step(data.read()).ready().expect("free");
     let reader = open();
-    assert!(!Opened::is_current(&reader), "never marked");
-    Opened::mark_current(&reader);
+    assert!(!DataGuard::is_current(&reader), "never marked");
+    DataGuard::mark_current(&reader);
     drop(reader);
-    assert!(Opened::is_current(&open()), "only readers since");
+    assert!(DataGuard::is_current(&open()), "only readers since");
     drop(world.lock("x").try_write_cached().expect("free"));
-    assert!(!Opened::is_current(&open()), "a writer since");
+    assert!(!DataGuard::is_current(&open()), "a writer since");
 }
 
 #[test]
@@ -131,20 +131,20 @@ fn data_marked_by_a_writer_is_current_for_the_next_holder() {
     let data = Guarded::new(world.lock("x"), 1);
     for _ in 0..2 {
         let writer = step(data.write()).ready().expect("free");
-        Opened::mark_current(&writer);
+        DataGuard::mark_current(&writer);
     }
-    assert!(Opened::is_current(
+    assert!(DataGuard::is_current(
         &step(data.read()).ready().expect("free")
     ));
     let writer = step(data.write()).ready().expect("free");
     assert!(
-        Opened::is_current(&writer),
+        DataGuard::is_current(&writer),
         "this writer has not written yet"
     );
     drop(writer);
     let reader = step(data.read()).ready().expect("free");
     assert!(
-        !Opened::is_current(&reader),
+        !DataGuard::is_current(&reader),
         "the last writer did not mark the data"
     );
 }
@@ -156,11 +156,11 @@ fn data_marked_by_a_reader_is_stale_after_a_concurrent_upgrade() {
     let lock = world.lock("x");
     let upgradable = lock.try_upgradable_read_cached().expect("free");
     let reader = step(data.read()).ready().expect("shared");
-    Opened::mark_current(&reader);
+    DataGuard::mark_current(&reader);
     drop(reader);
     drop(step(upgradable.upgrade()).ready().expect("alone"));
     let reader = step(data.read()).ready().expect("free");
-    assert!(!Opened::is_current(&reader));
+    assert!(!DataGuard::is_current(&reader));
 }
 
 #[test]
@@ -169,7 +169,9 @@ fn closing_the_data_keeps_the_guard() {
     let data = Guarded::new(world.lock("x"), 1);
     let guard = data.lock().try_upgradable_read_cached().expect("free");
     let seen = data.open(guard).expect("the data is not open");
-    let writer = step(Opened::close(seen).upgrade()).ready().expect("alone");
+    let writer = step(DataGuard::close(seen).upgrade())
+        .ready()
+        .expect("alone");
     *data.open(writer).expect("the data is not open") += 1;
     assert_eq!(*step(data.read()).ready().expect("free"), 2);
 }

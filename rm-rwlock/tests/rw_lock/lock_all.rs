@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rm_core::error::LostReason;
 use rm_core::id::BadName;
-use rm_rwlock::all::{LOCKS_MAX, LockAllError, LostLock, Named, lock_all, try_lock_all};
+use rm_rwlock::all::{LOCKS_MAX, LockAllError, LockSpec, LostLock, lock_all, try_lock_all};
 use rm_rwlock::doc::block_on;
 use rm_rwlock::{AcquireError, LockMode};
 
@@ -14,11 +14,11 @@ use crate::common::{World, step};
 fn locks_are_sorted_and_deduplicated_to_the_strongest_mode() {
     let world = World::root();
     let names = [
-        Named::write("b"),
-        Named::read("c"),
-        Named::read("a"),
-        Named::upgradable("c"),
-        Named::read("b"),
+        LockSpec::write("b"),
+        LockSpec::read("c"),
+        LockSpec::read("a"),
+        LockSpec::upgradable("c"),
+        LockSpec::read("b"),
     ];
     let guards = step(lock_all(&world.domain, names)).ready().expect("free");
     let taken: Vec<_> = guards
@@ -43,7 +43,7 @@ fn locks_are_sorted_and_deduplicated_to_the_strongest_mode() {
 #[test]
 fn failure_names_the_lock_and_releases_the_others() {
     let world = World::root();
-    let (held, names) = (world.lock("b"), || ["a", "b", "c"].map(Named::write));
+    let (held, names) = (world.lock("b"), || ["a", "b", "c"].map(LockSpec::write));
     let _writer = held.try_write_cached().expect("free");
     let error = step(try_lock_all(&world.domain, names())).ready();
     let error = error.expect_err("`b` is held");
@@ -61,7 +61,7 @@ fn later_lock_is_not_requested_until_the_earlier_one_is_held() {
     let world = World::root();
     let (first, second) = (world.lock("a"), world.lock("b"));
     let writer = first.try_write_cached().expect("free");
-    let mut locking = step(lock_all(&world.domain, ["b", "a"].map(Named::write)));
+    let mut locking = step(lock_all(&world.domain, ["b", "a"].map(LockSpec::write)));
     assert!(locking.is_pending());
     assert!(
         second.try_write_cached().is_some(),
@@ -77,7 +77,7 @@ fn timeout_covers_all_locks_and_names_the_blocked_one() {
     let (first, second) = (world.lock("a"), world.lock("b"));
     let writer = first.try_write_cached().expect("free");
     let _other = second.try_write_cached().expect("free");
-    let names = ["a", "b"].map(Named::write);
+    let names = ["a", "b"].map(LockSpec::write);
     let mut locking = step(lock_all(&world.domain, names).timeout(Duration::from_secs(3_600)));
     assert!(locking.is_pending());
     drop(writer);
@@ -94,7 +94,7 @@ fn timeout_covers_all_locks_and_names_the_blocked_one() {
 #[test]
 fn overflowing_timeout_means_no_timeout() {
     let world = World::root();
-    let locking = lock_all(&world.domain, [Named::write("a")]).timeout(Duration::MAX);
+    let locking = lock_all(&world.domain, [LockSpec::write("a")]).timeout(Duration::MAX);
     assert!(step(locking).ready().is_ok());
 }
 
@@ -102,9 +102,9 @@ fn overflowing_timeout_means_no_timeout() {
 fn invalid_name_is_reported_and_no_lock_is_held() {
     let world = World::root();
     let names = [
-        Named::write("a"),
-        Named::write(""),
-        Named::write([b'n'; 300]),
+        LockSpec::write("a"),
+        LockSpec::write(""),
+        LockSpec::write([b'n'; 300]),
     ];
     let error = step(lock_all(&world.domain, names)).ready();
     let why = AcquireError::BadName(BadName::Empty);
@@ -118,7 +118,7 @@ fn invalid_name_is_reported_and_no_lock_is_held() {
 #[test]
 fn limit_applies_to_distinct_names() {
     let world = World::root();
-    let names = |count: usize| (0..count).map(|one| Named::read(one.to_string()));
+    let names = |count: usize| (0..count).map(|one| LockSpec::read(one.to_string()));
     let error = step(lock_all(&world.domain, names(LOCKS_MAX + 1))).ready();
     let names_asked = LOCKS_MAX + 1;
     assert_eq!(
@@ -142,7 +142,7 @@ fn empty_request_succeeds_without_locks() {
 #[test]
 fn the_label_is_shown_for_each_lock() {
     let world = World::root();
-    let names = ["a", "b"].map(Named::write);
+    let names = ["a", "b"].map(LockSpec::write);
     let guards = step(lock_all(&world.domain, names).label("move 7")).ready();
     let _guards = guards.expect("free");
     for name in ["a", "b"] {
@@ -158,7 +158,7 @@ fn first_lost_lock_is_reported_and_invalidates_the_set() {
     world.begin_session();
     world.grant_all("a");
     world.grant_all("b");
-    let names = [Named::write("b"), Named::read("a")];
+    let names = [LockSpec::write("b"), LockSpec::read("a")];
     let guards = step(lock_all(&world.domain, names))
         .ready()
         .expect("granted");
@@ -178,7 +178,7 @@ fn first_lost_lock_is_reported_and_invalidates_the_set() {
 #[test]
 fn separated_guards_are_released_individually() {
     let world = World::root();
-    let names = ["a", "b"].map(Named::write);
+    let names = ["a", "b"].map(LockSpec::write);
     let guards = step(lock_all(&world.domain, names)).ready().expect("free");
     let mut guards = guards.into_iter();
     drop(guards.next());
@@ -191,7 +191,7 @@ fn request_fails_if_an_earlier_lock_is_lost_while_waiting() {
     let mut world = World::debtor();
     world.begin_session();
     world.grant_all("a");
-    let names = ["a", "b"].map(Named::write);
+    let names = ["a", "b"].map(LockSpec::write);
     let mut locking = step(lock_all(&world.domain, names));
     assert!(locking.is_pending(), "`b` has not been granted");
     world.end_session();
@@ -213,7 +213,7 @@ fn request_fails_if_an_earlier_lock_is_lost_while_waiting() {
 fn polling_a_failed_request_again_panics() {
     let world = World::root();
     let _writer = world.lock("a").try_write_cached_owned().expect("free");
-    let mut locking = step(try_lock_all(&world.domain, [Named::read("a")]));
+    let mut locking = step(try_lock_all(&world.domain, [LockSpec::read("a")]));
     assert!(locking.ready().is_err());
     let _ = locking.poll();
 }

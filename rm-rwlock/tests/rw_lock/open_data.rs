@@ -1,10 +1,11 @@
-//! Tests of accessing guarded data through `Opened` and `Exclusive`.
+//! Tests of accessing guarded data through `DataGuard` and `Exclusive`.
 
 use std::cell::Cell;
 use std::time::Duration;
 
 use rm_rwlock::guarded::{
-    Exclusive, Guarded, OpenRead, OpenWrite, Opened, OwnedOpenWrite, PartOf, PartOfAlone, PartOfMut,
+    DataGuard, DataReadGuard, DataWriteGuard, Exclusive, Guarded, OwnedDataWriteGuard, PartOf,
+    PartOfAlone, PartOfMut,
 };
 use rm_rwlock::{AcquireError, RwLock};
 
@@ -16,11 +17,11 @@ fn pair(world: &World) -> Guarded<Pair> {
     Guarded::new(world.lock("x"), ("a".into(), 1))
 }
 
-fn read<T>(data: &Guarded<T>) -> OpenRead<'_, T> {
+fn read<T>(data: &Guarded<T>) -> DataReadGuard<'_, T> {
     step(data.read()).ready().expect("free")
 }
 
-fn write<T>(data: &Guarded<T>) -> OpenWrite<'_, T> {
+fn write<T>(data: &Guarded<T>) -> DataWriteGuard<'_, T> {
     step(data.write()).ready().expect("free")
 }
 
@@ -30,7 +31,7 @@ fn a_writer_that_downgrades_lets_readers_see_what_it_wrote() {
     let data = pair(&world);
     let mut writer = write(&data);
     writer.1 = 2;
-    let reader = Opened::downgrade(writer);
+    let reader = DataGuard::downgrade(writer);
     assert_eq!((read(&data).1, reader.1), (2, 2));
     assert!(data.try_write_cached().is_none());
 }
@@ -40,8 +41,8 @@ fn data_marked_by_a_writer_stays_current_after_a_downgrade() {
     let world = World::root();
     let data = pair(&world);
     let writer = write(&data);
-    Opened::mark_current(&writer);
-    assert!(Opened::is_current(&Opened::downgrade(writer)));
+    DataGuard::mark_current(&writer);
+    assert!(DataGuard::is_current(&DataGuard::downgrade(writer)));
 }
 
 #[test]
@@ -50,7 +51,7 @@ fn upgraded_reader_modifies_the_data_after_other_readers_leave() {
     let data = pair(&world);
     let seen = step(data.upgradable_read()).ready().expect("free");
     let other = read(&data);
-    let mut upgrading = step(Opened::upgrade(seen));
+    let mut upgrading = step(DataGuard::upgrade(seen));
     assert!(upgrading.is_pending());
     drop(other);
     upgrading.ready().expect("alone").1 = 2;
@@ -63,7 +64,9 @@ fn guard_from_a_failed_upgrade_reopens_the_data() {
     let data = pair(&world);
     let seen = data.try_upgradable_read_cached().expect("free");
     let _other = read(&data);
-    let failed = step(Opened::try_upgrade(seen)).ready().expect_err("read");
+    let failed = step(DataGuard::try_upgrade(seen))
+        .ready()
+        .expect_err("read");
     assert!(matches!(failed.why, AcquireError::Busy { .. }));
     assert_eq!(data.open(failed.guard).expect("still held").1, 1);
 }
@@ -79,7 +82,7 @@ fn upgrade_fails_and_keeps_its_guard_while_a_lost_reader_is_in_use() {
     world.begin_session();
     world.grant_all("x");
     let seen = data.try_upgradable_read_cached().expect("granted again");
-    let failed = step(Opened::upgrade(seen)).ready().expect_err("in use");
+    let failed = step(DataGuard::upgrade(seen)).ready().expect_err("in use");
     assert!(matches!(failed.why, AcquireError::Busy { .. }));
     assert!(failed.guard.is_valid());
 }
@@ -88,8 +91,8 @@ fn upgrade_fails_and_keeps_its_guard_while_a_lost_reader_is_in_use() {
 fn mapped_data_keeps_the_lock() {
     let world = World::root();
     let data = pair(&world);
-    let name: OpenRead<'_, str, PartOf<Pair, str>> =
-        Opened::map(read(&data), |pair| pair.0.as_str());
+    let name: DataReadGuard<'_, str, PartOf<Pair, str>> =
+        DataGuard::map(read(&data), |pair| pair.0.as_str());
     assert_eq!(&*name, "a");
     assert!(data.try_write_cached().is_none());
     drop(name);
@@ -100,9 +103,9 @@ fn mapped_data_keeps_the_lock() {
 fn nested_map_modifies_the_data_in_place() {
     let world = World::root();
     let data = pair(&world);
-    let name = Opened::map_mut(write(&data), |pair| &mut pair.0);
-    let mut letters: OpenWrite<'_, str, PartOfMut<Pair, str>> =
-        Opened::map_mut(name, |name| name.as_mut_str());
+    let name = DataGuard::map_mut(write(&data), |pair| &mut pair.0);
+    let mut letters: DataWriteGuard<'_, str, PartOfMut<Pair, str>> =
+        DataGuard::map_mut(name, |name| name.as_mut_str());
     letters.make_ascii_uppercase();
     drop(letters);
     assert_eq!(read(&data).0, "A");
@@ -112,25 +115,25 @@ fn nested_map_modifies_the_data_in_place() {
 fn failed_filter_map_returns_the_whole_data() {
     let world = World::root();
     let data = Guarded::new(world.lock("x"), vec![1]);
-    let all =
-        Opened::filter_map(read(&data), |all| all.get(1)).expect_err("there is only one element");
+    let all = DataGuard::filter_map(read(&data), |all| all.get(1))
+        .expect_err("there is only one element");
     assert_eq!(*all, [1]);
     drop(all);
-    let mut all = Opened::filter_map_mut(write(&data), |all| all.get_mut(1)).expect_err("one");
+    let mut all = DataGuard::filter_map_mut(write(&data), |all| all.get_mut(1)).expect_err("one");
     all.push(2);
-    let second = Opened::filter_map_mut(all, |all| all.get_mut(1));
+    let second = DataGuard::filter_map_mut(all, |all| all.get_mut(1));
     assert_eq!(*second.expect("there are two"), 2);
 }
 
 #[test]
 fn mapped_read_can_shorten_a_static_lifetime() {
     fn shorter<'a, 'b>(
-        open: OpenRead<'b, &'static str>,
+        open: DataReadGuard<'b, &'static str>,
     ) -> impl std::ops::Deref<Target = &'a str> + 'b
     where
         'a: 'b,
     {
-        Opened::map::<&'a str>(open, |text| text)
+        DataGuard::map::<&'a str>(open, |text| text)
     }
     let world = World::root();
     let data = Guarded::new(world.lock("x"), "a");
@@ -141,7 +144,7 @@ fn mapped_read_can_shorten_a_static_lifetime() {
 fn owned_open_data_outlives_all_other_handles() {
     let world = World::root();
     let data = pair(&world);
-    let mut open: OwnedOpenWrite<Pair> = step(data.write_owned()).ready().expect("free");
+    let mut open: OwnedDataWriteGuard<Pair> = step(data.write_owned()).ready().expect("free");
     drop(data);
     open.1 = 2;
     assert_eq!(open.1, 2);
@@ -208,17 +211,17 @@ fn mapped_exclusive_data_is_modified_in_place() {
     let world = World::root();
     let data = Exclusive::new(world.lock("x"), (Cell::new(1), 1));
     let open = step(data.write()).ready().expect("free");
-    *Opened::map_mut(open, |pair| &mut pair.1) = 2;
+    *DataGuard::map_mut(open, |pair| &mut pair.1) = 2;
     assert_eq!(data.into_inner().expect("the only handle").1, 2);
 }
 
 #[test]
 fn mapped_exclusive_data_has_a_nameable_type() {
-    type Name<'a> = OpenWrite<'a, str, PartOfAlone<(String, Cell<u8>), str>>;
+    type Name<'a> = DataWriteGuard<'a, str, PartOfAlone<(String, Cell<u8>), str>>;
     let world = World::root();
     let data = Exclusive::new(world.lock("x"), (String::from("a"), Cell::new(1)));
     let open = step(data.write()).ready().expect("free");
-    let mut name: Name<'_> = Opened::map_mut(open, |pair| pair.0.as_mut_str());
+    let mut name: Name<'_> = DataGuard::map_mut(open, |pair| pair.0.as_mut_str());
     name.make_ascii_uppercase();
     drop(name);
     assert_eq!(data.into_inner().expect("the only handle").0, "A");

@@ -315,7 +315,7 @@ fn deadlock_between_lock_transactions_is_resolved() -> Result<(), Failure> {
                 let node = stage.node(from);
                 let [from, to] = [from, to].map(|name| RwLock::new(node.domain(), name));
                 node.clone().spawn(async move {
-                    let transaction = node.domain().transaction();
+                    let transaction = node.domain().lock_transaction();
                     let _first = from.write().transaction(&transaction).await;
                     node.sleep(Duration::from_millis(1)).await;
                     let _second = to.write().transaction(&transaction).await;

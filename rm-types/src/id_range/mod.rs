@@ -8,7 +8,7 @@
 //! epoch, and identifiers lent to a lost node are never lent again. A crash or restart can leave
 //! gaps, but never duplicates. A disconnected node keeps handing out its cached identifiers.
 //! Uniqueness does depend on the epoch number, which the root stores in its data directory. On a
-//! node without a data directory ([`Node::standalone`]), identifiers are unique only within the
+//! node without a data directory ([`Node::in_process`]), identifiers are unique only within the
 //! process.
 //!
 //! **Fairness.** As with every type, requests are served in a single order across the whole
@@ -17,7 +17,7 @@
 //! **Cancellation.** A request is its own future, and dropping it withdraws the request. Any
 //! identifiers that were already granted to the request are skipped, which leaves a gap.
 //!
-//! [`Node::standalone`]: https://docs.rs/rm-net
+//! [`Node::in_process`]: https://docs.rs/rm-net
 
 mod credit;
 

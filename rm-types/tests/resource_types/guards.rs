@@ -118,6 +118,6 @@ fn only_the_panic_of_a_writer_marks_the_value_as_possibly_stale() {
             resume_unwind(Box::new(()))
         }));
         let value = hold(&lock, Mode::IS).value().expect("valid");
-        assert_eq!(value.expect("written").is_doubtful(), is_writer);
+        assert_eq!(value.expect("written").may_be_stale(), is_writer);
     }
 }

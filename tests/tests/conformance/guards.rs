@@ -5,8 +5,8 @@
 //! `n0` is the root. The other nodes represent processes that borrow from it.
 
 use rm_core::runtime::AcquireError;
-use rm_rwlock::all::{Named, lock_all, try_lock_all};
-use rm_rwlock::guarded::{Guarded, OpenRefused, Opened};
+use rm_rwlock::all::{LockSpec, lock_all, try_lock_all};
+use rm_rwlock::guarded::{DataGuard, Guarded, OpenRefused};
 use rm_tests::star::{Asking, Star};
 
 #[test]
@@ -121,7 +121,7 @@ fn recursive_read_bypasses_a_remote_writer_and_sends_no_messages() {
 #[test]
 fn two_processes_that_name_several_locks_in_opposite_orders_both_get_them() {
     let nodes = Star::new(2);
-    let names = ["a", "b"].map(Named::write);
+    let names = ["a", "b"].map(LockSpec::write);
     let mut turned = names.clone();
     turned.reverse();
     let mut first = Asking::begin(lock_all(nodes.domain(1), names));
@@ -155,7 +155,10 @@ fn a_try_for_several_locks_leaves_none_held_in_any_process() {
     let nodes = Star::new(2);
     let there = nodes.lock(2, "b");
     let _held = nodes.ask(there.write()).guard();
-    let mut trying = nodes.ask(try_lock_all(nodes.domain(1), ["a", "b"].map(Named::write)));
+    let mut trying = nodes.ask(try_lock_all(
+        nodes.domain(1),
+        ["a", "b"].map(LockSpec::write),
+    ));
     if trying.waits() {
         nodes.settle();
     }
@@ -169,8 +172,8 @@ fn data_is_current_until_another_process_has_written() {
     let nodes = Star::new(2);
     let data = Guarded::new(nodes.lock(1, "x"), 1);
     let there = nodes.lock(2, "x");
-    let is_current = || Opened::is_current(&nodes.ask(data.read()).guard());
-    Opened::mark_current(&nodes.ask(data.write()).guard());
+    let is_current = || DataGuard::is_current(&nodes.ask(data.read()).guard());
+    DataGuard::mark_current(&nodes.ask(data.write()).guard());
     assert!(is_current());
     drop(nodes.ask(there.read()).guard());
     assert!(is_current(), "the other only read");
@@ -184,7 +187,7 @@ fn data_opened_by_a_lost_guard_cannot_be_opened_in_the_next_session() {
     let data = Guarded::new(nodes.lock(1, "x"), 1);
     let former = nodes.ask(data.write()).guard();
     nodes.disconnect(1);
-    assert!(!Opened::guard(&former).is_valid());
+    assert!(!DataGuard::guard(&former).is_valid());
     assert!(
         nodes.ask(nodes.lock(0, "x").try_write()).holds(),
         "the lock is available again"

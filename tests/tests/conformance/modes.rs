@@ -144,7 +144,10 @@ fn dlm_a10_a_value_survives_while_the_lock_is_neither_held_nor_cached() {
     lock.settle();
     assert!(lock.holds(reader));
     let value = lock.value(2).expect("it was written");
-    assert_eq!((&*value.bytes, value.is_doubtful()), (&b"seven"[..], false));
+    assert_eq!(
+        (&*value.bytes, value.may_be_stale()),
+        (&b"seven"[..], false)
+    );
 }
 
 #[test]

@@ -42,7 +42,7 @@ fn read(lock: &mut Lock, node: usize) -> Option<Value> {
 #[track_caller]
 fn assert_reads(lock: &mut Lock, node: usize, bytes: &[u8]) {
     let value = read(lock, node).expect("it was written");
-    assert_eq!((&*value.bytes, value.is_doubtful()), (bytes, false));
+    assert_eq!((&*value.bytes, value.may_be_stale()), (bytes, false));
 }
 
 #[test]
@@ -109,7 +109,7 @@ fn d41_a_possibly_stale_value_stays_marked_until_the_next_write() {
     lock.lose(D2);
     for node in NODES {
         let value = read(&mut lock, node).expect("the value still exists");
-        assert_eq!((&*value.bytes, value.is_doubtful()), (&b"v"[..], true));
+        assert_eq!((&*value.bytes, value.may_be_stale()), (&b"v"[..], true));
     }
     write(&mut lock, D3, b"w");
     assert_reads(&mut lock, D2, b"w");
@@ -160,13 +160,13 @@ fn d46_writers_take_turns_by_the_value_alone() {
 
 #[test]
 fn d47_only_the_loss_of_an_exclusive_holder_marks_the_value_possibly_stale() {
-    for (held, is_doubtful) in [(ALL, true), (READ, false)] {
+    for (held, may_be_stale) in [(ALL, true), (READ, false)] {
         let mut lock = star();
         write(&mut lock, D3, b"v");
         granted(&mut lock, D2, held);
         lock.lose(D2);
         let value = read(&mut lock, D4).expect("written");
-        assert_eq!(value.is_doubtful(), is_doubtful);
+        assert_eq!(value.may_be_stale(), may_be_stale);
     }
 }
 
@@ -178,7 +178,7 @@ fn d48_the_loss_of_an_exclusive_holder_below_a_relay_marks_the_value_possibly_st
     lock.lose(L);
     for node in [L, M, T] {
         let value = read(&mut lock, node).expect("written");
-        assert_eq!((&*value.bytes, value.is_doubtful()), (&b"v"[..], true));
+        assert_eq!((&*value.bytes, value.may_be_stale()), (&b"v"[..], true));
     }
 }
 

@@ -17,7 +17,7 @@ use rm_node::Client;
 use rm_node::internal::any_lock::AnyMode;
 use rm_node::internal::{BEFORE_RESTART, ClientExt as _};
 use rm_node::objects::operation::{Operation, OperationError};
-use rm_rwlock::all::{AllGuards, LOCKS_MAX, LockAllError, LostLock, Named};
+use rm_rwlock::all::{AllGuards, LOCKS_MAX, LockAllError, LockSpec, LostLock};
 use rm_rwlock::{AcquireError, LockMode, RwLockType};
 
 use super::causes::{self, Awaited, Cause, CauseFilter};
@@ -312,7 +312,9 @@ async fn ask(
             return Ok(Guards::InTurn(guards, lock));
         }
     };
-    let named = names.iter().map(|name| Named::new(name.as_bytes(), mode));
+    let named = names
+        .iter()
+        .map(|name| LockSpec::new(name.as_bytes(), mode));
     let request = match wait {
         Some(Duration::ZERO) => client.try_lock_all(named),
         Some(wait) => client.lock_all(named).timeout(wait),

@@ -97,10 +97,10 @@ impl OperationRun<'_> {
     /// the command, and the locks must be held until the command has exited.
     fn request(&self) -> OperationRequest {
         let mut request = self.client.operation(&self.args.name);
-        for entity in &self.args.alone {
+        for entity in &self.args.exclusive {
             request = request.exclusive(entity.as_bytes());
         }
-        for entity in &self.args.beside {
+        for entity in &self.args.shared {
             request = request.shared(entity.as_bytes());
         }
         if let Some(wait) = self.limit.for_request() {

@@ -379,7 +379,7 @@ fn outcome(done: &Completion) -> packet::Notice {
     // If the lock's value is empty and possibly stale, leave the program's copy (its lock value
     // block) unchanged.
     let value = done.value.as_ref();
-    let value = value.filter(|value| !value.is_doubtful() || !value.bytes.is_empty());
+    let value = value.filter(|value| !value.may_be_stale() || !value.bytes.is_empty());
     let bytes = value.map(|value| {
         let len = value.bytes.len().min(packet::VALUE_BYTES);
         Value::new(&value.bytes[..len]).unwrap_or_default()

@@ -26,7 +26,11 @@ const FEATURES: [(&str, bool, &[&str]); 4] = [
         cfg!(feature = "http"),
         &["http", "http-monitoring", "lock-api"],
     ),
-    ("objects", cfg!(feature = "objects"), &["homes", "objects"]),
+    (
+        "objects",
+        cfg!(feature = "objects"),
+        &["homes", "object-servers", "objects"],
+    ),
     (
         "tls",
         cfg!(feature = "tls"),
@@ -62,7 +66,7 @@ mod tests {
     use clap::CommandFactory as _;
 
     use super::*;
-    use crate::args::Rmd;
+    use crate::args::{Rmd, current_key};
 
     #[test]
     fn flag_exists_exactly_if_its_feature_is_enabled() {
@@ -71,7 +75,7 @@ mod tests {
             for key in keys {
                 let exists = command
                     .get_arguments()
-                    .any(|arg| arg.get_long() == Some(key));
+                    .any(|arg| arg.get_long() == Some(current_key(key)));
                 assert_eq!(exists, is_enabled, "--{key} of {feature}");
             }
         }

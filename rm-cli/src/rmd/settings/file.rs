@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use toml::de::{DeTable, DeValue};
 
+use crate::args::current_key;
 use crate::io::exit::{Exit, Failure};
 use crate::io::text_file::{self, line_of};
 
@@ -26,7 +27,7 @@ pub(super) struct File {
 /// One key and its value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct FileEntry {
-    /// The name of the flag, without the leading dashes.
+    /// The current name of the flag, without the leading dashes.
     pub(super) key: String,
     pub(super) value: FileValue,
     pub(super) line: usize,
@@ -107,6 +108,7 @@ impl File {
     }
 
     fn add(&mut self, key: String, value: &DeValue<'_>, line: usize) -> Result<(), Failure> {
+        let key = current_key(&key).to_owned();
         let value = match value {
             DeValue::Boolean(switch) => FileValue::Switch(*switch),
             DeValue::Array(several) => {

@@ -122,7 +122,7 @@ fn a_restore_completes_a_transaction_that_only_its_coordinator_had_committed() {
         "--name",
         "n1",
         "--objects",
-        "--homes",
+        "--object-servers",
         &format!("n0={nowhere},n2={nowhere}"),
     ]);
     servers.start_by(1, command);

@@ -404,7 +404,7 @@ fn metric_reports_age_of_oldest_pending_transaction() {
     use rm_test_support::cli::http::{daemon, get};
     let nowhere = tempfile::tempdir().expect("a directory");
     let servers = format!("n1=unix:{}/n1.sock", nowhere.path().display());
-    let (server, page) = daemon(&["--name", "n0", "--objects", "--homes", &servers]);
+    let (server, page) = daemon(&["--name", "n0", "--objects", "--object-servers", &servers]);
     let is_zero = || (get(&page, "/metrics").body).contains("rm_txn_oldest_pending_seconds 0\n");
     assert!(is_zero());
     let _client = Running::start(server.rmctl(&["txn", "put", "-w", "60", "n0:a=1", "n1:b=1"]));

@@ -67,7 +67,7 @@ impl Servers {
         let others = (0..self.all.len()).filter(|other| *other != node);
         let others = others.map(|other| format!("n{other}={}", self.address(other)));
         command.args(["--name", &format!("n{node}"), "--objects"]);
-        command.args(["--homes", &others.collect::<Vec<_>>().join(",")]);
+        command.args(["--object-servers", &others.collect::<Vec<_>>().join(",")]);
         command
     }
 

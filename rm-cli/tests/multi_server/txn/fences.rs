@@ -41,7 +41,7 @@ fn an_inner_call_does_not_hide_the_loss_of_the_outer_lock() {
     for (outer, inner) in [
         (&["outer"][..], "lock inner"),
         (&["outer"], &file),
-        (&["outer"], "op run --alone volume resize"),
+        (&["outer"], "op run --exclusive volume resize"),
         (&["--mode", "ex", "outer"], "lock outer"),
     ] {
         assert_eq!(
@@ -67,7 +67,7 @@ fn a_lock_of_another_service_is_confirmed_by_that_service() {
     ];
     for call in [
         &["lock", "outer"][..],
-        &["op", "run", "--alone", "volume", "resize"],
+        &["op", "run", "--exclusive", "volume", "resize"],
     ] {
         ok(&locks.run(&[call, &["--"], &put].concat()));
     }
@@ -103,7 +103,7 @@ fn an_inner_call_removes_inherited_variables_that_it_does_not_set() {
     let outer = [
         "op",
         "run",
-        "--alone",
+        "--exclusive",
         "a",
         "--journal",
         "n1",
@@ -113,7 +113,7 @@ fn an_inner_call_removes_inherited_variables_that_it_does_not_set() {
     ];
     for (inner, variable) in [
         (&["lock", "--file", &file][..], "RM_FENCE"),
-        (&["op", "run", "--alone", "b", "job"], "RM_JOURNAL"),
+        (&["op", "run", "--exclusive", "b", "job"], "RM_JOURNAL"),
     ] {
         let script = format!("echo ${{{variable}-unset}}");
         let args = [&outer, inner, &["--", "sh", "-c", &script]].concat();
@@ -128,7 +128,7 @@ fn an_operation_records_its_phase_from_inside_a_nested_lock() {
     let run = [
         "op",
         "run",
-        "--alone",
+        "--exclusive",
         "a",
         "--journal",
         "n1",
@@ -249,7 +249,8 @@ fn the_variables_of_an_earlier_version_identify_a_six_mode_lock() {
 #[test]
 fn an_operation_that_has_lost_its_entities_cannot_record_a_phase() {
     let servers = ObjectServers::start(1);
-    let script = "eval \"$($rmctl op run --journal n1 --alone v o -- sh -c 'export -p; exit 1')\"
+    let script =
+        "eval \"$($rmctl op run --journal n1 --exclusive v o -- sh -c 'export -p; exit 1')\"
         exec $rmctl op phase late";
     failed(&shell(&servers, script), 113);
 }
@@ -257,6 +258,7 @@ fn an_operation_that_has_lost_its_entities_cannot_record_a_phase() {
 #[test]
 fn an_entity_whose_name_is_not_text_can_record_a_phase() {
     let servers = ObjectServers::start(1);
-    let script = r#"$rmctl op run --journal n1 --alone "$(printf 'p\377')" o -- $rmctl op phase x"#;
+    let script =
+        r#"$rmctl op run --journal n1 --exclusive "$(printf 'p\377')" o -- $rmctl op phase x"#;
     ok(&shell(&servers, script));
 }

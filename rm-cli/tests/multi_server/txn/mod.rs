@@ -60,7 +60,7 @@ impl ObjectServers {
             "--listen",
             &socket(name),
             "--objects",
-            "--homes",
+            "--object-servers",
             &places,
         ]
         .map(String::from)
@@ -222,7 +222,7 @@ fn unknown_server_error_names_it_and_gives_remedy() {
         let put = servers.run(&[&["txn", "put", "-w", "1"], objects].concat());
         let why = failed(&put, 75);
         assert!(
-            why.contains("'n9'") && why.contains("--homes n9=HOST:PORT"),
+            why.contains("'n9'") && why.contains("--object-servers n9=HOST:PORT"),
             "{why}"
         );
     }

@@ -70,7 +70,7 @@ impl<T: ResourceType> Owner<T> {
     /// Returns `true` if evicting this owner would lose the fact that a value may be out of date.
     pub(crate) fn leaves_doubt(&self) -> bool {
         if self.is_root() {
-            return self.value().is_some_and(|value| value.is_doubtful());
+            return self.value().is_some_and(|value| value.may_be_stale());
         }
         T::PROTECTS_VALUE && !(self.known.is_receipt && self.known.value.is_none())
     }
@@ -199,7 +199,7 @@ impl<T: ResourceType> Owner<T> {
     /// Marks the value as possibly stale until the next write, because a write may have been lost.
     pub fn doubt_value(&mut self) {
         let known = self.value();
-        let is_doubted = known.is_some_and(|value| value.is_doubtful());
+        let is_doubted = known.is_some_and(|value| value.may_be_stale());
         if !is_doubted && Self::may_write(&self.credit.borrowed, &self.capital) {
             let doubted = known.map_or_else(Value::unknown, |value| value.doubted());
             self.learn(Arc::new(doubted));
@@ -248,7 +248,7 @@ impl<T: ResourceType> Owner<T> {
     /// as possibly stale, the caller must carry that flag over to the next owner. If the type sets
     /// `PROTECTS_VALUE`, an owner with a possibly stale value is not evicted.
     pub(in crate::owner) fn has_no_bytes(&self) -> bool {
-        let is_kept = |value: &Value| T::PROTECTS_VALUE && value.is_doubtful();
+        let is_kept = |value: &Value| T::PROTECTS_VALUE && value.may_be_stale();
         self.value()
             .is_none_or(|value| value.bytes.is_empty() && !is_kept(value))
     }

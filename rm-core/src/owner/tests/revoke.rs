@@ -113,7 +113,7 @@ fn revoking_a_writer_marks_value_possibly_stale() {
     run((&mut top, DEBTOR), &mut leaf, below, Fx::new());
     let value = top.value().expect("the written value");
     assert_eq!(
-        (&value.bytes[..], value.is_doubtful()),
+        (&value.bytes[..], value.may_be_stale()),
         (&b"half"[..], true)
     );
 }
@@ -216,5 +216,5 @@ fn hard_revocation_of_a_writer_marks_value_possibly_stale() {
     leaf.acquire(NOW, request(1, ALL), &mut fx);
     run((&mut top, DEBTOR), &mut leaf, fx, Fx::new());
     top.close_loans(NOW, None, &reason(), &mut Fx::new());
-    assert!(top.value().is_some_and(|value| value.is_doubtful()));
+    assert!(top.value().is_some_and(|value| value.may_be_stale()));
 }

@@ -33,7 +33,7 @@ fn nonempty_claim_provides_the_current_value() {
 fn value_is_possibly_stale_if_unknown_debtor_may_have_written() {
     let mut owner = root_without_ledger();
     owner.on_debtor_down(NOW, UNKNOWN, &mut Fx::new());
-    assert!(owner.value().is_some_and(|value| value.is_doubtful()));
+    assert!(owner.value().is_some_and(|value| value.may_be_stale()));
 }
 
 #[test]
@@ -44,7 +44,7 @@ fn value_is_possibly_stale_if_writer_sends_empty_claim() {
         let mut owner = activated(opening);
         hear(&mut owner, DEBTOR, claim(0));
         let known = owner.value().expect("a value");
-        assert_eq!(known.is_doubtful(), doubtful);
+        assert_eq!(known.may_be_stale(), doubtful);
     }
 }
 

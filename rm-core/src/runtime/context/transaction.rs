@@ -39,7 +39,7 @@ use crate::id::{Class, Order};
 ///     [a, b]: [&Handle<T>; 2],
 ///     level: T::Level,
 /// ) -> Result<(), AcquireError> {
-///     let mut transaction = domain.transaction();
+///     let mut transaction = domain.lock_transaction();
 ///     loop {
 ///         let attempt = async {
 ///             let ask = Ask::new(level.clone());

@@ -29,8 +29,15 @@ impl Domain {
     /// Creates a lock transaction, which enables deadlock detection for the requests that join it.
     /// See [`LockTransaction`].
     #[must_use]
-    pub fn transaction(&self) -> LockTransaction {
+    pub fn lock_transaction(&self) -> LockTransaction {
         LockTransaction::new(self.context())
+    }
+
+    /// The former name of [`lock_transaction`](Self::lock_transaction).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn transaction(&self) -> LockTransaction {
+        self.lock_transaction()
     }
 
     /// Handles a deadlock probe received from the peer `from`.

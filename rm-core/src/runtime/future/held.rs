@@ -196,7 +196,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
     /// Returns the resource's value as set by the last writer, or `None` if it was never written.
     /// This sends no message, because the value arrives with the credit.
     ///
-    /// The value is *possibly stale* ([`Value::is_doubtful`]) if a holder that may have written a
+    /// The value is *possibly stale* ([`Value::may_be_stale`]) if a holder that may have written a
     /// newer value was lost.
     ///
     /// # Errors

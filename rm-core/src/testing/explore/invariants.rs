@@ -160,7 +160,7 @@ impl<'a, T: ResourceType> Checked<'a, T> {
                 continue;
             }
             let known = self.owner(plan.clients[index].place).value();
-            let known = known.map(|value| (value.is_doubtful(), &value.bytes[..]));
+            let known = known.map(|value| (value.may_be_stale(), &value.bytes[..]));
             let written = world.written.as_ref().map(|bytes| (false, &bytes[..]));
             if known != written {
                 let client = plan.client_name(index);

@@ -102,7 +102,7 @@ impl<T: ResourceType> Oracle<T> {
         value: Option<&Value>,
         counts: &mut Counts,
     ) -> Result<(), Fault> {
-        if value.is_some_and(Value::is_doubtful) {
+        if value.is_some_and(Value::may_be_stale) {
             counts.doubtful += 1;
             return Ok(());
         }
@@ -145,7 +145,7 @@ impl<T: ResourceType> Oracle<T> {
         let number = |value: &Value| value.bytes[..].try_into().map_or(0, u64::from_le_bytes);
         let is_last_write_unknown = self.resources[resource].is_last_write_unknown;
         if value.is_some_and(|value| {
-            is_last_write_unknown || value.is_doubtful() || number(value) >= since
+            is_last_write_unknown || value.may_be_stale() || number(value) >= since
         }) {
             return Ok(());
         }

@@ -33,7 +33,7 @@ impl<T: ResourceType> World<'_, T> {
             .as_ref();
         let known = owner.and_then(|owner| owner.value());
         let written = self.written.map(u64::to_le_bytes);
-        let reads = known.map(|value| (value.is_doubtful(), &value.bytes[..]));
+        let reads = known.map(|value| (value.may_be_stale(), &value.bytes[..]));
         if reads == written.as_ref().map(|bytes| (false, &bytes[..])) {
             return Ok(());
         }

@@ -22,13 +22,13 @@ fn assert_victim<G>(
 #[test]
 fn first_probe_finds_a_cycle_behind_thousands_of_writers() {
     let mut net = star(2);
-    let older = net.domain(1).transaction();
+    let older = net.domain(1).lock_transaction();
     let _shared = read(&mut net, 1, "x", &older);
     let lock = net.lock(2, "x");
     let mut writers: Vec<_> = (0..3_000).map(|_| Box::pin(lock.write_owned())).collect();
     assert!(writers.iter_mut().all(|it| poll(it.as_mut()).is_pending()));
     net.advance(MILLISECOND);
-    let younger = net.domain(2).transaction();
+    let younger = net.domain(2).lock_transaction();
     let _held = write(&mut net, 2, "y", &younger);
     let _waiting = ask(&mut net, 1, "y", &older);
     assert_victim(&mut net, pin!(lock.read_owned().transaction(&younger)), 3);
@@ -38,11 +38,11 @@ fn first_probe_finds_a_cycle_behind_thousands_of_writers() {
 fn cycle_through_any_of_many_waiting_holders_is_detected() {
     for culprit in [100, 299] {
         let mut net = star(2);
-        let bystander = net.domain(2).transaction();
+        let bystander = net.domain(2).lock_transaction();
         let _busy = write(&mut net, 2, "busy", &bystander);
-        let readers: Vec<_> = (0..300).map(|_| net.domain(1).transaction()).collect();
+        let readers: Vec<_> = (0..300).map(|_| net.domain(1).lock_transaction()).collect();
         net.advance(MILLISECOND);
-        let youngest = net.domain(2).transaction();
+        let youngest = net.domain(2).lock_transaction();
         let _held = write(&mut net, 2, "y", &youngest);
         let hold_and_wait = |(index, of)| {
             let name = if index == culprit { "y" } else { "busy" };
@@ -56,7 +56,7 @@ fn cycle_through_any_of_many_waiting_holders_is_detected() {
 
 /// Returns `true` if a request of `transaction` is granted before an earlier request.
 fn overtakes(net: &mut Net, transaction: &Transaction) -> bool {
-    let [holder, rival] = [(); 2].map(|()| net.domain(2).transaction());
+    let [holder, rival] = [(); 2].map(|()| net.domain(2).lock_transaction());
     let held = write(net, 2, "contended", &holder);
     net.advance(MILLISECOND);
     let _earlier = ask(net, 2, "contended", &rival);
@@ -76,7 +76,7 @@ fn retry_has_priority_only_between_its_first_lock_and_its_first_release() {
         (true, 2, 1, false),
     ] {
         let mut net = star(2);
-        let first = net.domain(1).transaction();
+        let first = net.domain(1).lock_transaction();
         let transaction = if is_retry { first.retry() } else { first };
         let names = ["a", "b"][..acquired].iter();
         let mut guards: Vec<_> = names

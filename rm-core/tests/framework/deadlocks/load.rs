@@ -55,7 +55,7 @@ fn run(
         net.advance(Duration::from_micros(1));
         let node = 1 + index % clients;
         let locks = accounts.map(|account| net.lock(node, &account.to_string()));
-        let task = Box::pin(transfer(net.domain(node).transaction(), locks));
+        let task = Box::pin(transfer(net.domain(node).lock_transaction(), locks));
         (task, Arc::new(Woken(AtomicBool::new(true))))
     };
     let mut tasks: Vec<(Pin<Box<_>>, _)> = pairs.enumerate().map(start).collect();

@@ -117,7 +117,7 @@ async fn execute(call: &LinuxCall<'_>, state: &mut GrantState) -> StepOutcome {
     state.flags = GrantFlags::empty();
     // After a downgrade, this node may no longer know the value.
     let was_invalid =
-        state.mode.is_some_and(Mode::reads_value) && value::local(call.resource).is_doubtful();
+        state.mode.is_some_and(Mode::reads_value) && value::local(call.resource).may_be_stale();
     let status = call
         .lock
         .unless_stopped(run_with_timeout(call, state))
@@ -198,7 +198,7 @@ async fn read_value(
     };
     state
         .flags
-        .set(GrantFlags::VALNOTVALID, value.is_doubtful());
+        .set(GrantFlags::VALNOTVALID, value.may_be_stale());
     // If no value was ever written, a new lock reads zeros and a conversion reads nothing.
     let is_read = state.mode.is_none() || !value.bytes.is_empty();
     is_read.then_some(value)

@@ -53,7 +53,7 @@ async fn peek(
     position: Option<Stamp>,
 ) -> Result<Arc<Value>, AcquireError> {
     let cached = local(resource);
-    if !cached.is_doubtful() {
+    if !cached.may_be_stale() {
         return Ok(cached);
     }
     // One share of pool B excludes writers. Without a class, it is compatible with CW and PR.
@@ -124,7 +124,7 @@ pub(super) async fn acquire_reference(
     let keeps_value = match peek(resource, None).await {
         Err(AcquireError::Unavailable) if !may_wait => return Err(AcquireError::Unavailable),
         Err(AcquireError::Busy { holders }) => holders.iter().any(is_lasting),
-        outcome => outcome.is_ok_and(|value| value.bytes.is_empty() && !value.is_doubtful()),
+        outcome => outcome.is_ok_and(|value| value.bytes.is_empty() && !value.may_be_stale()),
     };
     let lock = space.reference_lock(name);
     let lock = lock.handle()?;

@@ -45,7 +45,7 @@ pub(super) fn has_credentials(address: &str) -> bool {
     user.is_some_and(|(user, _)| user.contains(':') || user == MASK)
 }
 
-/// Skips labels such as `etcd=` and `--homes=n2=`.
+/// Skips labels such as `etcd=` and `--object-servers=n2=`.
 fn without_label(text: &str) -> &str {
     let mut rest = text;
     while let Some((label, after)) = rest.split_once('=')

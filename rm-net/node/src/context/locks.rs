@@ -33,7 +33,7 @@ macro_rules! lock_constructors {
         #[track_caller]
         pub fn lock_all(
             &self,
-            names: impl IntoIterator<Item = ::rm_rwlock::all::Named>,
+            names: impl IntoIterator<Item = ::rm_rwlock::all::LockSpec>,
         ) -> ::rm_rwlock::all::LockAll {
             ::rm_rwlock::all::lock_all(&self.domain, names)
         }
@@ -43,7 +43,7 @@ macro_rules! lock_constructors {
         #[track_caller]
         pub fn try_lock_all(
             &self,
-            names: impl IntoIterator<Item = ::rm_rwlock::all::Named>,
+            names: impl IntoIterator<Item = ::rm_rwlock::all::LockSpec>,
         ) -> ::rm_rwlock::all::LockAll {
             ::rm_rwlock::all::try_lock_all(&self.domain, names)
         }
@@ -64,7 +64,7 @@ macro_rules! lock_constructors {
         /// ```
         #[must_use]
         pub fn lock_transaction(&self) -> ::rm_core::runtime::LockTransaction {
-            self.domain.transaction()
+            self.domain.lock_transaction()
         }
 
         /// Returns a handle to the semaphore called `name`, with a capacity of `units`. An invalid

@@ -418,12 +418,19 @@ impl NodeBuilder {
         self
     }
 
-    /// Creates a node for use within this process only, like [`Node::standalone`]. It uses no
+    /// Creates a node for use within this process only, like [`Node::in_process`]. It uses no
     /// network, files or leases, and ignores the listener settings.
     #[must_use]
-    pub fn standalone(self) -> Node {
+    pub fn in_process(self) -> Node {
         let name = self.name.unwrap_or_else(host_name);
         Node::alone(&self.types, &name, self.threads)
+    }
+
+    /// The former name of [`in_process`](Self::in_process).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn standalone(self) -> Node {
+        self.in_process()
     }
 
     /// Starts the node.

@@ -309,7 +309,8 @@ impl ObjectClient {
                 let known: Vec<_> = lock(&self.known).addresses.keys().cloned().collect();
                 let known = known.join(", ");
                 last = Some(format!(
-                    "it is not known to '{}': add it with --homes {node}=HOST:PORT (known: {known})",
+                    "it is not known to '{}': add it with --object-servers {node}=HOST:PORT \
+                     (known: {known})",
                     link.node
                 ));
                 continue;

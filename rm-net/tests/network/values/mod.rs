@@ -29,7 +29,7 @@ async fn read(client: &Client) -> Option<(Vec<u8>, bool)> {
     let lock = client.rw_lock("x");
     let guard = within("the reader gets the lock", lock.read().into_future()).await;
     let value = guard.expect("granted").value().expect("the lock is held");
-    value.map(|value| (value.bytes.to_vec(), value.is_doubtful()))
+    value.map(|value| (value.bytes.to_vec(), value.may_be_stale()))
 }
 
 fn sure(bytes: &[u8]) -> Option<(Vec<u8>, bool)> {

@@ -11,7 +11,7 @@ use rm_core::view::View;
 use rm_dlm::{DlmType, Mode};
 use rm_net::{Client, Node};
 use rm_rwlock::LostReason;
-use rm_rwlock::all::Named;
+use rm_rwlock::all::LockSpec;
 use rm_test_support::net::{RW, connect, now, until, within};
 use rm_test_support::proxy::Proxy;
 use rm_types::{ByteRangeType, SemaphoreType};
@@ -105,7 +105,7 @@ async fn guards_of_every_type_report_the_loss_before_the_new_root_grants_the_loc
     let writer = write(&holder, &lock).await;
     let reader = holder.rw_lock(cluster.moving(RW, "read", "")).read_owned();
     let reader = reader.await.expect("free");
-    let all = holder.lock_all([Named::write(cluster.moving(RW, "all", ""))]);
+    let all = holder.lock_all([LockSpec::write(cluster.moving(RW, "all", ""))]);
     let all = all.await.expect("free");
     let permit = holder.semaphore(cluster.moving(SemaphoreType::ID, "units", "#2"), 2);
     let permit = permit.acquire_owned(1).await.expect("free");

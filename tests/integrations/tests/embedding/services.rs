@@ -12,8 +12,8 @@ use axum::Router;
 use axum::extract::State;
 use axum::http::StatusCode;
 use rm_net::framework::resource::ResourceType;
-use rm_net::rwlock::guarded::{Exclusive, Guarded, Opened};
-use rm_net::{AcquireError, Client, Named};
+use rm_net::rwlock::guarded::{DataGuard, Exclusive, Guarded};
+use rm_net::{AcquireError, Client, LockSpec};
 use tokio::task::{JoinHandle, yield_now};
 
 type Outcome = Result<(), Box<dyn Error + Send + Sync>>;
@@ -150,9 +150,9 @@ cases! {
         hold(data.read().await?).await;
         hold(data.read_owned().await?).await;
         hold(data.write_owned().await?).await;
-        hold(Opened::downgrade(data.write().await?)).await;
-        hold(Opened::map(data.read().await?, |bytes| &bytes[0])).await;
-        hold(Opened::map_mut(data.write().await?, |bytes| &mut bytes[0])).await;
+        hold(DataGuard::downgrade(data.write().await?)).await;
+        hold(DataGuard::map(data.read().await?, |bytes| &bytes[0])).await;
+        hold(DataGuard::map_mut(data.write().await?, |bytes| &mut bytes[0])).await;
     }
     exclusive(client) {
         let data = Exclusive::new(client.rw_lock("a"), std::cell::Cell::new(0));
@@ -160,9 +160,10 @@ cases! {
         hold(data.write_owned().await?).await;
     }
     lock_all(client) {
-        hold(client.lock_all([Named::read("a"), Named::write("b")]).timeout(TIMEOUT).await?).await;
+        let specs = [LockSpec::read("a"), LockSpec::write("b")];
+        hold(client.lock_all(specs).timeout(TIMEOUT).await?).await;
         let names = ["a".to_owned(), "b".to_owned()];
-        hold(client.lock_all(names.iter().map(|name| Named::write(name.as_str()))).await?).await;
+        hold(client.lock_all(names.iter().map(|name| LockSpec::write(name.as_str()))).await?).await;
     }
     custom_type(client) {
         let journal = client.resource::<Journal>("a");

@@ -45,7 +45,7 @@ async fn answer(layer: &LockLayer, request: Request<()>) -> Option<RequestLock> 
 
 #[tokio::test]
 async fn mutating_request_gets_an_exclusive_lock_and_a_writer_token() {
-    let node = Node::standalone();
+    let node = Node::in_process();
     let lock = answer(&by_path(&node), request(Method::POST, "/volumes/a")).await;
     let lock = lock.expect("the path names a lock");
     assert_eq!((lock.mode(), lock.fence() % 2), (LockMode::Write, 1));
@@ -56,7 +56,7 @@ async fn mutating_request_gets_an_exclusive_lock_and_a_writer_token() {
 
 #[tokio::test]
 async fn read_only_requests_share_the_lock() {
-    let node = Node::standalone();
+    let node = Node::in_process();
     let layer = by_path(&node);
     let one = answer(&layer, request(Method::GET, "/volumes/a")).await;
     let other = answer(&layer, request(Method::HEAD, "/volumes/a")).await;
@@ -66,14 +66,14 @@ async fn read_only_requests_share_the_lock() {
 
 #[tokio::test]
 async fn a_request_that_names_no_lock_takes_none() {
-    let node = Node::standalone();
+    let node = Node::in_process();
     let lock = answer(&by_path(&node), request(Method::POST, "/health")).await;
     assert!(lock.is_none());
 }
 
 #[tokio::test]
 async fn the_lock_lasts_as_long_as_the_last_clone() {
-    let node = Node::standalone();
+    let node = Node::in_process();
     let lock = answer(&by_path(&node), request(Method::POST, "/volumes/a")).await;
     let clone = lock.clone();
     drop(lock);
@@ -84,7 +84,7 @@ async fn the_lock_lasts_as_long_as_the_last_clone() {
 
 #[tokio::test]
 async fn timed_out_request_fails_and_names_the_holder() {
-    let node = Node::standalone();
+    let node = Node::in_process();
     let _held = answer(&by_path(&node), request(Method::PUT, "/volumes/a")).await;
     let layer = by_path(&node).timeout(Duration::from_millis(10));
     let service = layer.layer(service_fn(echo_lock));
@@ -102,7 +102,7 @@ async fn timed_out_request_fails_and_names_the_holder() {
 
 #[tokio::test]
 async fn invalid_lock_name_fails_the_request() {
-    let node = Node::standalone();
+    let node = Node::in_process();
     let service = by_path(&node).layer(service_fn(echo_lock));
     let failed = service.oneshot(request(Method::GET, "/volumes/")).await;
     let error = failed
@@ -113,7 +113,7 @@ async fn invalid_lock_name_fails_the_request() {
 
 #[tokio::test]
 async fn dropped_call_releases_its_lock_or_cancels_its_request() {
-    let node = Node::standalone();
+    let node = Node::in_process();
     let layer = by_path(&node);
     let mut cx = Context::from_waker(Waker::noop());
     {
@@ -159,7 +159,7 @@ impl Service<Request<()>> for Strict {
 
 #[tokio::test]
 async fn the_service_that_is_called_is_the_one_that_was_ready() {
-    let node = Node::standalone();
+    let node = Node::in_process();
     let mut service = by_path(&node).layer(Strict::default());
     for _ in 0..2 {
         let ready = ServiceExt::<Request<()>>::ready(&mut service).await;

@@ -84,7 +84,7 @@ fn hash_map_order_is_harmless_after_locking() {
 fn a_lock_transaction_retries_after_a_deadlock() {
     let scenario = opposite_transfers(async |bank: &Bank, t: Transfer| {
         let [from, to] = [t.from, t.to].map(|account| RwLock::new(&bank.locks, account));
-        let mut attempt = bank.locks.transaction();
+        let mut attempt = bank.locks.lock_transaction();
         loop {
             let from = from
                 .write()

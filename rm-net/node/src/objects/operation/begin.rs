@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use rm_process::ProcessBound;
 use rm_rwlock::LockMode;
-use rm_rwlock::all::{LockAllError, Named};
+use rm_rwlock::all::{LockAllError, LockSpec};
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 
 use super::journal::OperationJournal;
@@ -47,7 +47,7 @@ const LIMIT_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 pub struct OperationRequest {
     client: Client,
     name: String,
-    entities: Vec<Named>,
+    entities: Vec<LockSpec>,
     limit: Option<Duration>,
     wait: Option<Duration>,
     journal: Option<String>,
@@ -69,7 +69,7 @@ impl OperationRequest {
 
     /// Adds an entity that the operation holds exclusively, such as `vol/v0`.
     pub fn exclusive(mut self, entity: impl AsRef<[u8]>) -> Self {
-        self.entities.push(Named::write(entity));
+        self.entities.push(LockSpec::write(entity));
         self
     }
 
@@ -81,7 +81,7 @@ impl OperationRequest {
     /// Adds an entity that the operation holds in shared mode, such as `cluster`. Other operations
     /// may hold the same entity in shared mode at the same time.
     pub fn shared(mut self, entity: impl AsRef<[u8]>) -> Self {
-        self.entities.push(Named::read(entity));
+        self.entities.push(LockSpec::read(entity));
         self
     }
 

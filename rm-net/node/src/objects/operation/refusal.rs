@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use rm_core::message::BlockerKind;
 use rm_core::runtime::{AcquireError, Holder};
-use rm_rwlock::all::{LockAllError, Named};
+use rm_rwlock::all::{LockAllError, LockSpec};
 
 use super::journal::OperationJournal;
 use super::slot::JournalSlot;
@@ -21,7 +21,7 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The information needed to explain why an entity could not be locked.
 pub(super) struct RefusedEntity<'a> {
     pub(super) client: &'a Client,
-    pub(super) entity: &'a Named,
+    pub(super) entity: &'a LockSpec,
     /// The journal, and the entity's slot in it.
     pub(super) journal: Option<(OperationJournal, JournalSlot)>,
 }
