@@ -12,21 +12,23 @@ use std::hash::DefaultHasher;
 
 use rm_core::testing::random::Random;
 
-/// A fault. Tasks and nodes are numbered in the order of their creation.
+use super::ids::{NodeId, TaskId};
+
+/// A fault that the search can inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Fault {
     /// The running tasks are delayed until a blocked task's timer fires.
     EarlyTimer,
     /// This node's lease expires.
-    LeaseLoss(u8),
+    LeaseLoss(NodeId),
     /// The current request fails with `Unavailable`.
     Unavailable,
     /// The current request fails with `Timeout`.
     Timeout,
     /// This task's future is dropped.
-    Cancel(u8),
+    Cancel(TaskId),
     /// This node stops without running its destructors.
-    Crash(u8),
+    Crash(NodeId),
 }
 
 /// A fault that a model enables separately.
@@ -80,9 +82,9 @@ impl FaultClass {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Choice {
     /// Runs this task after the previous one has blocked or ended.
-    Switch(u8),
+    Switch(TaskId),
     /// Runs this task although the previous one could continue.
-    Preempt(u8),
+    Preempt(TaskId),
     /// Lets a task's other messages overtake one of its messages. This counts as a preemption.
     Delay,
     /// Loses a request to a store, whose future has been dropped.
@@ -223,10 +225,10 @@ impl Chooser {
 
     /// Returns the next task among `ready`, whose first element is the default. `switch` is the
     /// kind of a deviation.
-    pub(super) fn schedule(&mut self, ready: &[u8], switch: fn(u8) -> Choice) -> u8 {
+    pub(super) fn schedule(&mut self, ready: &[TaskId], switch: fn(TaskId) -> Choice) -> TaskId {
         self.observe(ready);
         let others = ready[1..].iter().map(|&task| switch(task));
-        let others: Vec<_> = others.filter(|&it| self.can_afford(it)).collect();
+        let others: Vec<_> = others.filter(|&choice| self.can_afford(choice)).collect();
         let random = match &mut self.source {
             ChoiceSource::Sample(sampler) => Some(switch(sampler.highest_priority(ready))),
             ChoiceSource::Plan(_) => None,
@@ -243,14 +245,18 @@ impl Chooser {
     pub(super) fn fault(&mut self, possible: impl FnOnce() -> Vec<Fault>) -> Option<Fault> {
         let is_considered = self.budget.faults > 0
             && match &mut self.source {
-                ChoiceSource::Plan(plan) => plan.last().is_none_or(|it| it.point <= self.points),
+                ChoiceSource::Plan(plan) => {
+                    plan.last().is_none_or(|next| next.point <= self.points)
+                }
                 ChoiceSource::Sample(sampler) => sampler.random.one_in(sampler.points_per_fault),
             };
         let mut possible = is_considered.then(possible).unwrap_or_default();
         possible.retain(|fault| self.budget.kind.is_none_or(|kind| fault.kind() == kind));
         let possible: Vec<_> = possible.into_iter().map(Choice::Inject).collect();
         let random = match &mut self.source {
-            ChoiceSource::Sample(it) if !possible.is_empty() => Some(it.random.pick(&possible)),
+            ChoiceSource::Sample(sampler) if !possible.is_empty() => {
+                Some(sampler.random.pick(&possible))
+            }
             ChoiceSource::Sample(_) | ChoiceSource::Plan(_) => None,
         };
         match self.choose(&possible, random) {
@@ -279,7 +285,7 @@ impl Chooser {
     }
 
     /// Lets the other tasks of a sample run before `task`, whose time slice has ended.
-    pub(super) fn demote(&mut self, task: u8) {
+    pub(super) fn demote(&mut self, task: TaskId) {
         if let ChoiceSource::Sample(sampler) = &mut self.source {
             sampler.demote(task);
         }
@@ -306,7 +312,9 @@ impl Chooser {
                     }));
                 None
             }
-            ChoiceSource::Plan(plan) => plan.pop_if(|it| it.point <= point).map(|it| it.choice),
+            ChoiceSource::Plan(plan) => plan
+                .pop_if(|next| next.point <= point)
+                .map(|next| next.choice),
         };
         let choice = wanted.filter(|choice| options.contains(choice))?;
         match choice {
@@ -330,13 +338,13 @@ impl Chooser {
 struct Sampler {
     random: Random,
     /// The tasks, from the highest priority to the lowest.
-    priorities: Vec<u8>,
+    priorities: Vec<TaskId>,
     steps_per_demotion: u64,
     points_per_fault: u64,
 }
 
 impl Sampler {
-    fn highest_priority(&mut self, ready: &[u8]) -> u8 {
+    fn highest_priority(&mut self, ready: &[TaskId]) -> TaskId {
         for task in ready {
             if !self.priorities.contains(task) {
                 let rank = self.random.index(self.priorities.len() + 1);
@@ -350,7 +358,7 @@ impl Sampler {
         (by_priority.find(|task| ready.contains(task))).expect("each ready task has a priority")
     }
 
-    fn demote(&mut self, task: u8) {
+    fn demote(&mut self, task: TaskId) {
         self.priorities.retain(|&other| other != task);
         self.priorities.push(task);
     }
@@ -360,32 +368,32 @@ impl Choice {
     /// Returns the letter and the number that stand for this choice in the text of a plan.
     const fn code(self) -> (char, u8) {
         match self {
-            Self::Switch(task) => ('s', task),
-            Self::Preempt(task) => ('p', task),
+            Self::Switch(TaskId(task)) => ('s', task),
+            Self::Preempt(TaskId(task)) => ('p', task),
             Self::Delay => ('d', 0),
             Self::Lose => ('x', 0),
             Self::Reseed(seed) => ('r', seed),
-            Self::Inject(Fault::Crash(node)) => ('k', node),
+            Self::Inject(Fault::Crash(NodeId(node))) => ('k', node),
             Self::Inject(Fault::EarlyTimer) => ('e', 0),
-            Self::Inject(Fault::LeaseLoss(node)) => ('l', node),
+            Self::Inject(Fault::LeaseLoss(NodeId(node))) => ('l', node),
             Self::Inject(Fault::Unavailable) => ('u', 0),
             Self::Inject(Fault::Timeout) => ('t', 0),
-            Self::Inject(Fault::Cancel(task)) => ('c', task),
+            Self::Inject(Fault::Cancel(TaskId(task))) => ('c', task),
         }
     }
 
     fn from_code(letter: char, number: u8) -> Option<Self> {
         let faults = [
             Fault::EarlyTimer,
-            Fault::LeaseLoss(number),
+            Fault::LeaseLoss(NodeId(number)),
             Fault::Unavailable,
             Fault::Timeout,
-            Fault::Cancel(number),
-            Fault::Crash(number),
+            Fault::Cancel(TaskId(number)),
+            Fault::Crash(NodeId(number)),
         ];
         let others = [
-            Self::Switch(number),
-            Self::Preempt(number),
+            Self::Switch(TaskId(number)),
+            Self::Preempt(TaskId(number)),
             Self::Delay,
             Self::Lose,
             Self::Reseed(number),

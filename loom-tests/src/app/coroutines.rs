@@ -11,6 +11,7 @@ use super::clock::Clock;
 use super::execution::{
     Activity, Execution, Pause, STACK_WORDS, Scheduler, Setup, Stop, TaskStatus,
 };
+use super::ids::TaskId;
 
 /// Number of consecutive steps after which a task lets the others run, without a preemption.
 const SLICE: usize = 256;
@@ -26,16 +27,16 @@ type Coroutine = Generator<'static, (), ()>;
 /// The scheduler of one search. It keeps the stacks from one execution to the next.
 #[derive(Default)]
 pub(super) struct Coroutines {
-    running: Cell<Option<u8>>,
+    running: Cell<Option<TaskId>>,
     unused: RefCell<Vec<Coroutine>>,
 }
 
 impl Scheduler for Coroutines {
-    fn current(&self) -> Option<u8> {
+    fn current(&self) -> Option<TaskId> {
         self.running.get()
     }
 
-    fn switch(&self, _: &Execution, _: u8) {
+    fn switch(&self, _: &Execution, _: TaskId) {
         self.running.set(None);
         #[expect(deprecated, reason = "the scoped API cannot yield from a nested call")]
         generator::yield_with(());
@@ -78,9 +79,9 @@ struct Driver<'a> {
     /// The stack of each task. A spawned task has none.
     coroutines: Vec<Option<Coroutine>>,
     /// The tasks, starting with the one that ran least recently.
-    queue: Vec<u8>,
+    queue: Vec<TaskId>,
     /// The task that ran last and can continue, and the steps that it has taken in a row.
-    slice: Option<(u8, usize)>,
+    slice: Option<(TaskId, usize)>,
     spurious_wakeups: usize,
 }
 
@@ -107,8 +108,7 @@ impl Driver<'_> {
     }
 
     fn start_new_tasks(&mut self) {
-        for task in self.coroutines.len()..self.execution.count(|_| true) {
-            let task = task as u8;
+        for task in self.execution.task_ids().skip(self.coroutines.len()) {
             let run = move || Execution::current().expect("it is running").run_task(task);
             let start = || match self.scheduler.unused.borrow_mut().pop() {
                 Some(mut coroutine) => {
@@ -124,27 +124,30 @@ impl Driver<'_> {
     }
 
     /// Returns the tasks that can run, starting with the one that ran least recently.
-    fn ready_tasks(&self) -> Vec<u8> {
+    fn ready_tasks(&self) -> Vec<TaskId> {
         let tasks = self.execution.tasks.borrow();
         let is_node_open = |node| {
-            let mut same_node = tasks.iter().filter(|it| it.node == node);
-            same_node.all(|it| it.status != TaskStatus::Ready(Pause::Exclusive))
+            let mut same_node = tasks.iter().filter(|task| task.node == node);
+            same_node.all(|task| task.status != TaskStatus::Ready(Pause::Exclusive))
         };
-        let can_run = |index: &u8| match tasks[usize::from(*index)].status {
+        let can_run = |task: &TaskId| match tasks[task.index()].status {
             TaskStatus::Ready(Pause::Exclusive) => true,
-            TaskStatus::Ready(_) => is_node_open(tasks[usize::from(*index)].node),
+            TaskStatus::Ready(_) => is_node_open(tasks[task.index()].node),
             TaskStatus::Blocked | TaskStatus::Crashed | TaskStatus::Done => false,
         };
 
         // The later of two unfinished polls must end first.
-        let is_within_poll = |index: &&u8| matches!(tasks[usize::from(**index)].status, TaskStatus::Ready(pause) if pause.is_within_poll());
+        let is_within_poll = |task: &&TaskId| {
+            let status = tasks[task.index()].status;
+            matches!(status, TaskStatus::Ready(pause) if pause.is_within_poll())
+        };
         if let Some(&later) = self.queue.iter().filter(is_within_poll).nth(1) {
             return vec![later];
         }
         self.queue.iter().copied().filter(can_run).collect()
     }
 
-    fn choose_task(&mut self) -> Option<u8> {
+    fn choose_task(&mut self) -> Option<TaskId> {
         let (mut ready, mut chooser) = (self.ready_tasks(), self.execution.chooser.borrow_mut());
         if ready.is_empty() {
             return None;
@@ -165,12 +168,12 @@ impl Driver<'_> {
         Some(chooser.schedule(&ready, switch))
     }
 
-    fn take_turn(&mut self, task: u8) {
+    fn take_turn(&mut self, task: TaskId) {
         self.queue.retain(|&other| other != task);
         self.queue.push(task);
 
         let (execution, mut steps) = (self.execution, 1);
-        let status = || execution.with_task(task, |it| it.status);
+        let status = || execution.with_task(task, |task| task.status);
         execution.on_behalf_of(task, || {
             self.resume(task);
             if status() == TaskStatus::Blocked {
@@ -200,7 +203,7 @@ impl Driver<'_> {
                 self.take_turn(task);
                 if self
                     .execution
-                    .with_task(task, |it| it.status != TaskStatus::Blocked)
+                    .with_task(task, |task| task.status != TaskStatus::Blocked)
                 {
                     // The task has made progress, so the search chooses again.
                     self.spurious_wakeups = 0;
@@ -214,8 +217,8 @@ impl Driver<'_> {
         }
     }
 
-    fn resume(&mut self, task: u8) {
-        let Some(mut coroutine) = self.coroutines[usize::from(task)].take() else {
+    fn resume(&mut self, task: TaskId) {
+        let Some(mut coroutine) = self.coroutines[task.index()].take() else {
             return self.execution.give_turn(task);
         };
         let running = &self.scheduler.running;
@@ -225,7 +228,7 @@ impl Driver<'_> {
         if running.take().is_some() && !coroutine.is_done() {
             self.execution.stop(Stop::BlocksInLoom);
         }
-        self.coroutines[usize::from(task)] = Some(coroutine);
+        self.coroutines[task.index()] = Some(coroutine);
     }
 
     fn run_code(&self, code: impl FnOnce()) {
@@ -263,12 +266,12 @@ impl Driver<'_> {
         loop {
             self.start_new_tasks();
             self.execution.settle();
-            let has_stack = |task: &u8| self.coroutines[usize::from(*task)].is_some();
+            let has_stack = |task: &TaskId| self.coroutines[task.index()].is_some();
             let Some(task) = self.ready_tasks().into_iter().find(has_stack) else {
                 return true;
             };
             self.resume(task);
-            if !self.coroutines[usize::from(task)]
+            if !self.coroutines[task.index()]
                 .as_ref()
                 .is_some_and(Coroutine::is_done)
             {

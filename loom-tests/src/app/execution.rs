@@ -47,6 +47,7 @@ pub(super) use self::task::{Lifetime, ModelTask, Pause, TaskFuture, TaskStatus};
 use self::turns::{Turn, TurnState};
 use super::choice::Chooser;
 use super::clock::{Clock, WakeFlag};
+use super::ids::{NodeId, TaskId};
 use super::report::BlindSpot;
 use super::trace::{CallSite, Site, StepTrace};
 use super::waits::Waits;
@@ -65,12 +66,6 @@ const STOPPING_STEPS_MAX: usize = 1_000;
 /// The stack size of a task, in machine words. It equals that of a test's thread.
 pub(super) const STACK_WORDS: usize = 1 << 18;
 
-/// The node of the requests that a store has yet to apply.
-const STORE_NODE: u8 = u8::MAX;
-
-/// The node of a spawned task whose parent is not known.
-const UNKNOWN_NODE: u8 = u8::MAX - 1;
-
 thread_local! {
     static CURRENT: RefCell<Option<Rc<Execution>>> = const { RefCell::new(None) };
 }
@@ -78,10 +73,10 @@ thread_local! {
 /// The mechanism that suspends and resumes tasks.
 pub(super) trait Scheduler {
     /// Returns the task that calls this method, if any.
-    fn current(&self) -> Option<u8>;
+    fn current(&self) -> Option<TaskId>;
 
     /// Runs other tasks until it is the turn of the current task, which has set its status.
-    fn switch(&self, execution: &Execution, task: u8);
+    fn switch(&self, execution: &Execution, task: TaskId);
 }
 
 /// The parts of a model that all its executions share.
@@ -107,7 +102,7 @@ pub(super) struct Execution {
     scheduler: Rc<dyn Scheduler>,
     deployment: RefCell<Deployment>,
     nodes: RefCell<Vec<Client>>,
-    crashed_nodes: RefCell<BTreeSet<u8>>,
+    crashed_nodes: RefCell<BTreeSet<NodeId>>,
     spawned: SpawnedTasks,
     waits: RefCell<Waits>,
     /// The requests that have timed out since time last passed.
@@ -121,8 +116,14 @@ pub(super) struct Execution {
     foreground_ran_at: Cell<usize>,
     /// How often time has passed only for the sake of spawned tasks.
     final_waits: Cell<usize>,
-    /// Why the execution has stopped, and the value of `steps` at that time.
-    stop: RefCell<Option<(Stop, usize)>>,
+    stopped: RefCell<Option<Stopped>>,
+}
+
+/// Why and when an execution has stopped.
+struct Stopped {
+    reason: Stop,
+    /// The number of steps that the execution had taken.
+    at_step: usize,
 }
 
 /// The reason for which an execution stops.
@@ -151,6 +152,7 @@ impl Execution {
     ) -> Rc<Self> {
         setup.counters.executions.fetch_add(1, Ordering::Relaxed);
         setup.counters.steps.fetch_add(1, Ordering::Relaxed);
+
         let execution = Rc::new(Self {
             setup: Rc::clone(setup),
             clock: Rc::clone(clock),
@@ -174,15 +176,16 @@ impl Execution {
             was_stalled: Cell::new(false),
             foreground_ran_at: Cell::new(0),
             final_waits: Cell::new(0),
-            stop: RefCell::default(),
+            stopped: RefCell::default(),
         });
+
         monitor::install(Some(Rc::<Self>::clone(&execution)));
         CURRENT.set(Some(Rc::clone(&execution)));
         execution
     }
 
     pub(super) fn current() -> Option<Rc<Self>> {
-        CURRENT.try_with(|it| it.borrow().clone()).ok()?
+        CURRENT.try_with(|current| current.borrow().clone()).ok()?
     }
 
     /// Removes and returns the current execution of this thread.
@@ -191,33 +194,39 @@ impl Execution {
         CURRENT.take()
     }
 
-    /// Returns the index and the client of the node called `name`. Connects the node if it is new.
+    /// Returns the ID and the client of the node called `name`. Connects the node if it is new.
     #[track_caller]
-    pub(super) fn node(&self, name: &str) -> (u8, Client) {
+    pub(super) fn node(&self, name: &str) -> (NodeId, Client) {
         let known = self.find_node(name);
         let mut nodes = self.nodes.borrow_mut();
-        let index = known.map_or(nodes.len(), usize::from);
+        let index = known.map_or(nodes.len(), NodeId::index);
         assert!(
             index < TASKS_MAX,
             "a model can have at most {TASKS_MAX} nodes"
         );
+
         if known.is_none() {
             let domain = self.deployment.borrow_mut().connect(name);
             nodes.push(client_in_model(domain, name, Deployment::LEASE));
         }
-        (index as u8, nodes[index].clone())
+        (NodeId(index as u8), nodes[index].clone())
     }
 
-    fn find_node(&self, name: &str) -> Option<u8> {
+    fn find_node(&self, name: &str) -> Option<NodeId> {
         let nodes = self.nodes.borrow();
-        (0..)
+        NodeId::in_order()
             .zip(nodes.iter())
-            .find_map(|(index, node)| (node.name() == name).then_some(index))
+            .find_map(|(node, client)| (client.name() == name).then_some(node))
     }
 
-    /// Adds a task, and returns its index.
+    /// Adds a task, and returns its ID.
     #[track_caller]
-    pub(super) fn add_task(&self, node: u8, lifetime: Lifetime, future: Option<TaskFuture>) -> u8 {
+    pub(super) fn add_task(
+        &self,
+        node: NodeId,
+        lifetime: Lifetime,
+        future: Option<TaskFuture>,
+    ) -> TaskId {
         let is_from_scenario = lifetime == Lifetime::Foreground && self.current_task().is_none();
         let cancellation = match is_from_scenario && self.setup.model.cancels_tasks {
             true => Cancellation::Possible,
@@ -229,11 +238,13 @@ impl Execution {
             Lifetime::Foreground | Lifetime::Background => TaskStatus::Ready(Pause::Open),
         };
 
-        let (index, name) = (self.tasks.borrow().len(), self.next_task_name(node));
+        let index = self.task_count();
+        let name = self.next_task_name(node);
         assert!(
             index < TASKS_MAX,
             "a model can have at most {TASKS_MAX} tasks"
         );
+
         self.tasks.borrow_mut().push(ModelTask {
             name,
             node,
@@ -249,29 +260,29 @@ impl Execution {
             ungranted: None,
             sites: BTreeMap::new(),
         });
-        index as u8
+        TaskId(index as u8)
     }
 
-    fn next_task_name(&self, node: u8) -> Rc<str> {
+    fn next_task_name(&self, node: NodeId) -> Rc<str> {
         match self.count(|task| task.node == node) {
             0 => self.node_name(node).into(),
             earlier => format!("{}#{}", self.node_name(node), earlier + 1).into(),
         }
     }
 
-    fn node_name(&self, node: u8) -> String {
+    fn node_name(&self, node: NodeId) -> String {
         match node {
-            STORE_NODE => "store".into(),
-            UNKNOWN_NODE => "task".into(),
-            _ => self.nodes.borrow()[usize::from(node)].name().into(),
+            NodeId::STORE => "store".into(),
+            NodeId::UNKNOWN => "task".into(),
+            _ => self.nodes.borrow()[node.index()].name().into(),
         }
     }
 
-    fn task_name(&self, task: u8) -> Rc<str> {
+    fn task_name(&self, task: TaskId) -> Rc<str> {
         self.with_task(task, |task| Rc::clone(&task.name))
     }
 
-    fn has_crashed(&self, task: u8) -> bool {
+    fn has_crashed(&self, task: TaskId) -> bool {
         let node = self.with_task(task, |task| task.node);
         self.crashed_nodes.borrow().contains(&node)
     }
@@ -285,6 +296,7 @@ impl Execution {
     pub(super) fn run_scenario(self: &Rc<Self>) {
         let world = World::new(Rc::clone(self));
         self.catch("the scenario", || (self.setup.scenario)(&world));
+
         if !self.has_foreground_task() {
             self.fail("the scenario has no tasks; add them with `Node::spawn`".into());
         }
@@ -292,35 +304,42 @@ impl Execution {
 
     /// Runs the final checks if the tasks have finished, and otherwise drops the checks.
     pub(super) fn run_final_checks(&self) {
-        let has_finished = self.stop.borrow_mut().take_if(|it| it.0 == Stop::Finished);
+        let has_finished = self.reopen_if_finished();
         self.report_cycle(self.waits.borrow().unrefuted_cycle());
+
         for check in self.final_checks.take() {
             self.catch("the final check", || {
-                if has_finished.is_some() && !self.has_stopped() {
+                if has_finished && !self.has_stopped() {
                     check();
                 }
             });
         }
+
         self.stop(Stop::Finished);
     }
 
+    /// Withdraws a successful stop, because only the first stop counts and a failure may follow.
+    /// Returns `true` if the execution had finished.
+    fn reopen_if_finished(&self) -> bool {
+        let mut stopped = self.stopped.borrow_mut();
+        let finished = stopped.take_if(|stopped| stopped.reason == Stop::Finished);
+        finished.is_some()
+    }
+
     /// Polls a task until it ends, and then drops its future.
-    pub(super) fn run_task(&self, task: u8) {
-        let (name, future, flag) = self.with_task(task, |it| {
-            (
-                Rc::clone(&it.name),
-                it.future.take(),
-                Arc::clone(&it.wake_flag),
-            )
-        });
+    pub(super) fn run_task(&self, task: TaskId) {
+        let name = self.task_name(task);
+        let flag = self.with_task(task, |task| Arc::clone(&task.wake_flag));
+        let future = self.with_task(task, |task| task.future.take());
+
         // If loom unwinds this function, the future's loom objects can no longer be dropped.
         let mut future = ManuallyDrop::new(future.expect("a task runs only once"));
         let waker = Waker::from(Arc::clone(&flag));
+
         while !self.must_end(task) {
             flag.clear();
-            match self.catch(&name, || {
-                future.as_mut().poll(&mut Context::from_waker(&waker))
-            }) {
+            let poll = || future.as_mut().poll(&mut Context::from_waker(&waker));
+            match self.catch(&name, poll) {
                 Some(Poll::Pending) if !self.must_end(task) => self.wait(task, &flag),
                 Some(Poll::Ready(result)) => {
                     self.catch(&name, || self.on_return(task, result));
@@ -329,33 +348,40 @@ impl Execution {
                 Some(Poll::Pending) | None => break,
             }
         }
+
         let drop_future = AssertUnwindSafe(|| drop(ManuallyDrop::into_inner(future)));
         if let Err(panic) = catch_unwind(drop_future)
             && !self.has_crashed(task)
         {
-            // A background task is dropped after the other tasks have finished. `step` unwinds with `()`.
-            (self.stop.borrow_mut()).take_if(|it| it.0 == Stop::Finished && !panic.is::<()>());
+            // A background task is dropped after the other tasks have finished, and its panic must
+            // still fail the execution. The payload `()` comes from `step` and is no failure.
+            if !panic.is::<()>() {
+                self.reopen_if_finished();
+            }
             self.on_panic(&name, &*panic);
         }
-        self.with_task(task, |it| it.status = TaskStatus::Done);
+
+        self.with_task(task, |task| task.status = TaskStatus::Done);
     }
 
-    fn must_end(&self, task: u8) -> bool {
-        self.has_stopped() || self.with_task(task, |it| it.cancellation == Cancellation::Requested)
+    fn must_end(&self, task: TaskId) -> bool {
+        self.has_stopped()
+            || self.with_task(task, |task| task.cancellation == Cancellation::Requested)
     }
 
-    fn on_return(&self, task: u8, result: Result<(), Box<dyn Error>>) {
+    fn on_return(&self, task: TaskId, result: Result<(), Box<dyn Error>>) {
         let result = result.map_err(|error| error.to_string());
         if let Err(error) = &result {
             self.record("error", format!("returns an error: {error}"), None);
         }
+
         if !self.has_stopped() {
-            self.with_task(task, |it| it.result = Some(result));
+            self.with_task(task, |task| task.result = Some(result));
         }
     }
 
     /// Suspends a pending task until it is woken.
-    fn wait(&self, task: u8, flag: &Arc<WakeFlag>) {
+    fn wait(&self, task: TaskId, flag: &Arc<WakeFlag>) {
         let has_yielded = flag.is_set();
         self.wait_for_blocking_closures();
         self.deployment.borrow_mut().settle();
@@ -363,6 +389,7 @@ impl Execution {
             // The server answered immediately, which belongs to the step of the request.
             return;
         }
+
         self.trace_waits(task);
 
         let (status, turn) = match self.with_task(task, |task| task.turn.state) {
@@ -376,7 +403,7 @@ impl Execution {
     }
 
     /// Adds the requests for which `task` has begun to wait to the trace.
-    fn trace_waits(&self, task: u8) {
+    fn trace_waits(&self, task: TaskId) {
         for lock in self.waits.borrow_mut().newly_awaited_by(task) {
             if !self.has_stopped() {
                 self.trace
@@ -391,12 +418,19 @@ impl Execution {
         let Some(task) = self.current_task() else {
             return;
         };
-        let stopped_at = self.stop.borrow().as_ref().map(|(_, steps)| *steps);
+
+        let stopped_at = self
+            .stopped
+            .borrow()
+            .as_ref()
+            .map(|stopped| stopped.at_step);
         match stopped_at {
             None if self.can_suspend(task, pause) => self.suspend(task, TaskStatus::Ready(pause)),
             None => self.count_step_of(task),
             Some(steps) if self.steps.get() < steps + STOPPING_STEPS_MAX => self.count_step(),
             Some(_) => {
+                // The task reaches no `.await`, so only unwinding ends it. The next task gets the
+                // same number of steps.
                 self.steps.set(self.steps.get() - STOPPING_STEPS_MAX);
                 resume_unwind(Box::new(()));
             }
@@ -404,7 +438,7 @@ impl Execution {
     }
 
     /// Returns `true` if `task` can be suspended within its poll.
-    fn can_suspend(&self, task: u8, pause: Pause) -> bool {
+    fn can_suspend(&self, task: TaskId, pause: Pause) -> bool {
         // Tokio would poll the spawned tasks of all nodes during the pause.
         let would_run_neighbors = pause == Pause::Exclusive && self.clock.alive_tasks() > 0;
         !self.is_spawned(task) && !would_run_neighbors
@@ -416,19 +450,22 @@ impl Execution {
         let Some(task) = self.current_task() else {
             return;
         };
-        let node = self.with_task(task, |it| it.node);
-        let is_neighbor = |it: &ModelTask| it.node == node && !it.has_ended();
+
+        let node = self.with_task(task, |task| task.node);
+        let is_neighbor = |other: &ModelTask| other.node == node && !other.has_ended();
         if self.count(is_neighbor) > 1 && !self.has_stopped() && self.can_suspend(task, pause) {
-            self.with_task(task, |it| it.status = TaskStatus::Ready(pause));
+            self.with_task(task, |task| task.status = TaskStatus::Ready(pause));
             self.scheduler.switch(self, task);
         }
     }
 
-    fn suspend(&self, task: u8, status: TaskStatus) {
+    fn suspend(&self, task: TaskId, status: TaskStatus) {
         self.count_step_of(task);
-        self.with_task(task, |it| {
-            (it.status, it.traffic.is_rested) = (status, false)
+        self.with_task(task, |task| {
+            task.status = status;
+            task.traffic.is_rested = false;
         });
+
         self.scheduler.switch(self, task);
         self.deployment.borrow().tick();
     }
@@ -455,26 +492,37 @@ impl Execution {
 
     /// Returns `true` if a task that must end has not ended yet.
     fn has_foreground_task(&self) -> bool {
-        self.count(|it| it.lifetime == Lifetime::Foreground && !it.has_ended()) > 0
+        self.count(|task| task.lifetime == Lifetime::Foreground && !task.has_ended()) > 0
     }
 
     pub(super) fn count(&self, is_counted: impl Fn(&ModelTask) -> bool) -> usize {
         self.tasks
             .borrow()
             .iter()
-            .filter(|it| is_counted(it))
+            .filter(|task| is_counted(task))
             .count()
     }
 
-    pub(super) fn with_task<R>(&self, task: u8, f: impl FnOnce(&mut ModelTask) -> R) -> R {
-        f(&mut self.tasks.borrow_mut()[usize::from(task)])
+    /// Returns the number of tasks so far, including those that have ended.
+    pub(super) fn task_count(&self) -> usize {
+        self.tasks.borrow().len()
+    }
+
+    /// Returns the tasks that exist at the time of the call.
+    pub(super) fn task_ids(&self) -> impl Iterator<Item = TaskId> + use<> {
+        TaskId::in_order().take(self.task_count())
+    }
+
+    pub(super) fn with_task<R>(&self, task: TaskId, access: impl FnOnce(&mut ModelTask) -> R) -> R {
+        access(&mut self.tasks.borrow_mut()[task.index()])
     }
 
     /// Returns the running task, unless it is unwinding. No other task can run during a panic.
-    pub(super) fn current_task(&self) -> Option<u8> {
+    pub(super) fn current_task(&self) -> Option<TaskId> {
         if std::thread::panicking() {
             return None;
         }
+
         self.current_spawned_task()
             .or_else(|| self.scheduler.current())
     }
@@ -489,13 +537,13 @@ impl Execution {
         });
     }
 
-    /// Calls `f` with the trace and the current task's name, unless the execution has stopped.
-    fn trace_task(&self, f: impl FnOnce(&mut StepTrace, Rc<str>)) {
+    /// Calls `write` with the trace and the current task's name, unless the execution has stopped.
+    fn trace_task(&self, write: impl FnOnce(&mut StepTrace, Rc<str>)) {
         if let Some(task) = self.current_task()
             && !self.has_stopped()
         {
-            let name = self.with_task(task, |it| Rc::clone(&it.name));
-            f(&mut self.trace.borrow_mut(), name);
+            let name = self.with_task(task, |task| Rc::clone(&task.name));
+            write(&mut self.trace.borrow_mut(), name);
         }
     }
 
@@ -508,21 +556,26 @@ impl Execution {
     fn on_panic(&self, actor: &str, panic: &(dyn Any + Send)) {
         let text = panic_text(panic);
         if let Some(stop) = super::loom_threads::stop_for_panic(text) {
-            self.stop(stop);
-        } else if !self.has_stopped() {
-            if let Some(site) = take_panic_site() {
-                let (actor, action) = match actor.strip_prefix("the ") {
-                    Some(_) => ("*", format!("{actor} panics")),
-                    None => (actor, "panics".into()),
-                };
-                (self.trace.borrow_mut()).push(actor.into(), action, Site::Panic(site));
-            }
-            self.fail(if text.contains("IO is disabled") {
-                format!("{actor} uses a socket of tokio; replace the connection with `Shared` data")
-            } else {
-                format!("{actor} panicked: {text}")
-            });
+            return self.stop(stop);
         }
+        if self.has_stopped() {
+            return;
+        }
+
+        if let Some(site) = take_panic_site() {
+            // The scenario and the final check are not tasks, so they appear under `*`.
+            let (actor, action) = match actor.strip_prefix("the ") {
+                Some(_) => ("*", format!("{actor} panics")),
+                None => (actor, "panics".into()),
+            };
+            (self.trace.borrow_mut()).push(actor.into(), action, Site::Panic(site));
+        }
+
+        self.fail(if text.contains("IO is disabled") {
+            format!("{actor} uses a socket of tokio; replace the connection with `Shared` data")
+        } else {
+            format!("{actor} panicked: {text}")
+        });
     }
 
     fn fail(&self, message: String) {
@@ -530,20 +583,22 @@ impl Execution {
     }
 
     /// Stops the execution, unless it has stopped already.
-    pub(super) fn stop(&self, stop: Stop) {
-        self.stop
-            .borrow_mut()
-            .get_or_insert((stop, self.steps.get()));
+    pub(super) fn stop(&self, reason: Stop) {
+        let at_step = self.steps.get();
+        let mut stopped = self.stopped.borrow_mut();
+        stopped.get_or_insert(Stopped { reason, at_step });
     }
 
     pub(super) fn has_stopped(&self) -> bool {
-        self.stop.borrow().is_some()
+        self.stopped.borrow().is_some()
     }
 
     /// Returns the reason for which the execution has stopped.
     pub(super) fn outcome(&self) -> Stop {
-        let stop = self.stop.borrow().clone();
-        stop.map_or(Stop::Finished, |(stop, _)| stop)
+        match &*self.stopped.borrow() {
+            Some(stopped) => stopped.reason.clone(),
+            None => Stop::Finished,
+        }
     }
 }
 

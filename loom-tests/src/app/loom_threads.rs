@@ -19,7 +19,8 @@ use rm_core::testing::quiet::take_panic_text;
 
 use super::choice::Chooser;
 use super::clock::Clock;
-use super::execution::{Execution, STACK_WORDS, Scheduler, Setup, Stop, TaskStatus};
+use super::execution::{Execution, ModelTask, STACK_WORDS, Scheduler, Setup, Stop, TaskStatus};
+use super::ids::TaskId;
 
 /// Loom supports five threads, and the model itself uses two.
 const THREADS_MAX: usize = loom::MAX_THREADS - 2;
@@ -37,33 +38,52 @@ pub(super) const CRASHES: &str = "loom's threads cannot crash";
 const TOO_LARGE: &str = "loom's types allow only 3 tasks, spawned by the scenario, and 2,000 steps";
 
 loom::thread_local! {
-    /// The index of the task that this loom thread runs.
-    static TASK: Cell<Option<u8>> = Cell::new(None);
+    /// The task that this loom thread runs.
+    static TASK: Cell<Option<TaskId>> = Cell::new(None);
+}
+
+/// The owner of a parked loom thread.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Parked {
+    /// The thread that runs the scenario and the final checks.
+    Driver,
+    Task(TaskId),
+}
+
+/// The payload with which a thread unwinds out of loom. Nothing else can end loom's search early.
+enum Unwind {
+    /// The caller needs no further executions.
+    Finished,
+    /// Loom cannot continue, for this reason.
+    Stopped(Stop),
 }
 
 struct LoomThreads {
     steps: AtomicUsize,
     driver: Thread,
-    /// The parked threads, with their tasks. `None` is the driver.
-    parked: RefCell<BTreeMap<Option<u8>, Thread>>,
-    count: Cell<usize>,
+    parked: RefCell<BTreeMap<Parked, Thread>>,
+    /// The number of tasks that have a thread.
+    thread_count: Cell<usize>,
 }
 
 impl Scheduler for LoomThreads {
-    fn current(&self) -> Option<u8> {
+    fn current(&self) -> Option<TaskId> {
         TASK.with(Cell::get)
     }
 
-    fn switch(&self, execution: &Execution, task: u8) {
+    fn switch(&self, execution: &Execution, task: TaskId) {
         // The task has caught its own panics.
         drop(take_panic_text());
+
         self.update(execution);
-        if execution.with_task(task, |it| it.status == TaskStatus::Blocked) {
-            self.park(Some(task));
+        if execution.with_task(task, |task| task.status == TaskStatus::Blocked) {
+            self.park(Parked::Task(task));
         }
+
         // AcqRel: each step happens after all earlier steps, as the acquisition of a lock happens
         // after its release.
         self.steps.fetch_add(1, Ordering::AcqRel);
+
         execution.settle();
         execution.inject_faults();
         self.update(execution);
@@ -71,66 +91,85 @@ impl Scheduler for LoomThreads {
 }
 
 impl LoomThreads {
+    /// Runs one execution, on the driver's thread.
     fn run(self: &Rc<Self>, execution: &Rc<Execution>) {
         execution.run_scenario();
         drop(take_panic_text());
-        self.count.set(execution.count(|_| true));
-        if self.count.get() > THREADS_MAX {
-            execution.stop(Stop::ExceedsLoom(TOO_LARGE));
-            self.count.set(0);
-        }
-        let spawn = |task| {
-            let (this, execution) = (Rc::clone(self), Rc::clone(execution));
-            spawn_local(move || {
-                TASK.with(|own| own.set(Some(task)));
-                execution.run_task(task);
-                this.on_task_end(&execution, task);
-            })
-        };
-        let threads: Vec<_> = (0..self.count.get() as u8).map(spawn).collect();
+
+        let threads = self.spawn_threads(execution);
         if !threads.is_empty() {
-            self.park(None);
+            self.park(Parked::Driver);
         }
+
+        // All tasks have ended, so the order in which their threads exit does not matter.
         loom::stop_exploring();
         self.parked.take().values().for_each(Thread::unpark);
         threads.into_iter().for_each(|thread| drop(thread.join()));
+
         execution.stop(Stop::Finished);
         execution.run_final_checks();
+
         // The futures of tasks without a thread must be dropped within loom.
-        for task in self.count.get()..execution.count(|_| true) {
-            execution.run_task(task as u8);
+        for task in execution.task_ids().skip(self.thread_count.get()) {
+            execution.run_task(task);
         }
+    }
+
+    /// Spawns a thread for each task of the scenario, or none if there are too many tasks.
+    fn spawn_threads(self: &Rc<Self>, execution: &Rc<Execution>) -> Vec<JoinHandle<()>> {
+        if execution.task_count() > THREADS_MAX {
+            execution.stop(Stop::ExceedsLoom(TOO_LARGE));
+            return Vec::new();
+        }
+        self.thread_count.set(execution.task_count());
+
+        let spawn = |task| {
+            let scheduler = Rc::clone(self);
+            let execution = Rc::clone(execution);
+            spawn_local(move || {
+                TASK.with(|own| own.set(Some(task)));
+                execution.run_task(task);
+                scheduler.on_task_end(&execution, task);
+            })
+        };
+        execution.task_ids().map(spawn).collect()
     }
 
     /// Parks the thread of a finished task until all tasks have finished. Loom could not detect
     /// that it has resumed a thread that no longer exists.
-    fn on_task_end(&self, execution: &Execution, task: u8) {
+    fn on_task_end(&self, execution: &Execution, task: TaskId) {
         self.update(execution);
-        if execution.count(|it| it.status == TaskStatus::Done) == self.count.get() {
-            self.parked.borrow_mut().remove(&None);
+
+        if execution.count(|task| task.status == TaskStatus::Done) == self.thread_count.get() {
+            self.parked.borrow_mut().remove(&Parked::Driver);
             self.driver.unpark();
         }
-        self.park(Some(task));
+
+        self.park(Parked::Task(task));
     }
 
     /// Advances the clock if no task is ready, and unparks the tasks that are.
     fn update(&self, execution: &Execution) {
-        if execution.clock.alive_tasks() > 0 {
+        let has_task_without_thread =
+            execution.clock.alive_tasks() > 0 || execution.task_count() > self.thread_count.get();
+        if has_task_without_thread || execution.steps.get() > LOOM_STEPS_MAX {
             execution.stop(Stop::ExceedsLoom(TOO_LARGE));
         }
-        if execution.count(|_| true) > self.count.get() || execution.steps.get() > LOOM_STEPS_MAX {
-            execution.stop(Stop::ExceedsLoom(TOO_LARGE));
-        }
-        let is_ready = |status| matches!(status, TaskStatus::Ready(_));
+
         execution.settle();
-        if execution.count(|it| is_ready(it.status)) == 0 && !execution.has_stopped() {
+        if execution.count(ModelTask::is_ready) == 0 && !execution.has_stopped() {
+            // A fault may wake a task, and then no time has to pass.
             execution.inject_faults();
-            if execution.count(|it| is_ready(it.status)) == 0 {
+            if execution.count(ModelTask::is_ready) == 0 {
                 execution.on_stall();
             }
         }
-        self.parked.borrow_mut().retain(|task, thread| {
-            let is_ready = task.is_some_and(|it| execution.with_task(it, |it| is_ready(it.status)));
+
+        self.parked.borrow_mut().retain(|parked, thread| {
+            let is_ready = match *parked {
+                Parked::Driver => false,
+                Parked::Task(task) => execution.with_task(task, |task| task.is_ready()),
+            };
             if is_ready {
                 thread.unpark();
             }
@@ -138,11 +177,14 @@ impl LoomThreads {
         });
     }
 
-    fn park(&self, task: Option<u8>) {
-        self.parked.borrow_mut().insert(task, thread::current());
+    fn park(&self, parked: Parked) {
+        self.parked.borrow_mut().insert(parked, thread::current());
         thread::park();
-        if self.parked.borrow().contains_key(&task) {
-            resume_unwind(Box::new(Some(Stop::ExceedsLoom(RANDOM))));
+
+        // Unparking removes the entry. If it remains, loom has resumed the thread because this
+        // execution took other steps than the one that it repeats.
+        if self.parked.borrow().contains_key(&parked) {
+            resume_unwind(Box::new(Unwind::Stopped(Stop::ExceedsLoom(RANDOM))));
         }
     }
 }
@@ -151,29 +193,34 @@ impl LoomThreads {
 /// loom itself has stopped the search.
 pub(super) fn explore(
     setup: &Rc<Setup>,
-    (chooser, preemptions): (Chooser, u8),
+    chooser: Chooser,
+    preemptions: u8,
     on_end: impl Fn(&Execution) -> bool + 'static,
 ) -> Result<(), Stop> {
     let mut builder = builder();
     builder.preemption_bound = Some(preemptions.into());
-    let (setup, clock) = (Rc::clone(setup), Rc::new(Clock::new(0)));
+
+    let setup = Rc::clone(setup);
+    let clock = Rc::new(Clock::new(0));
     let own_clock = Rc::clone(&clock);
     let execute = Rc::new(move || {
         let threads = Rc::new(LoomThreads {
             steps: AtomicUsize::new(0),
             driver: thread::current(),
             parked: RefCell::default(),
-            count: Cell::new(0),
+            thread_count: Cell::new(0),
         });
+
         let scheduler: Rc<LoomThreads> = Rc::clone(&threads);
         let execution = Execution::start(&setup, &own_clock, scheduler, chooser.clone());
         threads.run(&execution);
         Execution::uninstall();
+
         if !on_end(&execution) {
-            // Unwinding is the only way to stop loom's search.
-            resume_unwind(Box::new(None::<Stop>));
+            resume_unwind(Box::new(Unwind::Finished));
         }
     });
+
     clock.enter(|| {
         check(&builder, move || {
             let execute = Rc::clone(&execute);
@@ -187,13 +234,15 @@ pub(super) fn explore(
 pub(super) fn host(code: impl FnOnce() + 'static) -> Result<(), Stop> {
     let mut builder = builder();
     builder.expect_explicit_explore = true;
+
     let code = Cell::new(Some(code));
     check(&builder, move || {
         let code = code.take().expect("loom explores nothing");
         spawn_local(move || {
             code();
-            resume_unwind(Box::new(None::<Stop>));
+            resume_unwind(Box::new(Unwind::Finished));
         });
+
         // While this thread can run, loom suspends a blocked task instead of panicking in it.
         loop {
             thread::yield_now();
@@ -204,8 +253,10 @@ pub(super) fn host(code: impl FnOnce() + 'static) -> Result<(), Stop> {
 fn builder() -> Builder {
     let mut builder = Builder::new();
     builder.max_branches = 30 * LOOM_STEPS_MAX;
+
     // Loom would report success when it reaches one of these limits.
-    (builder.max_duration, builder.max_permutations) = (None, None);
+    builder.max_duration = None;
+    builder.max_permutations = None;
     builder
 }
 
@@ -214,19 +265,25 @@ fn check(builder: &Builder, model: impl Fn() + 'static) -> Result<(), Stop> {
     thread_local! {
         static MODEL: RefCell<Option<Rc<dyn Fn()>>> = const { RefCell::new(None) };
     }
+
     MODEL.set(Some(Rc::new(model)));
     let run = || MODEL.with_borrow(Clone::clone).expect("it was set above")();
     let outcome = catch_unwind(AssertUnwindSafe(|| builder.check(run)));
     MODEL.set(None);
+
     // If loom itself panicked, the execution's loom objects can no longer be dropped.
     core::mem::forget(Execution::uninstall());
-    outcome.or_else(|panic| match panic.downcast::<Option<Stop>>() {
-        Ok(stop) => stop.map_or(Ok(()), Err),
-        Err(panic) => {
-            let text = panic_text(&*panic);
-            Err(stop_for_panic(text).unwrap_or_else(|| Stop::Failed(format!("loom: {text}"))))
-        }
-    })
+
+    outcome.or_else(
+        |panic| match panic.downcast::<Unwind>().map(|unwind| *unwind) {
+            Ok(Unwind::Finished) => Ok(()),
+            Ok(Unwind::Stopped(stop)) => Err(stop),
+            Err(panic) => {
+                let text = panic_text(&*panic);
+                Err(stop_for_panic(text).unwrap_or_else(|| Stop::Failed(format!("loom: {text}"))))
+            }
+        },
+    )
 }
 
 /// Returns the meaning of a panic with which loom rejects a scenario.
@@ -244,8 +301,10 @@ fn spawn_local(work: impl FnOnce() + 'static) -> JoinHandle<()> {
         static NEXT_KEY: Cell<u64> = const { Cell::new(0) };
         static WORK: RefCell<BTreeMap<u64, Box<dyn FnOnce()>>> = RefCell::default();
     }
+
     let key = NEXT_KEY.replace(NEXT_KEY.get() + 1);
     WORK.with_borrow_mut(|all| all.insert(key, Box::new(work)));
+
     let run = move || {
         WORK.with_borrow_mut(|all| all.remove(&key))
             .expect("it was inserted above")()

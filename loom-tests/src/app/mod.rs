@@ -41,6 +41,7 @@ mod choice;
 mod clock;
 mod coroutines;
 mod execution;
+mod ids;
 mod loom_threads;
 mod report;
 mod search;

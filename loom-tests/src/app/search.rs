@@ -399,7 +399,7 @@ impl Search {
         if self.runner.engine == Engine::LoomThreads {
             let mut bounds = 0..self.preemptions();
             if let Some(Halt::Failed(shorter, _)) =
-                bounds.find_map(|it| self.rerun(&plan, it).err())
+                bounds.find_map(|bound| self.rerun(&plan, bound).err())
             {
                 failure = shorter;
             }

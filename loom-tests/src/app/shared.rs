@@ -245,7 +245,9 @@ async fn round_trip<R, F: FnOnce() -> R>(
 }
 
 fn poll_message(cx: &Context<'_>, leg: Leg, transit: &mut Transit) -> Poll<()> {
-    Execution::current().map_or(Poll::Ready(()), |it| it.poll_message(cx, leg, transit))
+    Execution::current().map_or(Poll::Ready(()), |execution| {
+        execution.poll_message(cx, leg, transit)
+    })
 }
 
 impl<T> Clone for Shared<T> {

@@ -49,7 +49,7 @@ fn pattern_of(actor: &str, action: &str) -> u64 {
     let mut hasher = DefaultHasher::new();
     actor.hash(&mut hasher);
     let text = action.split_once(" = ").map_or(action, |(text, _)| text);
-    text.split(|it: char| it.is_ascii_digit())
+    text.split(|character: char| character.is_ascii_digit())
         .for_each(|words| hasher.write(words.as_bytes()));
     hasher.finish()
 }
@@ -126,7 +126,7 @@ impl StepTrace {
 impl fmt::Display for StepTrace {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.omitted > 0 {
-            let faults = self.omitted_faults.iter().map(|it| format!("; {it}"));
+            let faults = self.omitted_faults.iter().map(|fault| format!("; {fault}"));
             let (count, faults) = (self.omitted, faults.collect::<String>());
             writeln!(f, "  ({count} earlier steps omitted{faults})")?;
         }

@@ -4,8 +4,21 @@ use std::collections::BTreeSet;
 
 use rm_core::id::ResourceKey;
 
+use super::ids::TaskId;
+
 /// A task, and a lock that it holds or waits for.
-pub(super) type TaskLock = (u8, ResourceKey);
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct TaskLock {
+    pub(super) task: TaskId,
+    pub(super) lock: ResourceKey,
+}
+
+impl TaskLock {
+    fn new(task: TaskId, lock: &ResourceKey) -> Self {
+        let lock = lock.clone();
+        Self { task, lock }
+    }
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Waits {
@@ -26,14 +39,14 @@ struct SuspectedCycle {
 
 #[derive(Debug)]
 pub(super) struct OpenRequest {
-    task: u8,
+    task: TaskId,
     lock: ResourceKey,
     pub(super) is_conversion: bool,
     is_traced: bool,
 }
 
 impl Waits {
-    pub(super) fn request(&mut self, task: u8, lock: &ResourceKey, is_conversion: bool) {
+    pub(super) fn request(&mut self, task: TaskId, lock: &ResourceKey, is_conversion: bool) {
         self.requests.push(OpenRequest {
             task,
             lock: lock.clone(),
@@ -42,43 +55,38 @@ impl Waits {
         });
     }
 
-    pub(super) fn end_request(&mut self, task: u8, lock: &ResourceKey) -> Option<OpenRequest> {
-        let is_it = |it: &OpenRequest| (it.task, &it.lock) == (task, lock);
-        let index = self.requests.iter().position(is_it)?;
+    pub(super) fn end_request(&mut self, task: TaskId, lock: &ResourceKey) -> Option<OpenRequest> {
+        let is_ended = |request: &OpenRequest| request.task == task && request.lock == *lock;
+        let index = self.requests.iter().position(is_ended)?;
         Some(self.requests.remove(index))
     }
 
-    pub(super) fn hold(&mut self, task: u8, lock: &ResourceKey) {
-        self.holds.push((task, lock.clone()));
+    pub(super) fn hold(&mut self, task: TaskId, lock: &ResourceKey) {
+        self.holds.push(TaskLock::new(task, lock));
     }
 
     /// Ends a hold. The guard may have been moved from another task.
-    pub(super) fn release(&mut self, task: u8, lock: &ResourceKey) {
-        let own = self
-            .holds
-            .iter()
-            .position(|it| (it.0, &it.1) == (task, lock));
-        if let Some(index) = own.or_else(|| self.holds.iter().position(|it| it.1 == *lock)) {
+    pub(super) fn release(&mut self, task: TaskId, lock: &ResourceKey) {
+        let is_own = |hold: &TaskLock| hold.task == task && hold.lock == *lock;
+        let own = self.holds.iter().position(is_own);
+        if let Some(index) = own.or_else(|| self.holds.iter().position(|hold| hold.lock == *lock)) {
             self.holds.remove(index);
         }
         self.take_cycle(lock);
 
         // A task that releases a guard which it did not acquire refutes the cycles of that lock.
         self.suspects.retain_mut(|suspect| {
-            let known = suspect
-                .holds
-                .iter()
-                .position(|hold| (hold.0, &hold.1) == (task, lock));
+            let known = suspect.holds.iter().position(is_own);
             if let Some(index) = known {
                 suspect.holds.remove(index);
             }
-            known.is_some() || own.is_some() || suspect.holds.iter().all(|hold| hold.1 != *lock)
+            known.is_some() || own.is_some() || suspect.holds.iter().all(|hold| hold.lock != *lock)
         });
     }
 
     /// Records a cycle of `waits` that a timeout has ended.
     pub(super) fn suspect(&mut self, waits: &[TaskLock], message: String) {
-        let is_awaited = |hold: &&TaskLock| waits.iter().any(|(_, lock)| *lock == hold.1);
+        let is_awaited = |hold: &&TaskLock| waits.iter().any(|wait| wait.lock == hold.lock);
         let holds = self.holds.iter().filter(is_awaited).cloned().collect();
         self.suspects.push(SuspectedCycle { message, holds });
     }
@@ -99,19 +107,27 @@ impl Waits {
 
     /// Follows the waits that start with a request. Returns them, and the holders at their ends,
     /// which wait for no lock.
-    pub(super) fn blockers_of(&self, task: u8, lock: &ResourceKey) -> (Vec<TaskLock>, Vec<u8>) {
-        let (mut waits, mut ends) = (vec![(task, lock.clone())], Vec::new());
+    pub(super) fn blockers_of(
+        &self,
+        task: TaskId,
+        lock: &ResourceKey,
+    ) -> (Vec<TaskLock>, Vec<TaskId>) {
+        let mut waits = vec![TaskLock::new(task, lock)];
+        let mut ends = Vec::new();
         let mut seen = BTreeSet::from([task]);
         let mut next = 0;
-        while let Some((_, awaited)) = waits.get(next).cloned() {
+        while let Some(awaited) = waits.get(next).map(|wait| wait.lock.clone()) {
             next += 1;
-            let holds = self.holds.iter().filter(|hold| hold.1 == awaited);
+            let holds = self.holds.iter().filter(|hold| hold.lock == awaited);
             for holder in holds
-                .map(|hold| hold.0)
+                .map(|hold| hold.task)
                 .filter(|&holder| seen.insert(holder))
             {
                 let known = waits.len();
-                waits.extend(self.awaited_by(holder).map(|lock| (holder, lock.clone())));
+                waits.extend(
+                    self.awaited_by(holder)
+                        .map(|lock| TaskLock::new(holder, lock)),
+                );
                 ends.extend((waits.len() == known).then_some(holder));
             }
         }
@@ -119,68 +135,82 @@ impl Waits {
     }
 
     /// Ends the holds of the tasks whose lease has expired.
-    pub(super) fn lose(&mut self, is_lost: impl Fn(u8) -> bool) {
-        self.holds.retain(|(task, _)| !is_lost(*task));
+    pub(super) fn lose(&mut self, is_lost: impl Fn(TaskId) -> bool) {
+        self.holds.retain(|hold| !is_lost(hold.task));
         self.cycle.clear();
     }
 
-    pub(super) fn holds_any(&self, task: u8) -> bool {
-        self.holds.iter().any(|hold| hold.0 == task)
+    pub(super) fn holds_any(&self, task: TaskId) -> bool {
+        self.holds.iter().any(|hold| hold.task == task)
     }
 
     /// Returns `true` if `task` holds a lock that is being requested.
-    pub(super) fn blocks_request(&self, task: u8) -> bool {
-        let is_held = |request: &OpenRequest| self.holds.contains(&(task, request.lock.clone()));
+    pub(super) fn blocks_request(&self, task: TaskId) -> bool {
+        let is_held =
+            |request: &OpenRequest| self.holds.contains(&TaskLock::new(task, &request.lock));
         self.requests.iter().any(is_held)
     }
 
     /// Returns the locks that `task` waits for.
-    pub(super) fn awaited_by(&self, task: u8) -> impl Iterator<Item = &ResourceKey> {
-        let own = self.requests.iter().filter(move |it| it.task == task);
+    pub(super) fn awaited_by(&self, task: TaskId) -> impl Iterator<Item = &ResourceKey> {
+        let own = self
+            .requests
+            .iter()
+            .filter(move |request| request.task == task);
         own.map(|request| &request.lock)
     }
 
     /// Returns the locks that `task` has begun to wait for since the last call.
-    pub(super) fn newly_awaited_by(&mut self, task: u8) -> Vec<ResourceKey> {
-        let own = self.requests.iter_mut().filter(|it| it.task == task);
-        let new = own.filter_map(|it| (!core::mem::replace(&mut it.is_traced, true)).then_some(it));
-        new.map(|request| request.lock.clone()).collect()
+    pub(super) fn newly_awaited_by(&mut self, task: TaskId) -> Vec<ResourceKey> {
+        let own = self
+            .requests
+            .iter_mut()
+            .filter(|request| request.task == task);
+        let new = own.filter(|request| !request.is_traced);
+        new.map(|request| {
+            request.is_traced = true;
+            request.lock.clone()
+        })
+        .collect()
     }
 
     /// Records the [stuck](Self::stuck) requests, because time is about to pass.
-    pub(super) fn find_cycle(&mut self, is_blocked: impl Fn(u8) -> bool) {
+    pub(super) fn find_cycle(&mut self, is_blocked: impl Fn(TaskId) -> bool) {
         self.cycle = self.stuck(is_blocked);
     }
 
     /// Returns the requests that can never be granted, because all holders of their locks wait in
     /// the same way. A holder that can continue excuses a request, so modes need not be compared.
-    pub(super) fn stuck(&self, is_blocked: impl Fn(u8) -> bool) -> Vec<TaskLock> {
+    pub(super) fn stuck(&self, is_blocked: impl Fn(TaskId) -> bool) -> Vec<TaskLock> {
         let mut stuck: Vec<_> = self
             .requests
             .iter()
-            .filter(|it| is_blocked(it.task))
+            .filter(|request| is_blocked(request.task))
             .collect();
         loop {
-            let (before, tasks) = (stuck.len(), stuck.iter().map(|it| it.task));
-            let tasks: BTreeSet<_> = tasks.collect();
+            let before = stuck.len();
+            let tasks: BTreeSet<_> = stuck.iter().map(|request| request.task).collect();
             stuck.retain(|request| {
                 let mut holders = self
                     .holds
                     .iter()
-                    .filter(|it| it.1 == request.lock)
+                    .filter(|hold| hold.lock == request.lock)
                     .peekable();
-                holders.peek().is_some() && holders.all(|(holder, _)| tasks.contains(holder))
+                holders.peek().is_some() && holders.all(|hold| tasks.contains(&hold.task))
             });
             if stuck.len() == before {
                 break;
             }
         }
-        stuck.iter().map(|it| (it.task, it.lock.clone())).collect()
+        stuck
+            .iter()
+            .map(|request| TaskLock::new(request.task, &request.lock))
+            .collect()
     }
 
     /// Removes and returns the recorded cycle if `lock` is part of it.
     pub(super) fn take_cycle(&mut self, lock: &ResourceKey) -> Option<Vec<TaskLock>> {
-        let is_part = self.cycle.iter().any(|(_, awaited)| awaited == lock);
+        let is_part = self.cycle.iter().any(|wait| wait.lock == *lock);
         is_part.then(|| core::mem::take(&mut self.cycle))
     }
 }

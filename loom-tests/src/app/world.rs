@@ -11,11 +11,12 @@ use rm_core::resource::ResourceType;
 use rm_core::runtime::{Domain, LockTransaction};
 use rm_node::Client;
 use rm_rwlock::RwLock;
-use rm_rwlock::all::{LockAll, Named, lock_all};
+use rm_rwlock::all::{LockAll, LockSpec, lock_all};
 use rm_types::{ByteRange, Lock, PathLock, Semaphore};
 
 use super::Shared;
 use super::execution::{Execution, Lifetime, Pause};
+use super::ids::NodeId;
 
 /// A handle for setting up one execution of a model.
 #[derive(Debug)]
@@ -31,8 +32,8 @@ impl World {
     #[must_use]
     #[track_caller]
     pub fn node(&self, name: &str) -> Node {
-        let (index, client) = self.0.node(name);
-        Node { index, client }
+        let (id, client) = self.0.node(name);
+        Node { id, client }
     }
 
     /// Creates data that all nodes can access, such as a row in a database. `name` identifies the
@@ -51,7 +52,7 @@ impl World {
 /// A simulated client, which returns the same handles as a real client. Clones are cheap.
 #[derive(Clone, Debug)]
 pub struct Node {
-    index: u8,
+    id: NodeId,
     client: Client,
 }
 
@@ -89,7 +90,7 @@ impl Node {
     ) {
         let node = self.clone();
         let future = Box::pin(async { task(node).await });
-        execution().add_task(self.index, lifetime, Some(future));
+        execution().add_task(self.id, lifetime, Some(future));
     }
 
     /// Like `tokio::time::sleep`, but the call appears in traces. This method is cancel safe.
@@ -151,7 +152,7 @@ impl Node {
 
     /// Acquires several read-write locks in name order, either all of them or none.
     #[track_caller]
-    pub fn lock_all(&self, names: impl IntoIterator<Item = Named>) -> LockAll {
+    pub fn lock_all(&self, names: impl IntoIterator<Item = LockSpec>) -> LockAll {
         lock_all(self.domain(), names)
     }
 
@@ -160,7 +161,7 @@ impl Node {
     pub fn lock_transaction(&self) -> LockTransaction {
         // The order of creation decides which transaction is the victim of a deadlock.
         execution().step(Pause::Exclusive);
-        self.domain().transaction()
+        self.domain().lock_transaction()
     }
 }
 

@@ -8,6 +8,7 @@ use rm_core::monitor::RequestEnd;
 use rm_core::runtime::AcquireError;
 
 use super::{Cancellation, Execution, Lifetime};
+use crate::app::ids::TaskId;
 use crate::app::waits::TaskLock;
 
 /// A request that has timed out while its holders were waiting for something other than a lock. All
@@ -16,13 +17,20 @@ use crate::app::waits::TaskLock;
 pub(super) struct TimedOutRequest {
     /// The waits for locks, starting with the request itself.
     waits: Vec<TaskLock>,
-    /// The holders, each with the number of its calls so far.
-    sleepers: Vec<(u8, u64)>,
+    sleepers: Vec<Sleeper>,
+}
+
+/// A holder that was waiting for something other than a lock when a request timed out.
+#[derive(Debug)]
+struct Sleeper {
+    task: TaskId,
+    /// How often the task had called the model by then.
+    calls: u64,
 }
 
 impl Execution {
     /// Handles the end of a request that may have been part of a cycle of waits.
-    pub(super) fn check_wait_cycle(&self, task: u8, lock: &ResourceKey, end: RequestEnd<'_>) {
+    pub(super) fn check_wait_cycle(&self, task: TaskId, lock: &ResourceKey, end: RequestEnd<'_>) {
         let cycle = self.waits.borrow_mut().take_cycle(lock);
         let has_timed_out = match end {
             RequestEnd::Granted(_) => false,
@@ -43,7 +51,7 @@ impl Execution {
     }
 
     /// Records the holders that block a timed-out request, if only its task can have blocked them.
-    fn find_sleeping_holders(&self, task: u8, lock: &ResourceKey, end: RequestEnd<'_>) {
+    fn find_sleeping_holders(&self, task: TaskId, lock: &ResourceKey, end: RequestEnd<'_>) {
         let (waits, sleepers) = self.waits.borrow().blockers_of(task, lock);
 
         // A spawned holder whose timer expires together with a timeout of tokio may not have run yet.
@@ -51,11 +59,14 @@ impl Execution {
 
         // A mutex or a semaphore of tokio connects only tasks of one process.
         let node = self.with_task(task, |task| task.node);
-        let as_sleeper = |index: u8| {
-            self.with_task(index, |holder| {
+        let as_sleeper = |task: TaskId| {
+            self.with_task(task, |holder| {
                 let is_unknown = is_in_timer_batch && holder.lifetime == Lifetime::Spawned;
                 let is_asleep = holder.is_blocked() && !holder.wake_flag.is_set() && !is_unknown;
-                (is_asleep && holder.node == node).then_some((index, holder.calls))
+                (is_asleep && holder.node == node).then_some(Sleeper {
+                    task,
+                    calls: holder.calls,
+                })
             })
         };
         let sleepers: Option<Vec<_>> = sleepers.into_iter().map(as_sleeper).collect();
@@ -68,16 +79,16 @@ impl Execution {
 
     /// Checks whether the end of a request has woken the holders for which it was waiting.
     pub(super) fn check_woken_holders(&self) {
-        let is_woken = |&(holder, calls): &(u8, u64)| {
-            self.with_task(holder, |holder| {
-                !holder.is_blocked() || holder.wake_flag.is_set() || holder.calls > calls
+        let is_woken = |sleeper: &Sleeper| {
+            self.with_task(sleeper.task, |holder| {
+                !holder.is_blocked() || holder.wake_flag.is_set() || holder.calls > sleeper.calls
             })
         };
         let mut requests = self.timed_out.borrow_mut();
         for request in requests.extract_if(.., |request| request.sleepers.iter().all(is_woken)) {
-            let waker = self.task_name(request.waits[0].0);
-            let describe = |&(holder, _): &(u8, u64)| {
-                let holder = self.task_name(holder);
+            let waker = self.task_name(request.waits[0].task);
+            let describe = |sleeper: &Sleeper| {
+                let holder = self.task_name(sleeper.task);
                 format!("{holder} waits for something that {waker} holds, such as a mutex")
             };
             self.suspect_cycle(
@@ -88,8 +99,9 @@ impl Execution {
     }
 
     fn suspect_cycle(&self, waits: &[TaskLock], other_waits: Vec<String>) {
-        let describe =
-            |(task, lock): &TaskLock| format!("{} waits for `{lock}`", self.task_name(*task));
+        let describe = |TaskLock { task, lock }: &TaskLock| {
+            format!("{} waits for `{lock}`", self.task_name(*task))
+        };
         let all: Vec<_> = waits.iter().map(describe).chain(other_waits).collect();
         let message = format!("a timeout ends a deadlock: {}", all.join(", and "));
         self.waits.borrow_mut().suspect(waits, message);

@@ -10,8 +10,9 @@ use std::task::Wake as _;
 
 use rm_core::testing::trial::Deployment;
 
-use super::{Cancellation, Execution, ModelTask, STORE_NODE, Stop, TaskStatus};
+use super::{Cancellation, Execution, ModelTask, Stop, TaskStatus};
 use crate::app::choice::Fault;
+use crate::app::ids::{NodeId, TaskId};
 use crate::app::trace::Site;
 
 /// Maximum delay until a timer that fires early, and maximum number of lock timers within it.
@@ -46,7 +47,7 @@ impl Execution {
 
     /// Lets the search delay the requests in flight until a timer fires, if nothing else can run.
     pub(in crate::app) fn delay_requests(&self) {
-        let is_ready_request = |task: &ModelTask| task.is_ready() && task.node == STORE_NODE;
+        let is_ready_request = |task: &ModelTask| task.is_ready() && task.node == NodeId::STORE;
         let requests = self.count(is_ready_request);
         if requests > 0
             && requests == self.count(ModelTask::is_ready)
@@ -68,21 +69,22 @@ impl Execution {
         if model.fires_timers_early && !is_stalled && self.may_have_timer() {
             faults.push(Fault::EarlyTimer);
         }
-        for (node, client) in (0..).zip(self.nodes.borrow().iter()) {
+        for (node, client) in NodeId::in_order().zip(self.nodes.borrow().iter()) {
             if self.crashed_nodes.borrow().contains(&node) {
                 continue;
             }
             if model.loses_leases && client.totals().holds > 0 {
                 faults.push(Fault::LeaseLoss(node));
             }
-            if model.crashes_nodes && self.count(|it| it.node == node && !it.has_ended()) > 0 {
+            if model.crashes_nodes && self.count(|task| task.node == node && !task.has_ended()) > 0
+            {
                 faults.push(Fault::Crash(node));
             }
         }
-        for (index, task) in (0..).zip(self.tasks.borrow().iter()) {
+        for (id, task) in TaskId::in_order().zip(self.tasks.borrow().iter()) {
             let is_at_await = task.is_blocked() || task.traffic.has_request_in_flight;
             if task.cancellation == Cancellation::Possible && is_at_await && !task.has_ended() {
-                faults.push(Fault::Cancel(index));
+                faults.push(Fault::Cancel(id));
             }
         }
         faults
@@ -95,7 +97,7 @@ impl Execution {
         };
 
         // The point exists with any options, so that enabling a fault changes no other execution.
-        let is_possible = self.with_task(task, |it| it.cancellation == Cancellation::Possible);
+        let is_possible = self.with_task(task, |task| task.cancellation == Cancellation::Possible);
         let possible = || Vec::from_iter(is_possible.then_some(Fault::Cancel(task)));
         if !self.has_stopped() && self.chooser.borrow_mut().fault(possible).is_some() {
             self.cancel(task);
@@ -109,21 +111,21 @@ impl Execution {
         Poll::Ready(())
     }
 
-    fn cancel(&self, task: u8) {
-        let name = self.with_task(task, |it| {
-            it.cancellation = Cancellation::Requested;
-            Arc::clone(&it.wake_flag).wake();
-            it.name.clone()
+    fn cancel(&self, task: TaskId) {
+        let name = self.with_task(task, |task| {
+            task.cancellation = Cancellation::Requested;
+            Arc::clone(&task.wake_flag).wake();
+            task.name.clone()
         });
         self.trace_fault(format!("{name} is canceled"));
     }
 
-    fn expire_lease(&self, node: u8) {
+    fn expire_lease(&self, node: NodeId) {
         self.trace_fault(format!("the lease of {} expires", self.node_name(node)));
         self.end_session(node, Deployment::expire_lease);
     }
 
-    fn crash(&self, node: u8) {
+    fn crash(&self, node: NodeId) {
         self.trace_fault(format!("{} crashes", self.node_name(node)));
         self.crashed_nodes.borrow_mut().insert(node);
         let mut updates = Vec::new();
@@ -144,11 +146,11 @@ impl Execution {
     }
 
     /// Ends the holds of `node` with `end`, and advances tokio's clock by the time that this takes.
-    pub(super) fn end_session(&self, node: u8, end: fn(&mut Deployment, usize)) {
-        (self.waits.borrow_mut()).lose(|task| self.with_task(task, |it| it.node == node));
+    pub(super) fn end_session(&self, node: NodeId, end: fn(&mut Deployment, usize)) {
+        (self.waits.borrow_mut()).lose(|task| self.with_task(task, |task| task.node == node));
         let mut deployment = self.deployment.borrow_mut();
         let start = deployment.now();
-        end(&mut deployment, node.into());
+        end(&mut deployment, node.index());
         let mut remaining = deployment.now().since(start);
         drop(deployment);
 
@@ -168,8 +170,8 @@ impl Execution {
 
     /// Wakes the tasks that wait for something other than a lock.
     pub(in crate::app) fn wake_spuriously(&self) {
-        for (index, task) in (0..).zip(self.tasks.borrow().iter()) {
-            if self.waits.borrow().awaited_by(index).next().is_none() {
+        for (id, task) in TaskId::in_order().zip(self.tasks.borrow().iter()) {
+            if self.waits.borrow().awaited_by(id).next().is_none() {
                 Arc::clone(&task.wake_flag).wake();
             }
         }
@@ -197,7 +199,7 @@ impl Execution {
     ) -> bool {
         self.time_passed_at.set(self.steps.get());
         self.was_stalled.set(self.count(ModelTask::is_ready) == 0);
-        (self.waits.borrow_mut()).find_cycle(|task| self.with_task(task, |it| it.is_blocked()));
+        (self.waits.borrow_mut()).find_cycle(|task| self.with_task(task, |task| task.is_blocked()));
         self.clock.allow_timers(TOKIO_TIMERS_PER_TIMER * timers_max);
 
         let mut elapsed = Duration::ZERO;

@@ -5,7 +5,7 @@ use core::future::poll_fn;
 use core::task::{Context, Poll, ready};
 use core::time::Duration;
 
-use rm_core::id::{NodeId, ResourceKey, TypeId};
+use rm_core::id::{ResourceKey, TypeId};
 use rm_core::inspect::{EntryKind, ResourceView};
 use rm_core::monitor::{Monitor, Operation, RequestEnd};
 use rm_core::runtime::{AcquireError, Domain, Observation, ObserveAt, WaitMode};
@@ -13,6 +13,7 @@ use rm_core::testing::trial::Deployment;
 
 use super::{Execution, Pause};
 use crate::app::choice::Fault;
+use crate::app::ids::{NodeId, TaskId};
 use crate::app::report::BlindSpot;
 use crate::app::trace::CallSite;
 
@@ -26,17 +27,17 @@ const OBSERVATION_INTERVAL: Duration = Duration::from_millis(250);
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(1);
 
 impl Execution {
-    fn record_operation(&self, task: u8, lock: &ResourceKey, operation: Operation<'_>) {
-        let site = self.with_task(task, |it| match operation {
+    fn record_operation(&self, task: TaskId, lock: &ResourceKey, operation: Operation<'_>) {
+        let site = self.with_task(task, |task| match operation {
             Operation::Acquire(_) | Operation::Convert(_) => {
-                let own = it.sites.remove(&Some(lock.clone()));
-                own.or(it.sites.get(&None).copied())
+                let own = task.sites.remove(&Some(lock.clone()));
+                own.or(task.sites.get(&None).copied())
             }
             Operation::Release => None,
             Operation::Check
             | Operation::Downgrade
             | Operation::ReadValue
-            | Operation::WriteValue => it.sites.remove(&Some(lock.clone())),
+            | Operation::WriteValue => task.sites.remove(&Some(lock.clone())),
         });
         let action = match operation {
             Operation::Acquire(mode) => format!("requests `{lock}` ({mode})"),
@@ -70,9 +71,9 @@ impl Execution {
     }
 
     /// Records the start of a request, and whether it repeats one that failed some time ago.
-    fn note_attempt(&self, task: u8, lock: &ResourceKey) {
+    fn note_attempt(&self, task: TaskId, lock: &ResourceKey) {
         let now = self.deployment.borrow().now();
-        let earlier = self.with_task(task, |it| it.ungranted.replace((lock.clone(), now)));
+        let earlier = self.with_task(task, |task| task.ungranted.replace((lock.clone(), now)));
         if earlier.is_some_and(|(failed, at)| failed == *lock && now.since(at) >= RETRY_PAUSE_MIN) {
             self.note_blind_spot(BlindSpot::RetryLoop);
         }
@@ -82,10 +83,10 @@ impl Execution {
     fn show_holds(&self, type_id: TypeId, lock: &ResourceKey) -> Option<ResourceView> {
         self.record("observe", format!("looks up the holders of `{lock}`"), None);
         let (nodes, crashed) = (self.nodes.borrow(), self.crashed_nodes.borrow());
-        let running = (0..)
+        let running = NodeId::in_order()
             .zip(nodes.iter())
             .filter(|(node, _)| !crashed.contains(node));
-        let no_names = |_| (String::new(), NodeId::default());
+        let no_names = |_| (String::new(), rm_core::id::NodeId::default());
         let views =
             running.filter_map(|(_, client)| client.domain().show(type_id, lock, &no_names));
 
@@ -101,7 +102,7 @@ impl Execution {
 impl Monitor for Execution {
     fn on_call(&self, lock: Option<&ResourceKey>, site: CallSite) {
         if let Some(task) = self.current_task() {
-            self.with_task(task, |it| it.sites.insert(lock.cloned(), site));
+            self.with_task(task, |task| task.sites.insert(lock.cloned(), site));
         }
     }
 
@@ -153,11 +154,14 @@ impl Monitor for Execution {
         self.check_wait_cycle(task, lock, end);
         let request = self.waits.borrow_mut().end_request(task, lock);
         if matches!(end, RequestEnd::Failed(error) if !error.is_temporary()) {
-            self.with_task(task, |it| it.ungranted = None);
+            self.with_task(task, |task| task.ungranted = None);
         }
         if let RequestEnd::Granted(_) = end {
-            self.with_task(task, |it| it.ungranted = None);
-            if request.as_ref().is_none_or(|it| !it.is_conversion) {
+            self.with_task(task, |task| task.ungranted = None);
+            if request
+                .as_ref()
+                .is_none_or(|request| !request.is_conversion)
+            {
                 self.waits.borrow_mut().hold(task, lock);
             }
             if request.is_some() {
@@ -193,7 +197,10 @@ impl Monitor for Execution {
             if at == ObserveAt::NextPoll {
                 tokio::time::sleep(OBSERVATION_INTERVAL).await;
             }
-            poll_fn(|cx| Self::current().map_or(Poll::Ready(()), |it| it.poll_turn(cx))).await;
+            poll_fn(|cx| {
+                Self::current().map_or(Poll::Ready(()), |execution| execution.poll_turn(cx))
+            })
+            .await;
             let execution = Self::current().ok_or(AcquireError::ShuttingDown)?;
             Ok(execution.show_holds(type_id, &lock))
         }))

@@ -6,8 +6,9 @@
 use core::task::{Context, Poll, ready};
 use std::sync::{Arc, Weak};
 
-use super::{Execution, Lifetime, Pause, STORE_NODE, TASKS_MAX, TaskStatus, TurnState};
+use super::{Execution, Lifetime, Pause, TASKS_MAX, TaskStatus, TurnState};
 use crate::app::clock::WakeFlag;
+use crate::app::ids::{NodeId, TaskId};
 use crate::app::trace::CallSite;
 
 /// Maximum number of polls for which a slow message waits for the other messages of its task.
@@ -72,13 +73,14 @@ impl Execution {
         }
 
         // A request may be slower than the task's other messages, or than a timeout.
-        let (arriving, is_interrupted) =
-            self.with_task(task, |it| (it.traffic.arriving, it.traffic.is_interrupted));
+        let (arriving, is_interrupted) = self.with_task(task, |task| {
+            (task.traffic.arriving, task.traffic.is_interrupted)
+        });
         let may_be_slow = arriving > 1 || is_interrupted && leg == Leg::Request;
         *transit = match *transit {
             Transit::Unsent => {
                 ready!(self.poll_await(cx));
-                self.with_task(task, |it| it.traffic.sent += 1);
+                self.with_task(task, |task| task.traffic.sent += 1);
                 Transit::Sent
             }
             Transit::Sent if may_be_slow && self.chooser.borrow_mut().delay() => {
@@ -87,18 +89,23 @@ impl Execution {
             Transit::Slow(polls @ 1..) if arriving > 0 => Transit::Slow(polls - 1),
             Transit::Sent | Transit::Slow(_) => return Poll::Ready(()),
         };
-        self.with_task(task, |it| {
-            it.traffic.pending = it.traffic.pending.max(Some(leg));
+        self.with_task(task, |task| {
+            task.traffic.pending = task.traffic.pending.max(Some(leg));
         });
         cx.waker().wake_by_ref();
         Poll::Pending
     }
 
     /// Delivers a message of a spawned task in one of the task's later turns.
-    fn poll_spawned_message(&self, task: u8, cx: &Context<'_>, transit: &mut Transit) -> Poll<()> {
+    fn poll_spawned_message(
+        &self,
+        task: TaskId,
+        cx: &Context<'_>,
+        transit: &mut Transit,
+    ) -> Poll<()> {
         let is_new = core::mem::replace(transit, Transit::Sent) == Transit::Unsent;
-        let has_rival = self.with_task(task, |it| {
-            it.turn.is_contended && it.turn.state == TurnState::Granted
+        let has_rival = self.with_task(task, |task| {
+            task.turn.is_contended && task.turn.state == TurnState::Granted
         });
         if is_new || has_rival && self.chooser.borrow_mut().delay() {
             self.request_turn(task, cx);
@@ -141,36 +148,36 @@ impl Execution {
     /// Lets the search run `apply` at any later step.
     pub(in crate::app) fn deliver_later(&self, apply: impl FnOnce() + 'static) {
         // A loop of timeouts must not use up the tasks.
-        if self.count(|_| true) >= TASKS_MAX / 2 {
+        if self.task_count() >= TASKS_MAX / 2 {
             return apply();
         }
         let delivery = Box::pin(async {
             apply();
             Ok(())
         });
-        self.add_task(STORE_NODE, Lifetime::Foreground, Some(delivery));
+        self.add_task(NodeId::STORE, Lifetime::Foreground, Some(delivery));
     }
 
     /// Lets other tasks run before a request reaches the store, unless they just have.
     pub(in crate::app) fn step_unless_rested(&self) {
-        let take = |task| self.with_task(task, |it| core::mem::take(&mut it.traffic.is_rested));
+        let take = |task| self.with_task(task, |task| core::mem::take(&mut task.traffic.is_rested));
         if !self.current_task().is_some_and(take) {
             self.step(Pause::WithinPoll);
         }
     }
 
     /// Pauses a pending task that has a message in transit. Returns `false` if it has none.
-    pub(super) fn pause_in_transit(&self, task: u8, flag: &Arc<WakeFlag>) -> bool {
-        let leg = self.with_task(task, |it| {
-            it.traffic.arriving = core::mem::take(&mut it.traffic.sent);
-            it.traffic.is_interrupted = false;
-            it.traffic.pending.take()
+    pub(super) fn pause_in_transit(&self, task: TaskId, flag: &Arc<WakeFlag>) -> bool {
+        let leg = self.with_task(task, |task| {
+            task.traffic.arriving = core::mem::take(&mut task.traffic.sent);
+            task.traffic.is_interrupted = false;
+            task.traffic.pending.take()
         });
         let Some(leg) = leg else {
             return false;
         };
-        self.with_task(task, |it| {
-            it.traffic.has_request_in_flight = leg == Leg::Request
+        self.with_task(task, |task| {
+            task.traffic.has_request_in_flight = leg == Leg::Request
         });
 
         // The task, `run_task` and its waker own three references. Another one is a waker that a
@@ -178,15 +185,16 @@ impl Execution {
         if Arc::strong_count(flag) > 3 {
             flag.clear();
             self.suspend(task, TaskStatus::Ready(Pause::Interruptible));
-            self.with_task(task, |it| it.traffic.is_interrupted = flag.is_set());
+            self.with_task(task, |task| task.traffic.is_interrupted = flag.is_set());
         } else if leg == Leg::Request {
             self.suspend(task, TaskStatus::Ready(Pause::Open));
         } else {
             self.step_within_node(Pause::Open);
             return true;
         }
-        self.with_task(task, |it| {
-            (it.traffic.is_rested, it.traffic.has_request_in_flight) = (true, false);
+        self.with_task(task, |task| {
+            task.traffic.is_rested = true;
+            task.traffic.has_request_in_flight = false;
         });
         true
     }

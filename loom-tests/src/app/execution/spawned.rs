@@ -12,7 +12,8 @@ use std::collections::HashMap;
 
 use rm_core::testing::quiet::take_panic_text;
 
-use super::{Execution, Lifetime, UNKNOWN_NODE};
+use super::{Execution, Lifetime};
+use crate::app::ids::{NodeId, TaskId};
 use crate::app::report::BlindSpot;
 
 const NESTED: &str = "`tokio::spawn` needs the thread that runs this async test; call the model \
@@ -23,18 +24,18 @@ const BLOCKING: &str = "a closure of `spawn_blocking` does not end; it cannot wa
 
 #[derive(Debug, Default)]
 pub(super) struct SpawnedTasks {
-    indices: RefCell<HashMap<tokio::task::Id, u8>>,
+    ids: RefCell<HashMap<tokio::task::Id, TaskId>>,
     /// The node of the task whose turn it is.
-    running_node: Cell<Option<u8>>,
+    running_node: Cell<Option<NodeId>>,
     /// The node whose turn last increased the number of tasks.
-    spawning_node: Cell<Option<u8>>,
+    spawning_node: Cell<Option<NodeId>>,
     /// The number of times that these tasks have called the model.
     pub(super) calls: Cell<u64>,
 }
 
 impl Execution {
     /// Returns the task that tokio is polling, if any.
-    pub(super) fn current_spawned_task(&self) -> Option<u8> {
+    pub(super) fn current_spawned_task(&self) -> Option<TaskId> {
         if self.clock.is_nested() {
             return None;
         }
@@ -44,27 +45,27 @@ impl Execution {
         self.spawned.calls.update(|calls| calls + 1);
         self.clock.interrupt();
 
-        let known = self.spawned.indices.borrow().get(&id).copied();
+        let known = self.spawned.ids.borrow().get(&id).copied();
         let task = known.unwrap_or_else(|| {
             let parent = self
                 .spawned
                 .running_node
                 .get()
                 .or(self.spawned.spawning_node.get());
-            let task = self.add_task(parent.unwrap_or(UNKNOWN_NODE), Lifetime::Spawned, None);
-            self.spawned.indices.borrow_mut().insert(id, task);
+            let task = self.add_task(parent.unwrap_or(NodeId::UNKNOWN), Lifetime::Spawned, None);
+            self.spawned.ids.borrow_mut().insert(id, task);
             task
         });
         self.with_task(task, |task| task.calls += 1);
         Some(task)
     }
 
-    pub(in crate::app) fn is_spawned(&self, task: u8) -> bool {
+    pub(in crate::app) fn is_spawned(&self, task: TaskId) -> bool {
         self.with_task(task, |task| task.lifetime == Lifetime::Spawned)
     }
 
     /// Runs `turn`, and attributes the tasks that it spawns to the node of `task`.
-    pub(in crate::app) fn on_behalf_of(&self, task: u8, turn: impl FnOnce()) {
+    pub(in crate::app) fn on_behalf_of(&self, task: TaskId, turn: impl FnOnce()) {
         let (node, alive) = (
             self.with_task(task, |task| task.node),
             self.clock.alive_tasks(),
@@ -78,7 +79,7 @@ impl Execution {
     }
 
     /// Moves a spawned task to the node whose client it uses.
-    pub(super) fn correct_node(&self, task: u8, node: u8) {
+    pub(super) fn correct_node(&self, task: TaskId, node: NodeId) {
         if self.is_spawned(task) && self.with_task(task, |task| task.node != node) {
             let name = self.next_task_name(node);
             self.with_task(task, |task| (task.node, task.name) = (node, name));
@@ -103,8 +104,8 @@ impl Execution {
         }
 
         // The requests that are still open have to wait.
-        let tasks: Vec<_> = self.spawned.indices.borrow().values().copied().collect();
-        for task in (0..self.count(|_| true) as u8).filter(|task| tasks.contains(task)) {
+        let tasks: Vec<_> = self.spawned.ids.borrow().values().copied().collect();
+        for task in self.task_ids().filter(|task| tasks.contains(task)) {
             self.trace_waits(task);
         }
     }

@@ -3,6 +3,7 @@
 use core::time::Duration;
 
 use super::{Execution, Lifetime, ModelTask, STEPS_MAX, Stop};
+use crate::app::ids::TaskId;
 use crate::app::report::BlindSpot;
 use crate::app::trace::Site;
 use crate::app::waits::TaskLock;
@@ -36,7 +37,8 @@ impl Execution {
     /// Returns `true` if a foreground task has not ended, or other tasks wait for each other.
     pub(in crate::app) fn must_continue(&self) -> bool {
         // A task that seems to wait for itself may have passed its guard on.
-        let involves_two_tasks = |stuck: Vec<TaskLock>| stuck.iter().any(|it| it.0 != stuck[0].0);
+        let involves_two_tasks =
+            |stuck: Vec<TaskLock>| stuck.iter().any(|wait| wait.task != stuck[0].task);
         self.has_foreground_task() || involves_two_tasks(self.stuck_requests())
     }
 
@@ -53,7 +55,7 @@ impl Execution {
     /// Lets the spawned tasks finish their work, or ends the execution.
     fn wait_for_spawned_tasks(&self) {
         let holds_lock = |task| self.is_spawned(task) && self.waits.borrow().holds_any(task);
-        let is_locked = (0..self.count(|_| true) as u8).any(holds_lock);
+        let is_locked = self.task_ids().any(holds_lock);
         self.final_waits.update(|count| count + 1);
 
         if self.clock.alive_tasks() == 0 {
@@ -79,7 +81,7 @@ impl Execution {
             self.with_task(task, |task| task.is_blocked())
                 && self.waits.borrow().awaited_by(task).next().is_some()
         };
-        if activity == Activity::Idle && (0..self.count(|_| true) as u8).any(is_waiting) {
+        if activity == Activity::Idle && self.task_ids().any(is_waiting) {
             self.note_blind_spot(BlindSpot::UnfinishedRequest);
         }
         self.stop(Stop::Finished);
@@ -108,7 +110,7 @@ impl Execution {
     }
 
     /// Counts a step of `task`, and fails the execution if it has taken too many.
-    pub(super) fn count_step_of(&self, task: u8) {
+    pub(super) fn count_step_of(&self, task: TaskId) {
         self.count_step();
         if self.with_task(task, |task| task.lifetime == Lifetime::Foreground) {
             self.foreground_ran_at.set(self.steps.get());
@@ -132,15 +134,18 @@ impl Execution {
     /// Describes what the blocked tasks wait for.
     fn describe_waits(&self) -> String {
         let (tasks, waits) = (self.tasks.borrow(), self.waits.borrow());
-        let describe = |(index, task): (u8, &ModelTask)| {
-            let lock = waits.awaited_by(index).last();
+        let describe = |(id, task): (TaskId, &ModelTask)| {
+            let lock = waits.awaited_by(id).last();
             let is_idle = task.lifetime != Lifetime::Foreground
                 && lock.is_none()
-                && !waits.blocks_request(index);
+                && !waits.blocks_request(id);
             let cause = lock.map_or("a wakeup".into(), |lock| format!("`{lock}`"));
             (task.is_blocked() && !is_idle).then(|| format!("{} waits for {cause}", task.name))
         };
-        let waits: Vec<_> = (0..).zip(tasks.iter()).filter_map(describe).collect();
+        let waits: Vec<_> = TaskId::in_order()
+            .zip(tasks.iter())
+            .filter_map(describe)
+            .collect();
         waits.join(", and ")
     }
 }

@@ -12,13 +12,14 @@ use rm_core::time::Time;
 use super::round_trip::Traffic;
 use super::turns::Turn;
 use crate::app::clock::WakeFlag;
+use crate::app::ids::NodeId;
 use crate::app::trace::CallSite;
 
 pub(in crate::app) type TaskFuture = Pin<Box<dyn Future<Output = Result<(), Box<dyn Error>>>>>;
 
 pub(in crate::app) struct ModelTask {
     pub(in crate::app) name: Rc<str>,
-    pub(in crate::app) node: u8,
+    pub(in crate::app) node: NodeId,
     pub(in crate::app) status: TaskStatus,
     /// The value that the task returned, if it has.
     pub(in crate::app) result: Option<Result<(), String>>,
@@ -91,7 +92,7 @@ impl ModelTask {
         self.status == TaskStatus::Blocked
     }
 
-    pub(super) const fn is_ready(&self) -> bool {
+    pub(in crate::app) const fn is_ready(&self) -> bool {
         matches!(self.status, TaskStatus::Ready(_))
     }
 

@@ -6,6 +6,7 @@
 use core::task::{Context, Poll, Waker};
 
 use super::{Execution, Pause, TaskStatus};
+use crate::app::ids::TaskId;
 
 /// The permission of one task to take a step.
 #[derive(Debug, Default)]
@@ -48,7 +49,7 @@ impl Execution {
     }
 
     /// Arranges for the waker of `cx` to be woken when it is the turn of `task`.
-    pub(super) fn request_turn(&self, task: u8, cx: &Context<'_>) {
+    pub(super) fn request_turn(&self, task: TaskId, cx: &Context<'_>) {
         if !self.is_spawned(task) {
             // `wait` suspends the task when its poll has returned.
             self.with_task(task, |task| task.turn.state = TurnState::Requested);
@@ -65,7 +66,7 @@ impl Execution {
     }
 
     /// Lets a spawned task take one step, and run to its next pause.
-    pub(in crate::app) fn give_turn(&self, task: u8) {
+    pub(in crate::app) fn give_turn(&self, task: TaskId) {
         let wakers = self.with_task(task, |task| {
             task.status = TaskStatus::Blocked;
             task.turn.state = TurnState::Granted;

@@ -132,12 +132,16 @@ impl Runner {
         let on_end = move |execution: &Execution| {
             let (deviations, is_cut) = &mut *shared.borrow_mut();
             *is_cut = totals.add(execution).map(|run| {
-                deviations.extend(run.alternatives.iter().map(|it| it.deviation));
+                deviations.extend(
+                    run.alternatives
+                        .iter()
+                        .map(|alternative| alternative.deviation),
+                );
                 totals.cost.get() >= cost_max || limit.end.is_some_and(|end| Instant::now() >= end)
             });
             matches!(is_cut, Ok(false))
         };
-        let explored = loom_threads::explore(&self.setup, (chooser, preemptions), on_end);
+        let explored = loom_threads::explore(&self.setup, chooser, preemptions, on_end);
         explored.or_else(|stop| halt(stop, String::new(), None))?;
         let (deviations, is_cut) = state.replace((BTreeSet::new(), Ok(false)));
         let alternative = |deviation| Alternative {
