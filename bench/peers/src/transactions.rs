@@ -82,9 +82,9 @@ impl Way {
     async fn enter(self) -> Result<Contestant, String> {
         let mut servers = Vec::new();
         for _ in 0..self.servers() {
-            let known = servers
-                .iter()
-                .map(|server: &Server| format!("--homes={}={}", server.name(), server.address()));
+            let known = servers.iter().map(|server: &Server| {
+                format!("--object-servers={}={}", server.name(), server.address())
+            });
             let known: Vec<_> = known.collect();
             let mut more = match self.product() {
                 Product::Rmd => vec!["--objects"],

@@ -177,6 +177,7 @@ impl<T: ResourceType> Owner<T> {
     }
 
     /// Moves credit released by a hold back into the cache. Consumable credit is discarded instead.
+    #[inline(always)]
     pub(super) fn take_back(&mut self, credit: &T::Credit) {
         match T::LENDING {
             Lending::Loaned => self.credit.put_back(credit),

@@ -169,7 +169,7 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// Locks the resource and closes its fast path.
-    #[inline]
+    #[inline(always)]
     pub(in crate::runtime) fn lock(&self) -> LockedLedger<'_, T> {
         self.close_fast_path(self.lock_expanded())
     }

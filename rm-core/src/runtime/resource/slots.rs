@@ -569,6 +569,7 @@ impl Slots {
     }
 
     /// Frees a slot and returns its final state.
+    #[inline]
     pub(in crate::runtime) fn remove(&mut self, token: Token) -> Option<SlotState> {
         // Check the generation, so that a stale token cannot free another caller's slot.
         self.slot(token)?;
