@@ -14,6 +14,7 @@ use crate::runtime::error::AcquireError;
 use crate::runtime::fast_path::{FastPath, Pass};
 use crate::runtime::request::ask::WaitMode;
 use crate::runtime::resource::{HoldKey, Resource, ResourceRef};
+use crate::time::Time;
 use crate::value::{Value, WriteError};
 
 /// A hold: the right to use the requested credit until this value is dropped or the hold is lost.
@@ -65,6 +66,22 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
             last_notified: AtomicU32::new(0),
             is_transferred: false,
         }
+    }
+
+    /// Recreates a hold that the previous process has had since `since`. The hold keeps `fence`, or
+    /// else gets the current token. Returns `None` if the loaded credit does not cover `level`.
+    ///
+    /// The saved recalls must be delivered only after all holds are restored.
+    #[doc(hidden)]
+    pub fn restore(
+        resource: R,
+        level: &T::Level,
+        label: &str,
+        fence: Option<u64>,
+        since: Time,
+    ) -> Option<Self> {
+        let (hold_key, fence) = resource.restore_hold(level, label, fence, since)?;
+        Some(Self::new(resource, hold_key, fence))
     }
 
     /// Tries to acquire a hold through the given fast path, without locking, sending messages or
@@ -269,7 +286,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
 impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
     /// Returns the time until which the hold is valid by this node's clock, or `None` if it is
     /// known to be lost.
-    pub(crate) fn valid_until(&self) -> Option<crate::time::Time> {
+    pub(crate) fn valid_until(&self) -> Option<Time> {
         self.resource.valid_until(self.hold_key)
     }
 }

@@ -2,11 +2,10 @@
 
 use super::slots::SlotState;
 use super::transition::ClockPrecision;
-use super::{HoldKey, Resource, ResourceRef};
+use super::{HoldKey, Resource};
 use crate::error::LostReason;
 use crate::id::PeerId;
 use crate::resource::ResourceType;
-use crate::runtime::Held;
 use crate::runtime::routing::fragments::{Reassembly, escape_of};
 use crate::runtime::trace::DeferredEvent;
 use crate::session::packet::Item;
@@ -75,31 +74,26 @@ impl<T: ResourceType> Resource<T> {
         }
         is_loaded
     }
-}
 
-impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
-    /// Recreates a hold that the previous process has had since `since`. The hold keeps `fence`, or
-    /// else gets the current token. Returns `None` if the loaded credit does not cover `level`.
-    ///
-    /// The saved recalls must be delivered only after all holds are restored.
-    #[doc(hidden)]
-    pub fn restore(
-        resource: R,
+    /// Takes a hold of the previous process from the loaded credit, and returns its key and its
+    /// fencing token. See [`Held::restore`](crate::runtime::Held::restore).
+    pub(in crate::runtime) fn restore_hold(
+        &self,
         level: &T::Level,
         label: &str,
         fence: Option<u64>,
         since: Time,
-    ) -> Option<Self> {
-        let note = resource.note(level, label, None);
+    ) -> Option<(HoldKey, u64)> {
+        let note = self.note(level, label, None);
 
         let mut restored = None;
-        resource.input(|inner, _| {
+        self.input(|inner, _| {
             let token = inner.slots.vacant();
             let fence = inner.owner.load_hold(token, level, fence, since, note);
             restored = fence.map(|fence| (inner.slots.insert(SlotState::Held(fence)), fence));
         });
 
         let (token, fence) = restored?;
-        Some(Self::new(resource, HoldKey::Slot(token), fence))
+        Some((HoldKey::Slot(token), fence))
     }
 }

@@ -14,7 +14,7 @@ use rm_core::session::{DebtorSession, Ticket};
 use rm_process::Unpoisoned as _;
 
 use super::Node;
-use super::relay_restart::{restore_creditor, stop_and_save};
+use super::relay_restart::restore_creditor;
 use crate::client::{Client, ClientBuilder};
 use crate::context::promises::Proxy;
 use crate::data_dir::relay_restart::SavedProxy;
@@ -80,23 +80,6 @@ fn connect(client: Client, restored: Vec<RestoredSession>) -> Client {
     let cluster = Arc::clone(&sessions.cluster);
     sessions.context.executor.spawn(cluster.resume(restored));
     client
-}
-
-/// Stops a proxy and returns its state, if the state can be continued. `callers` describes the
-/// proxy's holds, which must not change any more.
-pub(super) async fn save(client: &Client, callers: Vec<u8>) -> Option<Box<SavedProxy>> {
-    let sessions = client.sessions("hand_over");
-    let saved = stop_and_save(client.domain(), &sessions.cluster).await;
-    let Some(handover) = saved.filter(|handover| !handover.creditors.is_empty()) else {
-        tracing::warn!(target: LOG_TARGET, "cannot save the HTTP holds for the next agent, because their session is ending");
-        return None;
-    };
-
-    Some(Box::new(SavedProxy {
-        handover,
-        deferred: sessions.context.proxy()?.deferred(),
-        callers,
-    }))
 }
 
 /// Loads a saved proxy into a client that has no session. Nothing is sent until the returned

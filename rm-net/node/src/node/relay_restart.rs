@@ -21,7 +21,7 @@ use rm_process::Unpoisoned as _;
 use super::Node;
 use crate::client::Client;
 use crate::context::NodeContext;
-use crate::data_dir::relay_restart::{Handover, SavedPeer, path_for};
+use crate::data_dir::relay_restart::{Handover, SavedPeer, SavedProxy, path_for};
 use crate::peer::{Extended, Peer, WINDOW};
 use crate::server::Server;
 use crate::sys::clock::read_lease_clock;
@@ -96,7 +96,7 @@ impl Node {
 
         // The proxy is a debtor of the relay, so it returns its idle credit first.
         let proxy = match proxy {
-            Some((client, callers)) => super::proxy::save(client, callers).await,
+            Some((client, callers)) => save_proxy(client, callers).await,
             None => None,
         };
         let written = match stop_and_save(&self.domain, cluster).await {
@@ -114,8 +114,25 @@ impl Node {
     }
 }
 
+/// Stops a proxy and returns its state, if the state can be continued. `callers` describes the
+/// proxy's holds, which must not change any more.
+async fn save_proxy(client: &Client, callers: Vec<u8>) -> Option<Box<SavedProxy>> {
+    let sessions = client.sessions("hand_over");
+    let saved = stop_and_save(client.domain(), &sessions.cluster).await;
+    let Some(handover) = saved.filter(|handover| !handover.creditors.is_empty()) else {
+        tracing::warn!(target: LOG_TARGET, "cannot save the HTTP holds for the next agent, because their session is ending");
+        return None;
+    };
+
+    Some(Box::new(SavedProxy {
+        handover,
+        deferred: sessions.context.proxy()?.deferred(),
+        callers,
+    }))
+}
+
 /// Stops the sessions of a relay or a proxy. Returns its state, if the state can be continued.
-pub(super) async fn stop_and_save(domain: &Domain, cluster: &ClusterSessions) -> Option<Handover> {
+async fn stop_and_save(domain: &Domain, cluster: &ClusterSessions) -> Option<Handover> {
     let (context, executor) = (cluster.context(), &cluster.context().executor);
     context.return_idle_credit(STEP_TIMEOUT).await;
 
