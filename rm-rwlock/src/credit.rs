@@ -31,7 +31,7 @@
 //!
 //! # The number of shares
 //!
-//! The number of shares is the maximum number of concurrent readers in the whole cluster. It must
+//! The number of shares is the maximum number of separate read holds in the whole cluster. It must
 //! be the same on every node and never changes. Small values are useful for model checking, where
 //! they reduce the state space.
 
@@ -44,7 +44,7 @@ use rm_core::number;
 use rm_core::resource::ResourceType;
 use rm_core::runtime::Domain;
 
-/// The default number of shares of a lock, which is the maximum number of concurrent readers.
+/// The default number of shares of a lock, which is the maximum number of separate read holds.
 pub const SHARES: u64 = 1 << 32;
 
 /// Maximum number of extra shares in a grant. A crashed reader's shares are unavailable until its
@@ -254,6 +254,7 @@ impl ResourceType for RwLockType {
     ///
     /// A creditor that reclaims such a loan skips every fencing token that the debtor could have
     /// issued, so that the next holder gets a larger one.
+    // This is the former name of `may_advance_fence`, which calls it. Callers may use either.
     fn may_tick(loan: &RwCredit, capital: &RwCredit) -> bool {
         loan.intent > 0 || loan.shares >= capital.shares
     }
@@ -265,6 +266,7 @@ impl ResourceType for RwLockType {
     }
 
     /// Returns the amount that a writer acquires through the exclusive fast path.
+    // This is the former name of `exclusive`, which calls it. Callers may use either.
     fn sole(capital: &RwCredit) -> Option<RwCredit> {
         Some(*capital)
     }

@@ -7,8 +7,8 @@
 //! * An item that free credit can cover is granted, as a hold, a loan or a return.
 //! * Otherwise the item *reserves* the available part, so that newer items cannot take it. This is
 //!   its barrier pin (see [`Walk::pin_barrier`]). The missing part is requested from the creditor
-//!   and from every debtor except the requester. Each is asked for the full amount, because any of
-//!   them may answer first.
+//!   and from every debtor except the requester. Each is asked for all that it could supply,
+//!   because any of them may answer first.
 //! * A `try` request is denied as soon as it is known to be blocked by a holder or an older
 //!   request.
 //!
@@ -89,13 +89,13 @@ impl<T: ResourceType> Owner<T> {
     }
 
     /// Walks the queue and sends the resulting messages, until another walk would change nothing.
-    /// Without conversions and groups, one walk is enough.
+    /// Without conversions (such as upgrades) and groups (lock transactions), one walk is enough.
     #[inline]
     fn walk_until_stable(&mut self, now: Time, spare: Spare, fx: &mut Effects<T>) {
         self.order_conversions(fx);
 
-        // The queue must be scanned again only after a conversion ends, a request group obtains its
-        // first hold, or the recall shrinks. The first two happen at most once per request.
+        // Another walk is needed only if a conversion has released credit, or a request has moved
+        // forward in the queue.
         let repeats_max = 2 * self.waiting.len() + self.recall.len();
         for _ in 0..=repeats_max {
             let walk = &mut Walk::new(self);

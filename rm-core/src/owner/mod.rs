@@ -3,9 +3,9 @@
 //! ```text
 //! borrowed   credit lent by the creditor (at the root: the capital)
 //! lent       credit lent to debtors, one loan per debtor
-//! held       credit used by local requests                          PROTECT pins
+//! held       credit used by local requests
 //! cached     the remainder: borrowed - held - lent
-//! waiting    pending local requests and debtors' wants, in order    TRACK pins
+//! waiting    pending local requests and debtors' wants, in order
 //! recall     the steps in which the creditor asks for credit back
 //! wants      outstanding requests to the creditor
 //! ```
@@ -16,15 +16,17 @@
 //!
 //! **Barrier pins.** A request that has to wait reserves the free credit that it needs, so that
 //! newer requests cannot starve it. This reservation is its barrier pin, set by `Walk::pin_barrier`
-//! in `barrier.rs`. Each run of `balance` computes the pins again, so an older request that arrives
-//! late overtakes, and a cancelled request leaves no pin behind.
+//! in `barrier.rs`. On other nodes, the request's recall pins credit, in `Owner::visit_step`. Each
+//! run of `balance` computes the pins again, so an older request that arrives late overtakes, and a
+//! cancelled request leaves no pin behind.
 //!
 //! **Invariants.** Each unit of credit is in exactly one place, which [`Owner::check`] asserts. Two
 //! conflicting holds never exist at the same time, because together they would exceed the capital.
-//! A token is granted at most once.
+//! A request is granted at most once.
 //!
-//! **Fairness.** All requests are totally ordered. A waiting request blocks only newer requests. A
-//! held lock blocks every conflicting request.
+//! **Fairness.** All requests in a cluster are totally ordered by [`Order`](crate::id::Order),
+//! which is their age, except that conversions of holds come first. A waiting request blocks only
+//! newer requests. A held lock blocks every conflicting request.
 //!
 //! **Cancellation.** A canceled request is removed from the queue. The same call to `balance` frees
 //! its reserved credit and withdraws its wants and recalls.

@@ -66,7 +66,7 @@ impl<T: ResourceType> Owner<T> {
         }
 
         // The creditor could supply whatever the older requests have not already asked it for.
-        let above = Self::narrowed(&T::Level::of(&self.capital), scope).beyond(&walk.loan);
+        let above = Self::narrowed(&T::Level::of(&self.capital), scope).beyond(&walk.borrowed);
         obtainable.plus(&above, &self.capital)
     }
 }

@@ -161,8 +161,8 @@ impl<T: ResourceType> Owner<T> {
     fn send_to_debtors(&mut self, walk: &mut Walk<T>, fx: &mut Effects<T>) {
         self.plan_recalled(walk);
 
-        // Sort by peer, the same order as `walk.plans`. The stable sort preserves the order of each
-        // peer's grants.
+        // The loop needs the grants in the order of `walk.plans`. The stable sort preserves the
+        // order of each peer's grants.
         walk.grants.sort_by_key(|grant| grant.peer);
         let mut unsent = &walk.grants[..];
 

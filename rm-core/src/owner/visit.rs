@@ -69,7 +69,7 @@ impl<T: ResourceType> Owner<T> {
         fx: &mut Effects<T>,
     ) -> Visit<T::Level> {
         // A request that could not use a grant reserves nothing, so that it delays no other.
-        if self.is_on_hold(&request) {
+        if self.is_deferred(&request) {
             return Visit::Waits(request);
         }
 
@@ -100,10 +100,11 @@ impl<T: ResourceType> Owner<T> {
         self.keep_waiting(walk, request, &demand.need.from_free, fx)
     }
 
-    /// Returns `true` if `request` must be skipped for now: it awaits an inquiry, an older request
-    /// from the previous root may still arrive, or no grant can be sent to its debtor.
+    /// Returns `true` if `request` must be skipped for now: it awaits an
+    /// [inquiry](super::recovery::outage), an older request from the previous root may still
+    /// arrive, or no grant can be sent to its debtor.
     #[inline]
-    fn is_on_hold(&self, request: &Waiting<T::Level>) -> bool {
+    fn is_deferred(&self, request: &Waiting<T::Level>) -> bool {
         let is_unreachable = |peer| self.debtors[peer].cannot_accept_grants() || !self.may_lend();
         request.inquiry.is_some()
             || self.is_behind_inherited_barrier(request.order)
@@ -408,7 +409,7 @@ impl<T: ResourceType> Owner<T> {
         }
     }
 
-    /// Recalls the `missing` credit from the debtors. This is where a recall is decided.
+    /// Decides to recall the `missing` credit. [`Walk::recall`] chooses the debtors.
     #[inline]
     fn ask_debtors(
         &self,
@@ -443,16 +444,17 @@ impl<T: ResourceType> Owner<T> {
         }
 
         // A want states the total that the loan must reach. A want that crosses a grant or a return
-        // then still asks for the right amount.
-        let total = Self::narrowed(&walk.loan, missing).plus(missing, &self.capital);
-        let total = total.only_where(&total.beyond(&walk.loan));
+        // then still asks for the right amount. The want omits components that need not grow: a
+        // node with two shares that lacks only the intent asks for only the intent.
+        let total = Self::narrowed(&walk.borrowed, missing).plus(missing, &self.capital);
+        let total = total.only_where(&total.beyond(&walk.borrowed));
         if total.is_zero() {
             return;
         }
 
         // Newer requests ask for credit on top of this want.
         if T::LENDING == Lending::Loaned {
-            walk.loan = walk.loan.at_least(&total);
+            walk.borrowed = walk.borrowed.at_least(&total);
         }
         walk.wants.push(PlannedWant {
             order: request.order,
@@ -466,13 +468,14 @@ impl<T: ResourceType> Owner<T> {
         let step = &recalled.step;
         let need = self.recalled_by(&step.keep).beyond(&walk.recalled);
         walk.recalled = walk.recalled.plus(&need, &self.capital);
-        walk.loan = walk.loan.beyond(&need);
+        walk.borrowed = walk.borrowed.beyond(&need);
 
         // This is the remote request's barrier pin here: newer requests cannot use that credit.
         let available = need.draw(&walk.free);
         walk.free = walk.free.less(&available);
 
-        // A request that needs the whole recall gains nothing from a partial return.
+        // A request that needs the whole recall gains nothing from a partial return. The available
+        // part then stays cached, but pinned, until the rest is free.
         let missing = need.beyond(&T::Level::of(&available));
         if missing.is_zero() || !step.whole {
             walk.to_return = sum(&walk.to_return, &available);
@@ -527,7 +530,6 @@ impl<T: ResourceType> Owner<T> {
         self.dismiss(&request, Refusal::Busy, fx)
     }
 
-    /// Denies a request during a walk.
     fn dismiss(
         &mut self,
         request: &Waiting<T::Level>,

@@ -28,7 +28,7 @@ pub(super) struct Walk<T: ResourceType> {
     /// The lent credit that is not yet recalled.
     pub(super) recallable: T::Credit,
     /// The expected size of the loan from the creditor, once the visited items are served.
-    pub(super) loan: T::Level,
+    pub(super) borrowed: T::Level,
     /// The part of that loan which the creditor is recalling.
     pub(super) recalled: T::Level,
 
@@ -127,7 +127,7 @@ impl<T: ResourceType> Walk<T> {
 
         // Consumable credit is not a loan, so each request to the creditor states only the amount
         // that is missing, not a total.
-        let loan = match T::LENDING {
+        let borrowed = match T::LENDING {
             Lending::Loaned => T::Level::of(&owner.credit.borrowed),
             Lending::UsedUp => zero(),
         };
@@ -135,7 +135,7 @@ impl<T: ResourceType> Walk<T> {
         Self {
             free: owner.credit.cached.clone(),
             recallable: owner.credit.lent.clone(),
-            loan,
+            borrowed,
             recalled: zero(),
             grants: SmallVec::new(),
             plans: PeerMap::new(),
@@ -160,9 +160,9 @@ impl<T: ResourceType> Walk<T> {
     /// Recalls the missing credit from every debtor except the requester. `missing_part` selects
     /// the needed part of a loan.
     ///
-    /// Every debtor is asked for the full amount, because it is not known which one can return it
-    /// first. Otherwise the request might wait for held credit while another debtor's credit is
-    /// idle.
+    /// Every debtor is asked for the full amount, up to its loan, because it is not known which one
+    /// can return it first. Otherwise the request might wait for held credit while another debtor's
+    /// credit is idle.
     pub(super) fn recall(
         &mut self,
         owner: &Owner<T>,
@@ -212,10 +212,9 @@ impl<T: ResourceType> Walk<T> {
     /// debtor's older requests. Returns `None` unless that credit covers the whole `amount`.
     ///
     /// A request cannot take reserved credit that older requests from other nodes are waiting for.
-    /// The debtor may already have withdrawn the request that made the reservation, in which case
-    /// the credit belongs to those other requests. In age, they lie between the reserving request
-    /// and this one, because a request that lacks credit leaves none of that credit for later
-    /// requests.
+    /// For example, a writer on A is followed by a writer on B and a reader on A. If A has already
+    /// withdrawn its writer, the reserved credit belongs to B's writer, and A's reader must not
+    /// overtake it.
     pub(super) fn take_from_reserved(
         &mut self,
         owner: &Owner<T>,

@@ -184,9 +184,9 @@ pub(super) struct FastPathTerms {
     /// Whether shared holders are counted in per-thread atomic words instead of the main word.
     pub(super) sharded: bool,
     /// The counter from which fencing tokens are issued.
-    pub(super) clock: u64,
+    pub(super) fence: u64,
     /// The counter value from which exclusive callers must take the mutex.
-    pub(super) clock_end: u64,
+    pub(super) fence_end: u64,
     /// The session that the cached credit depends on.
     pub(super) session: u64,
     /// The session's lease deadline, or the process number if there is no lease.
@@ -204,7 +204,7 @@ pub(super) struct ClosedFastPath {
     /// The number of times that the fast path was entered since it was opened.
     pub(super) entries: u64,
     /// The fencing token counter, including the tokens that exclusive holders have taken.
-    pub(super) clock: u64,
+    pub(super) fence: u64,
 }
 
 /// The fast path of one resource.
@@ -214,9 +214,9 @@ pub(super) struct FastPathState {
     word: AtomicU64,
     /// The fencing token counter. Only the current exclusive holder writes it, or the mutex holder
     /// while the fast path is closed.
-    clock: AtomicU64,
+    fence: AtomicU64,
     /// The counter value from which exclusive callers must take the mutex.
-    clock_end: AtomicU64,
+    fence_end: AtomicU64,
     /// The session that the cached credit depends on.
     session: AtomicU64,
     /// The lease deadline in nanoseconds on the lease clock. If there is no lease, this is instead
@@ -231,8 +231,8 @@ impl FastPathState {
     pub(super) fn new() -> Self {
         Self {
             word: AtomicU64::new(CLOSED),
-            clock: AtomicU64::new(0),
-            clock_end: AtomicU64::new(0),
+            fence: AtomicU64::new(0),
+            fence_end: AtomicU64::new(0),
             session: AtomicU64::new(0),
             until: AtomicU64::new(0),
             shards: OnceLock::new(),
@@ -296,7 +296,7 @@ impl FastPathState {
         // A shared holder's token is the current value of the fencing counter.
         // Relaxed: the `fetch_add` above has acquired the counter, and no exclusive holder can
         // advance it before this holder leaves.
-        Ok((pass, self.clock.load(Ordering::Relaxed)))
+        Ok((pass, self.fence.load(Ordering::Relaxed)))
     }
 
     /// Tries to enter as the exclusive holder. This uses only the main word, and is never retried.
@@ -319,18 +319,18 @@ impl FastPathState {
             return Err(FastPathRefusal::Unavailable);
         }
 
-        // Relaxed: the compare-exchange above has acquired `clock` and `clock_end`. No other thread
+        // Relaxed: the compare-exchange above has acquired `fence` and `fence_end`. No other thread
         // changes them until this holder leaves.
-        let clock = self.clock.load(Ordering::Relaxed);
-        // From `clock_end` on, the owner must issue the tokens, because it may have to ask its
+        let fence = self.fence.load(Ordering::Relaxed);
+        // From `fence_end` on, the owner must issue the tokens, because it may have to ask its
         // creditor for more. Backing out issues no token, so it bypasses `leave`, which would
         // advance the counter.
-        if clock >= self.clock_end.load(Ordering::Relaxed) || self.is_over(lease) {
+        if fence >= self.fence_end.load(Ordering::Relaxed) || self.is_over(lease) {
             return Err(refused(self.leave_exclusive()));
         }
 
         // The counter is always even, and an exclusive holder's token is the next odd number.
-        Ok((Pass::Exclusive, clock + 1))
+        Ok((Pass::Exclusive, fence + 1))
     }
 
     /// Returns `true` if the fast path's lease has ended, or if the fast path was inherited through
@@ -362,8 +362,8 @@ impl FastPathState {
                 // has not done it yet.
                 // Relaxed: no other thread writes the counter now, and the release in
                 // `leave_exclusive` publishes the store.
-                let clock = self.clock.load(Ordering::Relaxed);
-                self.clock.store(clock + 2, Ordering::Relaxed);
+                let fence = self.fence.load(Ordering::Relaxed);
+                self.fence.store(fence + 2, Ordering::Relaxed);
 
                 self.leave_exclusive()
             }
@@ -449,7 +449,7 @@ impl FastPathState {
         // load races only with a holder that is about to leave. If that holder has advanced the
         // counter already, one token is skipped.
         let has_exclusive = former & INSIDE_EXCLUSIVE != 0;
-        let clock = self.clock.load(Ordering::Relaxed) + if has_exclusive { 2 } else { 0 };
+        let fence = self.fence.load(Ordering::Relaxed) + if has_exclusive { 2 } else { 0 };
 
         ClosedFastPath {
             has_exclusive,
@@ -458,7 +458,7 @@ impl FastPathState {
             has_shared: count_bits != 0 && !has_exclusive,
             is_full: count_bits & FULL != 0,
             entries,
-            clock,
+            fence,
         }
     }
 
@@ -499,8 +499,8 @@ impl FastPathState {
         let FastPathTerms {
             allows_exclusive,
             sharded,
-            clock,
-            clock_end,
+            fence,
+            fence_end,
             session,
             until,
         } = terms;
@@ -514,27 +514,27 @@ impl FastPathState {
             Some(FastPath::Exclusive) => {
                 assert!(
                     allows_exclusive && !sharded,
-                    "exclusive entry requires `exclusive` and no sharding"
+                    "exclusive entry requires `allows_exclusive` and no sharding"
                 );
                 main_increment = INSIDE_EXCLUSIVE + ENTRY;
-                entered = Some((Pass::Exclusive, clock + 1));
+                entered = Some((Pass::Exclusive, fence + 1));
             }
             Some(FastPath::Shared) if sharded => {
                 let shard = thread_number() % self.make_shards().len();
                 entrant_shard = Some(shard);
-                entered = Some((Pass::Shared(shard as u8 + 1), clock));
+                entered = Some((Pass::Shared(shard as u8 + 1), fence));
             }
             Some(FastPath::Shared) => {
                 main_increment = ONE_SHARED + ENTRY;
-                entered = Some((Pass::Shared(0), clock));
+                entered = Some((Pass::Shared(0), fence));
             }
             None => {}
         }
 
         // Store the terms before any word opens, because a caller reads them once it has entered.
         // Relaxed: the release in `open_word` publishes these stores.
-        self.clock.store(clock, Ordering::Relaxed);
-        self.clock_end.store(clock_end, Ordering::Relaxed);
+        self.fence.store(fence, Ordering::Relaxed);
+        self.fence_end.store(fence_end, Ordering::Relaxed);
         self.session.store(session, Ordering::Relaxed);
         self.until.store(until, Ordering::Relaxed);
 

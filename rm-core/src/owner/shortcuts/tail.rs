@@ -73,7 +73,7 @@ impl<T: ResourceType> Owner<T> {
     /// it.
     fn has_asked_creditor(&self, walk: &Walk<T>) -> bool {
         let all = T::Level::of(&self.capital);
-        if self.is_root() || walk.loan.reaches(&all) {
+        if self.is_root() || walk.borrowed.reaches(&all) {
             return true;
         }
 

@@ -263,23 +263,23 @@ impl<T: ResourceType> ResourceState<T> {
         // The owner must learn which tokens the fast path has issued, or it would issue them again.
         if closed.entries > 0 {
             self.cached_acquires += closed.entries;
-            self.owner.on_fast_path_used(closed.clock);
+            self.owner.on_fast_path_used(closed.fence);
         }
 
         // Without a hold, the credit that the remaining holders use would look free to the owner.
         if let Some(path) = path_in_use
             && self.fast_holders.recorded.is_none()
         {
-            self.record_entrants(path, closed.clock, resource);
+            self.record_entrants(path, closed.fence, resource);
         }
     }
 
     /// Adds the hold that represents all fast-path holders to the ledger.
-    fn record_entrants(&mut self, path: FastPath, clock: u64, resource: &Resource<T>) {
-        // `close` has already moved `clock` past the token of an exclusive holder.
+    fn record_entrants(&mut self, path: FastPath, fence: u64, resource: &Resource<T>) {
+        // `close` has already moved `fence` past the token of an exclusive holder.
         let fence = match path {
-            FastPath::Shared => clock,
-            FastPath::Exclusive => clock - 1,
+            FastPath::Shared => fence,
+            FastPath::Exclusive => fence - 1,
         };
         let level = resource
             .fast_level(path)
@@ -313,8 +313,8 @@ impl<T: ResourceType> ResourceState<T> {
             // Do not use per-thread atomic words for an exclusive holder, which checks only the
             // main word.
             sharded: self.fast_holders.contention.is_hot() && entrant != Some(FastPath::Exclusive),
-            clock: self.owner.fence().now(),
-            clock_end: self.owner.fast_path_fence_bound(),
+            fence: self.owner.fence().now(),
+            fence_end: self.owner.fast_path_fence_bound(),
             session,
             until,
         };
