@@ -69,15 +69,16 @@ async fn compare(ours: &RwLock) {
         });
         write_beside.add(spent.await, OPERATIONS);
     }
+    let baseline_read = read_beside.median();
     line(
         "read, cached under a lease; tokio's",
         read.median(),
-        read_beside.median(),
+        baseline_read,
     );
     line(
         "read with a label, cached; tokio's without",
         labeled.median(),
-        read_beside.median(),
+        baseline_read,
     );
     line(
         "write, cached under a lease; tokio's",

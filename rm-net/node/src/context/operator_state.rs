@@ -11,6 +11,7 @@ use rm_core::inspect::CoordinatorView;
 use rm_process::Unpoisoned as _;
 use tokio::sync::watch;
 
+#[cfg(feature = "tls")]
 use crate::context::warning_kind::CERTIFICATE_EXPIRY;
 use crate::data_dir::DataDirMonitor;
 use crate::error::ConnectError;

@@ -214,6 +214,22 @@ impl NodeBuilder {
         })
     }
 
+    /// Returns the description under which this member registers in etcd.
+    #[cfg(feature = "etcd")]
+    fn node_record(
+        &self,
+        context: &NodeContext,
+        addresses: &[Address],
+        lease: LeaseTerms,
+    ) -> NodeRecord {
+        NodeRecord {
+            name: context.name.clone().into_bytes(),
+            address: self.advertise.clone().unwrap_or_else(|| first(addresses)),
+            weight: self.weight.unwrap_or(1),
+            lease,
+        }
+    }
+
     /// Starts the node as a cluster member.
     #[cfg(feature = "etcd")]
     #[cfg_attr(
@@ -242,19 +258,13 @@ impl NodeBuilder {
         let settings = self.domain_limits.settings(&context);
         let domain = start(&context, settings, Role::Debtor, &self.types);
         let coordinator = format!("etcd at {}", etcd.endpoints().join(","));
-        let record = NodeRecord {
-            name: context.name.clone().into_bytes(),
-            address: self.advertise.clone().unwrap_or_else(|| first(&addresses)),
-            weight: self.weight.unwrap_or(1),
-            lease: terms,
-        };
+        let record = self.node_record(&context, &addresses, terms);
         let former = dir.as_ref().map(|dir| dir.former_members.clone());
-        let (if_empty, former) = (self.if_empty, Some(former.unwrap_or_default()));
         let (handle, states) = EtcdCoordinator::start_in(
             dir.as_deref(),
-            if_empty,
+            self.if_empty,
             self.min_epoch,
-            former,
+            Some(former.unwrap_or_default()),
             etcd.clone(),
             record,
         )?;

@@ -16,8 +16,8 @@ use rm_core::time::Time;
 use rm_core::view::{Member, RootId};
 use rm_process::Unpoisoned as _;
 
-#[cfg(feature = "etcd")]
 use crate::context::warning_kind::BROKEN_LINK;
+#[cfg(feature = "etcd")]
 use crate::etcd::{EtcdHandle, MemberTraffic};
 use crate::peer::Peer;
 use crate::server::Server;
