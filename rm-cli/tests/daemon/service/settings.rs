@@ -147,7 +147,7 @@ fn object_servers_can_be_set_under_either_name() {
     };
 
     for key in ["object-servers", "homes"] {
-        assert_set(&format!("{key} = 'n2=unix:a'"), &[], &[], "rmd.toml:2");
+        assert_set(&format!("{key} = 'n2=unix:a'"), &[], &[], "rmd.toml");
         assert_set("", &[&format!("--{key}=n2=unix:a")], &[], "flag");
     }
     for variable in ["RM_OBJECT_SERVERS", "RM_HOMES"] {
