@@ -398,6 +398,32 @@ fn replaced_member_disappears_from_all_settings() {
 }
 
 #[test]
+fn corrected_replacement_still_retires_the_first_machine() {
+    let files = SetupFiles::empty();
+    files.run("cluster", &["n1", "n2", "n3"]);
+    files.run("member", &["n44", "--replace", "n3"]);
+    for _ in 0..2 {
+        files.run("member", &["n4", "--replace", "n44"]);
+        assert_eq!(files.read("members/n4/replaces"), "n3\nn44\n");
+    }
+}
+
+#[test]
+fn added_member_gets_the_lease_of_the_cluster() {
+    let files = SetupFiles::empty();
+    files.run("cluster", &["n1"]);
+    let settings = format!("lease = 30\n{}", files.read("members/n1/rmd.toml"));
+    fs::write(files.path("members/n1/rmd.toml"), settings).unwrap();
+
+    files.run("member", &["n2"]);
+    assert!(
+        files
+            .read("members/n2/rmd.toml")
+            .starts_with("lease = 30\n")
+    );
+}
+
+#[test]
 fn replacement_needs_a_member_and_an_unused_machine() {
     let files = SetupFiles::empty();
     files.run("cluster", &["n1", "n2", "n3"]);

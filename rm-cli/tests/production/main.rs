@@ -110,7 +110,9 @@ fn a_cluster_with_ipv6_names_retires_a_machine_and_rebuilds_etcd() {
     site.install();
     lock_types_reach_members_and_agents(&site);
 
-    site.run("rmctl setup member ~/locks n4.example.org --replace n1.example.org");
+    // The first name is a typing error, which the operator corrects before deploying.
+    site.run("rmctl setup member ~/locks n44.example.org --replace n1.example.org");
+    site.run("rmctl setup member ~/locks n4.example.org --replace n44.example.org");
     site.run(DEPLOY_PACKAGE);
     site.fail(
         "ssh root@n1.example.org 'systemctl is-active etcd rmd >&2'",

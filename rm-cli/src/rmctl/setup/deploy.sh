@@ -98,7 +98,11 @@ trap 'exit 1' HUP INT TERM
 checker=''
 for host; do
     replaces=$(folder_of "$host")/replaces
-    [ ! -f "$replaces" ] || retire "$(cat "$replaces")"
+    if [ -f "$replaces" ]; then
+        while read -r old; do
+            retire "$old"
+        done <"$replaces"
+    fi
 
     echo "deploy: $host"
     run_install "$host" || fail "stopped at $host; correct the problem, and run this command again"

@@ -122,7 +122,11 @@ rejoin_etcd() {
         no_block=--no-block
         return
     fi
-    [ ! -f replaces ] || remove_retired_etcd
+    if [ -f replaces ]; then
+        while read -r old; do
+            remove_retired_etcd "$old" </dev/null
+        done <replaces
+    fi
     peer=$(sed -n 's/^ETCD_INITIAL_ADVERTISE_PEER_URLS=//p' etcd.env)
     name=$(sed -n 's/^ETCD_NAME=//p' etcd.env)
     # The fields are the ID, the state, the name, the peer address and the client address.
@@ -144,11 +148,11 @@ rejoin_etcd() {
     no_block=''
 }
 
-# Removes the etcd server of the machine that this one replaces.
+# Usage: remove_retired_etcd HOST. Removes the etcd server of a machine that this one replaces.
 remove_retired_etcd() {
-    entry=$(grep -F -e "//$(cat replaces):2380, " -e "//[$(cat replaces)]:2380, " members) || return 0
+    entry=$(grep -F -e "//$1:2380, " -e "//[$1]:2380, " members) || return 0
     retry 30 etcd_control member remove "${entry%%,*}" >report 2>&1 ||
-        fail "cannot remove the etcd server of $(cat replaces): $(tail -n 1 report)"
+        fail "cannot remove the etcd server of $1: $(tail -n 1 report)"
 }
 
 join_existing_etcd() {

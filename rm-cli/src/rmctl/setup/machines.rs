@@ -99,8 +99,19 @@ impl Machines {
             directory.write_once(&format!("{folder}/etcd.env"), &settings, PUBLIC)?;
         }
         write_owner(issuer, &folder)?;
-        let settings = self.member_settings(host);
+        let settings = self.lease_line(directory) + &self.member_settings(host);
         directory.write_once(&format!("{folder}/rmd.toml"), &settings, PUBLIC)
+    }
+
+    /// Returns the line with which the first members set their lease, or an empty string. A member
+    /// with another lease could not join.
+    fn lease_line(&self, directory: &SetupDirectory) -> String {
+        let read = |host| directory.read(&format!("members/{host}/rmd.toml")).ok();
+        let settings = self.etcd.iter().find_map(read).unwrap_or_default();
+
+        let sets_lease = |line: &&str| line.split('=').next().map(str::trim) == Some("lease");
+        let line = settings.lines().find(sets_lease);
+        line.map_or_else(String::new, |line| format!("{line}\n"))
     }
 
     pub(super) fn add_clients(

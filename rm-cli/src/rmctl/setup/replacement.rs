@@ -1,9 +1,9 @@
 //! `rmctl setup member --replace`: moves a member, and its etcd server, to a machine with a new name.
 //!
-//! The old member's folder is moved after all settings have changed. Until then, repeating the
-//! command completes an interrupted run. After that, `rmctl setup renew` does.
+//! The old member's folder is moved after all settings have changed. Repeating the command
+//! completes an interrupted run.
 //!
-//! The file `replaces` in the new member's folder names the machine that `deploy` must remove.
+//! The file `replaces` in the new member's folder lists the machines that `deploy` must remove.
 
 use super::certificates::CertificateIssuer;
 use super::directory::{PUBLIC, SetupDirectory};
@@ -20,6 +20,13 @@ impl Machines {
         issuer: &mut CertificateIssuer<'_>,
     ) -> Result<(), Failure> {
         let directory = issuer.directory;
+        let has_folder = |folder: String| directory.has(&format!("{folder}/rmd.toml"));
+        let is_repeated = !has_folder(format!("members/{old}"))
+            && has_folder(format!("retired/{old}"))
+            && has_folder(format!("members/{new}"));
+        if is_repeated {
+            return self.write_all(issuer);
+        }
         self.check_replacement(directory, old, new)?;
 
         let renamed = |host: &SetupHost| if host == old { new } else { host }.clone();
@@ -34,11 +41,17 @@ impl Machines {
         let settings = settings.replace(&name(old), &name(new));
         let settings = settings.replace(&address(old), &address(new));
         directory.write_once(&format!("members/{new}/rmd.toml"), &settings, PUBLIC)?;
-        directory.replace(
-            &format!("members/{new}/replaces"),
-            &format!("{old}\n"),
-            PUBLIC,
-        )?;
+
+        // If the old member was never deployed, the machine that it replaced is still running.
+        let pending = format!("members/{old}/replaces");
+        let pending = match directory.has(&pending) {
+            true => directory.read(&pending)?,
+            false => String::new(),
+        };
+        let still_running = pending.lines().filter(|host| *host != new.to_string());
+        let retired: String = still_running.flat_map(|host| [host, "\n"]).collect();
+        let retired = format!("{retired}{old}\n");
+        directory.replace(&format!("members/{new}/replaces"), &retired, PUBLIC)?;
 
         self.update_addresses(directory, &next)?;
         directory.update_record(Deployment::Machines(next.clone()))?;
