@@ -70,7 +70,7 @@ pub(crate) struct Rmd {
     #[arg(long, env = "RM_WAIT_IF_EMPTY", value_parser = BoolishValueParser::new())]
     pub(crate) wait_if_empty: bool,
     /// Grant locks only in this epoch or later, so that fencing tokens exceed those of a lost
-    /// service. A token's epoch is the token divided by 2^32
+    /// service. A token's epoch is the token divided by 2^32. N must be below 2^30
     #[arg(long, env = "RM_MIN_EPOCH", value_name = "N", value_parser = clap::value_parser!(u32).range(..1 << 30))]
     pub(crate) min_epoch: Option<u32>,
     /// Store transactional objects in the data directory (see 'rmctl txn')

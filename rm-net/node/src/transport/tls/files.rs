@@ -104,9 +104,11 @@ pub(super) fn own(
     views: &mut Vec<CertificateView>,
 ) -> Result<OwnCertificate, TlsError> {
     let chain = certificates(cert)?;
-    if let Some(first) = chain.first() {
-        views.push(view(first, CertificateRole::Own, cert.given())?);
+    // A chain is valid only as long as each of its intermediate certificates.
+    for certificate in &chain {
+        views.push(view(certificate, CertificateRole::Own, cert.given())?);
     }
+
     let text = read(key)?;
     let is_open = fs::metadata(key.resolved()).is_ok_and(|file| file.mode() & 0o004 != 0);
     let (cert, key) = (cert.given(), key.given());

@@ -67,9 +67,12 @@ impl TlsStream {
         &self.socket
     }
 
-    /// Returns the name and the expiry time of the peer's certificate, if it presented one.
+    /// Returns the name and the expiry time of the peer's certificate, if it presented one. In a
+    /// chain, this is the certificate that expires first.
     pub(in crate::transport) fn certificate(&self) -> Option<(String, SystemTime)> {
-        files::validity(self.tls().peer_certificates()?.first()?)
+        let tls = self.tls();
+        let chain = tls.peer_certificates()?.iter().filter_map(files::validity);
+        chain.min_by_key(|(_, expires)| *expires)
     }
 
     pub(super) fn tls(&self) -> MutexGuard<'_, Connection> {

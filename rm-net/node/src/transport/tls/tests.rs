@@ -218,6 +218,18 @@ fn certificates_are_reported_but_keys_are_not() {
 }
 
 #[test]
+fn every_certificate_of_a_chain_is_reported() {
+    let (_dir, cert, key) = files();
+    let issuer = SelfSigned::new(&[], Some("issuer")).pem;
+    let chain = std::fs::read_to_string(&cert).expect("read") + &issuer;
+    std::fs::write(&cert, chain).expect("written");
+
+    let config = TlsConfig::load(TlsFiles::default().identity(&cert, &key)).expect("loaded");
+    let views = config.certificates();
+    assert_eq!((views.len(), &*views[1].subject), (2, "issuer"));
+}
+
+#[test]
 fn changed_files_are_reloaded_once() {
     let (_dir, cert, key) = files();
     let config = TlsConfig::load(TlsFiles::default().identity(&cert, &key)).expect("loaded");
