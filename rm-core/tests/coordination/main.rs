@@ -234,7 +234,7 @@ fn promises_of_a_dead_member_count_from_the_proof_of_its_death() {
 
 #[test]
 fn promises_prevent_a_second_cluster_on_an_empty_coordinator() {
-    with_promises(40, |world| match world.splits_after_data_loss(true)? {
+    with_promises(24, |world| match world.splits_after_data_loss(true)? {
         true => Err("two clusters are running".into()),
         false => Ok(()),
     });

@@ -188,6 +188,14 @@ impl World {
         if self.are_valid(0..1) {
             return Ok(true);
         }
+
+        // A cluster that was reset would start as soon as its wait for the old leases ends.
+        let has_view = self.coordinator.store().snapshot().view.is_some();
+        ensure(
+            !(wants_promises && has_view),
+            "the node has reset the cluster",
+        )?;
+
         members.for_each(|index| self.coordinator.repair(self.now, index));
         self.pass(HEALED_AFTER)?;
         self.check_all_members_healthy().map(|()| false)
