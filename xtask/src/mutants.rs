@@ -25,18 +25,31 @@ use crate::workspace::Workspace;
 use patch::{Patch, Test};
 use tree::Tree;
 
-/// Build settings for the mutants. Each mutant needs a rebuild, and most of their tests fail within
-/// a second, so compilation dominates the run. The profile `models` inherits from `explore`.
-const FAST_REBUILDS: [(&str, &str); 4] = [
-    ("CARGO_INCREMENTAL", "1"),
-    ("CARGO_PROFILE_EXPLORE_CODEGEN_UNITS", "256"),
-    ("CARGO_PROFILE_EXPLORE_LTO", "off"),
-    ("CARGO_PROFILE_EXPLORE_OPT_LEVEL", "1"),
-];
+/// Cargo settings for the folder above the copied tree.
+///
+/// Each mutant needs a rebuild, and most of their tests fail within a second, so compilation
+/// dominates the run. An incremental build needs many codegen units, also in the packages for which
+/// the release profile sets one. The profile `models` inherits from `explore`.
+///
+/// A mutant can make its test hang, so each test program gets ten minutes and then counts as failed.
+const CARGO_SETTINGS: &str = r#"
+target.'cfg(all())'.runner = ["timeout", "--foreground", "600"]
 
-/// Cargo settings for the folder above the copied tree. A mutant can make its test hang, so each
-/// test program gets ten minutes and then counts as failed.
-const TIME_LIMIT: &str = r#"target.'cfg(all())'.runner = ["timeout", "--foreground", "600"]"#;
+[profile.explore]
+codegen-units = 256
+lto = "off"
+opt-level = 1
+package.rm-dlm.codegen-units = 256
+package.rm-node.codegen-units = 256
+package.rm-types.codegen-units = 256
+package.rm-wire.codegen-units = 256
+
+[profile.models]
+opt-level = 0
+package."*".opt-level = 1
+package.rm-node.opt-level = 0
+package.rm-wire.opt-level = 0
+"#;
 
 /// Checks that each mutant in `names` is well-formed, names an existing test and applies cleanly.
 /// Checks all mutants if `names` is empty.
@@ -179,7 +192,7 @@ impl MutantWorkspace {
 
         let settings = home.join(".cargo");
         fs::create_dir_all(&settings)
-            .and_then(|()| fs::write(settings.join("config.toml"), TIME_LIMIT))
+            .and_then(|()| fs::write(settings.join("config.toml"), CARGO_SETTINGS))
             .map_err(|error| format!("cannot write to {}: {error}", settings.display()))?;
 
         let tree = Tree::new(workspace.root(), home.join("tree"));
@@ -236,9 +249,8 @@ impl MutantWorkspace {
     }
 
     fn cargo(&self, args: Vec<&str>) -> Cargo {
-        let cargo = Cargo::in_folder(self.tree.root(), args).env("CARGO_TARGET_DIR", &self.target);
-        FAST_REBUILDS
-            .into_iter()
-            .fold(cargo, |cargo, (name, value)| cargo.env(name, value))
+        Cargo::in_folder(self.tree.root(), args)
+            .env("CARGO_TARGET_DIR", &self.target)
+            .env("CARGO_INCREMENTAL", "1")
     }
 }
