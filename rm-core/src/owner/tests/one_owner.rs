@@ -139,6 +139,31 @@ fn expired_request_is_denied_with_its_queue_position() {
 }
 
 #[test]
+fn conversion_is_denied_if_an_older_one_may_need_its_units() {
+    let (mut owner, mut fx) = (root(Policy::Exact), Fx::new());
+    owner.acquire(NOW, request(1, 2), &mut fx);
+    owner.acquire(NOW, request(2, 2), &mut fx);
+
+    // Neither conversion needs every unit, so neither has exact blockers.
+    let conversion = |holder: u32| {
+        Conversion::new(
+            token(holder),
+            converting(u64::from(holder) + 2),
+            Units(ALL - 1),
+        )
+    };
+    owner.convert(NOW, conversion(1), &mut fx);
+    let mut fx = Fx::new();
+    owner.convert(NOW, conversion(2), &mut fx);
+
+    let [Effect::Deny { token: denied, why }] = fx.as_slice() else {
+        panic!("expected a denial: {fx:?}");
+    };
+    assert!(matches!(why, Denied::WouldDeadlock { .. }), "{why:?}");
+    assert_eq!(*denied, token(2));
+}
+
+#[test]
 fn newer_of_two_deadlocked_conversions_is_denied_immediately() {
     let (mut owner, mut fx) = (root(Policy::Exact), Fx::new());
     owner.acquire(NOW, request(1, 2), &mut fx);
