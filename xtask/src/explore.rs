@@ -13,7 +13,7 @@ use crate::workspace::Workspace;
 const LONG: &str = "RM_EXPLORE";
 
 /// Build arguments shared by the exploration and the simulations. They exclude the network layer.
-const BUILD: [&str; 12] = [
+const BUILD: [&str; 10] = [
     "test",
     "--profile",
     "explore",
@@ -21,8 +21,6 @@ const BUILD: [&str; 12] = [
     "rm-core",
     "--package",
     "rm-tests",
-    "--package",
-    "rm-types",
     "--no-default-features",
     "--features",
     "rm-core/testing",
@@ -31,13 +29,17 @@ const BUILD: [&str; 12] = [
 /// The package whose search covers object transactions.
 const TRANSACTIONS: &str = "rm-txn";
 
+/// The package of the built-in types other than the read-write lock.
+const TYPES: &str = "rm-types";
+
+/// The searches and simulations of [`TYPES`].
+const TYPE_TESTS: [&str; 3] = ["explore", "hostile_numbers", "simulate"];
+
 /// The tests that simulate clusters, sessions and leases.
-const SIMULATIONS: [&str; 10] = [
+const SIMULATIONS: [&str; 8] = [
     "coordination",
     "deadlock_sim",
     "failover",
-    "guide",
-    "hostile_numbers",
     "hostile_owner",
     "lease_sim",
     "policies",
@@ -59,6 +61,7 @@ pub(crate) struct Options {
 #[cfg(test)]
 pub(crate) fn runs(package: &str, name: &str) -> bool {
     match name {
+        _ if package == TYPES => TYPE_TESTS.contains(&name),
         "explore" => BUILD.contains(&package) || package == TRANSACTIONS,
         _ => BUILD.contains(&package) && SIMULATIONS.contains(&name),
     }
@@ -76,13 +79,20 @@ pub(crate) fn run(
     options: &Options,
     report: &mut Report,
 ) -> Result<(), String> {
-    let all = [&BUILD[..], &["--package", TRANSACTIONS]].concat();
+    let all = [&BUILD[..], &["--package", TYPES, "--package", TRANSACTIONS]].concat();
     search(workspace, &all, options).run_tests(report)
 }
 
 /// Returns the command that runs the searches of the lending protocol.
 pub(crate) fn searches(workspace: &Workspace) -> Cargo {
     search(workspace, &BUILD, &Options::default())
+}
+
+/// Returns the command that runs the searches and simulations of the other built-in types.
+pub(crate) fn built_in_types(workspace: &Workspace) -> Cargo {
+    let build = ["test", "--profile", "explore", "--package", TYPES];
+    let args = [&build[..], &tests_named(&TYPE_TESTS), &["--no-fail-fast"]].concat();
+    Cargo::new(workspace, args)
 }
 
 /// Returns the command that runs the searches of object transactions.

@@ -10,7 +10,7 @@ use crate::workspace::Workspace;
 /// A group of `cargo xtask long`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub(crate) enum Group {
-    /// The type verifier, the models of complete programs, and object transactions
+    /// The type verifier, the built-in types, the models of programs, and object transactions
     Models,
     /// Rare races, and the instruction limits of the fast path
     Concurrency,
@@ -40,9 +40,10 @@ const AREAS: [(Group, &[&str]); 6] = [
             "rm-core/tests/verify",
             "rm-net/examples",
             "rm-txn",
-            "rm-types/src",
+            "rm-types",
             "tests/integrations/examples",
             "tests/tests/applications",
+            "tests/tests/guide.rs",
         ],
     ),
     (

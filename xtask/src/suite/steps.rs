@@ -65,6 +65,8 @@ pub(crate) enum Step {
     Types,
     /// The models of the manual's complete programs find each seeded bug
     Applications,
+    /// The exploration and simulation of semaphores, ranges and IDs find no violation
+    BuiltInTypes,
     /// The exhaustive exploration of object transactions finds no violation
     Transactions,
 
@@ -81,7 +83,7 @@ pub(crate) enum Step {
     Stress,
     /// Lock guarantees hold for a standalone server under faults
     StandaloneChaos,
-    /// Code that handles untrusted input survives brief fuzzing; needs a C++ compiler
+    /// Code that handles untrusted input survives its corpus and brief fuzzing; needs a C++ compiler
     Fuzz,
 
     /// The Python package passes its tests, and installs with pip; needs Python 3.11
@@ -160,7 +162,9 @@ impl Step {
             | Self::Explore
             | Self::Simulations
             | Self::Loom => Tier::Verify,
-            Self::Types | Self::Applications | Self::Transactions => Tier::Long(Group::Models),
+            Self::Types | Self::Applications | Self::BuiltInTypes | Self::Transactions => {
+                Tier::Long(Group::Models)
+            }
             Self::Instructions | Self::Shuttle | Self::DeepLoom => Tier::Long(Group::Concurrency),
             Self::Crashes | Self::Stress | Self::StandaloneChaos | Self::Fuzz => {
                 Tier::Long(Group::Load)
@@ -214,6 +218,7 @@ impl Step {
                 .env("RUSTDOCFLAGS", "-D warnings")
                 .run(report),
             Self::Explore
+            | Self::BuiltInTypes
             | Self::Transactions
             | Self::Simulations
             | Self::Loom
@@ -224,7 +229,9 @@ impl Step {
             }
             Self::Instructions => bench::check_instructions(workspace, report),
             Self::StandaloneChaos => chaos::run_standalone(workspace, report),
-            Self::Fuzz => fuzz::run_bounded(workspace, report),
+            Self::Fuzz => {
+                targets::run(self, workspace, report).and(fuzz::run_bounded(workspace, report))
+            }
             Self::Python => packages::check_python(workspace, &["wheels", "tests"], report),
             Self::Clients => packages::check_clients(workspace, report),
             Self::Chart => packages::check_chart(workspace, report),
@@ -264,6 +271,7 @@ impl Step {
     fn search(self, workspace: &Workspace) -> Option<Cargo> {
         Some(match self {
             Self::Explore => explore::searches(workspace),
+            Self::BuiltInTypes => explore::built_in_types(workspace),
             Self::Transactions => explore::transactions(workspace),
             Self::Simulations => explore::simulations(workspace),
             Self::Loom => loom::interleavings(workspace, &loom::Options::SHALLOW),

@@ -79,9 +79,8 @@ const TESTS: [(Step, Selection, Tests); 14] = [
         SERVERS,
         Tests::Waiting(&["network_faults", "promises"]),
     ),
-    (Step::Faults, SERVERS, Tests::Targets(&["corpus"])),
-    // This target instantiates so many types that an optimized build costs more time than it saves.
-    (Step::Types, LIBRARIES, Tests::Targets(&["verify"])),
+    // These targets instantiate so many types that an optimized build costs more time than it saves.
+    (Step::Types, LIBRARIES, Tests::Targets(&["guide", "verify"])),
     (
         Step::Applications,
         LIBRARIES,
@@ -92,6 +91,7 @@ const TESTS: [(Step, Selection, Tests); 14] = [
     (Step::Stress, LIBRARIES, Tests::Slow),
     (Step::Stress, SERVERS, Tests::Slow),
     (Step::Stress, SERVERS, Tests::Targets(&["crowds", "stress"])),
+    (Step::Fuzz, SERVERS, Tests::Targets(&["corpus"])),
     (Step::Machines, SERVERS, Tests::Waiting(&["production"])),
     (Step::Browser, BROWSER, Tests::Default),
     (Step::Integrations, INTEGRATIONS, Tests::Default),
