@@ -32,9 +32,19 @@ const CLIENTS: usize = 64;
 const MEMBERS: usize = 3;
 const AGENTS: usize = 2;
 
+/// The titles of rm's two rows.
+const DIRECT: &str = "ours, direct";
+const THROUGH_AGENTS: &str = "ours, through agents";
+
 /// How long the servers may take to accept the first client.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A time within which rm's clients return the credit that they have used only once.
+///
+/// The throughput is measured for this long, so that it includes such returns. A pause of this
+/// length follows, so that the last returns do not slow down the next service.
+const CACHE_DRAIN_TIME: Duration = Duration::from_secs(5);
 
 /// One certificate, which identifies every process and is its own CA.
 #[derive(Debug)]
@@ -164,8 +174,8 @@ impl Deployment {
         let scripts = connect(CLIENTS, || Redis::with_tls(port, tls));
 
         Ok(vec![
-            ("ours, direct", direct.await?),
-            ("ours, through agents", through_agent.await?),
+            (DIRECT, direct.await?),
+            (THROUGH_AGENTS, through_agent.await?),
             ("etcd mutex", etcd.await?),
             ("Redis SET NX", set_nx.await?),
             ("Redis", scripts.await?),
@@ -258,7 +268,15 @@ pub(crate) async fn run(rounds: u32, round: impl Fn(u64) -> Round) -> Result<(),
             let round = round(numbers.next().unwrap_or_default());
             let first_use = clients.run(Workload::FirstUse, round).await;
             let handover = clients.run(Workload::PingPong, round).await;
-            let all_clients = clients.first_use_by_all(round).await;
+
+            let long_round = Round {
+                duration: round.duration.max(CACHE_DRAIN_TIME),
+                ..round
+            };
+            let all_clients = clients.first_use_by_all(long_round).await;
+            if [DIRECT, THROUGH_AGENTS].contains(title) {
+                tokio::time::sleep(CACHE_DRAIN_TIME).await;
+            }
 
             if repetition > 0 {
                 times

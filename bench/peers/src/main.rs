@@ -22,7 +22,8 @@
 //!
 //! On Debian, run `apt-get install etcd-server redis-server zookeeper postgresql`. Each service is
 //! optional. The benchmark needs Linux and `setpriv`, which makes the servers exit with it. If you
-//! are root, PostgreSQL runs as an unprivileged user.
+//! are root, PostgreSQL runs as an unprivileged user. To measure the `rmd` of a release, set
+//! `RM_RMD` to its path.
 //!
 //! # Method
 //!

@@ -88,7 +88,8 @@ impl Product {
         match self {
             Self::Rmd => {
                 let sibling = env::current_exe().ok()?.with_file_name("rmd");
-                sibling.is_file().then_some(sibling)
+                let program = env::var_os("RM_RMD").map_or(sibling, PathBuf::from);
+                program.is_file().then_some(program)
             }
             Self::Etcd => {
                 env::var_os("RM_ETCD").map_or_else(|| on_path("etcd"), |it| Some(it.into()))
