@@ -109,7 +109,7 @@ impl World {
             let answers = self.nodes.iter().enumerate().filter_map(|(other, node)| {
                 let machine = node.machine.as_ref()?;
                 let is_valid = machine.good_until() > Some(node.clock(self.now));
-                if !is_valid || !asked.contains(&&address(other)) {
+                if !is_valid || !asked.contains(&&address(other)) || !self.can_talk(index, other) {
                     return None;
                 }
                 machine.view().cloned().map(Arc::new)

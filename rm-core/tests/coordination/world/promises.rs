@@ -271,6 +271,12 @@ impl World {
         self.links.cut_until.insert((from, to), until);
     }
 
+    /// Returns `true` if the links between two nodes work in both directions.
+    pub(super) fn can_talk(&self, one: usize, other: usize) -> bool {
+        let is_cut = |link| self.links.cut_until.get(&link) > Some(&self.now);
+        !is_cut((one, other)) && !is_cut((other, one))
+    }
+
     pub(super) fn request_promises(&mut self, index: usize) {
         let node = &mut self.nodes[index];
         let local = node.clock(self.now);
