@@ -44,14 +44,22 @@ jobs:
           path: target/artifacts
 
   image:
+    needs: artifacts
     strategy:
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
     steps:
       - uses: actions/checkout@v4
+      - uses: actions/download-artifact@v4
+        with:
+          name: artifacts-${{ runner.arch }}
+          path: artifacts
+      # The optimized programs of the archive replace the stage that compiles them.
       - run: |
-          docker build --file packaging/Containerfile --build-arg "SOURCE_COMMIT=${GITHUB_SHA::8}" --tag "rmd:$RUNNER_ARCH" .
+          mkdir -p built/out
+          tar --extract --strip-components=1 --file artifacts/rm-*-linux.tar.gz -C built/out
+          docker build --file packaging/Containerfile --build-context build=built --tag "rmd:$RUNNER_ARCH" .
           docker run --detach --name rmd --env RM_WAIT_IF_EMPTY=false "rmd:$RUNNER_ARCH" --insecure
           docker exec rmd rmctl lock -w 30 hello -- true
           docker save --output "$RUNNER_ARCH.tar" "rmd:$RUNNER_ARCH"
