@@ -123,8 +123,8 @@ impl Socket {
 
     /// Waits until the socket may be writable. Cancel safe.
     pub(super) async fn writable(&self) -> io::Result<()> {
-        let immediately = Some(&Timespec::default());
-        if poll(&mut [PollFd::new(self, PollFlags::OUT)], immediately) != Ok(0) {
+        let immediately = Timespec::default();
+        if poll(&mut [PollFd::new(self, PollFlags::OUT)], Some(&immediately)) != Ok(0) {
             return Ok(());
         }
         // A poller accepts each descriptor only once.
