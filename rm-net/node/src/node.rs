@@ -55,7 +55,7 @@ const STOPPING: Duration = Duration::from_secs(1);
 /// The node runs on background threads, so you can use it from any thread, in any async runtime or
 /// from synchronous code. Blocking or shutting down your own runtime does not affect it. To run on
 /// your own runtime instead, see [`without_thread`](NodeBuilder::without_thread). The notes on
-/// paused time and `fork` in the documentation of [`Client`] also apply to nodes.
+/// paused time and `fork` in the documentation of [`Client`](crate::Client) also apply to nodes.
 ///
 /// # Examples
 ///
