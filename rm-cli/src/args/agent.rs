@@ -39,7 +39,7 @@ pub(crate) fn reject_self_as_creditor(
     let Some(own) = listen.iter().find(|one| creditors.contains(one)) else {
         return Ok(());
     };
-    let error = format_args!("the server would borrow from itself at {own}");
+    let error = format!("the server would borrow from itself at {own}");
     Err(Failure::new(Exit::CONFIG, error)
         .hint("set --creditor to the addresses of the cluster, not to the address of this server"))
 }

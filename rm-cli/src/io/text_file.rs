@@ -24,7 +24,7 @@ pub(crate) fn line_of(text: &str, at: usize) -> usize {
 /// Fails if the file cannot be read, is not valid UTF-8 or is too large.
 pub(crate) fn read(path: &Path, what: &str, hint: &str) -> Result<String, Failure> {
     let unreadable = |error: &dyn Display| {
-        let error = format_args!("cannot read the {what} in {}: {error}", path.display());
+        let error = format!("cannot read the {what} in {}: {error}", path.display());
         Failure::new(Exit::CONFIG, error).hint(hint)
     };
     let file = std::fs::File::open(path).map_err(|error| unreadable(&error))?;

@@ -203,7 +203,7 @@ async fn connect(
         }
         (Err(ConnectError::Unreachable { last, .. }), _) if has_answered.get() => {
             let error =
-                format_args!("the server is running, but did not open a session in time: {last}");
+                format!("the server is running, but did not open a session in time: {last}");
             let hint =
                 "it may be joining its cluster: try again in a few seconds, or run 'rmctl doctor'";
             Err(Failure::new(Exit::UNAVAILABLE, error).hint(hint))

@@ -156,7 +156,7 @@ pub(super) async fn open_member(address: &str, known: Option<&View>) -> Result<O
     let theirs = view_of(&mut operator).await;
     if (known.zip(theirs)).is_some_and(|(known, theirs)| known.has_other_origin(&theirs)) {
         operator.close().await;
-        let error = format_args!("another lock service answers at {}", escape_text(address));
+        let error = format!("another lock service answers at {}", escape_text(address));
         return Err(Failure::new(Exit::UNAVAILABLE, error));
     }
     Ok(operator)

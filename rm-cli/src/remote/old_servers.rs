@@ -32,7 +32,7 @@ pub(crate) async fn explain(
         && let Ok(old) = tokio::time::timeout(QUERY_TIMEOUT, find(endpoints)).await
         && !old.is_empty()
     {
-        let error = format_args!("the server is too old for {feature}");
+        let error = format!("the server is too old for {feature}");
         let hint = format!("upgrade rmd on {}", old.join(", "));
         return Err(Failure::new(Exit::PROTOCOL, error).hint(hint));
     }

@@ -374,7 +374,7 @@ impl Servers {
         let (reg, address) = (root.reg, escape_text(&root.address));
         let found = self.all.iter_mut().find(|server| server.reg == reg);
         found.ok_or_else(|| {
-            let error = format_args!(
+            let error = format!(
                 "{}, which serves this lock, is not responding at its advertised address \
                  {address}; a client must reach every member, or connect through a relay",
                 escape_text(&name)

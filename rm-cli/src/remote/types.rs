@@ -35,7 +35,7 @@ pub(crate) async fn require_same(
         let types = operator.types().await?;
         let types = types.ok_or_else(|| too_old(operator.address()))?;
         if !types.contains(expected) {
-            let error = format_args!(
+            let error = format!(
                 "the type '{}' (ID {}) is missing or different at the server {}",
                 escape_text(&expected.name),
                 expected.id.0,
@@ -55,7 +55,7 @@ pub(crate) async fn find(endpoints: &[String], wanted: &str) -> Result<TypeDescr
     let found = named.or_else(|| types.iter().find(|it| wanted.parse() == Ok(it.id.0)));
     found.cloned().ok_or_else(|| {
         let names: Vec<_> = types.iter().map(|it| escape_text(&it.name)).collect();
-        let error = format_args!("{address} has no type '{}'", escape_text(wanted));
+        let error = format!("{address} has no type '{}'", escape_text(wanted));
         Failure::new(Exit::USAGE, error).hint(format!(
             "its types are {}; declare others with 'rmd --lock-types' on every server and agent",
             names.join(", ")

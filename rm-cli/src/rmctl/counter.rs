@@ -54,7 +54,7 @@ pub(crate) async fn run(
         biased;
         counted = count(&counter, args) => counted.map_err(|error| failure(args, &error)),
         signal = signals.next() => {
-            let error = format_args!("counter '{}': interrupted; nothing was changed", readable(name));
+            let error = format!("counter '{}': interrupted; nothing was changed", readable(name));
             Err(Failure::new(Exit::signaled(signal.as_raw()), error))
         }
     };
@@ -90,7 +90,7 @@ fn failure(args: &CounterArgs, error: &CounterError) -> Failure {
     match error {
         CounterError::Acquire(AcquireError::Timeout { .. }) => {
             let waited = duration(args.wait.unwrap_or_default());
-            let error = format_args!("{name}: not available within {waited}; nothing was changed");
+            let error = format!("{name}: not available within {waited}; nothing was changed");
             Failure::new(Exit::NOT_DONE, error)
                 .hint("run 'rmctl why' with its name to see what blocks it")
         }

@@ -59,7 +59,7 @@ fn connect(socket: &Path) -> Result<DlmCaller, Failure> {
             io::ErrorKind::PermissionDenied => (Exit::DENIED, "this user may not open"),
             _ => (Exit::UNAVAILABLE, "cannot connect to"),
         };
-        let error = format_args!("{what} {}: {error}", socket.display());
+        let error = format!("{what} {}: {error}", socket.display());
         Failure::new(exit, error).hint(NO_DAEMON)
     })
 }
@@ -172,11 +172,11 @@ fn refused(what: &str, answer: &Answer) -> Failure {
 fn exec(socket: &Path, library: &Path, command: &[OsString]) -> Failure {
     let files = Files::root(socket);
     if !files.is_dir() {
-        let error = format_args!("{} does not exist", files.display());
+        let error = format!("{} does not exist", files.display());
         return Failure::new(Exit::UNAVAILABLE, error).hint(NO_DAEMON);
     }
     if !library.join("libdlm.so.3").exists() {
-        let error = format_args!("there is no libdlm.so.3 in {}", library.display());
+        let error = format!("there is no libdlm.so.3 in {}", library.display());
         return Failure::new(Exit::CONFIG, error)
             .hint("install the package rmd, or name the directory with --library");
     }

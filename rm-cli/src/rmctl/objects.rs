@@ -73,7 +73,7 @@ pub(crate) fn maintenance_failure(node: &str, error: MaintenanceError) -> Failur
     match error {
         MaintenanceError::Unreachable(error) => error.into(),
         MaintenanceError::Unsupported => {
-            let error = format_args!("the server '{name}' is too old for this command");
+            let error = format!("the server '{name}' is too old for this command");
             Failure::new(Exit::PROTOCOL, error).hint("upgrade that server")
         }
         MaintenanceError::NotAllowed(text) => refused(Exit::DENIED, &text),
@@ -178,7 +178,7 @@ async fn forget(
     let mut servers = admin.discover_servers().await?;
     servers.retain(|node| *node != args.name);
     if admin.ping(&args.name).await.is_ok() {
-        let error = format_args!("the server '{name}' is running");
+        let error = format!("the server '{name}' is running");
         return Err(Failure::new(Exit::NOT_DONE, error).hint("stop it first"));
     }
     let reason = args.reason.unwrap_or_default();

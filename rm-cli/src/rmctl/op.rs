@@ -85,8 +85,7 @@ async fn list(
     let lines: Vec<_> = items.map(OperationLine::from).collect();
     let errors = error_messages(&listing);
     if let Some(id) = of.filter(|_| lines.is_empty() && errors.is_empty()) {
-        let error =
-            format_args!("no journal lists operation {id}: it has finished or has no journal");
+        let error = format!("no journal lists operation {id}: it has finished or has no journal");
         return Err(Failure::new(Exit::NOT_DONE, error));
     }
     let mut rows = vec![
@@ -155,7 +154,7 @@ async fn end(
     let listing = admin.journals().await?;
     let removed = admin.remove_operation(&listing, id, reason).await?;
     if removed == 0 {
-        let error = format_args!("no journal lists operation {id}");
+        let error = format!("no journal lists operation {id}");
         let failure = Failure::new(Exit::NOT_DONE, error);
         return Err(match listing.errors.is_empty() {
             true => failure.hint("'rmctl op ls' lists all entries"),

@@ -100,7 +100,7 @@ pub(crate) fn run(args: &SchemaArgs) -> Result<Exit, Failure> {
     if let Some(of) = &args.of {
         let known: Vec<_> = shapes.iter().map(|shape| shape.command).collect();
         if of.is_empty() || !known.contains(&of.as_str()) {
-            let error = format_args!("'{of}' has no JSON output");
+            let error = format!("'{of}' has no JSON output");
             let known: Vec<_> = known
                 .into_iter()
                 .filter(|known| !known.is_empty())

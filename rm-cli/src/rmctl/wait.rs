@@ -147,7 +147,7 @@ fn not_free_error(graph: &Graph, args: &WaitArgs) -> Failure {
     let name = readable(args.name.as_bytes());
     let most = args.wait.unwrap_or_default();
     let by = render::describe_contention(graph);
-    let error = format_args!("'{name}' was not free within {}: {by}", duration(most));
+    let error = format!("'{name}' was not free within {}: {by}", duration(most));
     if graph.is_undecided() {
         return Failure::new(Exit::UNAVAILABLE, error)
             .hint("the lock has no known holder; try again later");

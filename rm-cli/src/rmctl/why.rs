@@ -55,7 +55,7 @@ async fn explain(
             .iter()
             .all(|graph| whose(graph, Some(wanted)).is_none())
     {
-        let error = format_args!("no waiting request has '{wanted}' in its node name or label");
+        let error = format!("no waiting request has '{wanted}' in its node name or label");
         return Err(
             Failure::new(Exit::NOT_DONE, error).hint("omit --for to see all waiting requests")
         );

@@ -91,7 +91,7 @@ pub(super) fn run(
         in_use.iter().for_each(warn);
     }
     if settings.args.strict && count > 0 {
-        let error = format_args!("the strict check failed; warnings: {count}");
+        let error = format!("the strict check failed; warnings: {count}");
         return Err(Failure::new(Exit::CONFIG, error).hint("correct the cause of each warning"));
     }
     Ok(Exit::OK)

@@ -129,7 +129,7 @@ impl TypeSection {
     fn check(&self, earlier: &[FileType], built_in: &TypeList) -> Result<FileType, Mistake> {
         let (id, name) = (TypeId(*self.id.get_ref()), check_name(&self.name)?);
         if earlier.len() == TYPES_MAX {
-            let error = format_args!("a file can declare at most {TYPES_MAX} types");
+            let error = format!("a file can declare at most {TYPES_MAX} types");
             return Err(Mistake::at(&self.name, error));
         }
         if name.parse::<u32>().is_ok() {
@@ -138,7 +138,7 @@ impl TypeSection {
         }
         let is_taken = name == OBJECT_TYPE_NAME || built_in.id_of(name).is_some();
         if is_taken || earlier.iter().any(|it| it.name == name) {
-            let error = format_args!("there is already a type `{name}`; choose another name");
+            let error = format!("there is already a type `{name}`; choose another name");
             return Err(Mistake::at(&self.name, error));
         }
         if id < FIRST_CUSTOM_ID {
@@ -147,7 +147,7 @@ impl TypeSection {
         }
         let other = earlier.iter().find(|it| it.id == id).map(|it| &*it.name);
         if let Some(other) = other.or(built_in.name_of(id)) {
-            let error = format_args!("the type `{other}` already has this ID; choose another one");
+            let error = format!("the type `{other}` already has this ID; choose another one");
             return Err(Mistake::at(&self.id, error));
         }
         let (name, table) = (name.into(), self.table()?);
@@ -164,13 +164,13 @@ impl TypeSection {
         for mode in self.modes.iter().take(MODES_MAX + 1) {
             let name = check_name(&mode.name)?;
             if index_of(name) != Some(table.0.len()) {
-                let error = format_args!("the mode `{name}` is defined twice; rename one of them");
+                let error = format!("the mode `{name}` is defined twice; rename one of them");
                 return Err(Mistake::at(&mode.name, error));
             }
             let mut conflicts = 0;
             for other in &mode.conflicts {
                 let Some(index) = index_of(other.get_ref()) else {
-                    let error = format_args!(
+                    let error = format!(
                         "`{name}` conflicts with `{}`, which is not a mode of this type",
                         other.get_ref().escape_debug()
                     );
@@ -199,7 +199,7 @@ fn check_name(name: &Spanned<String>) -> Result<&str, Mistake> {
         return Ok(text);
     }
     let start: String = text.chars().take(NAME_BYTES_MAX).collect();
-    let error = format_args!(
+    let error = format!(
         "{start:?} is not a valid name: use 1 to {NAME_BYTES_MAX} bytes of letters, digits and \
          punctuation"
     );

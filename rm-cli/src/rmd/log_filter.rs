@@ -63,7 +63,7 @@ impl LogFilter {
     /// Parses `text`. A blank filter means `info`.
     pub(super) fn parse(text: &str) -> Result<Self, Failure> {
         if text.len() > FILTER_BYTES_MAX {
-            let error = format_args!(
+            let error = format!(
                 "the log filter is {} bytes long, but the limit is {FILTER_BYTES_MAX}",
                 text.len()
             );
@@ -113,7 +113,7 @@ impl LogFilter {
     /// filter's original text.
     pub(super) fn check_words(&self, text: &str) -> Result<(), Failure> {
         self.unknown_words.first().map_or(Ok(()), |word| {
-            let why = format_args!("'{}' is neither a level nor a target", word.escape_debug());
+            let why = format!("'{}' is neither a level nor a target", word.escape_debug());
             Err(invalid(text, why))
         })
     }
@@ -144,7 +144,7 @@ fn is_known(target: &str) -> bool {
 
 fn invalid(filter: &str, why: impl Display) -> Failure {
     let filter = filter.escape_debug();
-    let error = format_args!("the log filter '{filter}' cannot be used: {why}");
+    let error = format!("the log filter '{filter}' cannot be used: {why}");
     Failure::new(Exit::CONFIG, error).hint(
         "use a level (off, error, warn, info, debug or trace), optionally followed by levels for \
          targets, as in info,rm_net=debug",

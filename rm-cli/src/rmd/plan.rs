@@ -213,7 +213,7 @@ impl Coordinator {
             return Ok(Self::Standalone);
         }
         let Some(endpoints) = cluster.coordinator.strip_prefix("etcd=") else {
-            let error = format_args!("'{}' is not a valid coordinator", cluster.coordinator);
+            let error = format!("'{}' is not a valid coordinator", cluster.coordinator);
             let failure = Failure::new(Exit::CONFIG, error).hint(
                 "set --coordinator to standalone or to etcd=HOST:PORT, with commas between \
                  several endpoints",
@@ -227,7 +227,7 @@ impl Coordinator {
             .find_map(|one| one.to_socket_addrs().ok());
         let is_anywhere = listens.is_some_and(|mut all| all.any(|one| one.ip().is_unspecified()));
         if is_anywhere && cluster.advertise.is_none() {
-            let error = format_args!(
+            let error = format!(
                 "other nodes cannot reach a member at {}",
                 args.listen.join(",")
             );
@@ -288,7 +288,7 @@ fn read_password(path: &std::path::Path) -> Result<String, Failure> {
     match text.trim_start_matches('\u{feff}').lines().next() {
         Some(password) if !password.is_empty() => Ok(password.into()),
         _ => {
-            let error = format_args!("the first line of {} is empty", path.display());
+            let error = format!("the first line of {} is empty", path.display());
             Err(Failure::new(Exit::CONFIG, error).hint(hint))
         }
     }
@@ -338,7 +338,7 @@ fn check_http_addresses(settings: &DaemonSettings) -> Result<(), Failure> {
     let all: Vec<_> = args.http_addresses().collect();
     for (index, (key, address)) in all.iter().enumerate() {
         if !matches!(address.parse(), Ok(Address::Tcp(_))) {
-            let error = format_args!("cannot serve HTTP at {address}, which is not a TCP address");
+            let error = format!("cannot serve HTTP at {address}, which is not a TCP address");
             let failure = Failure::new(Exit::CONFIG, error).hint("specify HOST:PORT");
             return settings.locate(key, Err(failure));
         }
@@ -364,7 +364,7 @@ fn check_lock_api(args: &Rmd, address: &str) -> Result<(), Failure> {
         Ok(Address::Tcp(_)) => is_here(address, "lock-api")?,
         parsed => matches!(parsed, Ok(Address::Unix(_))),
     };
-    let error = format_args!("cannot serve the lock API at {address}, because it has no TLS");
+    let error = format!("cannot serve the lock API at {address}, because it has no TLS");
     let failure =
         Failure::new(Exit::CONFIG, error).hint("use 127.0.0.1:PORT, [::1]:PORT or unix:PATH");
     is_local.then_some(()).ok_or(failure)
@@ -377,7 +377,7 @@ fn reject_public_http(http: &str) -> Result<(), Failure> {
     if is_here(http, "http")? {
         return Ok(());
     }
-    let error = format_args!(
+    let error = format!(
         "{http} is reachable from other machines, so anyone who can connect could read the \
          names and users of all locks"
     );
@@ -394,7 +394,7 @@ fn reject_address_conflicts(listen: &[String], http: &[(&str, &str)]) -> Result<
     for (index, (key, address)) in all.iter().enumerate() {
         let mut others = all[..index].iter();
         if let Some((other_key, other)) = others.find(|(_, other)| is_same(address, other)) {
-            let error = format_args!(
+            let error = format!(
                 "--{key} {address} conflicts with --{other_key} {other}: only one listener \
                  can use an address"
             );

@@ -193,7 +193,7 @@ pub(crate) fn parse(
 ) -> Result<(Rules, Vec<String>), Failure> {
     let print_error = |at: usize, error: &dyn Display| {
         let line = line_of(text, at);
-        let error = format_args!("{}:{line}: {error}", path.display());
+        let error = format!("{}:{line}: {error}", path.display());
         Failure::new(Exit::CONFIG, error)
     };
     let document: Document = toml::from_str(text).map_err(|error| {

@@ -80,7 +80,7 @@ fn check_destination(text: &str) -> Result<(), Failure> {
     let is_tcp = matches!(parse_address(text)?, Address::Tcp(_));
     let port = text.rsplit(':').next().and_then(|port| port.parse().ok());
     if is_tcp && port == Some(0_u16) {
-        let error = format_args!("cannot connect to {text}: port 0 is only for listening");
+        let error = format!("cannot connect to {text}: port 0 is only for listening");
         return invalid(error, "use the port that the server listens on");
     }
     Ok(())
@@ -95,12 +95,12 @@ pub(super) fn literal_address(text: &str) -> Option<SocketAddr> {
 fn check_advertised(text: &str) -> Result<(), Failure> {
     check_destination(text)?;
     if literal_address(text).is_some_and(|address| address.ip().is_unspecified()) {
-        let error = format_args!("other hosts cannot connect to the wildcard address {text}");
+        let error = format!("other hosts cannot connect to the wildcard address {text}");
         return invalid(error, "advertise an IP address or a name of this host");
     }
     if text.len() > rm_core::view::ADDRESS_BYTES_MAX {
         let most = rm_core::view::ADDRESS_BYTES_MAX;
-        let error = format_args!("the advertised address is longer than {most} bytes");
+        let error = format!("the advertised address is longer than {most} bytes");
         return invalid(error, "use a shorter host name or an IP address");
     }
     Ok(())

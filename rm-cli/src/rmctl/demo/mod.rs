@@ -161,7 +161,7 @@ async fn follow(
         }
     };
     let stuck = || {
-        let error = format_args!("the clients did not finish within {TIMEOUT:?} of their deadline");
+        let error = format!("the clients did not finish within {TIMEOUT:?} of their deadline");
         Failure::new(Exit::SYSTEM, error)
     };
     let limit = args.seconds.saturating_add(TIMEOUT);

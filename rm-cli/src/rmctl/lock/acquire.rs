@@ -94,7 +94,7 @@ pub(crate) fn in_order<N: Clone + Ord>(
         return Err(Failure::new(Exit::USAGE, error));
     }
     if names.len() > LOCKS_MAX {
-        let error = format_args!(
+        let error = format!(
             "cannot acquire {} locks together: the limit is {LOCKS_MAX}",
             names.len()
         );

@@ -40,7 +40,7 @@ pub(super) fn apply(args: &LockArgs) -> Result<(), Failure> {
         .hint("use: rmctl lock --file PATH -- COMMAND, or: rmctl lock --file FD")
     })?;
     let file = inherited(number).map_err(|error| {
-        let error = format_args!("cannot use file descriptor {number}: {error}");
+        let error = format!("cannot use file descriptor {number}: {error}");
         Failure::new(Exit::BAD_DESCRIPTOR, error)
             .hint("open the descriptor first, for example with: exec 9>>job.lock")
     })?;

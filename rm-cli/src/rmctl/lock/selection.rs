@@ -158,7 +158,7 @@ fn compatible(table: &ModeTable, mode: usize) -> Vec<String> {
 fn declare(found: &TypeDescription) -> Result<DeclaredType, Failure> {
     let name = escape_text(&found.name);
     if found.table.0.is_empty() || found.id < FIRST_CUSTOM_ID {
-        let error = format_args!("the type '{name}' is not defined by a conflict table");
+        let error = format!("the type '{name}' is not defined by a conflict table");
         return Err(Failure::new(Exit::USAGE, error)
             .hint("use rw-lock, dlm, path, or a custom type for which 'rmctl types' lists modes"));
     }

@@ -71,7 +71,7 @@ impl LockTarget {
         let names = acquire::in_order(&names, |name| name.as_bytes())?;
         let together: usize = names.iter().map(|name| name.as_bytes().len() + 1).sum();
         if "RM_LOCK=".len() + together > VARIABLE_BYTES_MAX {
-            let error = format_args!(
+            let error = format!(
                 "the names of the {} locks are too long in total: they are passed to the \
                  command in RM_LOCK, which is limited to {} KiB",
                 names.len(),

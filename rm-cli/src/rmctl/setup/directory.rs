@@ -144,6 +144,6 @@ pub(super) fn create_folder(path: &Path) -> io::Result<()> {
 
 /// Returns the failure of the operation `verb` on `path`.
 pub(super) fn unusable(verb: &str, path: &Path, error: &dyn fmt::Display) -> Failure {
-    let error = format_args!("cannot {verb} {}: {error}", path.display());
+    let error = format!("cannot {verb} {}: {error}", path.display());
     Failure::new(Exit::DATA_DIR, error)
 }

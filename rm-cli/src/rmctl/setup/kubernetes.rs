@@ -56,7 +56,7 @@ impl HelmRelease {
         issuer: &mut CertificateIssuer<'_>,
     ) -> Result<(), Failure> {
         if let Some(address) = names.iter().find(|it| matches!(it, SetupHost::Address(_))) {
-            let error = format_args!("cannot name a Secret after the address {address}");
+            let error = format!("cannot name a Secret after the address {address}");
             return Err(Failure::new(Exit::USAGE, error).hint("specify the application's name"));
         }
         for name in names {

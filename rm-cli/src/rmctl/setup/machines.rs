@@ -83,7 +83,7 @@ impl Machines {
     ) -> Result<(), Failure> {
         let (directory, folder) = (issuer.directory, format!("members/{host}"));
         if has_agent(directory, host) {
-            let error = format_args!("{host} runs an agent, so it cannot also run a member");
+            let error = format!("{host} runs an agent, so it cannot also run a member");
             return Err(Failure::new(Exit::USAGE, error).hint("specify another machine"));
         }
         let runs_etcd = self.etcd.contains(host);
@@ -125,7 +125,7 @@ impl Machines {
         if kind == ClientKind::Agent
             && let Some(name) = names.iter().find(|name| members.contains(name))
         {
-            let error = format_args!("{name} runs a member, so it cannot also run an agent");
+            let error = format!("{name} runs a member, so it cannot also run an agent");
             return Err(Failure::new(Exit::USAGE, error)
                 .hint("add --no-agent, and let its programs connect to the members directly"));
         }

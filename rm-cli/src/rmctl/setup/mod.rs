@@ -83,7 +83,7 @@ fn plan_machines(hosts: &[SetupHost], output: Output) -> Result<Deployment, Fail
     let mut etcd = hosts.to_vec();
     etcd.sort();
     if let Some(pair) = etcd.windows(2).find(|pair| pair[0] == pair[1]) {
-        let error = format_args!("the host {} is listed twice", pair[0]);
+        let error = format!("the host {} is listed twice", pair[0]);
         return Err(Failure::new(Exit::USAGE, error).hint("list each machine once"));
     }
     // etcd checks that a peer connects from an address in its certificate.

@@ -68,7 +68,7 @@ impl SetupDirectory {
         if this.has(RECORD) {
             return Ok(this);
         }
-        let error = format_args!("{} has no {RECORD}", root.display());
+        let error = format!("{} has no {RECORD}", root.display());
         Err(Failure::new(Exit::DATA_DIR, error).hint(hint))
     }
 
@@ -76,7 +76,7 @@ impl SetupDirectory {
         let keys = AuthorityKind::ALL.map(AuthorityKind::key_file);
         let is_ours = |name: &str| keys.contains(&name) || name.starts_with(TEMPORARY_PREFIX);
         if let Some(other) = self.list("")?.iter().find(|name| !is_ours(name)) {
-            let error = format_args!("{} already contains {other}", self.root().display());
+            let error = format!("{} already contains {other}", self.root().display());
             return Err(
                 Failure::new(Exit::DATA_DIR, error).hint("specify a new or empty directory")
             );

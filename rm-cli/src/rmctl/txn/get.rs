@@ -110,7 +110,7 @@ fn not_read(error: CommitError) -> Failure {
     if ![Exit::NOT_DONE, Exit::UNKNOWN].contains(&failure.exit) {
         return failure;
     }
-    let error = format_args!("cannot read the objects now: {}", failure.error);
+    let error = format!("cannot read the objects now: {}", failure.error);
     Failure::new(Exit::UNAVAILABLE, error)
         .hint("try again later; 'rmctl txn ls' shows the transactions that may block them")
 }
@@ -127,7 +127,7 @@ fn raw_values(objects: &[Seen], is_escaped: bool) -> Result<Vec<u8>, Failure> {
             return Ok(value.unwrap_or_default().to_vec());
         } else if value.is_some_and(|value| value.contains(&b'\n')) {
             let name = escape_text(&display(&seen.object));
-            let error = format_args!(
+            let error = format!(
                 "the value of {name} contains a newline, which is the separator between values"
             );
             return Err(Failure::new(Exit::USAGE, error).hint("add --escaped, or use --json"));

@@ -192,6 +192,6 @@ fn invalid(argument: &OsStr, why: impl Display) -> Failure {
         .chars()
         .take(SHOWN_CHARS_MAX)
         .collect();
-    let error = format_args!("invalid argument '{}': {why}", escape_text(&shown));
+    let error = format!("invalid argument '{}': {why}", escape_text(&shown));
     Failure::new(Exit::USAGE, error).hint("see --help")
 }

@@ -107,7 +107,7 @@ impl PutSteps {
             .chain(files.iter().map(|(object, _)| object));
         if let Some(twice) = changed.find(|object| !seen.insert(*object)) {
             let name = escape_text(&display(twice));
-            let error = format_args!("{name} would be changed twice: name each object once");
+            let error = format!("{name} would be changed twice: name each object once");
             return Err(Failure::new(Exit::USAGE, error));
         }
         drop(changed);
@@ -310,8 +310,7 @@ fn read_value(path: &Path) -> Result<Vec<u8>, Failure> {
     let name = escape_text(&path.display().to_string());
     read.map_err(|error| Failure::new(Exit::USAGE, format_args!("cannot read {name}: {error}")))?;
     if bytes.len() > VALUE_BYTES_MAX {
-        let error =
-            format_args!("{name} is too large: a value is limited to {VALUE_BYTES_MAX} bytes");
+        let error = format!("{name} is too large: a value is limited to {VALUE_BYTES_MAX} bytes");
         return Err(Failure::new(Exit::USAGE, error));
     }
     Ok(bytes)

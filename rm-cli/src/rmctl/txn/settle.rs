@@ -97,7 +97,7 @@ fn nothing_to_settle(pending: PendingByServer, output: Output) -> Result<Exit, F
             Ok(list) if list.omitted == 0 => {}
             Ok(list) => {
                 let (node, count) = (escape_text(&node), list.omitted);
-                let error = format_args!("'{node}' has {count} more transactions than it can list");
+                let error = format!("'{node}' has {count} more transactions than it can list");
                 return Err(Failure::new(Exit::UNAVAILABLE, error)
                     .hint("settle those that 'rmctl txn ls' shows, then try again"));
             }
@@ -122,7 +122,7 @@ fn awaited_database(
     let mut entries = entries.iter();
     let database = entries.find_map(|(_, entry)| entry.awaited_database(gone));
     database.ok_or_else(|| {
-        let error = format_args!(
+        let error = format!(
             "no server is waiting for '{}' to finish that transaction",
             escape_text(gone)
         );

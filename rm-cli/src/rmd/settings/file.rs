@@ -79,7 +79,7 @@ impl File {
                     return Err(file.error_at(line, error).hint(hint));
                 }
                 DeValue::Table(_) => {
-                    let error = format_args!("there is no section '{key}'");
+                    let error = format!("there is no section '{key}'");
                     let hint = format!("the sections are [{}]", SECTIONS.join("] and ["));
                     return Err(file.error_at(line, error).hint(hint));
                 }
@@ -120,7 +120,7 @@ impl File {
         };
         // TOML allows both `tls-ca` at the top level and `ca` in `[tls]`.
         if let Some(other) = self.entries.iter().find(|entry| entry.key == key) {
-            let error = format_args!("{key} is already set on line {}", other.line.min(line));
+            let error = format!("{key} is already set on line {}", other.line.min(line));
             let failure = self.error_at(other.line.max(line), error);
             return Err(failure.hint("remove one of the two lines"));
         }
@@ -129,7 +129,7 @@ impl File {
     }
 
     fn unusable(&self, key: &str, line: usize) -> Failure {
-        let error = format_args!("'{key}' has a value of an unsupported type");
+        let error = format!("'{key}' has a value of an unsupported type");
         self.error_at(line, error)
             .hint("use a string, a number, true, false or a list of strings")
     }

@@ -315,7 +315,7 @@ fn unknown(command: &Command, file: &File, entry: &FileEntry) -> Failure {
         .filter_map(Arg::get_long)
         .map(in_section)
         .collect();
-    let error = format_args!("there is no setting {}", in_section(&entry.key));
+    let error = format!("there is no setting {}", in_section(&entry.key));
     let is_key = |key: &str| keys(command).any(|arg| arg.get_long() == Some(key));
     let respelled = entry.key.to_ascii_lowercase().replace('_', "-");
     if let Some(remedy) = features::remedy_for(&respelled) {
@@ -351,7 +351,7 @@ fn flags(arg: &Arg, entry: &FileEntry, file: &File) -> Result<Vec<OsString>, Fai
                 (false, true) => "a string, or a non-empty list of strings",
                 (false, false) => "a single string or number",
             };
-            let error = format_args!("{key} needs {wanted}");
+            let error = format!("{key} needs {wanted}");
             Err(file
                 .error_at(entry.line, error)
                 .hint("see 'rmd --help' for the values that each setting accepts"))
@@ -373,7 +373,7 @@ fn check(
             let text = in_one_line(&error);
             // Remove the flag name from clap's message, because the user wrote a key.
             let why = text.split_once(">': ").map_or(&*text, |(_, why)| why);
-            let error = format_args!("{} is invalid: {why}", entry.key);
+            let error = format!("{} is invalid: {why}", entry.key);
             Err(file
                 .error_at(entry.line, error)
                 .hint("see 'rmd --help' for the values that each setting accepts"))
