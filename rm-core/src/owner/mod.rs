@@ -10,8 +10,8 @@
 //! wants      outstanding requests to the creditor
 //! ```
 //!
-//! Each input, which is one of the [`commands`] or [`messages`], records its data and then calls
-//! the single decision function, [`balance`], which examines the whole owner. The owner does no I/O
+//! Each input, which is one of the `commands` or `messages`, records its data and then calls
+//! the single decision function, `balance`, which examines the whole owner. The owner does no I/O
 //! and reads no clock. It appends its messages and grants to a list of effects.
 //!
 //! **Barrier pins.** A request that has to wait reserves the free credit that it needs, so that
