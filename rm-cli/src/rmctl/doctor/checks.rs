@@ -86,7 +86,7 @@ pub(super) fn all(
 fn machine(here: &MachineFacts) -> Vec<Finding> {
     let clock = if here.counts_suspend {
         let text = format!(
-            "leases are measured by {}, which advances during suspend",
+            "leases are measured by {}, and also expire during suspend",
             here.clock
         );
         Finding::ok("clock", HERE, text)
