@@ -12,6 +12,8 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Wake;
 use std::time::Duration;
 
 use rm_core::credit::Credit as _;
@@ -310,4 +312,13 @@ fn incarnation(node: usize) -> Incarnation {
 
 pub fn key(name: &str) -> ResourceKey {
     ResourceKey::new(name.as_bytes()).expect("a name")
+}
+
+/// A task's wakeup flag. Each test has one thread, so `Relaxed` is sufficient.
+pub(crate) struct Woken(pub(crate) AtomicBool);
+
+impl Wake for Woken {
+    fn wake(self: Arc<Self>) {
+        self.0.store(true, Ordering::Relaxed);
+    }
 }

@@ -1,6 +1,9 @@
 //! Tests of a loan whose claim at a new root has not been answered.
 
+use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Waker};
 use std::time::Duration;
 
 use rm_core::error::LostReason;
@@ -10,6 +13,7 @@ use rm_core::runtime::{Domain, LeaseDeadline, Role};
 use rm_core::time::Time;
 use rm_core::view::{Member, MemberState, View};
 
+use crate::net::Woken;
 use crate::single_node::{CREDITOR, Hold, LEASE, READ, domain, hold, lend_all, lock};
 
 const NEW_ROOT: PeerId = PeerId(7);
@@ -50,6 +54,25 @@ fn the_expiry_of_the_new_session_does_not_shorten_a_hold() {
     assert_eq!(lease.claims_valid_until(), LEASE);
     host.clock.set(LEASE);
     assert!(!held.is_valid());
+}
+
+#[test]
+fn the_timer_wakes_a_holder_when_its_unconfirmed_loan_expires() {
+    let (domain, host, held, _) = claiming();
+    host.clock.set(EARLIER);
+    domain.on_creditor_down(NEW_ROOT, LostReason::LeaseExpired);
+
+    // No session remains that could report the expiry.
+    let woken = Arc::new(Woken(AtomicBool::new(false)));
+    let waker = Waker::from(Arc::clone(&woken));
+    let mut lost = pin!(held.lost());
+    let mut cx = Context::from_waker(&waker);
+    assert!(lost.as_mut().poll(&mut cx).is_pending());
+    assert_eq!(domain.next_deadline(), Some(LEASE));
+
+    host.clock.set(LEASE);
+    domain.on_deadline(LEASE);
+    assert!(woken.0.load(Ordering::Relaxed));
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll, Wake, Waker};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use rm_core::credit::Opaque;
@@ -23,7 +23,7 @@ use rm_core::session::packet::Item;
 use rm_core::time::Time;
 use rm_rwlock::{RwCredit, RwLock, RwLockType};
 
-use crate::net::{Net, key};
+use crate::net::{Net, Woken, key};
 
 /// A complete binary tree with four levels.
 const FOUR_LEVELS: [usize; 14] = [0, 0, 1, 1, 2, 2, 3, 3, 4, 4, 5, 5, 6, 6];
@@ -44,15 +44,7 @@ type Usages = Rc<RefCell<[Usage; NAMES.len()]>>;
 /// A task that is polled when its wake flag is set.
 struct Task {
     future: Pin<Box<dyn Future<Output = ()>>>,
-    flag: Arc<Flag>,
-}
-
-struct Flag(AtomicBool);
-
-impl Wake for Flag {
-    fn wake(self: Arc<Self>) {
-        self.0.store(true, Ordering::Relaxed);
-    }
+    flag: Arc<Woken>,
 }
 
 /// Yields to other tasks once.
@@ -147,7 +139,7 @@ fn run(net: &mut Net, futures: Vec<Pin<Box<dyn Future<Output = ()>>>>, seed: u64
     let mut random = fastrand::Rng::with_seed(seed);
     let task = |future| Task {
         future,
-        flag: Arc::new(Flag(AtomicBool::new(true))),
+        flag: Arc::new(Woken(AtomicBool::new(true))),
     };
     let mut tasks: Vec<_> = futures.into_iter().map(task).collect();
     while !tasks.is_empty() {

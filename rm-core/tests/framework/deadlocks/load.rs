@@ -5,24 +5,15 @@
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll, Wake, Waker};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use rm_core::runtime::{AcquireError, LockTransaction};
 use rm_rwlock::RwLock;
 
-use crate::net::Net;
+use crate::net::{Net, Woken};
 
 const TICK: Duration = Duration::from_micros(200);
-
-/// A task's wakeup flag. The simulation has one thread, so `Relaxed` is sufficient.
-struct Woken(AtomicBool);
-
-impl Wake for Woken {
-    fn wake(self: Arc<Self>) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
 
 /// Acquires both locks with the documented retry loop, and returns the number of denials.
 async fn transfer(mut transaction: LockTransaction, [from, to]: [RwLock; 2]) -> usize {
