@@ -60,7 +60,7 @@ enum Handles {
     Kept,
 }
 
-/// Returns the client's and the server's bytes per lock after the client has read each lock once.
+/// Returns the client's and the server's bytes per lock while the client caches every lock.
 async fn measure(handles: Handles) -> Result<(u64, u64), String> {
     let mut server = Server::start(&[])?;
     let client = rm_bench::client::connect(&server.address).await;
@@ -69,7 +69,10 @@ async fn measure(handles: Handles) -> Result<(u64, u64), String> {
     let (mine, its) = (Usage::now(), server.usage()?);
     for number in 0..LOCKS {
         let lock = client.rw_lock(format!("volume-{number:012}"));
-        drop(lock.read().await.map_err(|error| error.to_string())?);
+        // A client soon returns credit that it has used only once.
+        for _ in 0..2 {
+            drop(lock.read().await.map_err(|error| error.to_string())?);
+        }
         if handles == Handles::Kept {
             kept.push(lock);
         }
