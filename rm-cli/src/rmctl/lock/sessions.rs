@@ -90,5 +90,44 @@ fn is_awaited(leader: &ProcessEntry, parent: &ProcessEntry, descendants: &[Proce
     }
 
     // A script detaches a job with `setsid JOB &`, unless it then runs `wait`.
-    !leader.resembles_background_job(parent) || parent.waits_only_for_other_sessions()
+    let may_wait =
+        !leader.resembles_background_job(parent) || parent.waits_only_for_other_sessions();
+
+    // The contrary evidence disappears when the parent exits, so this check must be the last.
+    may_wait && !parent.has_begun_to_exit()
+}
+
+#[cfg(test)]
+#[cfg(target_os = "linux")]
+mod tests {
+    use std::io::{BufRead as _, BufReader};
+    use std::process::{Command, Stdio};
+
+    use super::*;
+
+    #[test]
+    fn a_parent_that_exits_during_a_scan_attaches_no_session() {
+        let mut waiter = Command::new("env")
+            .args(["--default-signal=INT", "setsid", "-fw"])
+            .args(["sh", "-c", "echo $$; read line"])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let _job_input = waiter.stdin.take();
+        let mut output = BufReader::new(waiter.stdout.take().unwrap()).lines();
+        let job = output.next().unwrap().unwrap().parse().unwrap();
+
+        let scan = [waiter.id().cast_signed(), job].map(|id| ProcessEntry::read(id).unwrap());
+        let is_attached = || {
+            let mut sessions = AttachedSessions::new(scan[0].session);
+            sessions.update(&scan);
+            sessions.contains(job)
+        };
+        assert!(is_attached());
+
+        waiter.kill().unwrap();
+        waiter.wait().unwrap();
+        assert!(!is_attached());
+    }
 }
