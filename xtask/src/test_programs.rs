@@ -113,10 +113,8 @@ impl Program {
     fn run(&self, args: &[&str], logs: &Path, report: &mut Report) -> Result<(), String> {
         let log = logs.join(self.path.file_name().unwrap_or_default());
         eprintln!("running, with output in {}", log.display());
-        let show = || {
-            let output = fs::read(&log).unwrap_or_default();
-            print!("{}", without_successes(&String::from_utf8_lossy(&output)));
-        };
+        let output = || String::from_utf8_lossy(&fs::read(&log).unwrap_or_default()).into_owned();
+        let show = || print!("{}", without_successes(&output()));
         let (is_success, own) = thread::scope(|scope| {
             let (_running, ended) = mpsc::channel::<()>();
             scope.spawn(move || {
@@ -130,9 +128,10 @@ impl Program {
         show();
         let failed = || {
             format!(
-                "tests of {} failed: {}",
+                "tests of {} failed: {}{}",
                 self.folder.display(),
-                log.display()
+                log.display(),
+                failure_summary(&output())
             )
         };
         is_success.then_some(()).ok_or_else(failed)
@@ -148,6 +147,17 @@ fn without_successes(output: &str) -> String {
         .find("\nfailures:\n")
         .or_else(|| rest.rfind("\ntest result: "));
     format!("{progress}{}", &rest[end.unwrap_or_default()..])
+}
+
+/// Returns the location and the first line of each failed test's panic, with a line for each.
+///
+/// A CI system may keep only the end of the output, and no log file.
+fn failure_summary(output: &str) -> String {
+    let (_, failures) = output.split_once("\nfailures:\n").unwrap_or_default();
+    let line_pairs = failures.lines().zip(failures.lines().skip(1));
+    let panics = line_pairs.filter(|(line, _)| line.contains(" panicked at "));
+    let lines = panics.map(|(location, message)| format!("\n    {location} {message}"));
+    lines.collect::<Vec<_>>().concat()
 }
 
 #[cfg(test)]
@@ -190,6 +200,16 @@ mod tests {
         assert_eq!(
             without_successes(output),
             "test a ... ok\n\nfailures:\ncause\n\ntest result: FAILED\n"
+        );
+    }
+
+    #[test]
+    fn the_summary_names_only_the_panics_of_failed_tests() {
+        let output = "\nsuccesses:\nthread 'a' panicked at a.rs:1:1:\nexpected\n\
+                      \nfailures:\nnoise\nthread 'b' panicked at b.rs:2:1:\ncause\nbacktrace\n";
+        assert_eq!(
+            failure_summary(output),
+            "\n    thread 'b' panicked at b.rs:2:1: cause"
         );
     }
 
