@@ -8,10 +8,8 @@
 //! come from a simulation, so they are the same on every machine. The last table uses wall-clock
 //! time to show how the work of one node grows with the number of its debtors.
 //!
-//! *Hops* are the sequential messages between a request and its grant. The policy is `Slice(16)`,
-//! except that flat trees use `Exact` while their caches are being filled. A root that adds a slice
-//! to each grant runs out of free credit after several hundred debtors, and must then recall credit
-//! to serve another reader.
+//! *Hops* are the sequential messages between a request and its grant. The nodes use the default
+//! lending policy, unless a column names another one.
 
 use std::time::{Duration, Instant};
 
@@ -27,9 +25,6 @@ const ARITIES: [usize; 5] = [0, 2, 8, 32, 100];
 
 /// Number of rounds for each of two alternating writers.
 const TURNS: u64 = 50;
-
-/// The grant policy that lends a fixed fraction of the spare credit.
-const SLICE: Policy = Policy::slice(16);
 
 /// Number of read requests that arrive while a writer is waiting for the lock's credit to be
 /// returned.
@@ -48,15 +43,20 @@ fn main() {
         }
     }
     println!();
-    table::print_header("| debtors | a read each, `Exact` | a read each, `Slice` | `Max` |");
+    table::print_header("| debtors | a read each | `Exact` | `Slice` | `Max` |");
     for debtors in [10, 100, 300, 1_000] {
         let tree = Tree::star(debtors);
-        let policies = [Policy::Exact, SLICE, Policy::Max];
-        let [exact, slice, max] = policies.map(|policy| {
+        let policies = [
+            Policy::default(),
+            Policy::Exact,
+            Policy::slice(16),
+            Policy::Max,
+        ];
+        let [default, exact, slice, max] = policies.map(|policy| {
             let report = run(&tree, policy, [one_read_each(&tree)]);
             cost(report.group("read"))
         });
-        println!("| {debtors} | {exact} | {slice} | {max} |");
+        println!("| {debtors} | {default} | {exact} | {slice} | {max} |");
     }
     println!();
     table::print_header(
@@ -64,7 +64,7 @@ fn main() {
     );
     for debtors in [1_000, 10_000, 100_000] {
         let tree = Tree::star(debtors);
-        let (reads, _) = timed(|| run(&tree, Policy::Exact, [one_read_each(&tree)]));
+        let (reads, _) = timed(|| run(&tree, Policy::default(), [one_read_each(&tree)]));
         let (alone, writes) = timed(|| over_caches(&tree, 0));
         let (late, _) = timed(|| over_caches(&tree, LATE));
         assert_eq!(writes.group("last write").messages, 2 * debtors as u64);
@@ -91,8 +91,8 @@ fn row(nodes: usize, arity: usize) -> String {
     };
     let far = nodes - 1;
     let read = Clients::at(far).asking(|_| RwCredit::READ).rounds(1);
-    let first_read = run(&tree, SLICE, [read]);
-    let first_write = run(&tree, SLICE, [Clients::at(far).rounds(1)]);
+    let first_read = run(&tree, Policy::default(), [read]);
+    let first_write = run(&tree, Policy::default(), [Clients::at(far).rounds(1)]);
     format!(
         "| {nodes} | {arity} | {} | {} | {} | {} | {} |",
         tree.depth(far),
@@ -134,11 +134,7 @@ fn over_caches(tree: &Tree, late: u32) -> Report<RwCredit> {
     let begin = DurationRange::between(quiet + 3 * PAUSE, quiet + 9 * PAUSE);
     let readers = read().each(late).starting(begin);
     let clients = [one_read_each(tree), write, holder, readers];
-    // In a flat tree, the root would run out of credit if it lent a fraction to each debtor. In a
-    // deep tree, every request would be forwarded to the root if nodes lent single shares.
-    let is_flat = tree.depth(tree.len() - 1) == 1;
-    let policy = if is_flat { Policy::Exact } else { SLICE };
-    run(tree, policy, clients)
+    run(tree, Policy::default(), clients)
 }
 
 /// Simulates alternating writes by the last node and the node farthest from it, after one initial
@@ -158,7 +154,7 @@ fn taking_turns(tree: &Tree) -> Report<RwCredit> {
         turns(first, 3 * PAUSE),
         turns(last, 4 * PAUSE),
     ];
-    run(tree, SLICE, clients)
+    run(tree, Policy::default(), clients)
 }
 
 fn run<const N: usize>(

@@ -37,6 +37,12 @@ use crate::resource::{Lending, ResourceType};
 /// resource had only one debtor.
 const SHARED_GRANTS: u8 = 2;
 
+/// The slice of a shared resource is divided by the number of groups of this many debtors.
+///
+/// With a fixed fraction, the free credit would fall exponentially with the number of debtors. A
+/// few hundred readers would use it up, and each further reader would recall the others' credit.
+const DEBTORS_PER_SLICE: usize = 4;
+
 /// A debtor's initial caching score. A recall of unused credit lowers the score by one, and a
 /// recall of reused credit raises it by one. At zero, the debtor returns credit on release.
 const SCORE_START: u8 = 2;
@@ -247,6 +253,10 @@ impl<T: ResourceType> Owner<T> {
         // credit.
         let slice = |parts: u32| free.slice(parts).meet(free);
 
+        let debtors = self.debtors.loan_holders().len().max(1);
+        let groups = u32::try_from(debtors.div_ceil(DEBTORS_PER_SLICE)).unwrap_or(u32::MAX);
+        let shared_slice = |parts: u32| slice(parts.saturating_mul(groups));
+
         match self.lending.policy {
             // Consumable credit cannot be recalled for the next debtor, so never grant all of it.
             Policy::Adaptive(parts) if T::LENDING == Lending::UsedUp => slice(parts.get()),
@@ -257,14 +267,14 @@ impl<T: ResourceType> Owner<T> {
                     .learned
                     .shared
                     .saturating_sub(self.is_alone(loan).into());
-                slice(parts.get()).restrict(loan)
+                shared_slice(parts.get()).restrict(loan)
             }
             Policy::Adaptive(_) if self.is_alone(loan) && self.lending.learned.shared == 0 => {
                 free.clone()
             }
             Policy::Adaptive(parts) => {
                 self.lending.learned.shared -= u8::from(self.is_alone(loan));
-                slice(parts.get())
+                shared_slice(parts.get())
             }
             Policy::Exact => T::Credit::empty(),
             Policy::Max => free.clone(),
