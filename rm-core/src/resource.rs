@@ -276,6 +276,14 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
         Self::NAME
     }
 
+    /// Returns the name that spans, metrics and shutdown reports use for `mode` on `key`. Path locks
+    /// exchange two modes on their root.
+    #[doc(hidden)]
+    #[inline]
+    fn reported_mode(_key: &ResourceKey, mode: &'static str) -> &'static str {
+        mode
+    }
+
     // The following methods generalize the ones above for conflict tables, which can have several
     // class groups and can be declared at run time.
 
@@ -389,6 +397,16 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
 /// The lowest ID that is not reserved for built-in types.
 #[doc(hidden)]
 pub const FIRST_CUSTOM_ID: TypeId = TypeId(1_024);
+
+/// Returns the name of a request's mode for spans, metrics and shutdown reports.
+#[inline]
+pub(crate) fn reported_mode<T: ResourceType>(
+    key: &ResourceKey,
+    ask: &T::Level,
+    capital: &T::Credit,
+) -> &'static str {
+    T::reported_mode(key, T::mode_name(ask, capital))
+}
 
 /// Describes a request by the name of its mode, or by its amount if a custom type names no mode.
 pub(crate) fn describe_mode<T: ResourceType>(

@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use rm_core::error::LostReason;
-use rm_core::id::BadName;
+use rm_core::id::{BadName, ResourceKey};
 use rm_core::runtime::{
     AcquireError, Domain, LockTransaction, LossSignal, Options, WaitLimit, Waiter, block_on,
 };
@@ -43,6 +43,19 @@ rm_core::lock_type! {
         Read: read, conflicts [IntentWrite, Write];
         /// Exclusive access to this path and everything below it.
         Write: write, conflicts [IntentRead, IntentWrite, Read, Write];
+    }
+    @internal fn reported_mode(key: &ResourceKey, mode: &'static str) -> &'static str {
+        let is_root = key.as_bytes() == Self::ROOT;
+        exchanged_name(mode).filter(|_| is_root).unwrap_or(mode)
+    }
+}
+
+/// Returns the name of the other mode, if `mode` is one of the two that are exchanged on the root.
+fn exchanged_name(mode: &str) -> Option<&'static str> {
+    match mode {
+        "Read" => Some("IntentWrite"),
+        "IntentWrite" => Some("Read"),
+        _ => None,
     }
 }
 
@@ -65,10 +78,8 @@ impl PathType {
     /// Renames a mode that was reported for the root to the mode that has its meaning elsewhere.
     #[doc(hidden)]
     pub fn rename_root_mode(mode: &mut String) {
-        match mode.as_str() {
-            "Read" => "IntentWrite".clone_into(mode),
-            "IntentWrite" => "Read".clone_into(mode),
-            _ => {}
+        if let Some(name) = exchanged_name(mode) {
+            name.clone_into(mode);
         }
     }
 

@@ -145,6 +145,7 @@ macro_rules! lock_type {
         $enum_vis:vis enum $enum:ident {
             $($(#[$meta:meta])* $mode:ident: $access:ident, conflicts [$($other:ident),* $(,)?];)+
         }
+        $(@internal $method:item)?
     ) => {
         $(#[$type_meta])*
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -284,6 +285,8 @@ macro_rules! lock_type {
                 fn mode_name(ask: &DerivedLevel, _: &DerivedCredit) -> &'static str {
                     LAYOUT.mode_name(&ask.amount, Self::classes_of(ask)).unwrap_or($name)
                 }
+
+                $($method)?
             }
         };
     };

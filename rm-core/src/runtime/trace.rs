@@ -33,7 +33,7 @@ use super::unwind::shielded;
 use crate::deadlock::{Cycle, Link};
 use crate::error::LostReason;
 use crate::id::{Note, PeerId, ResourceKey};
-use crate::resource::ResourceType;
+use crate::resource::{ResourceType, reported_mode};
 use crate::trace::TraceContext;
 
 /// The `tracing` target of all spans and events in this module.
@@ -97,7 +97,7 @@ pub(super) fn on_cached<T: ResourceType>(
     capital: &T::Credit,
     fence: u64,
 ) {
-    let mode = T::mode_name(ask, capital);
+    let mode = reported_mode::<T>(key, ask, capital);
     shielded(|| {
         drop(tracing::trace_span!(
             target: TARGET, "lock.acquire", kind = T::identity(capital).1, resource = %key, mode,

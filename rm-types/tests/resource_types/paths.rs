@@ -3,6 +3,7 @@
 use core::task::Poll;
 use core::time::Duration;
 
+use rm_core::runtime::Scope;
 use rm_core::testing::trial::{Deployment, Trial};
 use rm_types::doc::{block_on, domain};
 use rm_types::{AcquireError, LostReason, PathLock, PathType};
@@ -101,4 +102,16 @@ fn lock_on_the_root_covers_every_path() {
     drop(reader);
     let _writer = block_on(root.write()).expect("free");
     assert!(block_on(path.try_read()).is_err());
+}
+
+#[test]
+fn shutdown_report_names_the_same_intention_on_every_ancestor() {
+    let domain = domain();
+    let _writer = block_on(PathLock::new(&domain, "a/b").write()).expect("free");
+
+    let report = block_on(domain.shut_down_gracefully(Scope::Everything, Duration::ZERO));
+    let holds = report.in_the_way.iter();
+    let mut modes: Vec<_> = holds.map(|it| format!("{} {}", it.key, it.mode)).collect();
+    modes.sort();
+    assert_eq!(modes, ["/ IntentWrite", "a IntentWrite", "a/b Write"]);
 }

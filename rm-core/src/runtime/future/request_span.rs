@@ -6,7 +6,7 @@ use tracing::Span;
 use tracing::field::{Empty, display};
 
 use crate::id::Note;
-use crate::resource::ResourceType;
+use crate::resource::{ResourceType, reported_mode};
 use crate::runtime::error::AcquireError;
 use crate::runtime::request::ask::Ask;
 use crate::runtime::resource::Resource;
@@ -37,7 +37,7 @@ impl RequestTelemetry {
         resource: &Resource<T>,
         ask: &Ask<T::Level>,
     ) -> (Option<Self>, Option<TraceContext>) {
-        let mode = T::mode_name(&ask.level, resource.capital());
+        let mode = reported_mode::<T>(resource.key(), &ask.level, resource.capital());
         let key = resource.key();
         let label = ask.label();
         let span = tracing::info_span!(
@@ -85,7 +85,7 @@ impl RequestTelemetry {
         resource: &Resource<T>,
         ask: &Ask<T::Level>,
     ) -> Option<Self> {
-        let mode = T::mode_name(&ask.level, resource.capital());
+        let mode = reported_mode::<T>(resource.key(), &ask.level, resource.capital());
         Self::new(resource, Span::none(), mode)
     }
 
@@ -94,7 +94,7 @@ impl RequestTelemetry {
         resource: &Resource<T>,
         to: &T::Level,
     ) -> Option<Self> {
-        let mode = T::mode_name(to, resource.capital());
+        let mode = reported_mode::<T>(resource.key(), to, resource.capital());
         let key = resource.key();
         let span = tracing::info_span!(
             target: TARGET,

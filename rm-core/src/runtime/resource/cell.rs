@@ -25,7 +25,7 @@ use super::{EndingHold, Resource, ResourceState};
 use crate::id::{PeerId, Token};
 use crate::owner::{CompactHold, CompactOwner, level_in};
 use crate::policy::Policy;
-use crate::resource::ResourceType;
+use crate::resource::{ResourceType, reported_mode};
 use crate::runtime::context::eviction::{EvictionVerdict, Round};
 use crate::runtime::resource::compact::CompactLedger;
 use crate::runtime::resource::debtor_index::DebtorRelation;
@@ -257,7 +257,7 @@ impl<T: ResourceType> Resource<T> {
             let owner = &compact.ledger.owner;
             let level = level_in::<T>(owner.held(&hold)?, owner.classes(), &self.capital);
             *ending_hold = Some(EndingHold {
-                mode: T::mode_name(&level, &self.capital),
+                mode: reported_mode::<T>(&self.key, &level, &self.capital),
                 since: hold.since,
             });
         }

@@ -59,7 +59,7 @@ use crate::id::TypeId;
 use crate::id::{Note, Order, ResourceKey, Token};
 use crate::monitor::{self, Operation};
 use crate::owner::Owner;
-use crate::resource::{ResourceType, describe_mode};
+use crate::resource::{ResourceType, describe_mode, reported_mode};
 use crate::sync::{AtomicBool, Mutex};
 use crate::time::Time;
 use crate::trace::TraceContext;
@@ -500,7 +500,11 @@ impl<T: ResourceType> ResourceState<T> {
         }
 
         let hold = self.owner.hold(token)?;
-        let mode = T::mode_name(&self.owner.level_held(hold.asked()), &resource.capital);
+        let mode = reported_mode::<T>(
+            &resource.key,
+            &self.owner.level_held(hold.asked()),
+            &resource.capital,
+        );
         Some(EndingHold {
             mode,
             since: hold.since,

@@ -3,7 +3,7 @@
 use super::Resource;
 use crate::credit::Credit as _;
 use crate::owner::Owner;
-use crate::resource::ResourceType;
+use crate::resource::{ResourceType, reported_mode};
 use crate::runtime::context::shutdown_report::{
     ShutdownBlocker, ShutdownBlockerKind, ShutdownReport,
 };
@@ -32,9 +32,10 @@ impl<T: ResourceType> Resource<T> {
         for (_, hold) in owner.holds() {
             is_free = false;
             let label = || hold.note.as_ref().map(|note| note.label.clone());
+            let level = || owner.level_held(&hold.credit);
             report.push(|| ShutdownBlocker {
                 label: label().unwrap_or_default(),
-                mode: T::mode_name(&owner.level_held(&hold.credit), owner.capital()).to_owned(),
+                mode: reported_mode::<T>(&self.key, &level(), owner.capital()).to_owned(),
                 age: Some(now.since(hold.since)),
                 ..entry(ShutdownBlockerKind::Held)
             });
