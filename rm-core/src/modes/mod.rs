@@ -6,7 +6,7 @@ mod description;
 mod error;
 mod layout;
 mod table;
-#[cfg(test)]
+#[cfg(all(test, feature = "testing"))]
 mod tests;
 
 use core::fmt::Debug;

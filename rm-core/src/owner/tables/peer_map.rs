@@ -172,7 +172,7 @@ impl<V: Hash, const N: usize> Hash for PeerMap<V, N> {
     }
 }
 
-#[cfg(test)]
+#[cfg(all(test, feature = "testing"))]
 mod tests {
     use proptest::prelude::*;
 
