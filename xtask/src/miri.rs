@@ -56,7 +56,19 @@ const TESTS: [(&str, &[&str]); 4] = [
             "leaked",
         ],
     ),
-    ("rm-core", &["--lib", "--", "runtime"]),
+    // The other unit tests of the runtime use neither threads nor lock-free code, and several of
+    // them take more than five minutes. So does the test of ended sessions.
+    (
+        "rm-core",
+        &[
+            "--lib",
+            "--",
+            "runtime::request",
+            "lease_deadline::",
+            "--skip",
+            "ended_sessions",
+        ],
+    ),
 ];
 
 /// Options for `cargo xtask miri`.
