@@ -1,6 +1,7 @@
 //! The system's processes, as Linux's `/proc` lists them.
 
 use std::fs;
+use std::io::ErrorKind;
 use std::path::Path;
 
 /// The first argument of a watchdog process.
@@ -73,15 +74,6 @@ impl ProcessEntry {
         Self::read(self.id).is_some_and(|it| (it.started, it.group) == (self.started, self.group))
     }
 
-    /// Reads the state again, and returns `true` if the process is exiting or gone.
-    pub(super) fn has_begun_to_exit(&self) -> bool {
-        let current = Self::read(self.id).filter(|it| it.started == self.started);
-        !matches!(
-            current.map(|it| it.activity),
-            Some(ProcessActivity::Running | ProcessActivity::Stopped)
-        )
-    }
-
     /// Returns the soft limit on file locks, unless it is infinite.
     pub(super) fn file_lock_limit(&self) -> Option<u64> {
         let limits = read_text(&format!("/proc/{}/limits", self.id))?;
@@ -110,8 +102,11 @@ impl ProcessEntry {
 
         let link = |id: i32, name: &str| fs::read_link(format!("/proc/{id}/{name}"));
         let has_no_input = link(self.id, "fd/0").is_ok_and(|file| file == Path::new("/dev/null"));
-        let is_in_script = link(parent.id, "exe")
-            .is_ok_and(|program| SHELLS.iter().any(|shell| program.ends_with(shell)));
+        let is_in_script = match link(parent.id, "exe") {
+            Ok(program) => SHELLS.iter().any(|shell| program.ends_with(shell)),
+            // A parent that is exiting may have been a shell.
+            Err(error) => error.kind() == ErrorKind::NotFound,
+        };
 
         !has_terminal && (ignores_sigint || (is_in_script && has_no_input))
     }

@@ -7,7 +7,7 @@
 //! A signal can kill the waiting parent, after which its job looks like a daemon. The sessions that
 //! are attached when a signal is sent must therefore be [retained](AttachedSessions::retain).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::process_table::ProcessEntry;
 
@@ -17,6 +17,8 @@ pub(super) struct AttachedSessions {
     /// The session of `rmctl`.
     own: i32,
     others: BTreeMap<i32, Attachment>,
+    /// The ID and the start time of each nested `rmctl`, which adopts the daemons of its command.
+    nested_calls: BTreeSet<(i32, u64)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,8 +31,11 @@ enum Attachment {
 
 impl AttachedSessions {
     pub(super) const fn new(own: i32) -> Self {
-        let others = BTreeMap::new();
-        Self { own, others }
+        Self {
+            own,
+            others: BTreeMap::new(),
+            nested_calls: BTreeSet::new(),
+        }
     }
 
     pub(super) fn contains(&self, session: i32) -> bool {
@@ -55,6 +60,8 @@ impl AttachedSessions {
 
     /// Recomputes the attachments from the command's `descendants`, which are sorted by age.
     pub(super) fn update(&mut self, descendants: &[ProcessEntry]) {
+        self.update_nested_calls(descendants);
+
         let previous = self.others.clone();
         self.others
             .retain(|_, attachment| *attachment == Attachment::Retained);
@@ -68,66 +75,79 @@ impl AttachedSessions {
                 continue;
             };
 
+            if self.nested_calls.contains(&(parent.id, parent.started)) {
+                continue;
+            }
+
             let attachment = Attachment::Awaited { parent: parent.id };
             let is_unchanged = previous.get(&leader.session) == Some(&attachment);
-            if is_unchanged || is_awaited(leader, parent, descendants) {
+            if is_unchanged || is_awaited(leader, parent) {
                 self.others.insert(leader.session, attachment);
             }
         }
+    }
+
+    /// Recognizes each nested `rmctl` by its watchdog. The result is remembered, because the
+    /// watchdog can exit or be orphaned while `rmctl` still appears as the parent of a daemon.
+    fn update_nested_calls(&mut self, descendants: &[ProcessEntry]) {
+        let watchdogs = descendants.iter().filter(|process| process.is_watchdog());
+        let watched: BTreeSet<_> = watchdogs.map(|watchdog| watchdog.parent).collect();
+
+        self.nested_calls = descendants
+            .iter()
+            .map(|process| (process.id, process.started))
+            .filter(|call| watched.contains(&call.0) || self.nested_calls.contains(call))
+            .collect();
     }
 }
 
 /// Returns `true` if `parent` is taken to wait for the session leader `leader`.
 ///
 /// A program can wait in many ways, so a live parent suffices unless there is contrary evidence.
-fn is_awaited(leader: &ProcessEntry, parent: &ProcessEntry, descendants: &[ProcessEntry]) -> bool {
-    // A nested `rmctl` adopts the daemons of its command.
-    let is_nested_rmctl = descendants
-        .iter()
-        .any(|child| child.parent == parent.id && child.is_watchdog());
-    if is_nested_rmctl {
-        return false;
-    }
-
+fn is_awaited(leader: &ProcessEntry, parent: &ProcessEntry) -> bool {
     // A script detaches a job with `setsid JOB &`, unless it then runs `wait`.
-    let may_wait =
-        !leader.resembles_background_job(parent) || parent.waits_only_for_other_sessions();
-
-    // The contrary evidence disappears when the parent exits, so this check must be the last.
-    may_wait && !parent.has_begun_to_exit()
+    !leader.resembles_background_job(parent) || parent.waits_only_for_other_sessions()
 }
 
 #[cfg(test)]
 #[cfg(target_os = "linux")]
 mod tests {
-    use std::io::{BufRead as _, BufReader};
+    use std::io::Read as _;
+    use std::os::unix::process::CommandExt as _;
     use std::process::{Command, Stdio};
 
+    use super::super::process_table::WATCHDOG;
     use super::*;
 
     #[test]
-    fn a_parent_that_exits_during_a_scan_attaches_no_session() {
-        let mut waiter = Command::new("env")
-            .args(["--default-signal=INT", "setsid", "-fw"])
-            .args(["sh", "-c", "echo $$; read line"])
+    fn a_nested_rmctl_awaits_no_daemon_after_its_watchdog_has_exited() {
+        // This process stands for the nested `rmctl`, and a shell script for its watchdog.
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join(WATCHDOG), "echo; read line").unwrap();
+        let mut script = Command::new("bash")
+            .arg0("rmctl")
+            .arg(WATCHDOG)
+            .current_dir(&dir)
+            .process_group(0)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
-        let _job_input = waiter.stdin.take();
-        let mut output = BufReader::new(waiter.stdout.take().unwrap()).lines();
-        let job = output.next().unwrap().unwrap().parse().unwrap();
+        script.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
 
-        let scan = [waiter.id().cast_signed(), job].map(|id| ProcessEntry::read(id).unwrap());
-        let is_attached = || {
-            let mut sessions = AttachedSessions::new(scan[0].session);
-            sessions.update(&scan);
-            sessions.contains(job)
+        let rmctl = ProcessEntry::own().unwrap();
+        let watchdog = ProcessEntry::read(script.id().cast_signed()).unwrap();
+        let daemon = ProcessEntry {
+            id: i32::MAX,
+            session: i32::MAX,
+            ..watchdog
         };
-        assert!(is_attached());
+        let mut sessions = AttachedSessions::new(rmctl.session);
+        sessions.update(&[rmctl, watchdog, daemon]);
 
-        waiter.kill().unwrap();
-        waiter.wait().unwrap();
-        assert!(!is_attached());
+        // Waiting closes the script's input.
+        script.wait().unwrap();
+        sessions.update(&[rmctl, daemon]);
+        assert!(!sessions.contains(daemon.session));
     }
 }
