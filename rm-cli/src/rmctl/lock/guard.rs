@@ -187,10 +187,14 @@ impl<'a> ChildGuard<'a> {
 
     /// Passes a signal that this process has received to the command's group.
     pub(super) fn forward(&mut self, signal: Signal) {
-        self.signal_group(signal);
         if ENDING.contains(&signal) {
+            // An enclosing `rmctl` or a service manager also signals the descendants, so the parent
+            // of an awaited job may already be dead.
+            self.retain_sessions();
             self.request_to_end = Some(signal);
         }
+
+        self.signal_group(signal);
         if !self.group_signals.contains(&signal) {
             self.group_signals.push(signal);
         }
