@@ -45,8 +45,11 @@ rm_core::lock_type! {
         Write: write, conflicts [IntentRead, IntentWrite, Read, Write];
     }
     @internal fn reported_mode(key: &ResourceKey, mode: &'static str) -> &'static str {
-        let is_root = key.as_bytes() == Self::ROOT;
-        exchanged_name(mode).filter(|_| is_root).unwrap_or(mode)
+        if key.as_bytes() == Self::ROOT {
+            exchanged_name(mode).unwrap_or(mode)
+        } else {
+            mode
+        }
     }
 }
 

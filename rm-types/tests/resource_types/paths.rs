@@ -111,7 +111,9 @@ fn shutdown_report_names_the_same_intention_on_every_ancestor() {
 
     let report = block_on(domain.shut_down_gracefully(Scope::Everything, Duration::ZERO));
     let holds = report.in_the_way.iter();
-    let mut modes: Vec<_> = holds.map(|it| format!("{} {}", it.key, it.mode)).collect();
+    let mut modes: Vec<_> = holds
+        .map(|hold| format!("{} {}", hold.key, hold.mode))
+        .collect();
     modes.sort();
     assert_eq!(modes, ["/ IntentWrite", "a IntentWrite", "a/b Write"]);
 }

@@ -35,7 +35,9 @@ fn assert_second_acquires_are_cached<T: ResourceType>(
             .clients(round("second", 2 * ROUND))
             .until(4 * ROUND)
             .seed(seed);
-        let report = simulation.run().unwrap_or_else(|it| panic!("{it}"));
+        let report = simulation
+            .run()
+            .unwrap_or_else(|failure| panic!("{failure}"));
 
         let second = report.group("second");
         assert_eq!((second.granted, second.messages), (CLIENTS as u64, 0));
