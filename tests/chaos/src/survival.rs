@@ -1,6 +1,6 @@
 //! Checks that a single fault costs no healthy holder its lock.
 //!
-//! The rule follows "Single faults" in docs/concepts/failure-model.md. A command that `rmctl lock`
+//! The rule follows "Single faults" in docs/reference/faults.md. A command that `rmctl lock`
 //! ends counts as a loss.
 //!
 //! * A fault *counts* from its start until its effects can no longer end a lease. Faults of other
