@@ -71,7 +71,12 @@ pub const DEFAULT_ENDPOINT: &str = "127.0.0.1:7600";
 ///
 /// When `main` returns or the process calls `exit`, each remaining client refuses new requests and
 /// returns its idle credit, which delays the exit by at most 2 s. A lock whose guard is still alive
-/// is treated as after a crash. The library installs no signal handler.
+/// is treated as after a crash. The exiting thread's requests fail immediately with
+/// [`ShuttingDown`](rm_rwlock::AcquireError::ShuttingDown). Other threads' requests stay pending,
+/// and fail only if the process still runs 2 s later.
+///
+/// The library installs no signal handler. Calling `exit` in a signal handler is unsupported: POSIX
+/// forbids the call, and the process can hang while it keeps its locks.
 ///
 /// # Crashes
 ///
@@ -229,7 +234,8 @@ impl Client {
             .executor
             .process()
             .confine(self.ask(sessions, query));
-        asked.await.unwrap_or(Err(InspectError::Inherited))
+        let answer = asked.await.unwrap_or(Err(InspectError::Inherited));
+        self.domain.delay_at_exit(answer).await
     }
 
     async fn ask(&self, sessions: &ClientSessions, query: Query) -> Result<Answer, InspectError> {

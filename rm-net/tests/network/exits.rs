@@ -118,6 +118,21 @@ async fn exit_with_a_guard_returns_only_idle_credit() {
     assert!(matches!(held, Err(AcquireError::Busy { .. })), "{held:?}");
 }
 
+#[tokio::test]
+async fn exit_fails_the_request_of_another_thread_only_after_a_delay() {
+    let cluster = Cluster::new(LEASE).await;
+    let _guard = cluster.server.rw_lock("x").write_owned().await;
+
+    let mut exiting = Process::exiting_with_waiter(&cluster.endpoint);
+    assert_eq!(exiting.heard::<String>("own").await, "Some(ShuttingDown)");
+    assert!(exiting.heard::<bool>("pending").await);
+    assert_eq!(
+        exiting.heard::<String>("joined").await,
+        "Some(ShuttingDown)"
+    );
+    exiting.ended().await;
+}
+
 /// Uses each of the locks once, and waits until the credit of `expiring` has been returned.
 async fn use_until_returned(client: &Client, others: &[&str], expiring: &str) {
     let returns = client.totals().idle_returns;

@@ -9,6 +9,7 @@ mod common;
 
 mod blocking;
 mod cancel;
+mod exit;
 mod guarded;
 mod lock_all;
 mod modes;

@@ -2,10 +2,11 @@
 //!
 //! This file defines [`DomainContext`]. The other files define state that spans resources:
 //! [`timers`], the [`eviction`] policy, lock transactions ([`transaction`], [`transaction_state`]),
-//! the reasons for forced releases ([`release_reasons`]), and the progress of a graceful shutdown
-//! ([`shutdown_report`]).
+//! the reasons for forced releases ([`release_reasons`]), the progress of a graceful shutdown
+//! ([`shutdown_report`]), and the [`exit_delay`].
 
 pub(super) mod eviction;
+pub(super) mod exit_delay;
 pub(super) mod release_reasons;
 pub(super) mod reuse;
 pub(super) mod shutdown_report;
@@ -13,6 +14,7 @@ pub(super) mod timers;
 pub(super) mod transaction;
 pub(super) mod transaction_state;
 
+use core::future::poll_fn;
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -21,6 +23,7 @@ use rm_process::Process;
 use smallvec::{SmallVec, smallvec};
 
 use self::eviction::CacheBudget;
+use self::exit_delay::ExitDelay;
 use self::release_reasons::Reasons;
 use self::shutdown_report::ShutDownTypes;
 use self::timers::Timers;
@@ -87,6 +90,7 @@ pub(super) struct DomainContext {
     pub(super) seq: AtomicU64,
     pub(super) is_shut: AtomicBool,
     pub(super) shut_down_types: ShutDownTypes,
+    pub(super) exit_delay: ExitDelay,
     /// The number of messages received for unknown resource types.
     pub(super) unknown: AtomicU64,
     /// Counters for policy decisions and lost holds across all resources of the domain.
@@ -147,6 +151,14 @@ impl DomainContext {
     #[inline]
     pub(super) fn is_inherited(&self) -> bool {
         !self.process.is_current()
+    }
+
+    /// Returns `result`. An error is returned only when the [`exit_delay`] allows it.
+    pub(super) async fn delay_at_exit<V, E>(&self, result: Result<V, E>) -> Result<V, E> {
+        if result.is_err() && !self.is_inherited() {
+            poll_fn(|cx| self.exit_delay.poll(cx.waker())).await;
+        }
+        result
     }
 
     /// Returns the position in the global request order for a request made now. The request is

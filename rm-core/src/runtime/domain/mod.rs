@@ -28,6 +28,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use rm_process::Process;
 
 use super::context::eviction::CacheBudget;
+use super::context::exit_delay::ExitDelay;
 use super::context::release_reasons::Reasons;
 use super::context::shutdown_report::{Drains, ShutDownTypes};
 use super::context::timers::Jobs;
@@ -226,6 +227,7 @@ impl Domain {
             seq: AtomicU64::new(0),
             is_shut: AtomicBool::new(false),
             shut_down_types: ShutDownTypes::default(),
+            exit_delay: ExitDelay::default(),
             unknown: AtomicU64::new(0),
             tally: DomainCounters::default(),
             plain_notes: Mutex::default(),

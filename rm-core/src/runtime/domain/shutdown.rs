@@ -351,6 +351,30 @@ impl Domain {
         self.shut_down_gracefully(scope, within)
     }
 
+    /// Gracefully shuts down all resources, because the thread with the
+    /// [number](crate::sync::thread_number) `exiting_thread` is exiting the process.
+    ///
+    /// Until [`end_exit_delay`](Self::end_exit_delay) is called, the domain wakes no task, and the
+    /// denied requests of all other threads stay pending.
+    #[doc(hidden)]
+    pub fn shut_down_at_exit(&self, exiting_thread: usize, within: Duration) -> GracefulShutdown {
+        self.context().exit_delay.start(exiting_thread);
+        self.shut_down_gracefully(Scope::Everything, within)
+    }
+
+    /// Lets every thread see the results of [`shut_down_at_exit`](Self::shut_down_at_exit).
+    #[doc(hidden)]
+    pub fn end_exit_delay(&self) {
+        self.context().exit_delay.end();
+    }
+
+    /// Returns `result`, but delays an error as [`shut_down_at_exit`](Self::shut_down_at_exit)
+    /// delays a denial.
+    #[doc(hidden)]
+    pub async fn delay_at_exit<V, E>(&self, result: Result<V, E>) -> Result<V, E> {
+        self.context().delay_at_exit(result).await
+    }
+
     /// Starts to shut down `scope`. A single resource is notified immediately, whereas the
     /// resources of a type are queued for [`DrainProgress::run_batch`].
     fn close_scope(&self, scope: &Scope, drain: &Arc<DrainProgress>) {

@@ -275,6 +275,11 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
         let Some(resolution) = resolution else {
             return Poll::Pending;
         };
+        if let (Err(why), Some(resource)) = (&resolution.outcome, &self.resource)
+            && resource.delays_denial(why, cx.waker())
+        {
+            return Poll::Pending;
+        }
         Poll::Ready(self.finish(resolution))
     }
 

@@ -539,6 +539,12 @@ where
         let Poll::Ready(outcome) = poll else {
             return Poll::Pending;
         };
+        if let Err(why) = &outcome
+            && held.resource.delays_denial(why, cx.waker())
+        {
+            this.state = ConvertState::New;
+            return Poll::Pending;
+        }
         this.state = ConvertState::Done;
         Poll::Ready(held.finish_conversion(outcome, waited, this.telemetry.take()))
     }

@@ -3,6 +3,7 @@
 //! On the wire, an outage is a `Busy` or `Deadline` denial with a special blocker.
 
 use core::sync::atomic::Ordering;
+use core::task::Waker;
 use core::time::Duration;
 
 use super::Resource;
@@ -39,7 +40,15 @@ impl<T: ResourceType> Resource<T> {
             return Box::pin(core::future::ready(Err(AcquireError::Inherited)));
         }
 
-        self.context.host.observe(self.kind_id(), &self.key, at)
+        let observation = self.context.host.observe(self.kind_id(), &self.key, at);
+        Box::pin(async { self.context.delay_at_exit(observation.await).await })
+    }
+
+    /// Returns `true` if the exit of the process delays the denial `why`. The caller must then
+    /// repeat its request when `waker` is woken, which causes the same denial.
+    #[cold]
+    pub(in crate::runtime) fn delays_denial(&self, why: &Denied, waker: &Waker) -> bool {
+        matches!(why, Denied::ShuttingDown) && self.context.exit_delay.poll(waker).is_pending()
     }
 
     /// Converts a denial into an `AcquireError` that lists the blockers.

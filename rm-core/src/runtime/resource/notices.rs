@@ -36,6 +36,10 @@ impl<T: ResourceType> Resource<T> {
         // them reports a waiter.
         let notice = inner.slots.notice(token, reported.load(Ordering::Relaxed));
         let news = notice.and_then(|(number, by, since)| {
+            // The shutdown at the exit of the process is a waiter too.
+            if self.context.exit_delay.poll(waker).is_pending() {
+                return None;
+            }
             reported.store(number, Ordering::Relaxed);
 
             // Check that a request is still waiting, because the waiter in the notification may

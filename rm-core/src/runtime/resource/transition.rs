@@ -182,7 +182,7 @@ impl<T: ResourceType> Resource<T> {
             drains.iter().for_each(|drain| drain.on_shutdown_complete());
         }
         for waker in after.wake {
-            shielded(|| waker.wake());
+            self.context.exit_delay.wake(waker);
         }
         for waker in spent {
             shielded(|| drop(waker));

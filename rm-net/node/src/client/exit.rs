@@ -2,12 +2,18 @@
 //!
 //! Other threads still run during an exit, and may be using a lock. A client therefore first refuses
 //! new requests, and ends its sessions only if no guard remains.
+//!
+//! The hook wakes no application code. Other threads see their requests fail only [`FAILURE_DELAY`]
+//! after the hook, when the process has normally ended. They must see it eventually, because a later
+//! exit handler may join them.
+//!
+//! The hook allocates memory and takes locks, so calling `exit` in a signal handler is unsupported.
 
 use std::panic::catch_unwind;
 use std::sync::{Arc, Mutex, Once, Weak};
 use std::time::{Duration, Instant};
 
-use rm_core::runtime::{Domain, GracefulShutdown, Scope};
+use rm_core::runtime::{Domain, GracefulShutdown};
 use rm_process::{ProcessLocal, Unpoisoned as _};
 
 use crate::context::NodeContext;
@@ -15,6 +21,8 @@ use crate::sys::executor::Threads;
 
 /// Maximum time by which the clients delay the exit.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long after the hook the requests of other threads stay pending.
+const FAILURE_DELAY: Duration = Duration::from_secs(2);
 /// How often to check the progress of the exit.
 const POLL_INTERVAL: Duration = Duration::from_micros(500);
 
@@ -53,17 +61,36 @@ extern "C" fn on_exit() {
         }
 
         // This thread has lost its thread-locals, and may hold a mutex that the work needs.
-        let worker = rm_process::spawn_thread("rm-exit", move || leave_all(&clients, deadline));
-        if let Ok(worker) = worker {
+        let domains = clients.iter().filter_map(|(context, _)| context.domain());
+        let domains = domains.collect();
+        let exiting_thread = rm_core::sync::thread_number();
+        let work = move || leave_all(&clients, exiting_thread, deadline);
+        if let Ok(worker) = rm_process::spawn_thread("rm-exit", work) {
             wait_until(deadline, || worker.is_finished());
+            end_delays_later(domains);
         }
     });
 }
 
-fn leave_all(clients: &[(Arc<NodeContext>, Threads)], deadline: Instant) {
+/// Lets the requests of other threads fail after [`FAILURE_DELAY`]. The worker cannot do this,
+/// because it may be blocked.
+fn end_delays_later(domains: Arc<[Domain]>) {
+    let delayed = Arc::clone(&domains);
+    let timer = rm_process::spawn_thread("rm-exit-timer", move || {
+        std::thread::sleep(FAILURE_DELAY);
+        delayed.iter().for_each(Domain::end_exit_delay);
+    });
+
+    // An early failure is better than an exit that hangs.
+    if timer.is_err() {
+        domains.iter().for_each(Domain::end_exit_delay);
+    }
+}
+
+fn leave_all(clients: &[(Arc<NodeContext>, Threads)], exiting_thread: usize, deadline: Instant) {
     let stop = |(context, _): &(Arc<NodeContext>, _)| {
         let domain = context.domain()?;
-        let shutdown = domain.shut_down_gracefully(Scope::Everything, EXIT_TIMEOUT);
+        let shutdown = domain.shut_down_at_exit(exiting_thread, EXIT_TIMEOUT);
         Some((Arc::clone(context), domain, shutdown))
     };
     let stopping: Vec<_> = clients.iter().filter_map(stop).collect();

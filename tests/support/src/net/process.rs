@@ -8,10 +8,12 @@ use std::fmt::{self, Display, Formatter};
 use std::path::Path;
 use std::process::Stdio;
 use std::str::FromStr;
+use std::sync::Mutex;
+use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use rm_core::time::Time;
-use rm_net::{Client, Node};
+use rm_net::{AcquireError, Client, Node};
 use rm_rwlock::RwLock;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
@@ -102,6 +104,13 @@ impl Process {
         Self::start("service", |command| {
             command.envs(variables.iter().copied()).env(OPTION, action)
         })
+    }
+
+    /// Starts a client that exits while a thread waits for `x`. A later exit handler reports the
+    /// result of its own request as `own`, whether the thread still waits as `pending`, and the
+    /// thread's result as `joined`.
+    pub fn exiting_with_waiter(endpoint: &str) -> Self {
+        Self::start("waiter", |command| command.env(ENDPOINT, endpoint))
     }
 
     /// Starts a server. It reports its address as `listens`, and its grace period in milliseconds
@@ -241,6 +250,7 @@ pub fn run() {
             "writer" => write().await.close().await,
             "past user" => use_once().await,
             "passer-by" => pass_by().await,
+            "waiter" => leave_a_waiter().await,
             "service" => serve_once().await,
             "hasty writer" => drop(write().await),
             other => panic!("unknown role {other}"),
@@ -278,6 +288,29 @@ async fn serve_once() {
         std::future::pending::<()>().await;
     }
     std::mem::forget(client);
+}
+
+async fn leave_a_waiter() {
+    type Waiter = std::thread::JoinHandle<Option<AcquireError>>;
+    static WAITER: Mutex<Option<(RwLock, Waiter)>> = Mutex::new(None);
+
+    extern "C" fn join_waiter() {
+        let (lock, waiter) = WAITER.lock().expect("no panic").take().expect("a waiter");
+        println!("{MARK}own {:?}", lock.write().blocking().err());
+        println!("{MARK}pending {}", !waiter.is_finished());
+        println!("{MARK}joined {:?}", waiter.join().expect("no panic"));
+    }
+
+    // Exit handlers run in the reverse order of their registration.
+    rm_process::at_exit(join_waiter);
+    let client = connected().await;
+    let lock = client.rw_lock("x");
+    let mut request = Box::pin(lock.write_owned().into_future());
+    let first_poll = std::future::poll_fn(|cx| Poll::Ready(request.as_mut().poll(cx))).await;
+    assert!(first_poll.is_pending());
+
+    let waiter = std::thread::spawn(|| rm_core::runtime::block_on(request).err());
+    *WAITER.lock().expect("no panic") = Some((lock, waiter));
 }
 
 async fn use_once() {

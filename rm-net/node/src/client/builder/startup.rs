@@ -150,7 +150,7 @@ impl ClientBuilder {
                 let endpoints = sessions.cluster.endpoints().join(",");
                 Err(ConnectError::Unreachable { endpoints, last })
             }
-            ClientPhase::Closed => Err(ConnectError::Closed),
+            ClientPhase::Closed => client.domain.delay_at_exit(Err(ConnectError::Closed)).await,
         }
     }
 
