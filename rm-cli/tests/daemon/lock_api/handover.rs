@@ -3,9 +3,10 @@
 use rm_test_support::cli::Daemon;
 use rm_test_support::cli::agent::wrapped_agent;
 use rm_test_support::process::{Listening, Running, stdout};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::fixture::{Api, new_hold};
+use super::kinds::{attempt, wait_for_b, writes};
 use super::{assert_granted_only_after, fence, hold_with_deadline, is_free, start, start_at};
 
 const QUICK: [&str; 2] = ["--drain-timeout", "0"];
@@ -22,6 +23,9 @@ fn holds_of_each_type_keep_their_tokens() {
         json!({"name": "f", "type": "dlm", "mode": "PW"}),
         json!({"name": "f", "type": "dlm", "mode": "CR"}),
         json!({"name": "g", "type": "dlm", "mode": "NL"}),
+        json!({"name": "h", "capacity": 4, "units": 2}),
+        json!({"name": "h", "capacity": 4}),
+        json!({"locks": [{"name": "j"}, {"name": "b", "mode": "read"}, {"name": "i"}]}),
     ]
     .map(|body| api.hold(&body));
 
@@ -31,8 +35,8 @@ fn holds_of_each_type_keep_their_tokens() {
         for (hold, first) in &holds {
             let (status, answer) = api.renew(hold, "held");
             assert_eq!(
-                (status, &answer["fence"]),
-                (200, &first["fence"]),
+                (status, &answer["fence"], &answer["fences"]),
+                (200, &first["fence"], &first["fences"]),
                 "{answer}"
             );
         }
@@ -44,6 +48,11 @@ fn holds_of_each_type_keep_their_tokens() {
         (&json!("leader"), fence(&holds[0].1))
     );
     assert!(!is_free(&server));
+    let units = |units| json!({"name": "h", "capacity": 4, "units": units});
+    assert_eq!(attempt(&api, units(2)), 409);
+    api.hold(&units(1));
+    assert_eq!(attempt(&api, json!({"name": "j"})), 409);
+
     assert!(holds.iter().all(|(hold, _)| api.delete(hold) == 204));
     assert!(is_free(&server));
 }
@@ -85,6 +94,20 @@ fn waiting_requests_keep_their_order() {
             (&json!("held"), 204)
         );
     }
+}
+
+#[test]
+fn request_that_has_some_of_its_locks_keeps_waiting() {
+    let (server, mut api, dir) = start(&QUICK);
+    let mut holder = server.hold(&["b"], "cat");
+    let hold = wait_for_b(&api);
+
+    api.terminate();
+    let api = Api::start(&server, &dir, &[]);
+    holder.close_stdin();
+    let (_, answer) = api.await_decision(&hold, api.renew(&hold, "waiting"));
+    assert_eq!(answer["state"], "held", "{answer}");
+    assert!(!is_free(&server));
 }
 
 #[test]
@@ -162,17 +185,47 @@ fn successor_without_the_api_blocks_the_lock_until_its_deadline() {
     assert_granted_only_after(&server, deadline);
 }
 
-#[test]
-fn saved_state_contains_no_id() {
-    let (_server, mut api, dir) = start(&QUICK);
-    let (hold, _) = api.hold(&json!({"name": "a", "label": "saved-label"}));
+/// Acquires a hold and stops the agent. Returns the hold's path, and the text of the handover file.
+fn save(body: &Value) -> (String, String) {
+    let (_server, mut api, _dir) = start(&QUICK);
+    let (hold, _) = api.hold(body);
     api.terminate();
 
     let socket = api.agent.address.strip_prefix("unix:").unwrap();
     let saved = std::fs::read(format!("{socket}.handover")).unwrap();
-    let saved = String::from_utf8_lossy(&saved);
-    assert!(saved.contains("saved-label"), "{}", dir.path().display());
+    (hold, String::from_utf8_lossy(&saved).into_owned())
+}
+
+#[test]
+fn saved_state_contains_no_id() {
+    let (hold, saved) = save(&json!({"name": "a", "label": "saved-label"}));
+    assert!(saved.contains("saved-label"));
     assert!(!saved.contains(hold.rsplit('/').next().unwrap()));
+}
+
+/// Release 0.1.2 restores no hold if it finds another field, and leaves all locks blocked.
+#[test]
+fn only_a_plain_hold_is_saved_with_the_fields_of_0_1_2() {
+    let released = "body fence kept_until_nanos key label lease_ms lock loss mode name process \
+        received_nanos release_on_exit since_nanos timeout_ms type user";
+    for (body, is_plain) in [
+        (json!({"name": "a"}), true),
+        (json!({"name": "a", "capacity": 1}), false),
+        (writes(&["a"]), false),
+    ] {
+        let (_, saved) = save(&body);
+        let live = saved.split_once(r#""live":"#).unwrap().1;
+        let live = serde_json::Deserializer::from_str(live).into_iter().next();
+        let live: Value = live.unwrap().unwrap();
+
+        let objects = [&live[0], &live[0]["body"], &live[0]["lock"]];
+        let fields = objects
+            .iter()
+            .flat_map(|object| object.as_object().unwrap().keys());
+        let mut fields: Vec<_> = fields.map(String::as_str).collect();
+        fields.sort_unstable();
+        assert_eq!(fields.join(" ") == released, is_plain, "{fields:?}");
+    }
 }
 
 #[test]

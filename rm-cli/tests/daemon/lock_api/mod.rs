@@ -5,6 +5,7 @@ mod exits;
 mod fixture;
 #[cfg(target_os = "linux")]
 mod handover;
+mod kinds;
 mod leases;
 
 use std::time::{Duration, Instant};

@@ -13,14 +13,18 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::holds::{HoldEnd, HoldKey, HoldStatus, KnownState, NotStarted};
+use super::proxied::HoldRefusal;
 use super::request::HoldRequest;
-use super::{ApiCaller, LockApi, now};
+use super::target::FenceField;
+use super::{ApiCaller, LockApi, NAMES_MAX, now};
 use crate::io::output::millis;
 use crate::rmd::http::routes::HttpReply;
-use crate::rmd::http::{BODY_BYTES_MAX, REQUEST_TIME, access};
+use crate::rmd::http::{REQUEST_TIME, access};
 
 /// The lengths of a valid ID. The shortest one has room for 128 bits.
 const ID_LENGTHS: std::ops::RangeInclusive<usize> = 22..=64;
+/// Maximum length of a body. It has room for the most locks with the longest names.
+const BODY_BYTES_MAX: usize = 1 << 20;
 /// How long a `PUT` waits for its grant, unless it is a try request.
 const FIRST_WAIT: Duration = Duration::from_millis(100);
 
@@ -36,8 +40,14 @@ struct RenewBody {
 #[serde(tag = "state", rename_all = "lowercase")]
 enum StateBody<'a> {
     Waiting,
-    Held { fence: String, valid_ms: u64 },
-    Lost { reason: &'a str },
+    Held {
+        #[serde(flatten)]
+        fence: FenceField,
+        valid_ms: u64,
+    },
+    Lost {
+        reason: &'a str,
+    },
 }
 
 /// A path, with the hold that it names.
@@ -164,6 +174,11 @@ impl LockApi {
                 ),
                 "release holds, or try again later",
             ),
+            NotStarted::TooManyNames => HttpReply::refuse(
+                StatusCode::TOO_MANY_REQUESTS,
+                &format!("the agent's holds would have more than {NAMES_MAX} locks together"),
+                "release holds, or try again later",
+            ),
             NotStarted::Unwatchable(error) => invalid(
                 &format!("cannot watch the caller's process: {error}"),
                 "omit `release_on_exit`, which needs Linux 5.3 or later",
@@ -175,7 +190,7 @@ impl LockApi {
         match status {
             HoldStatus::Waiting => HttpReply::found(&StateBody::Waiting),
             HoldStatus::Held { fence, validity } => HttpReply::found(&StateBody::Held {
-                fence: fence.to_string(),
+                fence,
                 valid_ms: millis(validity),
             }),
             HoldStatus::Over(end) => self.ended(end),
@@ -186,8 +201,8 @@ impl LockApi {
         let reason = match &end {
             HoldEnd::Released => "the hold was released",
             HoldEnd::Lost(loss) => &loss.reason,
-            HoldEnd::Refused(error) => {
-                let reply = refused(error);
+            HoldEnd::Refused(refusal) => {
+                let reply = refused(refusal);
                 if reply.status == StatusCode::SERVICE_UNAVAILABLE && self.stopping.is_cancelled() {
                     let hint = "try again after its restart, with a new ID";
                     return HttpReply::refuse(reply.status, "the agent is stopping", hint);
@@ -210,7 +225,7 @@ async fn read_json<T: DeserializeOwned>(request: Request<Incoming>) -> Result<T,
             return Err(HttpReply::refuse(
                 StatusCode::PAYLOAD_TOO_LARGE,
                 &error,
-                "shorten `label`",
+                "list fewer locks, or shorten `label`",
             ));
         }
         Ok(Err(_)) | Err(_) => return Err(invalid("the body is incomplete", "send it again")),
@@ -245,7 +260,7 @@ pub(super) fn invalid(error: &str, hint: &str) -> HttpReply {
     HttpReply::refuse(StatusCode::BAD_REQUEST, error, hint)
 }
 
-pub(super) fn refused(error: &AcquireError) -> HttpReply {
+pub(super) fn refused(HoldRefusal { error, name }: &HoldRefusal) -> HttpReply {
     let again = "try again, with a new ID for a hold";
     let (status, hint) = match error {
         AcquireError::Busy { .. }
@@ -264,7 +279,10 @@ pub(super) fn refused(error: &AcquireError) -> HttpReply {
     let holders = error.holders().iter();
     let holders = holders.map(|it| json!({"node": it.node, "label": it.label, "mode": it.mode}));
     let holders: Vec<_> = holders.collect();
-    let error = error.to_string();
+    let error = match name {
+        Some(name) => format!("lock {name:?}: {error}"),
+        None => error.to_string(),
+    };
     HttpReply::json(
         status,
         &json!({"error": error, "hint": hint, "holders": holders}),

@@ -47,6 +47,9 @@ struct SavedLock {
     fence: u64,
     since_nanos: u64,
     loss: Option<HoldLoss>,
+    /// The tokens of the locks after the first, in the order of their acquisition.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    further_fences: Vec<u64>,
 }
 
 /// The table of the previous agent, with a guard for each held lock.
@@ -106,10 +109,14 @@ impl LockApi {
 
 fn save(hold: &ApiHold) -> SavedHold {
     let progress = hold.progress();
-    let saved_lock = |lock: &ProxiedLock, loss| SavedLock {
-        fence: lock.fence(),
-        since_nanos: lock.since.as_nanos(),
-        loss,
+    let saved_lock = |lock: &ProxiedLock, loss| {
+        let mut fences = lock.fences();
+        SavedLock {
+            fence: fences.remove(0),
+            since_nanos: lock.since.as_nanos(),
+            loss,
+            further_fences: fences,
+        }
     };
     let lock = match &progress.state {
         ApiHoldState::Held(lock) => Some(saved_lock(lock, None)),
@@ -162,7 +169,8 @@ pub(super) fn restore(
 
 fn restore_lock(proxy: &Client, request: &HoldRequest, saved: SavedLock) -> Option<ApiHoldState> {
     let since = Time::from_nanos(saved.since_nanos);
-    let lock = ProxiedLock::restore(proxy, request, saved.fence, since)?;
+    let fences = [vec![saved.fence], saved.further_fences].concat();
+    let lock = ProxiedLock::restore(proxy, request, &fences, since)?;
     Some(match saved.loss {
         Some(loss) => ApiHoldState::Lost(loss, lock),
         None => ApiHoldState::Held(lock),

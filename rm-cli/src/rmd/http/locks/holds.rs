@@ -10,7 +10,6 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use metrics::gauge;
-use rm_core::runtime::AcquireError;
 use rm_core::session::{LeaseTerms, ProxyLease};
 use rm_core::time::Time;
 use rm_process::Unpoisoned as _;
@@ -20,9 +19,10 @@ use tokio::sync::Notify;
 
 use super::exits::CallerExit;
 use super::losses::{HoldLoss, LossCause};
-use super::proxied::ProxiedLock;
+use super::proxied::{HoldRefusal, ProxiedLock};
 use super::request::HoldRequest;
-use super::{LockApi, now};
+use super::target::FenceField;
+use super::{LockApi, NAMES_MAX, now};
 
 /// How long the ID of an ended hold is remembered, and the maximum number of such IDs. If a delayed
 /// `PUT` arrives later, its hold only expires.
@@ -54,6 +54,8 @@ pub(super) struct ApiHolds {
 #[derive(Default)]
 pub(super) struct HoldTable {
     pub(super) live: HashMap<HoldKey, Arc<ApiHold>>,
+    /// The number of lock names in the live holds.
+    names: usize,
     pub(super) ended: HashMap<HoldKey, HoldEnd>,
     ended_order: VecDeque<(Time, HoldKey)>,
 }
@@ -86,13 +88,16 @@ pub(super) enum HoldEnd {
     Released,
     Lost(HoldLoss),
     #[serde(skip)]
-    Refused(Arc<AcquireError>),
+    Refused(Arc<HoldRefusal>),
 }
 
 /// The state of a hold, as reported to its caller.
 pub(super) enum HoldStatus {
     Waiting,
-    Held { fence: u64, validity: Duration },
+    Held {
+        fence: FenceField,
+        validity: Duration,
+    },
     Over(HoldEnd),
 }
 
@@ -109,6 +114,7 @@ pub(super) enum NotStarted {
     Ended(HoldEnd),
     OtherBody,
     TooMany,
+    TooManyNames,
     Unwatchable(io::Error),
 }
 
@@ -155,6 +161,7 @@ impl ApiHolds {
 
         let mut table = self.table();
         table.live.remove(&hold.key);
+        table.names -= hold.request.target.name_count();
         table.remember(hold.key, end.clone());
         table.publish_size();
         end
@@ -196,6 +203,9 @@ impl LockApi {
             (None, None) if table.live.len() >= self.holds.capacity => {
                 return Err(NotStarted::TooMany);
             }
+            (None, None) if table.names + request.target.name_count() > NAMES_MAX => {
+                return Err(NotStarted::TooManyNames);
+            }
             (None, None) => drop(table),
         }
 
@@ -213,6 +223,7 @@ impl LockApi {
     pub(super) fn drive(&'static self, hold: Arc<ApiHold>, exit: CallerExit) {
         let mut table = self.holds.table();
         table.live.insert(hold.key, Arc::clone(&hold));
+        table.names += hold.request.target.name_count();
         table.publish_size();
 
         self.spawn(async move {
@@ -229,7 +240,7 @@ impl LockApi {
     }
 
     /// Acquires the lock unless it is held, and records its loss. Returns only if the request fails.
-    async fn acquire_and_watch(&self, hold: &ApiHold) -> AcquireError {
+    async fn acquire_and_watch(&self, hold: &ApiHold) -> HoldRefusal {
         if matches!(hold.progress().state, ApiHoldState::Waiting) {
             match ProxiedLock::acquire(&self.proxy, &hold.request, hold.received).await {
                 Ok(lock) => hold.on_acquired(lock),
@@ -280,7 +291,7 @@ impl LockApi {
         match state {
             ApiHoldState::Waiting => HoldStatus::Waiting,
             ApiHoldState::Held(lock) => HoldStatus::Held {
-                fence: lock.fence(),
+                fence: hold.request.target.fence_field(&lock.fences()),
                 // The clock is read first, so that a pause here cannot extend the validity.
                 validity: lease.grant(received, now(), lock.valid_for()),
             },

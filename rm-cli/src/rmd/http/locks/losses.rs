@@ -70,12 +70,14 @@ impl HoldLoss {
         Self { cause, reason }
     }
 
-    /// Counts and logs the loss of the lock that `request` has held.
+    /// Counts and logs the loss of the lock that `request` has held. Several locks are logged with
+    /// the first name and their number.
     pub(super) fn report(&self, request: &HoldRequest) {
         self.cause.count(1);
         tracing::warn!(
             target: LOG_TARGET,
-            name = request.body.name,
+            name = request.target.parts[0].describe(),
+            names = request.body.locks.as_ref().map(Vec::len),
             label = request.body.label,
             cause = self.cause.name(),
             reason = &*self.reason,

@@ -6,9 +6,10 @@
 //! | `api` | The routes and their responses |
 //! | `writer` | The route that returns the writer of a lock |
 //! | `request` | The validation of a request for a lock |
+//! | `target` | The lock, the semaphore or the several locks that a request names |
 //! | `sender` | The identification of the process that writes to a Unix socket |
 //! | `holds` | The table of holds, and the task that drives each one |
-//! | `proxied` | The acquisition, validity and loss of one lock |
+//! | `proxied` | The acquisition, validity and loss of the locks of one hold |
 //! | `exits` | The watch for a caller's exit |
 //! | `handover` | The transfer of the table to the next agent |
 //! | `losses` | The log lines and metrics for lost holds and refused requests |
@@ -58,10 +59,13 @@ mod losses;
 mod proxied;
 mod request;
 mod sender;
+mod target;
 mod writer;
 
 /// Maximum number of holds, held or waiting. It is at most a quarter of the limit of open files.
 const HOLDS_MAX: u64 = 16_384;
+/// Maximum number of lock names in all holds together.
+const NAMES_MAX: usize = 65_536;
 /// Maximum number of requests that wait for a change of writer, as a part of the number of holds.
 const HOLDS_PER_WATCHER: usize = 4;
 /// How long a connection may be idle.

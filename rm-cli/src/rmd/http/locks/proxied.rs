@@ -1,4 +1,7 @@
-//! A lock that the proxy holds for a caller: its acquisition, its validity and its loss.
+//! The lock that the proxy holds for a caller: its acquisition, its validity and its loss.
+//!
+//! Several locks of one hold act as one. They have the validity of the shortest, and the loss of any
+//! of them is the loss of all.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -22,20 +25,40 @@ const STALE_CREDIT_PAUSE: Duration = Duration::from_millis(10);
 /// The promises come first, so that a deferred revocation takes effect before the release.
 pub(super) struct ProxiedLock {
     promises: Vec<Promise>,
-    guard: Box<dyn AnyGuard>,
+    /// The guard of each part of the request's target.
+    guards: Vec<Box<dyn AnyGuard>>,
     /// The time of the grant.
     pub(super) since: Time,
     /// The latest known deadline of the agent's leases that cover the lock.
     backed_until: Time,
 }
 
+/// The failure of a request.
+#[derive(Debug)]
+pub(super) struct HoldRefusal {
+    pub(super) error: AcquireError,
+    /// The lock that could not be acquired, if the request lists several.
+    pub(super) name: Option<String>,
+}
+
+impl From<AcquireError> for HoldRefusal {
+    fn from(error: AcquireError) -> Self {
+        Self { error, name: None }
+    }
+}
+
 impl ProxiedLock {
-    fn new(proxy: &Client, request: &HoldRequest, guard: Box<dyn AnyGuard>, since: Time) -> Self {
+    fn new(
+        proxy: &Client,
+        request: &HoldRequest,
+        guards: Vec<Box<dyn AnyGuard>>,
+        since: Time,
+    ) -> Self {
         let keys = request.resources.iter().map(|(key, _)| key.clone());
-        let promises = keys.map(|key| proxy.promise(request.mode.type_id(), key));
+        let promises = keys.map(|key| proxy.promise(request.target.type_id(), key));
         Self {
             promises: promises.collect(),
-            guard,
+            guards,
             since,
             backed_until: Time::ZERO,
         }
@@ -46,17 +69,16 @@ impl ProxiedLock {
         proxy: &Client,
         request: &HoldRequest,
         received: Time,
-    ) -> Result<Self, AcquireError> {
+    ) -> Result<Self, HoldRefusal> {
+        let is_behind_relay = |error: &AcquireError| {
+            let is_timeout = matches!(error, AcquireError::Timeout { .. });
+            is_timeout && error.holders().iter().any(|holder| holder.mode.is_empty())
+        };
         match Self::acquire_within(proxy, request, received, request.timeout).await {
             // A timeout names a holder behind a relay only as that relay. A try request asks.
-            Err(timeout @ AcquireError::Timeout { .. })
-                if timeout
-                    .holders()
-                    .iter()
-                    .any(|holder| holder.mode.is_empty()) =>
-            {
+            Err(timeout) if is_behind_relay(&timeout.error) => {
                 match Self::acquire_within(proxy, request, now(), Some(Duration::ZERO)).await {
-                    Err(busy) if busy.holders().is_empty() => Err(timeout),
+                    Err(busy) if busy.error.holders().is_empty() => Err(timeout),
                     decided => decided,
                 }
             }
@@ -69,26 +91,23 @@ impl ProxiedLock {
         request: &HoldRequest,
         received: Time,
         timeout: Option<Duration>,
-    ) -> Result<Self, AcquireError> {
-        let (name, label) = (&request.name, request.body.label.as_deref());
+    ) -> Result<Self, HoldRefusal> {
         loop {
-            let age = now().since(received);
-            let left = timeout.map(|timeout| timeout.saturating_sub(age));
-            let asked = (request.mode).acquire_backdated(proxy.domain(), name, label, left, age);
-            let mut lock = match asked.await {
-                Ok(guard) => Self::new(proxy, request, guard, now()),
-                Err(AcquireError::SessionLost(_)) => {
+            let mut lock = match acquire_parts(proxy, request, received, timeout).await {
+                Ok(guards) => Self::new(proxy, request, guards, now()),
+                Err(refusal) if matches!(refusal.error, AcquireError::SessionLost(_)) => {
                     tokio::task::yield_now().await;
                     continue;
                 }
-                Err(error) => return Err(error),
+                Err(refusal) => return Err(refusal),
             };
 
             // The proxy's cache can still have credit that was revoked, or that the agent has lost.
+            // An earlier part may also have been lost during the wait for a later one.
             if !lock.valid_for().is_zero() && lock.loss().is_none() {
                 return Ok(lock);
             }
-            lock.discard(left).await?;
+            lock.discard(time_left(timeout, received)).await?;
         }
     }
 
@@ -96,7 +115,7 @@ impl ProxiedLock {
     async fn discard(self, timeout: Option<Duration>) -> Result<(), AcquireError> {
         let mut promises = self.promises.into_iter();
         let revoked = promises.find(|promise| promise.revocation().is_some());
-        drop((promises, self.guard));
+        drop((promises, self.guards));
 
         match revoked {
             // A revoked lock stays cached until its earlier holders have ended.
@@ -117,24 +136,27 @@ impl ProxiedLock {
     pub(super) fn restore(
         proxy: &Client,
         request: &HoldRequest,
-        fence: u64,
+        fences: &[u64],
         since: Time,
     ) -> Option<Self> {
-        let former = FormerHold {
-            label: request.body.label.as_deref().unwrap_or_default(),
-            fence: Some(fence),
-            since,
-        };
-        let guard = request
-            .mode
-            .restore(proxy.domain(), &request.name, former)?;
-        let mut lock = Self::new(proxy, request, guard, since);
+        let mut guards = Vec::new();
+        for (index, part) in request.target.parts.iter().enumerate() {
+            let former = FormerHold {
+                label: request.body.label.as_deref().unwrap_or_default(),
+                fence: Some(*fences.get(index)?),
+                since,
+            };
+            guards.push(part.restore(proxy.domain(), former)?);
+        }
+
+        let mut lock = Self::new(proxy, request, guards, since);
         lock.valid_for();
         Some(lock)
     }
 
-    pub(super) fn fence(&self) -> u64 {
-        self.guard.fence()
+    /// Returns the token of each part of the request's target.
+    pub(super) fn fences(&self) -> Vec<u64> {
+        self.guards.iter().map(|guard| guard.fence()).collect()
     }
 
     /// Returns how long both the proxy's lease and the agent's leases cover the lock.
@@ -144,7 +166,7 @@ impl ProxiedLock {
         };
         self.backed_until = backed_until;
 
-        let guarded_for = self.guard.valid_for().unwrap_or_default();
+        let guarded_for = self.guards.valid_for().unwrap_or_default();
         guarded_for.min(backed_until.since(now()))
     }
 
@@ -166,13 +188,13 @@ impl ProxiedLock {
             return Some(HoldLoss::new(LossCause::Revoked, reason));
         }
 
-        let reason: Arc<str> = self.guard.why_lost()?.to_string().into();
+        let reason: Arc<str> = self.guards.why_lost()?.to_string().into();
         Some(HoldLoss::new(LossCause::Outage, reason))
     }
 
     /// Returns a future that completes when the lock is lost or released.
     pub(super) fn ended(&self) -> impl Future<Output = ()> + use<> {
-        let mut lost = self.guard.loss_signal();
+        let mut lost = self.guards.loss_signal();
         let revocations = self.promises.iter().map(Promise::revoked);
         let mut revocations: Vec<_> = revocations.map(Box::pin).collect();
 
@@ -185,4 +207,31 @@ impl ProxiedLock {
             Pin::new(&mut lost).poll(cx).map(drop)
         })
     }
+}
+
+/// Acquires the parts of a request one at a time, within one timeout. Cancel safe.
+///
+/// The guards have no promises yet, so a waiting request does not delay the revocation of a part.
+async fn acquire_parts(
+    proxy: &Client,
+    request: &HoldRequest,
+    received: Time,
+    timeout: Option<Duration>,
+) -> Result<Vec<Box<dyn AnyGuard>>, HoldRefusal> {
+    let label = request.body.label.as_deref();
+    let mut guards = Vec::new();
+    for part in &request.target.parts {
+        let left = time_left(timeout, received);
+        let age = now().since(received);
+        let guard = part.acquire(proxy.domain(), label, left, age).await;
+        guards.push(guard.map_err(|error| HoldRefusal {
+            error,
+            name: request.body.locks.is_some().then(|| part.describe()),
+        })?);
+    }
+    Ok(guards)
+}
+
+fn time_left(timeout: Option<Duration>, received: Time) -> Option<Duration> {
+    timeout.map(|timeout| timeout.saturating_sub(now().since(received)))
 }

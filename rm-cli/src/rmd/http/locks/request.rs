@@ -10,40 +10,50 @@ use rm_core::resource::ResourceType as _;
 use rm_core::session::LeaseTerms;
 use rm_node::Node;
 use rm_node::internal::NodeExt as _;
-use rm_node::internal::any_lock::AnyMode;
-use rm_rwlock::RwLockType;
 use rm_types::PathType;
 use serde::{Deserialize, Serialize};
 
+use super::api::invalid;
 use super::sender::Sender;
+use super::target::{HoldTarget, ListedLock};
 use super::{ApiCaller, LockApi, identity_of};
 use crate::rmd::http::routes::HttpReply;
 
 /// The default lease, in milliseconds.
 const LEASE_MS: u64 = 10_000;
+/// Maximum length of a label before it is truncated. The table keeps the whole label.
+const LABEL_BYTES_MAX: usize = 4 * 1_024;
 
-/// The body of `PUT /v1/holds/ID`.
+/// The body of `PUT /v1/holds/ID`, which is also saved in the handover file.
+///
+/// An agent refuses a request or a handover with an unknown field. Fields that release 0.1.2 does not
+/// know are therefore saved only if they are set.
 #[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
 #[serde(deny_unknown_fields)]
 pub(super) struct HoldBody {
-    pub(super) name: String,
-    r#type: Option<String>,
-    mode: Option<String>,
+    pub(super) name: Option<String>,
+    pub(super) r#type: Option<String>,
+    pub(super) mode: Option<String>,
     pub(super) label: Option<String>,
     lease_ms: Option<u64>,
     timeout_ms: Option<u64>,
     release_on_exit: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) capacity: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) units: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) locks: Option<Vec<ListedLock>>,
 }
 
 /// A valid request.
 #[derive(Debug)]
 pub(super) struct HoldRequest {
     pub(super) body: HoldBody,
-    pub(super) name: ResourceKey,
-    pub(super) mode: AnyMode,
+    pub(super) target: HoldTarget,
     pub(super) terms: LeaseTerms,
     pub(super) timeout: Option<Duration>,
-    /// The resources that the lock consists of.
+    /// The resources that the locks consist of.
     pub(super) resources: Vec<(ResourceKey, Access)>,
     /// The process whose exit releases the lock.
     pub(super) process: Option<i32>,
@@ -77,24 +87,22 @@ impl HoldRequest {
         user: Option<u32>,
         process: Option<i32>,
     ) -> Result<Self, HttpReply> {
-        let invalid = |error: &dyn ToString, hint| {
-            HttpReply::refuse(StatusCode::BAD_REQUEST, &error.to_string(), hint)
-        };
-        let bad_name = |error: &dyn ToString| invalid(error, "correct `name`");
-        let name = ResourceKey::new(body.name.as_bytes()).map_err(|error| bad_name(&error))?;
-        let kind = body.r#type.as_deref().unwrap_or(RwLockType::NAME);
-        let mode = AnyMode::named(declared, kind, body.mode.as_deref().unwrap_or("write"));
-        let mode = mode.map_err(|error| invalid(&error, "correct `type` or `mode`"))?;
+        if body.label.as_ref().map_or(0, String::len) > LABEL_BYTES_MAX {
+            let error = format!("the label is longer than {LABEL_BYTES_MAX} bytes");
+            let status = StatusCode::PAYLOAD_TOO_LARGE;
+            return Err(HttpReply::refuse(status, &error, "shorten `label`"));
+        }
+        let target = HoldTarget::parse(declared, &body)?;
+        let resources = target.resources();
         let terms = LeaseTerms::new(Duration::from_millis(body.lease_ms.unwrap_or(LEASE_MS)));
 
         Ok(Self {
-            resources: mode.resources(&name).map_err(|error| bad_name(&error))?,
-            terms: terms.map_err(|error| invalid(&error, "correct `lease_ms`"))?,
+            resources: resources.map_err(|error| invalid(&error.to_string(), "correct `name`"))?,
+            terms: terms.map_err(|error| invalid(&error.to_string(), "correct `lease_ms`"))?,
             timeout: body.timeout_ms.map(Duration::from_millis),
             user,
             body,
-            name,
-            mode,
+            target,
             process,
         })
     }
@@ -110,7 +118,7 @@ impl HoldRequest {
         if !node.has_rules() {
             return Ok(());
         }
-        let (rules, type_id) = (node.rules(), self.mode.type_id());
+        let (rules, type_id) = (node.rules(), self.target.type_id());
         let identity = identity_of(self.user);
         self.resources.iter().try_for_each(|(key, access)| {
             let allowance = match rules.allowance(&identity, type_id, key) {

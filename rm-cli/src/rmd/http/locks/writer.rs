@@ -90,7 +90,7 @@ impl LockApi {
         let target = Target::Resource(RwLockType::ID, &query.name);
         if let Err(why) = rules.check(&identity, Action::Inspect, target) {
             let why = why.to_string();
-            return Err(refused(&AcquireError::NotAllowed { why }));
+            return Err(refused(&AcquireError::NotAllowed { why }.into()));
         }
 
         let lock = self.proxy.rw_lock(query.name.as_bytes());
@@ -109,7 +109,7 @@ impl LockApi {
             Ok(Some(writer)) if Some(writer.fence) < known => Err(unknown_writer()),
             Ok(writer) => Ok(writer),
             Err(AcquireError::Unavailable) => Err(unknown_writer()),
-            Err(error) => Err(refused(&error)),
+            Err(error) => Err(refused(&error.into())),
         }
     }
 }

@@ -1,0 +1,258 @@
+//! The target of a hold: one lock, units of a semaphore, or several read-write locks.
+
+use std::num::NonZeroU64;
+use std::time::Duration;
+
+use rm_core::access::Access;
+use rm_core::id::{NAME_BYTES_MAX, ResourceKey, TypeId};
+use rm_core::modes::DeclaredType;
+use rm_core::resource::ResourceType as _;
+use rm_core::runtime::{AcquireError, Domain, Held};
+use rm_node::internal::any_lock::{AnyGuard, AnyMode, FormerHold};
+use rm_rwlock::all::LOCKS_MAX;
+use rm_rwlock::{LockMode, RwLockType};
+use rm_types::semaphore::Units;
+use rm_types::{Semaphore, SemaphoreType};
+use serde::{Deserialize, Serialize};
+
+use super::api::invalid;
+use super::request::HoldBody;
+use crate::rmd::http::routes::HttpReply;
+
+/// An element of the field `locks`.
+#[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ListedLock {
+    name: String,
+    mode: Option<String>,
+}
+
+/// The locks of a hold.
+#[derive(Debug)]
+pub(super) struct HoldTarget {
+    /// The distinct locks, in the order of their acquisition. They have one type, and there is at
+    /// least one.
+    pub(super) parts: Vec<TargetPart>,
+    /// The index in `parts` of each element of the field `locks`, if the request has that field.
+    listed: Option<Vec<usize>>,
+}
+
+/// One lock or semaphore of a hold.
+#[derive(Clone, Debug)]
+pub(super) struct TargetPart {
+    name: ResourceKey,
+    level: TargetLevel,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum TargetLevel {
+    Mode(AnyMode),
+    Units(u64),
+}
+
+/// The fencing tokens of a hold, as a field of a response.
+#[derive(Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum FenceField {
+    Fence(String),
+    /// The token of each element of the field `locks`.
+    Fences(Vec<String>),
+}
+
+impl HoldTarget {
+    pub(super) fn parse(declared: &[DeclaredType], body: &HoldBody) -> Result<Self, HttpReply> {
+        let is_semaphore = body.capacity.is_some()
+            || body.units.is_some()
+            || body.r#type.as_deref() == Some(SemaphoreType::NAME);
+        let has_single_fields = is_semaphore || body.r#type.is_some() || body.mode.is_some();
+
+        let part = match (&body.name, &body.locks) {
+            (Some(name), None) if is_semaphore => TargetPart::semaphore(name, body)?,
+            (Some(name), None) => {
+                TargetPart::lock(declared, name, body.r#type.as_deref(), body.mode.as_deref())?
+            }
+            (None, Some(locks)) if !has_single_fields => return Self::several(locks),
+            (_, Some(_)) => {
+                let error = "a request for several locks can list only read-write locks";
+                let hint = "omit `name`, `type`, `mode`, `capacity` and `units`";
+                return Err(invalid(error, hint));
+            }
+            (None, None) => {
+                return Err(invalid(
+                    "the request names no lock",
+                    "set `name` or `locks`",
+                ));
+            }
+        };
+        Ok(Self {
+            parts: vec![part],
+            listed: None,
+        })
+    }
+
+    fn several(locks: &[ListedLock]) -> Result<Self, HttpReply> {
+        let parse =
+            |lock: &ListedLock| TargetPart::lock(&[], &lock.name, None, lock.mode.as_deref());
+        let requested = locks.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
+
+        // `lock_all` uses the same order, so neither can deadlock with the other. A writer sorts
+        // before a reader of the same name, and is kept.
+        let mut parts = requested.clone();
+        parts.sort_by(|one, other| one.sort_key().cmp(&other.sort_key()));
+        parts.dedup_by(|next, first| next.name == first.name);
+        if !(1..=LOCKS_MAX).contains(&parts.len()) {
+            let error = format!("cannot acquire {} locks together", parts.len());
+            return Err(invalid(&error, &format!("list 1 to {LOCKS_MAX} locks")));
+        }
+
+        let index_of = |wanted: &TargetPart| {
+            parts.partition_point(|part| part.name.as_bytes() < wanted.name.as_bytes())
+        };
+        let listed = Some(requested.iter().map(index_of).collect());
+        Ok(Self { parts, listed })
+    }
+
+    pub(super) fn type_id(&self) -> TypeId {
+        match self.parts[0].level {
+            TargetLevel::Mode(mode) => mode.type_id(),
+            TargetLevel::Units(_) => SemaphoreType::ID,
+        }
+    }
+
+    /// Returns the number of names in the request, including duplicates.
+    pub(super) fn name_count(&self) -> usize {
+        self.listed.as_ref().map_or(1, Vec::len)
+    }
+
+    /// Returns the resources that the locks consist of, each with the access that it needs.
+    pub(super) fn resources(&self) -> Result<Vec<(ResourceKey, Access)>, AcquireError> {
+        let mut resources = Vec::new();
+        for TargetPart { name, level } in &self.parts {
+            match *level {
+                TargetLevel::Mode(mode) => resources.extend(mode.resources(name)?),
+                TargetLevel::Units(units) => {
+                    let capital = SemaphoreType::default().capital(name);
+                    resources.push((name.clone(), SemaphoreType::access(&Units(units), &capital)));
+                }
+            }
+        }
+        Ok(resources)
+    }
+
+    /// Arranges the tokens of the parts as the caller expects them.
+    pub(super) fn fence_field(&self, fences: &[u64]) -> FenceField {
+        let text = |&index: &usize| fences[index].to_string();
+        match &self.listed {
+            Some(listed) => FenceField::Fences(listed.iter().map(text).collect()),
+            None => FenceField::Fence(text(&0)),
+        }
+    }
+}
+
+impl TargetPart {
+    fn lock(
+        declared: &[DeclaredType],
+        name: &str,
+        kind: Option<&str>,
+        mode: Option<&str>,
+    ) -> Result<Self, HttpReply> {
+        let name = ResourceKey::new(name.as_bytes());
+        let name = name.map_err(|error| invalid(&error.to_string(), "correct `name`"))?;
+
+        let kind = kind.unwrap_or(RwLockType::NAME);
+        let mode = AnyMode::named(declared, kind, mode.unwrap_or("write"));
+        let mode = mode.map_err(|error| invalid(&error, "correct `type` or `mode`"))?;
+
+        let level = TargetLevel::Mode(mode);
+        Ok(Self { name, level })
+    }
+
+    fn semaphore(name: &str, body: &HoldBody) -> Result<Self, HttpReply> {
+        let kind = body.r#type.as_deref().unwrap_or(SemaphoreType::NAME);
+        if kind != SemaphoreType::NAME || body.mode.is_some() {
+            let error = "a semaphore has no lock type and no mode";
+            return Err(invalid(error, "omit `type` and `mode`"));
+        }
+        let Some(capacity) = body.capacity.and_then(NonZeroU64::new) else {
+            let error = "a semaphore needs a capacity of at least 1";
+            return Err(invalid(error, "set `capacity`"));
+        };
+
+        // The server would report an excess like one of its limits, which invites a retry.
+        let units = body.units.unwrap_or(1);
+        if !(1..=capacity.get()).contains(&units) {
+            let error = format!("cannot acquire {units} units of this semaphore");
+            return Err(invalid(&error, &format!("request 1 to {capacity} units")));
+        }
+
+        let name = SemaphoreType::join(name.as_bytes(), capacity).ok_or_else(|| {
+            let longest = NAME_BYTES_MAX - format!("#{capacity}").len();
+            let error = format!("the name of this semaphore must have 1 to {longest} bytes");
+            invalid(&error, "correct `name`")
+        })?;
+        let level = TargetLevel::Units(units);
+        Ok(Self { name, level })
+    }
+
+    fn sort_key(&self) -> (&[u8], bool) {
+        let is_read = matches!(
+            self.level,
+            TargetLevel::Mode(AnyMode::ReadWrite(LockMode::Read))
+        );
+        (self.name.as_bytes(), is_read)
+    }
+
+    /// Returns the name of the resource, for a message.
+    pub(super) fn describe(&self) -> String {
+        String::from_utf8_lossy(self.name.as_bytes()).into_owned()
+    }
+
+    /// Acquires the part in the place of a request that was made `age` ago. A `timeout` of zero
+    /// makes a try request. Cancel safe.
+    pub(super) async fn acquire(
+        &self,
+        domain: &Domain,
+        label: Option<&str>,
+        timeout: Option<Duration>,
+        age: Duration,
+    ) -> Result<Box<dyn AnyGuard>, AcquireError> {
+        let units = match self.level {
+            TargetLevel::Mode(mode) => {
+                let request = mode.acquire_backdated(domain, &self.name, label, timeout, age);
+                return request.await;
+            }
+            TargetLevel::Units(units) => units,
+        };
+
+        let (name, capacity) = SemaphoreType::split(&self.name).expect("the name was joined");
+        let semaphore = Semaphore::new(domain, name, capacity.get());
+        let request = match timeout {
+            Some(Duration::ZERO) => semaphore.try_acquire_owned(units),
+            Some(timeout) => semaphore.acquire_owned(units).timeout(timeout),
+            None => semaphore.acquire_owned(units),
+        };
+        let request = request.label(label.unwrap_or_default()).priority(age);
+        Ok(Box::new(request.await?))
+    }
+
+    /// Recreates the guard of `former`. Returns `None` if the loaded credit does not cover it.
+    pub(super) fn restore(
+        &self,
+        domain: &Domain,
+        former: FormerHold<'_>,
+    ) -> Option<Box<dyn AnyGuard>> {
+        match self.level {
+            TargetLevel::Mode(mode) => mode.restore(domain, &self.name, former),
+            TargetLevel::Units(units) => {
+                let resource = domain.resource::<SemaphoreType>(&self.name).ok()?;
+                let FormerHold {
+                    label,
+                    fence,
+                    since,
+                } = former;
+                let held = Held::restore(resource, &Units(units), label, fence, since)?;
+                Some(Box::new(held))
+            }
+        }
+    }
+}
