@@ -4,9 +4,13 @@
 //! Some files record their own inode or the boot ID, so that a copy is not trusted. The tests
 //! replace only those records, and the checksum that covers them.
 
+#[cfg(target_os = "linux")]
+mod http_holds;
+
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::{Duration, SystemTime};
 
 use rm_test_support::cli::{Daemon, RMD};
@@ -237,25 +241,21 @@ fn handover_file_is_decoded() {
     }
 }
 
-/// The file holds readings of a clock that starts at boot, so its leases may or may not have expired.
-/// The agent checks the leases only after it has decoded the whole file.
-fn assert_handover_is_decoded(release: &str) {
-    let dir = tempfile::tempdir().expect("a directory");
-    let path = dir.path().join("agent.sock.handover");
+/// Copies a handover file into `dir`, and returns the command of the agent that finds it there.
+fn agent_with_handover(dir: &Path, file: &Path) -> Command {
+    let path = dir.join("agent.sock.handover");
     let identity = create(&path);
     let offsets = fs::read_to_string("/proc/self/timens_offsets").ok();
     let seal = (identity, creation_time(&path), "agent.sock", offsets);
     let seal = serde_json::to_string(&seal).expect("JSON");
     // The seal is field 2, and the last occurrence of a field wins.
     let length = [seal.len() as u8 | 0x80, (seal.len() >> 7) as u8];
-    let bytes = read(&recorded(release, "agent.sock.handover"));
+    let bytes = read(file);
     let old = without_checksum(&bytes);
     write_with_checksum(&path, &[old, &[0x12], &length, seal.as_bytes()]);
 
     let mut command = program(&RMD);
-    command
-        .current_dir(dir.path())
-        .env_remove("STATE_DIRECTORY");
+    command.current_dir(dir).env_remove("STATE_DIRECTORY");
     command.args(["--agent", "--name", "agent", "--log", "info"]);
     command.args([
         "--listen",
@@ -263,6 +263,14 @@ fn assert_handover_is_decoded(release: &str) {
         "--creditor",
         "unix:server.sock",
     ]);
+    command
+}
+
+/// The file holds readings of a clock that starts at boot, so its leases may or may not have expired.
+/// The agent checks the leases only after it has decoded the whole file.
+fn assert_handover_is_decoded(release: &str) {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut command = agent_with_handover(dir.path(), &recorded(release, "agent.sock.handover"));
     command.arg("--lock-types");
     command.arg(recorded(V0_1_1, "lock-types.toml"));
     let agent = Running::start(command);
