@@ -6,7 +6,8 @@
 //! nested `rmctl lock` commands. One node may also run unrelated tasks, which a server cannot
 //! distinguish. A cycle is therefore confirmed only if the node and a non-empty label match for
 //! every holder on it. The HTTP callers of an agent are separate programs with one node, so only
-//! their labels connect them.
+//! their labels connect them. The default label of such a caller names its process. It connects
+//! requests only within one agent, and confirms nothing.
 //!
 //! **Limits.** The search queries at most [`NAMES_MAX`] resources, to a depth of [`DEPTH_MAX`], in
 //! at most [`STEPS_MAX`] steps. It reports at most [`PATHS_MAX`] paths.
@@ -66,13 +67,26 @@ impl WaitingHolder {
 }
 
 fn is_confirmed_same(node: NodeRef<'_>, label: &str, wait: &LongWait) -> bool {
-    node.is(wait.owner()) && !label.is_empty() && label == wait.label
+    node.is(wait.owner()) && names_a_task(&wait.node, label) && label == wait.label
 }
 
-/// Returns `true` if the holder and the request have the same program or the same non-empty label.
+/// Returns `false` for an empty label, and for `PROGRAM (pid N)`, which the HTTP clients use by
+/// default.
+fn names_a_task(node: &str, label: &str) -> bool {
+    let suffix = label
+        .strip_suffix(')')
+        .and_then(|rest| rest.rsplit_once(" (pid "));
+    let has_process_id = suffix.is_some_and(|(_, id)| id.parse::<u32>().is_ok());
+    let is_default = has_process_id && node.ends_with(HTTP_CALLERS);
+    !label.is_empty() && !is_default
+}
+
+/// Returns `true` if the holder and the request have the same program or the same task's label.
 fn is_same(holder: &GraphHolder, wait: &LongWait) -> bool {
-    let by_label = !holder.label.is_empty() && holder.label == wait.label;
-    let by_node = holder.owner().is(wait.owner()) && !holder.node.ends_with(HTTP_CALLERS);
+    let has_same_label = !holder.label.is_empty() && holder.label == wait.label;
+    let by_label = has_same_label && names_a_task(&holder.node, &holder.label);
+    let by_node =
+        holder.owner().is(wait.owner()) && (has_same_label || !holder.node.ends_with(HTTP_CALLERS));
     by_node || by_label
 }
 
@@ -362,6 +376,16 @@ mod tests {
         assert!(!is_same(&holder("a/http", "x"), &wait("a/http", "y")));
         assert!(!is_same(&holder("a/http", ""), &wait("a/http", "")));
         assert!(is_same(&holder("a/http", "x"), &wait("a/http", "x")));
+    }
+
+    #[test]
+    fn default_label_of_an_http_caller_names_a_process_and_not_a_task() {
+        let label = "billing (pid 1)";
+        assert!(is_same(&holder("a/http", label), &wait("a/http", label)));
+        assert!(!is_same(&holder("a/http", label), &wait("b/http", label)));
+
+        let caller = ("a/http", label);
+        assert!(!cycle([caller, caller], caller).is_deadlock());
     }
 
     #[test]
