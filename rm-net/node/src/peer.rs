@@ -50,6 +50,7 @@ use crate::peer::direct_reader::DirectReader;
 use crate::peer::node_state::SharedNodeState;
 use crate::sys::clock::read_lease_clock;
 
+mod closing;
 pub(crate) mod connection;
 pub(crate) mod connection_limiter;
 pub(crate) mod direct_reader;
@@ -66,7 +67,7 @@ mod session_task;
 mod timer;
 mod writer;
 
-pub(crate) use self::session_task::DISCONNECT_MAX;
+pub(crate) use self::closing::DISCONNECT_MAX;
 
 /// Limit on the data that may await a peer's acknowledgment. Exceeding it means that the peer is
 /// not reading and that the queued messages cannot be merged. The window is large enough to hold
@@ -100,12 +101,14 @@ struct SessionState {
 }
 
 impl SessionState {
+    /// Passes a packet to the session, and records the evidence that the peer is responsive.
     fn on_packet(&mut self, now: Time, body: Body, fx: &mut SessionEffects) {
         if body.is_renewal() {
             self.renewed_at = Some(now);
         } else if matches!(body, Body::RenewIdle { .. }) {
             self.renewed_at = None;
         }
+
         self.session.on_packet(now, body, fx);
         if self.session.in_flight() == 0 {
             self.unanswered_since = None;
@@ -139,7 +142,7 @@ pub(crate) struct Peer {
     /// to end.
     changed: Notify,
     /// Out-of-band packets, which the driver sends without involving the session's state machine.
-    aside: Mutex<VecDeque<Body>>,
+    out_of_band: Mutex<VecDeque<Body>>,
     /// Set while the reader is processing input. The reader flushes when it has finished.
     is_reading: AtomicBool,
     /// Set if the most recent grants arrived as a large batch and no lease renewal response has
@@ -196,7 +199,7 @@ impl Peer {
             direct: (node_state.reads_directly.load(Ordering::Relaxed)).then(Box::default),
             next: Mutex::new(NextConnection::Open(None)),
             changed: Notify::new(),
-            aside: Mutex::default(),
+            out_of_band: Mutex::default(),
             is_reading: AtomicBool::new(false),
             had_batch: AtomicBool::new(false),
             ends_with_return: AtomicBool::new(false),
@@ -229,9 +232,12 @@ impl Peer {
         if matches!(item.message, Message::Want(_)) {
             self.requests.note();
         }
+
         let is_return = matches!(item.message, Message::Return { .. });
         // Relaxed: the flag only selects which task writes.
         self.ends_with_return.store(is_return, Ordering::Relaxed);
+
+        // The caller holds a resource lock, so it cannot end an overrun session itself.
         let session = &mut self.state().session;
         if let Err(full) = session.push(item) {
             let _ = self.overrun.set(full);
@@ -261,8 +267,8 @@ impl Peer {
         self.state().session.has_room()
     }
 
-    fn aside(&self) -> MutexGuard<'_, VecDeque<Body>> {
-        self.aside.lock().unpoisoned()
+    fn out_of_band(&self) -> MutexGuard<'_, VecDeque<Body>> {
+        self.out_of_band.lock().unpoisoned()
     }
 
     /// Sends an out-of-band packet. Returns `false` if there is no connection or the queue is full.
@@ -270,13 +276,15 @@ impl Peer {
         if self.connection().is_none() {
             return false;
         }
-        let mut aside = self.aside();
-        let has_room = aside.len() < OUT_OF_BAND_MAX;
+
+        let mut out_of_band = self.out_of_band();
+        let has_room = out_of_band.len() < OUT_OF_BAND_MAX;
         if has_room {
-            aside.push_back(body);
+            out_of_band.push_back(body);
         }
-        let is_filling = aside.len() >= OUT_OF_BAND_MAX / 2;
-        drop(aside);
+        let is_filling = out_of_band.len() >= OUT_OF_BAND_MAX / 2;
+        drop(out_of_band);
+
         if is_filling {
             // A flush may be deferred, and one batch of input can cause hundreds of probes.
             self.write_now();
@@ -286,11 +294,12 @@ impl Peer {
         has_room
     }
 
+    /// Runs the session's timers, which send renewals and detect an expired lease.
     fn on_tick(&self, handler: &mut dyn Handler) {
         let mut fx = SessionEffects::new();
         let now = read_lease_clock();
-        self.input(&mut fx, |state, fx| state.session.on_tick(now, fx));
-        tell(handler)(now, &mut fx);
+        self.update_session(&mut fx, |state, fx| state.session.on_tick(now, fx));
+        forward_effects(handler)(now, &mut fx);
         self.flush();
     }
 
@@ -300,27 +309,29 @@ impl Peer {
     }
 
     fn on_disconnect(&self, handler: &mut dyn Handler) {
-        self.act(tell(handler), Session::on_disconnect);
+        self.on_local_input(forward_effects(handler), Session::on_disconnect);
     }
 
     /// Feeds a locally generated input to the session, handles its effects, and flushes the output.
-    fn act(
+    fn on_local_input(
         &self,
         on_effects: impl FnOnce(Time, &mut SessionEffects),
         input: impl FnOnce(&mut Session, Time, &mut SessionEffects),
     ) {
         let mut fx = SessionEffects::new();
-        self.input(&mut fx, |state, fx| {
+        self.update_session(&mut fx, |state, fx| {
             input(&mut state.session, read_lease_clock(), fx);
         });
         on_effects(read_lease_clock(), &mut fx);
+
         self.flush();
         if let Some(connection) = self.connection() {
             connection.work.notify_one();
         }
     }
 
-    fn input(
+    /// Calls `f` with the session locked. Every input that can end the session passes through here.
+    fn update_session(
         &self,
         fx: &mut SessionEffects,
         f: impl FnOnce(&mut SessionState, &mut SessionEffects),
@@ -328,6 +339,7 @@ impl Peer {
         let mut state = self.state();
         fx.append(&mut state.deferred);
         f(&mut state, fx);
+
         // End the lease before any thread can write the final packet, because that packet allows
         // the creditor to lend the credit again.
         if state.session.is_terminated()
@@ -346,6 +358,7 @@ impl Peer {
             // The session may have a later deadline by now.
             return self.update_lease(lease);
         }
+
         let lease = self
             .lease
             .get_or_init(|| Arc::new(LeaseDeadline::until(deadline)));
@@ -360,6 +373,7 @@ impl Peer {
             Session::Debtor(session) => session.deadline(),
             Session::Creditor(_) => None,
         };
+
         // The deadline moves back when an ordinary lease replaces an idle lease.
         deadline.inspect(|&deadline| lease.shorten(deadline));
         if deadline.is_some_and(|deadline| lease.extend(deadline)) {
@@ -376,7 +390,7 @@ impl Peer {
     /// Ends the session because local code observed the lease as expired before the renewal
     /// response arrived.
     pub(crate) fn lapse(&self, handler: &mut dyn Handler) {
-        self.act(tell(handler), |session, _, fx| session.lapse(fx));
+        self.on_local_input(forward_effects(handler), |session, _, fx| session.lapse(fx));
     }
 
     /// For a session with a debtor, returns the time at which the loans will be reclaimed unless
@@ -484,7 +498,7 @@ pub(crate) trait Handler: Send {
 
 /// Returns a callback that passes locally caused effects to `handler`. These effects do not come
 /// from a packet, so they cannot be protocol violations, and the result is ignored.
-fn tell(handler: &mut dyn Handler) -> impl FnOnce(Time, &mut SessionEffects) {
+fn forward_effects(handler: &mut dyn Handler) -> impl FnOnce(Time, &mut SessionEffects) {
     move |now, fx| drop(handler.on_effects(now, fx))
 }
 

@@ -17,7 +17,7 @@ use tokio::sync::Semaphore;
 
 use self::clock_skew::WrongClocks;
 use self::events::ServerHandler;
-use self::idle_time::Quiet;
+use self::idle_time::IdleTime;
 use self::lending::links::MemberLinks;
 pub(crate) use self::refusals::RefusalLog;
 use self::refusals::RefusedCallers;
@@ -155,7 +155,7 @@ pub(crate) struct Server {
     is_maintained: Arc<AtomicBool>,
     heap: Mutex<HeapTrimmer>,
     /// Tracks how long there has been no session.
-    quiet: Mutex<Quiet>,
+    idle_time: Mutex<IdleTime>,
     wrong_clocks: WrongClocks,
     client_certificates: client_certificates::ClientCertificates,
     semaphores: SemaphoreWatch,
@@ -170,12 +170,13 @@ impl Server {
     pub(crate) fn new(
         context: Arc<NodeContext>,
         config: CreditorConfig,
-        place: TreePosition,
+        position: TreePosition,
         limits: ServerLimits,
     ) -> Arc<Self> {
         let started = context.now();
-        let (mut creditor, mut past) = (None, None);
-        let (role, notes, lender, coordinator) = match place {
+        let mut creditor = None;
+        let mut past = None;
+        let (role, notes, lender, coordinator) = match position {
             TreePosition::Root { store, lender } => {
                 past = Some(store.past());
                 let notes = LoanNotes::Disk(*store);
@@ -196,12 +197,13 @@ impl Server {
                 Some(lender),
                 coordinator,
             ),
-            TreePosition::Relay { creditor: above } => {
-                let coordinator = format!("borrows from {above}");
-                creditor = Some(above);
+            TreePosition::Relay { creditor: address } => {
+                let coordinator = format!("borrows from {address}");
+                creditor = Some(address);
                 (NodeRole::Relay, LoanNotes::Needless, None, coordinator)
             }
         };
+
         let sessions = CreditorSessions::new(config.reg, 2 * SESSIONS_MAX);
         let server = Arc::new(Self {
             context,
@@ -228,7 +230,7 @@ impl Server {
             is_shutdown_complete: AtomicBool::new(false),
             is_maintained: Arc::default(),
             heap: Mutex::default(),
-            quiet: Mutex::default(),
+            idle_time: Mutex::default(),
             wrong_clocks: WrongClocks::default(),
             client_certificates: client_certificates::ClientCertificates::default(),
             semaphores: SemaphoreWatch::default(),
@@ -250,8 +252,8 @@ impl Server {
     /// Accepts connections until the node is asked to stop, then disconnects all peers and ends the
     /// node's tasks.
     pub(crate) async fn listen(self: Arc<Self>, listeners: Listeners) {
-        let present = || Ok(Arc::clone(&self));
-        accept(listeners, &self.context.stopping, present).await;
+        let current_server = || Ok(Arc::clone(&self));
+        accept(listeners, &self.context.stopping, current_server).await;
         if self.role == NodeRole::Relay {
             // In a relay, the upstream task disconnects the debtors, then the creditor, and then
             // ends all tasks.
@@ -265,18 +267,14 @@ impl Server {
         for peer in self.context.peers.all() {
             peer.bye("the server is stopping", |_| {});
         }
-        let all_said = async {
-            while self
-                .context
-                .peers
-                .all()
-                .iter()
-                .any(|peer| peer.is_connected())
-            {
+
+        let all_disconnected = async {
+            let peers = &self.context.peers;
+            while peers.all().iter().any(|peer| peer.is_connected()) {
                 tokio::time::sleep(DISCONNECT_TIMEOUT / 30).await;
             }
         };
-        let _ = tokio::time::timeout(DISCONNECT_TIMEOUT, all_said).await;
+        let _ = tokio::time::timeout(DISCONNECT_TIMEOUT, all_disconnected).await;
         self.context.ended.cancel();
     }
 
@@ -294,19 +292,22 @@ impl Server {
             known,
             Session::Creditor(session),
         );
+
         if let Some(domain) = self.context.domain() {
             domain.compare_capitals(id, &hello.capitals);
         }
         self.context.peers.add(&peer);
+
+        // The rules may have changed, or a newer session may have arrived, since this peer was
+        // admitted. Neither event could reach the peer, because it was not in the peer table yet.
         if self.check_access(&hello, &pending.identity).is_err() {
-            // The access rules changed after this peer was admitted. The scan that enforces new
-            // rules missed the peer, because it was not in the peer table yet.
             peer.dismiss();
         }
-        pending.hello = Some(hello);
         if !self.sessions().is_newest(incarnation, id) {
             peer.supersede();
         }
+
+        pending.hello = Some(hello);
         if let Some(early) = early {
             peer.on_early_data(early, &mut self.handler(&peer));
         }
@@ -315,11 +316,13 @@ impl Server {
 
     /// Registers a session that this relay's predecessor has saved. Run it with `drive`.
     pub(crate) fn restore(&self, saved: SavedPeer) -> Option<Arc<Peer>> {
-        let (id, domain) = (saved.id, self.context.domain()?);
+        let id = saved.id;
+        let domain = self.context.domain()?;
         let hello = &saved.session.hello;
         self.sessions().admit(hello, &saved.identity, id);
         domain.compare_capitals(id, &hello.capitals);
         domain.on_debtor_unresponsive(id);
+
         let session =
             CreditorSession::restore(self.context.now(), &self.config, saved.session).ok()?;
         let (state, known) = (&self.context.node_state, (saved.name, saved.identity));
@@ -330,6 +333,7 @@ impl Server {
             known,
             Session::Creditor(session),
         );
+
         self.context.peers.reserve(id);
         self.context.peers.add(&peer);
         if !self.sessions().is_newest(peer.incarnation, id) {

@@ -37,44 +37,52 @@ pub(crate) struct PendingConnection {
     /// The peer's `Hello` packet, or `None` for an outgoing connection.
     pub(crate) hello: Option<Hello>,
     /// The permit from the server's connection limiter.
-    pub(crate) room: Option<ConnectionPermit>,
+    pub(crate) permit: Option<ConnectionPermit>,
     /// The record of an outgoing connection, used to recognize connections to this node itself.
-    pub(crate) call: Option<MadeConnection>,
+    pub(crate) outgoing: Option<MadeConnection>,
 }
 
 impl PendingConnection {
-    /// Wraps an outgoing connection.
-    pub(crate) fn dialed(made: &Arc<SelfConnections>, stream: Stream) -> Self {
-        let call = made.note(&stream);
-        let mut codec = PacketCodec::new();
-        // Raise the frame limit now, because the first packet may be a view, which exceeds the
-        // limit for untrusted peers.
-        codec.on_session();
+    /// Wraps an incoming connection, before anything has been read from it.
+    pub(crate) fn accepted(stream: Stream, identity: Identity) -> Self {
         Self {
             stream,
-            identity: Identity::anonymous(),
-            codec,
+            identity,
+            codec: PacketCodec::new(),
             input: BytesMut::new(),
             hello: None,
-            room: None,
-            call,
+            permit: None,
+            outgoing: None,
         }
+    }
+
+    /// Wraps an outgoing connection.
+    pub(crate) fn dialed(own_connections: &Arc<SelfConnections>, stream: Stream) -> Self {
+        let outgoing = own_connections.note(&stream);
+        let mut pending = Self::accepted(stream, Identity::anonymous());
+        pending.outgoing = outgoing;
+
+        // Raise the frame limit now, because the first packet may be a view, which exceeds the
+        // limit for untrusted peers.
+        pending.codec.on_session();
+        pending
     }
 
     /// Sends the rejection `packet` and closes the connection, then releases its permit.
     pub(crate) async fn turn_away(self, packet: Packet) {
         send_and_close(self.stream, &[packet]).await;
-        drop(self.room);
+        drop(self.permit);
     }
 }
 
 /// Sends the final packets, then briefly reads and discards input. Closing a connection with unread
 /// data resets it, which could prevent the peer from seeing the packets.
 pub(crate) async fn send_and_close(stream: Stream, packets: &[Packet]) {
-    let (mut codec, mut bytes) = (PacketCodec::new(), BytesMut::new());
+    let mut codec = PacketCodec::new();
+    let mut bytes = BytesMut::new();
     let encode = |packet| codec.encode(packet, &mut bytes);
     if packets.iter().try_for_each(encode).is_ok() {
-        let said = async {
+        let sent = async {
             stream.write_all(&bytes).await?;
             stream.finish();
             while stream.read_buf(&mut bytes).await? > 0 {
@@ -82,7 +90,7 @@ pub(crate) async fn send_and_close(stream: Stream, packets: &[Packet]) {
             }
             std::io::Result::Ok(())
         };
-        let _ = tokio::time::timeout(LINGER, said).await;
+        let _ = tokio::time::timeout(LINGER, sent).await;
     }
 }
 
@@ -91,14 +99,14 @@ pub(crate) struct WriteBuffer {
     pub(crate) codec: PacketCodec,
     pub(crate) bytes: BytesMut,
     /// The epoch of the last cluster view that was sent over this connection.
-    pub(crate) told: u32,
+    pub(crate) sent_epoch: u32,
 }
 
 /// A current or former connection of a session.
 pub(crate) struct Connection {
     /// The record of an outgoing connection. It is declared before `stream`, so that it is dropped
     /// before the socket's address can be reused.
-    _call: Option<MadeConnection>,
+    _outgoing: Option<MadeConnection>,
     /// The connection's number within its session, starting at 1.
     pub(crate) number: u64,
     pub(crate) stream: Stream,
@@ -109,7 +117,7 @@ pub(crate) struct Connection {
     /// Notified when there is data to write.
     pub(crate) work: Notify,
     /// The connection permit, held as long as the stream is open.
-    _room: Option<ConnectionPermit>,
+    _permit: Option<ConnectionPermit>,
 }
 
 impl Connection {
@@ -117,23 +125,24 @@ impl Connection {
         number: u64,
         stream: Stream,
         inbox: Inbox,
-        (room, call): (Option<ConnectionPermit>, Option<MadeConnection>),
+        permit: Option<ConnectionPermit>,
+        outgoing: Option<MadeConnection>,
     ) -> Self {
         let mut codec = PacketCodec::new();
         codec.on_session();
         Self {
-            _call: call,
+            _outgoing: outgoing,
             number,
             stream,
             inbox: Mutex::new(inbox),
             output: Mutex::new(WriteBuffer {
                 codec,
                 bytes: BytesMut::new(),
-                told: 0,
+                sent_epoch: 0,
             }),
             has_output: AtomicBool::new(false),
             work: Notify::new(),
-            _room: room,
+            _permit: permit,
         }
     }
 

@@ -8,14 +8,14 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// and one for established sessions.
 #[derive(Debug)]
 pub(crate) struct ConnectionLimiter {
-    of_callers: Arc<Semaphore>,
-    of_sessions: Arc<Semaphore>,
+    caller_permits: Arc<Semaphore>,
+    session_permits: Arc<Semaphore>,
 }
 
 /// The permit for one connection, released on drop.
 #[derive(Debug)]
 pub(crate) struct ConnectionPermit {
-    of_sessions: Arc<Semaphore>,
+    session_permits: Arc<Semaphore>,
     /// Initially a permit from the pool for new callers. It is exchanged for a session permit once
     /// the connection has a session.
     permit: OwnedSemaphorePermit,
@@ -25,16 +25,16 @@ impl ConnectionLimiter {
     pub(crate) fn new(callers: usize, sessions: usize) -> Self {
         let permits = |count| Arc::new(Semaphore::new(count));
         Self {
-            of_callers: permits(callers),
-            of_sessions: permits(sessions),
+            caller_permits: permits(callers),
+            session_permits: permits(sessions),
         }
     }
 
     /// Waits for a permit for a new connection that has no session yet. Cancel safe.
     pub(crate) async fn permit(&self) -> ConnectionPermit {
-        let permit = Arc::clone(&self.of_callers).acquire_owned().await;
+        let permit = Arc::clone(&self.caller_permits).acquire_owned().await;
         ConnectionPermit {
-            of_sessions: Arc::clone(&self.of_sessions),
+            session_permits: Arc::clone(&self.session_permits),
             permit: permit.expect("the semaphore is never closed"),
         }
     }
@@ -44,7 +44,7 @@ impl ConnectionPermit {
     /// Exchanges the new-connection permit for a session permit. Keeps the original permit if no
     /// session permit is free, which happens while many connections are closing.
     pub(crate) fn for_session(mut self) -> Self {
-        if let Ok(permit) = Arc::clone(&self.of_sessions).try_acquire_owned() {
+        if let Ok(permit) = Arc::clone(&self.session_permits).try_acquire_owned() {
             self.permit = permit;
         }
         self

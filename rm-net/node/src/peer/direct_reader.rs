@@ -15,7 +15,7 @@
 //! delays a recall by at most one interval. Timers, renewals and all packets except
 //! credit messages remain with the session's task.
 //!
-//! A thread without a runtime can take the place of the task. See [`blocking`].
+//! A thread without a runtime can take the slot of the task. See [`blocking`].
 //!
 //! **Ordering.** The direct reader works only while the session's task has lent it the read state.
 //! See [`SharedReader`].
@@ -81,12 +81,12 @@ struct ReaderWork {
 /// A guard that takes the read state back, even if the session's task is canceled.
 pub(super) struct LentReading<'a> {
     reader: &'a DirectReader,
-    place: &'a mut Option<Box<Reading>>,
+    slot: &'a mut Option<Box<Reading>>,
 }
 
 impl Drop for LentReading<'_> {
     fn drop(&mut self) {
-        *self.place = self.reader.state.take_back();
+        *self.slot = self.reader.state.take_back();
     }
 }
 
@@ -99,15 +99,12 @@ impl DirectReader {
         self.control().mode.is_exclusive()
     }
 
-    /// Lends the read state in `place` until the guard is dropped.
-    pub(super) fn lend<'a>(&'a self, place: &'a mut Option<Box<Reading>>) -> LentReading<'a> {
-        if let Some(reading) = place.take() {
+    /// Lends the read state in `slot` until the guard is dropped.
+    pub(super) fn lend<'a>(&'a self, slot: &'a mut Option<Box<Reading>>) -> LentReading<'a> {
+        if let Some(reading) = slot.take() {
             self.state.lend(reading);
         }
-        LentReading {
-            reader: self,
-            place,
-        }
+        LentReading { reader: self, slot }
     }
 
     /// Waits until the session's task should read. Cancel safe.
@@ -116,6 +113,7 @@ impl DirectReader {
             if !self.is_exclusive() {
                 return connection.stream.readable().await;
             }
+
             let socket = connection.stream.socket();
             socket.deregister();
             if !socket.may_have_input() {
@@ -126,6 +124,7 @@ impl DirectReader {
             }
             Ok(())
         };
+
         tokio::select! {
             biased;
             () = poll_fn(|cx| self.state.poll_needed(cx)) => Ok(()),
@@ -140,6 +139,7 @@ impl DirectReader {
         control.due = ReaderWork::default();
         let former = (control.task.take(), control.waker.take());
         drop(control);
+
         drop(former);
         if wake == Wake::Session {
             self.wake_session();
@@ -171,6 +171,7 @@ impl Peer {
         let wake = control.mode.on_request(id, read_lease_clock());
         let wants_task = id.is_some_and(|id| control.mode.wants_task_on(id));
         self.unlock_and_wake(control, wake);
+
         if wants_task
             && let Some(runtime) = runtime
             && let Some(connection) = self.connection()
@@ -180,6 +181,7 @@ impl Peer {
             let task = AbortOnDrop::new(runtime.spawn(async {
                 reader.await;
             }));
+
             let mut control = direct.control();
             let former = control.task.replace(task);
             let wake = control.mode.on_task_start(runtime.id());
@@ -210,9 +212,11 @@ impl Peer {
         let Some(direct) = self.direct.as_ref() else {
             return false;
         };
+
         let control = direct.control();
         let may_wait = !is_awaited || control.mode.pattern.expects_request();
-        let defers = may_wait && runtime.is_some_and(|it| control.mode.is_exclusive_on(it.id()));
+        let defers =
+            may_wait && runtime.is_some_and(|runtime| control.mode.is_exclusive_on(runtime.id()));
         if defers {
             schedule(control, |due| due.write = true);
         }
@@ -230,7 +234,7 @@ impl Peer {
     /// sockets rarely.
     pub(crate) fn read_soon(&self) {
         let direct = self.direct.as_ref();
-        if let Some(control) = direct.map(|it| it.control())
+        if let Some(control) = direct.map(|direct| direct.control())
             && control.mode.is_exclusive()
         {
             schedule(control, |due| due.read = true);
@@ -244,27 +248,25 @@ impl Peer {
         registration: &Registration,
         cx: &mut Context<'_>,
     ) -> Poll<()> {
-        let (due, wake, is_exclusive, is_idle) = {
-            let mut control = direct.control();
-            if !control
-                .waker
-                .as_ref()
-                .is_some_and(|it| it.will_wake(cx.waker()))
-            {
-                control.waker = Some(cx.waker().clone());
-            }
-            let due = std::mem::take(&mut control.due);
-            let wake = control.mode.on_reader_poll();
-            let is_exclusive = control.mode.is_exclusive();
-            let is_idle = !is_exclusive && control.mode.pattern.is_idle(read_lease_clock());
-            (due, wake, is_exclusive, is_idle)
-        };
+        let mut control = direct.control();
+        let waker = control.waker.as_ref();
+        if !waker.is_some_and(|waker| waker.will_wake(cx.waker())) {
+            control.waker = Some(cx.waker().clone());
+        }
+        let due = std::mem::take(&mut control.due);
+        let wake = control.mode.on_reader_poll();
+        let is_exclusive = control.mode.is_exclusive();
+        let is_idle = !is_exclusive && control.mode.pattern.is_idle(read_lease_clock());
+        drop(control);
+
         if wake == Wake::Session {
             direct.wake_session();
         }
         if due.write && self.as_debtor(|session| session.has_unsent()) == Some(true) {
             self.write_now();
         }
+
+        // A closed socket and an idle client are left to the session's task.
         let mut should_read = due.read;
         while let Poll::Ready(event) = registration.poll_read_ready(cx) {
             match event {
@@ -273,6 +275,7 @@ impl Peer {
             }
             should_read = true;
         }
+
         if should_read {
             direct.state.read(|reading| {
                 // In exclusive mode, the watchdog updates the session's timer often enough.
@@ -294,10 +297,12 @@ impl Peer {
         if !has_return || direct.control().mode.pattern.awaits_grant() {
             return self.write_now();
         }
+
         let mut control = direct.control();
         let defers = control.mode.is_exclusive() && control.mode.pattern.expects_request();
         control.due.write |= defers;
         drop(control);
+
         if defers {
             // Unlike a direct wakeup, this does not wake another worker that would write first.
             let _pending = pin!(tokio::task::yield_now()).poll(cx);
@@ -318,6 +323,7 @@ impl Peer {
             reading.connection.stream.socket().note_input();
             return false;
         }
+
         if reading.fill() {
             direct.has_progressed.store(true, Ordering::Relaxed);
             let mut handler = DirectHandler {
@@ -327,18 +333,21 @@ impl Peer {
                 direct,
             };
             if let Err(why) = self.on_input(reading, &mut handler) {
-                reading.failure = Some(InputFailure::Offense(why));
+                reading.failure = Some(InputFailure::Violation(why));
             }
             reading.deferred = (!handler.deferred.is_empty()).then(|| Box::new(handler.deferred));
             write_responses();
         }
+
         !reading.is_paused() && !reading.connection.stream.socket().may_have_input()
     }
 }
 
 /// Runs the direct reader. It holds only weak references, because its runtime may never run again.
 async fn run(peer: Weak<Peer>, connection: Weak<Connection>) {
-    let registered = connection.upgrade().map(|it| it.stream.socket().register());
+    let registered = connection
+        .upgrade()
+        .map(|connection| connection.stream.socket().register());
     let poll = |cx: &mut Context<'_>| {
         let peer = peer.upgrade()?;
         let direct = peer.direct.as_ref()?;
@@ -378,22 +387,24 @@ impl Handler for DirectHandler<'_> {
     }
 
     fn on_effects(&mut self, _: Time, fx: &mut SessionEffects) -> ProtocolResult {
+        // Only the session's task may act on a change of the session's state.
         let is_delivery = |effect: &_| matches!(effect, SessionEffect::Deliver(_));
         if !fx.as_slice().iter().all(is_delivery) {
             std::mem::swap(&mut self.deferred, fx);
             return Ok(());
         }
+
         let domain = self.node_state.domain();
-        let mut conduct = Ok(());
+        let mut result = Ok(());
         for effect in fx.drain() {
             if let (Some(domain), SessionEffect::Deliver(item)) = (&domain, effect) {
                 if matches!(item.message, Message::Grant(_)) {
                     self.direct.control().mode.pattern.on_grant();
                 }
-                conduct = domain.deliver(self.peer, item).and(conduct);
+                result = domain.deliver(self.peer, item).and(result);
             }
         }
-        conduct.map_err(|violation| violation.to_string())
+        result.map_err(|violation| violation.to_string())
     }
 
     fn on_broken(&mut self, _: &io::Error) {}

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use rm_core::session::{SavedSession, Session, SessionEffect, SessionEffects};
 use rm_core::time::Time;
 
-use super::{Handler, Peer, tell};
+use super::{Handler, Peer, forward_effects};
 use crate::sys::clock::read_lease_clock;
 use crate::sys::executor::AbortOnDrop;
 use crate::sys::task;
@@ -63,9 +63,14 @@ impl Peer {
     /// Closes the connection if it may have passed proof of this process's exit, and returns `true`
     /// in that case. The creditor drops the proof when the session is resumed.
     pub(crate) fn drop_exit_proof(&self) -> bool {
-        let connection = self.connection();
-        let connection = connection.filter(|it| it.stream.carries_exit_proof());
-        connection.inspect(|it| it.close()).is_some()
+        let Some(connection) = self.connection() else {
+            return false;
+        };
+        let carries_proof = connection.stream.carries_exit_proof();
+        if carries_proof {
+            connection.close();
+        }
+        carries_proof
     }
 
     /// Ends the session with a `Bye` packet, and passes the effects to `f`. The packet is a final
@@ -75,19 +80,21 @@ impl Peer {
             let mut state = self.state();
             state.is_bye_early |= state.session.has_unacknowledged();
         }
+
         let bye = |session: &mut Session, now: Time, fx: &mut SessionEffects| match session {
             Session::Debtor(session) if self.node_state.has_ended_leases() => {
                 session.close(now, reason, fx);
             }
             session => session.bye(now, reason, fx),
         };
-        self.act(|_, fx| fx.drain().for_each(f), bye);
+        self.on_local_input(|_, fx| fx.drain().for_each(f), bye);
+
         // Wake the session's task, which may be waiting for a connection that is no longer needed.
         self.changed.notify_one();
     }
 
     pub(super) fn on_superseded(&self, handler: &mut dyn Handler) {
-        self.act(tell(handler), |session, _, fx| {
+        self.on_local_input(forward_effects(handler), |session, _, fx| {
             if let Session::Creditor(session) = session {
                 session.on_superseded(fx);
             }
@@ -95,7 +102,7 @@ impl Peer {
     }
 
     pub(super) fn on_exited(&self, handler: &mut dyn Handler) {
-        self.act(tell(handler), |session, _, fx| {
+        self.on_local_input(forward_effects(handler), |session, _, fx| {
             if let Session::Creditor(session) = session {
                 session.on_exited(fx);
             }
@@ -119,6 +126,7 @@ impl Peer {
         if self.is_dismissed() || self.overrun.get().is_some() {
             return None;
         }
+
         match &self.state().session {
             Session::Creditor(session) => session.save(read_lease_clock()),
             Session::Debtor(session) => session.save(),

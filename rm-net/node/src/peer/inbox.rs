@@ -26,15 +26,22 @@ pub(super) enum InputFailure {
     Closed,
     Broken(io::Error),
     /// The peer violated the protocol.
-    Offense(String),
+    Violation(String),
+}
+
+/// A decoded packet that waits in the inbox.
+struct BufferedPacket {
+    packet: Packet,
+    /// The approximate memory size of the packet.
+    bytes: usize,
 }
 
 /// The unprocessed input of one connection.
 pub(super) struct Inbox {
     pub(super) codec: PacketCodec,
     input: BytesMut,
-    /// The packets that precede `input`, each with its approximate memory size.
-    packets: VecDeque<(Packet, usize)>,
+    /// The packets that precede `input`.
+    packets: VecDeque<BufferedPacket>,
     /// The total memory size of `packets`.
     ahead_bytes: usize,
     /// Whether `input` may contain a complete packet.
@@ -68,14 +75,15 @@ impl Inbox {
 
     /// Takes the next packet. Returns `None` if there is none, or if `accepts` rejects it.
     pub(super) fn next_if(&mut self, accepts: impl FnOnce(&Packet) -> bool) -> Option<Packet> {
-        let (packet, bytes) = self.remove(0).or_else(|| self.decode())?;
-        if !accepts(&packet) {
-            self.ahead_bytes += bytes;
-            self.packets.push_front((packet, bytes));
+        let next = self.remove(0).or_else(|| self.decode())?;
+        if !accepts(&next.packet) {
+            self.ahead_bytes += next.bytes;
+            self.packets.push_front(next);
             return None;
         }
-        self.is_revoking = packet.body.revokes();
-        Some(packet)
+
+        self.is_revoking = next.packet.body.revokes();
+        Some(next.packet)
     }
 
     /// Returns `true` if no packet or failure remains until the next read.
@@ -87,13 +95,15 @@ impl Inbox {
     pub(super) fn read_ahead(&mut self, stream: &Stream) {
         for _ in 0..AHEAD_BYTES_MAX / READ_BYTES {
             while self.ahead_bytes < AHEAD_BYTES_MAX
-                && let Some((packet, bytes)) = self.decode()
+                && let Some(next) = self.decode()
             {
-                if self.ahead_bytes < AHEAD_BYTES_MAX / 2 || !matches!(packet.body, Body::Look(_)) {
-                    self.ahead_bytes += bytes;
-                    self.packets.push_back((packet, bytes));
+                let is_probe = matches!(next.packet.body, Body::Look(_));
+                if self.ahead_bytes < AHEAD_BYTES_MAX / 2 || !is_probe {
+                    self.ahead_bytes += next.bytes;
+                    self.packets.push_back(next);
                 }
             }
+
             if self.may_decode || !self.read(stream) {
                 return;
             }
@@ -103,21 +113,21 @@ impl Inbox {
     /// Takes the first renewal that was read ahead, if it may overtake all earlier packets and if
     /// `accepts` allows it.
     pub(super) fn renewal_if(&mut self, accepts: impl FnOnce(&Packet) -> bool) -> Option<Packet> {
-        let mut packets = self.packets.iter().map(|(packet, _)| packet).enumerate();
-        let (place, packet) = packets.find(|(_, it)| !it.body.yields_to_renewals())?;
+        let mut packets = self.packets.iter().map(|next| &next.packet).enumerate();
+        let (index, packet) = packets.find(|(_, packet)| !packet.body.yields_to_renewals())?;
         if self.is_revoking || !packet.body.is_renewal() || !accepts(packet) {
             return None;
         }
-        self.remove(place).map(|(packet, _)| packet)
+        self.remove(index).map(|renewal| renewal.packet)
     }
 
-    fn remove(&mut self, place: usize) -> Option<(Packet, usize)> {
-        let (packet, bytes) = self.packets.remove(place)?;
-        self.ahead_bytes -= bytes;
+    fn remove(&mut self, index: usize) -> Option<BufferedPacket> {
+        let removed = self.packets.remove(index)?;
+        self.ahead_bytes -= removed.bytes;
         if self.packets.is_empty() {
             self.packets.shrink_to(1);
         }
-        Some((packet, bytes))
+        Some(removed)
     }
 
     /// Reads from the socket without blocking. Returns `true` if any data has arrived.
@@ -134,24 +144,24 @@ impl Inbox {
     }
 
     /// Decodes the next packet of `input`, and estimates its memory size.
-    fn decode(&mut self) -> Option<(Packet, usize)> {
+    fn decode(&mut self) -> Option<BufferedPacket> {
         if !self.may_decode {
             return None;
         }
+
         let before = self.input.len();
         let packet = self.codec.decode(&mut self.input).unwrap_or_else(|error| {
-            self.failure = Some(InputFailure::Offense(error.to_string()));
+            self.failure = Some(InputFailure::Violation(error.to_string()));
             None
         });
         self.may_decode = packet.is_some();
         let packet = packet?;
+
         let items = match &packet.body {
             Body::Data { items, .. } => items.len() * size_of::<Item>(),
             _ => 0,
         };
-        Some((
-            packet,
-            before - self.input.len() + size_of::<Packet>() + items,
-        ))
+        let bytes = before - self.input.len() + size_of::<Packet>() + items;
+        Some(BufferedPacket { packet, bytes })
     }
 }

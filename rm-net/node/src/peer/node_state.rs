@@ -109,8 +109,7 @@ impl SharedNodeState {
     /// Sets the current cluster view. Each debtor receives the view before any packet from the
     /// view's epoch.
     pub(crate) fn set_view(&self, view: &Arc<View>) {
-        let mut place = self.view.write().unpoisoned();
-        *place = Some(Arc::clone(view));
+        *self.view.write().unpoisoned() = Some(Arc::clone(view));
     }
 
     /// Returns the view to send to debtors if it is newer than `epoch`.
@@ -179,10 +178,11 @@ impl SharedNodeState {
             // The proxy limits each caller by the lease that covers the caller's own lock.
             return Membership::Good;
         }
-        let most = LeaseTerms::wait(terms.length());
+
+        let longest = LeaseTerms::wait(terms.length());
         match self
             .domain()
-            .map(|domain| domain.lease_for(debtor.id, most))
+            .map(|domain| domain.lease_for(debtor.id, longest))
         {
             Some(None) => Membership::Good,
             Some(Some(duration)) => Membership::Within(duration),

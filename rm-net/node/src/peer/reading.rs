@@ -9,8 +9,8 @@ use rm_core::session::{EndReason, Session, SessionEffect, SessionEffects};
 use rm_core::time::Time;
 
 use super::connection::Connection;
-use super::inbox::InputFailure;
-use super::{Handler, Peer, ProtocolResult, tell};
+use super::inbox::{Inbox, InputFailure};
+use super::{Handler, Peer, ProtocolResult, forward_effects};
 use crate::sys::busy_poll;
 use crate::sys::clock::read_lease_clock;
 
@@ -58,6 +58,16 @@ impl Reading {
     }
 }
 
+/// The progress of one call to [`Peer::on_input`].
+struct InputPass {
+    /// The time at which the first packet was examined.
+    started: Option<Time>,
+    /// The time at which the current packet was examined.
+    now: Time,
+    /// The epoch of the cluster view that the current packet waits for, if any.
+    awaited_view: Option<u32>,
+}
+
 impl Peer {
     /// Returns how long the creditor has sent nothing, or `Duration::MAX` if it is disconnected.
     /// Returns zero if no answer is overdue, because a healthy creditor is silent too.
@@ -66,6 +76,7 @@ impl Peer {
         let Session::Debtor(session) = &state.session else {
             return Duration::MAX;
         };
+
         let is_overdue = state
             .unanswered_since
             .is_some_and(|at| now.since(at) >= ANSWER_TIME);
@@ -80,12 +91,15 @@ impl Peer {
         if self.is_dismissed() || self.is_superseded() {
             return;
         }
-        let (now, mut fx) = (read_lease_clock(), SessionEffects::new());
+
+        let now = read_lease_clock();
+        let mut fx = SessionEffects::new();
         if let Session::Creditor(session) = &mut self.state().session {
             session.on_early_data(now, early, &mut fx);
         }
+
         if let Err(why) = handler.on_effects(now, &mut fx) {
-            self.act(tell(handler), |session, now, fx| {
+            self.on_local_input(forward_effects(handler), |session, now, fx| {
                 session.abandon(now, EndReason::Wronged { why }, fx);
             });
         }
@@ -100,63 +114,111 @@ impl Peer {
         reading: &mut Reading,
         handler: &mut dyn Handler,
     ) -> ProtocolResult {
-        let (connection, awaited_view) = (&reading.connection, &mut reading.awaited_view);
-        let (socket, mut started) = (connection.stream.socket(), None);
-        *awaited_view = None;
-        // Relaxed: see `flush`.
-        self.is_reading.store(true, Ordering::Relaxed);
+        let connection = &reading.connection;
+        let mut pass = InputPass {
+            started: None,
+            now: Time::ZERO,
+            awaited_view: None,
+        };
         let mut fx = SessionEffects::new();
-        let mut conduct = Ok(());
+        let mut result = Ok(());
+
+        // Suspend flushes, so that all responses share the caller's write. Relaxed: see `flush`.
+        self.is_reading.store(true, Ordering::Relaxed);
         loop {
+            // The inbox stays locked until the session has the packet. Otherwise the lease thread
+            // could let a later renewal overtake the packet.
             let mut inbox = connection.inbox();
-            let mut now = Time::ZERO;
-            let next = inbox.next_if(|packet| {
-                now = read_lease_clock();
-                let needs_view = self.node_state.has_to_adopt(packet.epoch)
-                    && !is_before_views(packet, self.is_creditor());
-                *awaited_view = needs_view.then_some(packet.epoch);
-                let has_time = now.since(*started.get_or_insert(now)) <= TIME_SLICE;
-                !needs_view && has_time && handler.accepts(packet)
-            });
+            let next = inbox.next_if(|packet| self.may_process(packet, &mut pass, handler));
             let Some(packet) = next else {
+                // The socket does not report input again that has already been read.
                 if !inbox.is_empty() {
-                    socket.note_input();
+                    connection.stream.socket().note_input();
                 }
                 break;
             };
-            // Servers of earlier releases send no wall-clock time, and their timestamp may be old.
-            if packet.wall_nanos != 0 && !self.is_creditor() {
-                self.node_state.follow(packet.stamp);
-            }
-            handler.on_head(now, &packet);
-            let is_doubted = matches!(packet.body, Body::Gone { .. }) && handler.doubts_gone();
-            if is_out_of_band(&packet.body) || is_doubted {
+            self.on_header(pass.now, &packet, handler);
+
+            // The handler locks resources, which is forbidden while the inbox is locked.
+            if bypasses_session(&packet.body, handler) {
                 drop(inbox);
-                conduct = handler.on_out_of_band(packet.body).and(conduct);
-                continue;
-            }
-            if let Body::Data { items, .. } = &packet.body {
-                busy_poll::note_messages(connection, items.len());
-            }
-            self.note_batch(&packet.body);
-            self.input(&mut fx, |state, fx| state.on_packet(now, packet.body, fx));
-            let stands = |effect: &_| {
-                matches!(
-                    effect,
-                    SessionEffect::Established(_) | SessionEffect::Resumed
-                )
-            };
-            if fx.as_slice().iter().any(stands) {
-                inbox.codec.on_session();
-            }
-            drop(inbox);
-            if !fx.is_empty() {
-                conduct = handler.on_effects(now, &mut fx).and(conduct);
+                result = handler.on_out_of_band(packet.body).and(result);
+            } else {
+                self.feed_session(pass.now, packet.body, connection, &mut inbox, &mut fx);
+                drop(inbox);
+                if !fx.is_empty() {
+                    result = handler.on_effects(pass.now, &mut fx).and(result);
+                }
             }
         }
         self.is_reading.store(false, Ordering::Relaxed);
-        conduct
+
+        reading.awaited_view = pass.awaited_view;
+        result
     }
+
+    /// Returns `true` if `packet` may be processed now. Records the time and any awaited view in
+    /// `pass`.
+    #[inline]
+    fn may_process(&self, packet: &Packet, pass: &mut InputPass, handler: &dyn Handler) -> bool {
+        pass.now = read_lease_clock();
+        let has_time = pass.now.since(*pass.started.get_or_insert(pass.now)) <= TIME_SLICE;
+
+        // Under an older view, this node could attribute the packet's credit to the wrong root.
+        let needs_view = self.node_state.has_to_adopt(packet.epoch)
+            && !is_before_views(packet, self.is_creditor());
+        pass.awaited_view = needs_view.then_some(packet.epoch);
+
+        !needs_view && has_time && handler.accepts(packet)
+    }
+
+    /// Processes the epoch and the clock readings of a packet.
+    #[inline]
+    fn on_header(&self, now: Time, packet: &Packet, handler: &mut dyn Handler) {
+        // Servers of earlier releases send no wall-clock time, and their timestamp may be old.
+        if packet.wall_nanos != 0 && !self.is_creditor() {
+            self.node_state.follow(packet.stamp);
+        }
+        handler.on_head(now, packet);
+    }
+
+    /// Passes a packet to the session's state machine, which appends its effects to `fx`.
+    #[inline]
+    fn feed_session(
+        &self,
+        now: Time,
+        body: Body,
+        connection: &Arc<Connection>,
+        inbox: &mut Inbox,
+        fx: &mut SessionEffects,
+    ) {
+        if let Body::Data { items, .. } = &body {
+            busy_poll::note_messages(connection, items.len());
+        }
+        self.note_batch(&body);
+
+        self.update_session(fx, |state, fx| state.on_packet(now, body, fx));
+
+        // Only a peer with a session may send large frames, and the next frame may be one.
+        if fx.as_slice().iter().any(starts_session) {
+            inbox.codec.on_session();
+        }
+    }
+}
+
+/// Returns `true` if `effect` opens or resumes the session on the current connection.
+const fn starts_session(effect: &SessionEffect) -> bool {
+    matches!(
+        effect,
+        SessionEffect::Established(_) | SessionEffect::Resumed
+    )
+}
+
+/// Returns `true` if a packet goes straight to the handler. A `Gone` packet that may come from
+/// another server does so too, because it must not end the session.
+#[inline]
+fn bypasses_session(body: &Body, handler: &dyn Handler) -> bool {
+    is_out_of_band(body) || (matches!(body, Body::Gone { .. }) && handler.doubts_gone())
 }
 
 /// Returns `true` if a packet is out-of-band, which means that it is for the node and bypasses the

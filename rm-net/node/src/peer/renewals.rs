@@ -55,23 +55,27 @@ impl Peer {
                 ),
             }
         };
+
         let interval = lease / CHECKS_PER_LEASE;
         let late_at = (renewed_at.unwrap_or(now)).after(interval * (CHECKS_PER_RENEWAL + 1));
         if now >= late_at {
             self.serve_renewals(connection);
         }
+
         // Round up, so that one wakeup serves many sessions.
         let step = interval.as_nanos() as u64;
         let next = (late_at.max(now).as_nanos() + 1).next_multiple_of(step);
         Time::from_nanos(next).since(now)
     }
 
+    /// Processes the renewals and answers that wait behind other packets, and sends the responses.
     fn serve_renewals(&self, connection: &Connection) {
         let mut inbox = connection.inbox();
         if !self.is_open() {
             return;
         }
         inbox.read_ahead(&connection.stream);
+
         // An answer must not extend the loans that its view has moved to another root. A renewal
         // has the same meaning in every view.
         let is_creditor = self.is_creditor();
@@ -79,7 +83,7 @@ impl Peer {
             is_creditor || (self.lease().is_some() && !self.node_state.has_to_adopt(packet.epoch))
         };
         while let Some(packet) = inbox.renewal_if(is_ready) {
-            self.input(&mut SessionEffects::new(), |state, fx| {
+            self.update_session(&mut SessionEffects::new(), |state, fx| {
                 if state.connection == connection.number && state.session.is_open() {
                     state.on_packet(read_lease_clock(), packet.body, fx);
                 }
@@ -87,12 +91,15 @@ impl Peer {
             });
         }
         drop(inbox);
+
         if let Some(lease) = self.lease() {
             // If the lease has ended, the session's task finds out when it applies the effects.
             let _ = self.update_lease(lease);
         }
         self.as_debtor(|session| session.renew_if_due(read_lease_clock()));
         self.write_now();
+
+        // The socket does not report the packets that were read ahead.
         connection.stream.socket().note_input();
         self.changed.notify_one();
     }

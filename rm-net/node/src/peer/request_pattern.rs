@@ -65,7 +65,10 @@ impl<R: PartialEq> RequestPattern<R> {
             };
         }
         extend(&mut self.requests, true);
-        let (mut interval_max, pause) = (FREQUENT, self.returned_at.take().map(|at| now.since(at)));
+
+        // A client that takes turns with other clients also waits for their holds.
+        let mut interval_max = FREQUENT;
+        let pause = self.returned_at.take().map(|at| now.since(at));
         match pause {
             Some(pause) if pause <= PROMPT => {
                 self.prompt = PROMPT_SCORE_MAX.min(self.prompt + 1);
@@ -74,10 +77,9 @@ impl<R: PartialEq> RequestPattern<R> {
             Some(_) => self.prompt = self.prompt.saturating_sub(LATE_PENALTY),
             None => {}
         }
-        extend(
-            &mut self.frequent,
-            now.since(self.requested_at) <= interval_max,
-        );
+        let is_frequent = now.since(self.requested_at) <= interval_max;
+        extend(&mut self.frequent, is_frequent);
+
         self.requested_at = now;
         self.awaits_grant = true;
     }
@@ -104,12 +106,12 @@ impl<R: PartialEq> RequestPattern<R> {
 
     /// Returns `true` if the last request makes its runtime the place for the direct reader.
     pub(super) const fn has_settled(&self, has_reader: bool) -> bool {
-        self.requests
-            == if has_reader {
-                REQUESTS_TO_MOVE
-            } else {
-                REQUESTS_TO_START
-            }
+        let required = if has_reader {
+            REQUESTS_TO_MOVE
+        } else {
+            REQUESTS_TO_START
+        };
+        self.requests == required
     }
 
     pub(super) const fn is_frequent(&self) -> bool {

@@ -12,16 +12,15 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::BytesMut;
 use rm_core::session::packet::{Body, RefuseCode};
 use rm_core::session::{EndReason, SessionEffects};
 use rm_core::time::Time;
 use rm_process::Unpoisoned as _;
 
-use super::inbox::{Inbox, InputFailure, READ_BYTES};
+use super::inbox::{Inbox, InputFailure};
 use super::reading::{Reading, TIME_SLICE};
 use super::timer::Alarm;
-use super::{Handler, NextConnection, Peer, tell};
+use super::{Handler, NextConnection, Peer, forward_effects};
 use crate::peer::connection::{Connection, PendingConnection};
 use crate::peer::node_state::SharedNodeState;
 use crate::sys::clock::{read_lease_clock, recent};
@@ -30,33 +29,36 @@ use crate::sys::task;
 
 const LOG_TARGET: &str = "rm_net::peer::session_task";
 
-/// The timeout for writing a `Bye` to a debtor. The same timeout then applies to waiting for the
-/// debtor to receive it.
-const DISCONNECT_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long to wait for a creditor to receive a `Bye`.
-const BYE_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long to wait for the creditor to make progress when other messages are queued ahead of the
-/// `Bye` packet. After this timeout, those messages may be lost.
-const DISCONNECT_STEP: Duration = Duration::from_secs(15);
-/// Maximum total duration of a disconnect from a creditor.
-pub(crate) const DISCONNECT_MAX: Duration = Duration::from_secs(60);
-
 /// Maximum time that the session's task sleeps while messages are in flight. During that time other
 /// tasks also write to the peer, and their writes may move the next deadline.
-const NAP: Duration = Duration::from_millis(250);
+const BUSY_SLEEP_MAX: Duration = Duration::from_millis(250);
 
 /// Number of consecutive reads after which the task yields to timers and other tasks, no matter how
 /// much the peer sends.
-const READS_IN_A_ROW: u32 = 16;
+const CONSECUTIVE_READS_MAX: u32 = 16;
 
 /// The reason why a session stopped using a connection.
 enum Close {
     /// The session no longer needs the connection, or the connection broke.
-    Over,
+    Ended,
     /// The peer violated the protocol.
-    Offense(String),
+    Violation(String),
     /// The session continues over a newer connection.
     Replaced(Box<Reading>),
+}
+
+/// The event that ended a wait of the session's task.
+enum Wakeup {
+    /// The socket is readable, or has failed.
+    Input(io::Result<()>),
+    /// Another task has offered a connection, made a request or changed the session.
+    Changed,
+    /// This node has adopted the view that the next packet waits for.
+    ViewAdopted,
+    /// The writer task has ended, because the connection cannot be written.
+    WriterEnded,
+    /// A timer of the session is due.
+    Timer,
 }
 
 impl Peer {
@@ -65,13 +67,14 @@ impl Peer {
     pub(crate) fn offer(&self, pending: PendingConnection) {
         let mut next = self.next.lock().unpoisoned();
         let former = match &mut *next {
-            NextConnection::Open(place) => place.replace(Box::new(pending)),
+            NextConnection::Open(slot) => slot.replace(Box::new(pending)),
             NextConnection::Closed => {
                 drop(next);
-                return turn_away(&self.node_state, pending, "the session has ended");
+                return refuse_resumption(&self.node_state, pending, "the session has ended");
             }
         };
         drop(next);
+
         drop(former);
         self.changed.notify_one();
     }
@@ -79,7 +82,7 @@ impl Peer {
     fn take_pending(&self) -> Option<PendingConnection> {
         let mut next = self.next.lock().unpoisoned();
         match &mut *next {
-            NextConnection::Open(place) => place.take().map(|pending| *pending),
+            NextConnection::Open(slot) => slot.take().map(|pending| *pending),
             NextConnection::Closed => None,
         }
     }
@@ -109,17 +112,20 @@ impl Peer {
             Some(first) => Some(self.install(first)),
             None => self.wait_for_connection(handler).await,
         };
+
         while let Some(reading) = next.take() {
             next = match self.run_connection(reading, handler).await {
                 Some(later) => Some(later),
                 None => self.wait_for_connection(handler).await,
             };
         }
+
+        // A debtor whose connection arrives too late must learn that it needs a new session.
         let mut next = self.next.lock().unpoisoned();
         let late = std::mem::replace(&mut *next, NextConnection::Closed);
         drop(next);
         if let NextConnection::Open(Some(pending)) = late {
-            turn_away(&self.node_state, *pending, "the session has ended");
+            refuse_resumption(&self.node_state, *pending, "the session has ended");
         }
     }
 
@@ -133,30 +139,36 @@ impl Peer {
             mut codec,
             input,
             hello,
-            room,
-            call,
+            permit,
+            outgoing,
         } = pending;
+
+        // The peer has been admitted, so it may now send large frames.
         if hello.is_some() {
             codec.on_session();
         }
+
         let number = self.state().connection;
         // Discard the out-of-band packets of the previous connection. The queries that they belong
         // to have timed out or soon will.
-        self.aside().clear();
+        self.out_of_band().clear();
+
         let inbox = Inbox::new(codec, input);
-        let connection = Arc::new(Connection::new(number, stream, inbox, (room, call)));
-        let place = self.connection.write();
-        *place.unpoisoned() = Some(Arc::clone(&connection));
+        let connection = Arc::new(Connection::new(number, stream, inbox, permit, outgoing));
+        *self.connection.write().unpoisoned() = Some(Arc::clone(&connection));
         Reading::new(connection)
     }
 
     /// Resumes the session over the offered connection, if there is one and the session can be
     /// resumed.
-    fn take_over(&self, handler: &mut dyn Handler) -> Option<Box<Reading>> {
+    fn resume_on_pending(&self, handler: &mut dyn Handler) -> Option<Box<Reading>> {
         let pending = self.take_pending()?;
+
+        // The session rewinds its send queue, so that it resends everything that the peer has
+        // missed.
         let mut fx = SessionEffects::new();
         let mut resumed = Ok(());
-        self.input(&mut fx, |state, fx| {
+        self.update_session(&mut fx, |state, fx| {
             let hello = pending.hello.as_ref();
             resumed = state.session.resume(read_lease_clock(), hello, fx);
             if resumed.is_ok() {
@@ -165,14 +177,16 @@ impl Peer {
                 state.connection += 1;
             }
         });
+
         let reading = match resumed {
             Ok(()) => Some(self.install(pending)),
             Err(why) => {
-                turn_away(&self.node_state, pending, &format!("it {why}"));
+                refuse_resumption(&self.node_state, pending, &format!("it {why}"));
                 None
             }
         };
-        tell(handler)(read_lease_clock(), &mut fx);
+
+        forward_effects(handler)(read_lease_clock(), &mut fx);
         reading
     }
 
@@ -187,52 +201,58 @@ impl Peer {
         let writer = Arc::clone(self).run_writer(Arc::clone(&connection));
         let mut writer = AbortOnDrop::new(task::spawn(writer));
         let renewals = self.watch_renewals(&connection);
+
         handler.on_connection();
-        let close = self.converse(reading, &mut writer, handler).await;
+        let close = self.serve_connection(reading, &mut writer, handler).await;
+
+        // No other task may read the connection once the session has left it.
         drop(renewals);
         if let Some(direct) = &self.direct {
             direct.stop();
         }
+
         match close {
-            Close::Replaced(later) => {
+            Close::Replaced(newer) => {
                 connection.close();
-                return Some(later);
+                return Some(newer);
             }
-            Close::Offense(why) => {
-                tracing::warn!(target: LOG_TARGET, peer = %self.id, name = self.name, why, "closing the connection");
-                let text = why.clone();
-                handler.on_violation(&text);
-                self.act(tell(handler), |session, now, fx| {
-                    session.abandon(now, EndReason::Wronged { why }, fx);
-                });
-                let code = RefuseCode::Protocol;
-                self.say(Body::Refuse { code, text });
-                // Write directly, because the writer task may have ended with the session.
-                self.write_last();
-            }
-            Close::Over => {
-                if self.is_open() {
-                    self.on_disconnect(handler);
-                }
-            }
+            Close::Violation(why) => self.on_violation(why, handler),
+            Close::Ended if self.is_open() => self.on_disconnect(handler),
+            Close::Ended => {}
         }
+
+        // No later connection can resend the final packets, so they must leave on this one.
         if !self.can_resume() {
             tokio::select! {
-                () = self.part(&mut writer, &connection) => {}
+                () = self.deliver_final_packets(&mut writer, &connection) => {}
                 () = self.superseded() => {}
             }
             self.on_disconnect(handler);
         }
+
         drop(writer);
         connection.close();
-        let place = self.connection.write();
-        *place.unpoisoned() = None;
+        *self.connection.write().unpoisoned() = None;
         None
     }
 
-    /// Exchanges packets in both directions. This is the main phase of
-    /// [`run_connection`](Self::run_connection).
-    async fn converse(
+    /// Abandons the session of a peer that has violated the protocol, and sends it the reason.
+    fn on_violation(&self, why: String, handler: &mut dyn Handler) {
+        tracing::warn!(target: LOG_TARGET, peer = %self.id, name = self.name, why, "closing the connection");
+        let text = why.clone();
+        handler.on_violation(&text);
+        self.on_local_input(forward_effects(handler), |session, now, fx| {
+            session.abandon(now, EndReason::Wronged { why }, fx);
+        });
+
+        // Write directly, because the writer task may have ended with the session.
+        let code = RefuseCode::Protocol;
+        self.say(Body::Refuse { code, text });
+        self.write_last();
+    }
+
+    /// Processes input and runs timers until the session stops using the connection.
+    async fn serve_connection(
         &self,
         mut reading: Box<Reading>,
         writer: &mut AbortOnDrop<()>,
@@ -243,75 +263,107 @@ impl Peer {
         // nor a new waiter registration.
         let mut alarm = Alarm::new();
         let mut changed = pin!(self.changed.notified());
-        let (mut reads, mut is_tick_due, mut has_writer) = (0, false, true);
+        let mut consecutive_reads = 0;
+        let mut is_tick_due = false;
+        let mut has_writer = true;
         loop {
             let started = recent();
             if let Some(close) = self.process(&mut reading, handler) {
                 return close;
             }
-            if connection.stream.socket().may_have_input()
-                && read_lease_clock().since(started) > TIME_SLICE
-            {
-                reads = READS_IN_A_ROW;
+
+            // A peer that never pauses must not starve renewals, timers or other tasks.
+            if has_used_time_slice(&connection, started) {
+                consecutive_reads = CONSECUTIVE_READS_MAX;
                 self.catch_up(&connection);
             }
-            if std::mem::take(&mut is_tick_due) || reads == READS_IN_A_ROW {
+            if std::mem::take(&mut is_tick_due) || consecutive_reads == CONSECUTIVE_READS_MAX {
                 self.on_tick(handler);
             }
-            if reads == READS_IN_A_ROW {
-                reads = 0;
+            if consecutive_reads == CONSECUTIVE_READS_MAX {
+                consecutive_reads = 0;
                 tokio::task::yield_now().await;
             }
             if !self.is_open() {
-                return Close::Over;
+                return Close::Ended;
             }
-            let (held, due) = (reading.awaited_view, self.next_wakeup());
+
+            let awaited_view = reading.awaited_view;
+            let due = self.next_wakeup();
             reading.wakes_at = due;
-            let mut place = Some(reading);
-            let loan = self.direct.as_ref().map(|it| it.lend(&mut place));
-            let event = tokio::select! {
+            let timer = async {
+                // The timer is polled last, so nothing else is ready and the reads have paused.
+                consecutive_reads = 0;
+                alarm.rings(read_lease_clock, due).await;
+            };
+
+            // The direct reader may read only while this task waits, which keeps packets in order.
+            let mut slot = Some(reading);
+            let lent = self.direct.as_ref().map(|direct| direct.lend(&mut slot));
+            let wakeup = tokio::select! {
+                // Input comes first, so that a busy connection skips the other branches. `process`
+                // still checks the requests of other tasks before each input.
                 biased;
-                // Poll this first, so that the other branches are skipped when data is available.
-                // Requests from other tasks are still checked before each input, and timers after
-                // `READS_IN_A_ROW` reads.
-                ready = self.wait_for_input(&connection), if held.is_none() => {
-                    ready.map(|()| true).map_err(InputFailure::Broken)
+                ready = self.wait_for_input(&connection), if awaited_view.is_none() => {
+                    Wakeup::Input(ready)
                 }
-                () = &mut changed => {
+                () = &mut changed => Wakeup::Changed,
+                () = self.node_state.adopted(awaited_view.unwrap_or(0)),
+                    if awaited_view.is_some() => Wakeup::ViewAdopted,
+                () = writer.ended(), if has_writer => Wakeup::WriterEnded,
+                () = timer => Wakeup::Timer,
+            };
+            drop(lent);
+            reading = slot.expect("the read state returns when the loan ends");
+
+            match wakeup {
+                Wakeup::Input(_) | Wakeup::ViewAdopted => {}
+                Wakeup::Changed => {
                     changed.set(self.changed.notified());
                     alarm.unset();
                     is_tick_due = !self.state().deferred.is_empty();
-                    Ok(false)
                 }
-                () = self.node_state.adopted(held.unwrap_or(0)), if held.is_some() => Ok(false),
-                // The writer task ends when the connection does. Unread input may include a `Bye`.
-                () = writer.ended(), if has_writer => {
+                Wakeup::WriterEnded => {
                     has_writer = false;
                     self.stop_input(&connection);
-                    Ok(true)
                 }
-                // Poll this last. No other branch is ready, so the run of consecutive reads has
-                // ended.
-                () = async { reads = 0; alarm.rings(read_lease_clock, due).await } => {
-                    is_tick_due = true;
-                    Ok(false)
-                }
-            };
-            drop(loan);
-            reading = place.expect("the read state returns when the loan ends");
-            let is_unwatched = self.direct.as_ref().is_some_and(|it| it.is_exclusive());
-            match event {
-                Ok(is_ready) if (is_ready || is_unwatched) && !reading.is_paused() => {
-                    // Count an empty read too, because a peer can keep TLS busy with records that
-                    // carry no data.
-                    reading.fill();
-                    reads += 1;
-                }
-                Ok(true) => connection.stream.socket().note_input(),
-                Ok(false) => {}
-                Err(failure) => reading.failure = reading.failure.take().or(Some(failure)),
+                Wakeup::Timer => is_tick_due = true,
             }
+
+            // Count an empty read too, because a peer can keep TLS busy with records that carry no
+            // data.
+            consecutive_reads += u32::from(self.read_after(wakeup, &mut reading));
         }
+    }
+
+    /// Reads from the socket if it may have input after `wakeup`. Returns `true` if it was read.
+    #[inline]
+    fn read_after(&self, wakeup: Wakeup, reading: &mut Reading) -> bool {
+        let is_readable = match wakeup {
+            Wakeup::Input(Err(error)) => {
+                reading.failure.get_or_insert(InputFailure::Broken(error));
+                return false;
+            }
+            // The input that remains after the writer task has ended may include a `Bye`.
+            Wakeup::Input(Ok(())) | Wakeup::WriterEnded => true,
+            Wakeup::Changed | Wakeup::ViewAdopted | Wakeup::Timer => false,
+        };
+
+        // Earlier input comes first. Keep the readiness, because it is not reported again.
+        if reading.is_paused() {
+            if is_readable {
+                reading.connection.stream.socket().note_input();
+            }
+            return false;
+        }
+
+        // In exclusive mode, this task does not watch the socket, so it reads at every wakeup.
+        let direct = self.direct.as_ref();
+        let should_read = is_readable || direct.is_some_and(|direct| direct.is_exclusive());
+        if should_read {
+            reading.fill();
+        }
+        should_read
     }
 
     /// Ends the input of a connection that cannot be written, after the data that has arrived.
@@ -324,27 +376,29 @@ impl Peer {
 
     /// Handles everything that has been read. If the connection must be closed, returns the reason.
     fn process(&self, reading: &mut Reading, handler: &mut dyn Handler) -> Option<Close> {
+        // The direct reader's effects belong to earlier packets, so they come first.
         if let Some(mut deferred) = reading.deferred.take()
             && let Err(why) = handler.on_effects(read_lease_clock(), &mut deferred)
         {
-            return Some(Close::Offense(why));
+            return Some(Close::Violation(why));
         }
+
         match reading.failure.take() {
-            Some(InputFailure::Closed) => Some(Close::Over),
+            Some(InputFailure::Closed) => Some(Close::Ended),
             Some(InputFailure::Broken(error)) => {
                 handler.on_broken(&error);
-                Some(Close::Over)
+                Some(Close::Ended)
             }
-            Some(InputFailure::Offense(why)) if handler.is_resuming() => {
+            Some(InputFailure::Violation(why)) if handler.is_resuming() => {
                 let text = format!("the address answers, but not as a lock server: {why}");
                 handler.on_broken(&io::Error::other(text));
-                Some(Close::Over)
+                Some(Close::Ended)
             }
-            Some(InputFailure::Offense(why)) => Some(Close::Offense(why)),
+            Some(InputFailure::Violation(why)) => Some(Close::Violation(why)),
             None => self.check_requests(handler).or_else(|| {
-                let conduct = self.on_input(reading, handler);
+                let result = self.on_input(reading, handler);
                 self.write_now();
-                conduct.err().map(Close::Offense)
+                result.err().map(Close::Violation)
             }),
         }
     }
@@ -362,30 +416,38 @@ impl Peer {
         // The debtor has abandoned this session and opened a newer one.
         if self.is_superseded() {
             self.on_superseded(handler);
-            return Some(Close::Over);
+            return Some(Close::Ended);
         }
+
         if self.node_state.is_handing_over() {
-            return Some(Close::Over);
+            return Some(Close::Ended);
         }
+
         if self.has_exited() {
             // A forked child may keep the socket open. Data that has arrived remains readable.
             self.hang_up();
         }
+
         if self.is_dismissed() && self.can_resume() {
             let why = "this node is closing the session: connect again";
-            self.act(tell(handler), |session, now, fx| session.bye(now, why, fx));
-            return Some(Close::Over);
+            self.on_local_input(forward_effects(handler), |session, now, fx| {
+                session.bye(now, why, fx)
+            });
+            return Some(Close::Ended);
         }
+
+        // A message was dropped, so the two ledgers would no longer agree.
         if let Some(&full) = self.overrun.get()
             && self.can_resume()
         {
             tracing::warn!(target: LOG_TARGET, peer = %self.id, name = self.name, "the peer is not reading: {full}");
-            self.act(tell(handler), |session, now, fx| {
+            self.on_local_input(forward_effects(handler), |session, now, fx| {
                 session.abandon(now, EndReason::Overrun(full), fx);
             });
-            return Some(Close::Over);
+            return Some(Close::Ended);
         }
-        self.take_over(handler).map(Close::Replaced)
+
+        self.resume_on_pending(handler).map(Close::Replaced)
     }
 
     /// Runs the session without a connection until it gets a new one. Returns `None` if the session
@@ -399,15 +461,19 @@ impl Peer {
             if self.node_state.is_handing_over() {
                 self.park().await;
             }
+
             match self.check_requests(handler) {
                 Some(Close::Replaced(reading)) => return Some(reading),
                 // Check again, because one notification may cover several requests.
-                Some(Close::Over | Close::Offense(_)) => continue,
+                Some(Close::Ended | Close::Violation(_)) => continue,
                 None => {}
             }
             if self.is_terminated() {
                 break;
             }
+
+            // The timers keep running, because the lease expires whether or not there is a
+            // connection.
             let mut alarm = Alarm::new();
             tokio::select! {
                 () = self.changed.notified() => {}
@@ -415,45 +481,6 @@ impl Peer {
             }
         }
         None
-    }
-
-    /// Waits until the final packets are written and the peer has received them. The wait is short,
-    /// unless the peer is a creditor that is still processing earlier messages.
-    async fn part(&self, writer: &mut AbortOnDrop<()>, connection: &Connection) {
-        // A withdrawal on a new connection follows, because this connection may be stuck.
-        if self.as_debtor(|session| session.may_withdraw()) == Some(true) {
-            return self.write_last();
-        }
-
-        let (step, most) = if self.is_creditor() {
-            (DISCONNECT_TIMEOUT, 2 * DISCONNECT_TIMEOUT)
-        } else if self.state().is_bye_early {
-            (DISCONNECT_STEP, DISCONNECT_MAX)
-        } else {
-            (BYE_TIMEOUT, DISCONNECT_MAX)
-        };
-        let disconnecting = async {
-            loop {
-                let unwritten = self.unwritten(connection);
-                if tokio::time::timeout(step, writer.ended()).await.is_ok() {
-                    return wait_for_peer_close(connection, step).await;
-                }
-                if self.unwritten(connection) == unwritten {
-                    return;
-                }
-            }
-        };
-        let _ = tokio::time::timeout(most, disconnecting).await;
-    }
-
-    /// Returns the number of in-flight items and the number of unwritten bytes. The pair changes as
-    /// long as the socket accepts data.
-    fn unwritten(&self, connection: &Connection) -> (usize, usize) {
-        let output = connection.output.lock();
-        let bytes = output.unpoisoned().bytes.len();
-        // The writer task may have found the output locked.
-        connection.work.notify_one();
-        (self.state().session.in_flight(), bytes)
     }
 
     /// Returns the time at which the session's next timer is due.
@@ -465,10 +492,11 @@ impl Peer {
             let session = &self.state().session;
             (session.next_tick(), session.has_unacknowledged())
         };
+
         // The cached time may be stale, but that only ends the sleep early. The tick then reads the
         // real clock.
         let latest = if is_busy {
-            recent().after(NAP)
+            recent().after(BUSY_SLEEP_MAX)
         } else {
             Time::MAX
         };
@@ -484,29 +512,15 @@ impl Peer {
     }
 }
 
-/// Waits until the peer closes its end, which confirms that it received the final packets. Gives up
-/// if the peer sends nothing for `step`.
-async fn wait_for_peer_close(connection: &Connection, step: Duration) {
-    let input = &mut BytesMut::new();
-    connection.stream.finish();
-    loop {
-        input.clear();
-        let Ok(ready) = tokio::time::timeout(step, connection.stream.readable()).await else {
-            return;
-        };
-        match ready.and_then(|()| connection.stream.try_read_buf(input, READ_BYTES)) {
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-            Ok(0) | Err(_) => return,
-            // Yield explicitly. A peer that keeps sending keeps the socket readable, so this loop
-            // would never wait, the caller's timeout would never fire, and the runtime thread would
-            // be monopolized.
-            Ok(_) => tokio::task::yield_now().await,
-        }
-    }
+/// Returns `true` if input remains although the task has been processing it since `started`, for
+/// longer than a time slice.
+#[inline]
+fn has_used_time_slice(connection: &Connection, started: Time) -> bool {
+    connection.stream.socket().may_have_input() && read_lease_clock().since(started) > TIME_SLICE
 }
 
 /// Tells a connecting peer that its session cannot be resumed.
-fn turn_away(node_state: &SharedNodeState, pending: PendingConnection, why: &str) {
+fn refuse_resumption(node_state: &SharedNodeState, pending: PendingConnection, why: &str) {
     // Only an incoming connection gets a reply. An outgoing connection is simply dropped.
     if pending.hello.is_some() {
         let reason = format!("{why}: open a new one");

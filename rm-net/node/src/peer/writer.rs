@@ -32,14 +32,14 @@ const WRITE_BYTES: usize = 64 << 10;
 /// Number of in-flight items at which the peer is considered busy. A thread that queues another
 /// item then leaves it to the writer task, which batches it with items from other threads. The
 /// threshold is lower than the batch size of a peer that reads all of its input before responding.
-const BUSY: usize = 8;
+const BUSY_ITEMS: usize = 8;
 
 /// Minimum number of grants in one packet that counts as a batch.
 const BATCH_GRANTS: usize = 16;
 
 /// The result of an attempt to write all pending output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Wrote {
+enum WriteOutcome {
     All,
     /// The socket would block.
     Blocked,
@@ -59,24 +59,31 @@ impl Peer {
         let Some(connection) = self.connection() else {
             return;
         };
-        if self.had_batch() || self.state().session.in_flight() >= BUSY {
+
+        // More messages will probably follow, and the writer task sends them in one write.
+        if self.had_batch() || self.state().session.in_flight() >= BUSY_ITEMS {
             connection.work.notify_one();
         } else {
             self.write_or_wake(&connection);
         }
     }
 
-    /// Writes what a client's own request or release has queued. `home` runs the client's sessions.
-    pub(crate) fn flush_for_client(self: &Arc<Self>, home: &Executor, caches: bool) {
+    /// Writes the messages that a client's own request or release has queued. `executor` runs the
+    /// client's sessions.
+    pub(crate) fn flush_for_client(self: &Arc<Self>, executor: &Executor, caches: bool) {
         let runtime = Handle::try_current().ok();
         // Relaxed: these flags only select which task reads and writes.
         let is_return = self.ends_with_return.load(Ordering::Relaxed);
         let is_application = !self.is_reading.load(Ordering::Relaxed)
-            && !runtime.as_ref().is_some_and(|it| home.is_on(it));
+            && !runtime
+                .as_ref()
+                .is_some_and(|runtime| executor.is_on(runtime));
+
         // Do not count the time of a write as part of the pause between a return and a request.
         if is_application && !is_return && (caches || !self.expect_blocking_answer()) {
             self.expect_answer(runtime.as_ref());
         }
+
         if !caches {
             // A client without a cache may exit as soon as a release completes.
             self.write_last();
@@ -133,8 +140,9 @@ impl Peer {
         if let Some(connection) = self.connection() {
             let output = connection.output.lock();
             let output = output.unpoisoned();
-            let wrote = self.write_to(&connection, output);
-            if wrote != Wrote::All || self.write_pending(&connection) != Wrote::All {
+            let outcome = self.write_to(&connection, output);
+            if outcome != WriteOutcome::All || self.write_pending(&connection) != WriteOutcome::All
+            {
                 connection.work.notify_one();
             }
         }
@@ -142,41 +150,48 @@ impl Peer {
 
     /// Writes as much as the socket accepts, and wakes the writer task for the rest.
     fn write_or_wake(&self, connection: &Connection) {
-        if self.write(connection) != Wrote::All {
+        if self.write(connection) != WriteOutcome::All {
             connection.work.notify_one();
         }
     }
 
     /// Writes the queued output, or leaves it to a thread that is already writing.
-    fn write(&self, connection: &Connection) -> Wrote {
+    fn write(&self, connection: &Connection) -> WriteOutcome {
         connection.has_output.store(true, Ordering::Release);
         self.write_pending(connection)
     }
 
     /// Writes for as long as any thread has asked for it. Call this after unlocking the output.
-    fn write_pending(&self, connection: &Connection) -> Wrote {
+    fn write_pending(&self, connection: &Connection) -> WriteOutcome {
         loop {
             // One thread sets the flag and then tries the lock. Another unlocks and then reads the
             // flag. The fence ensures that at least one of them sees the other's change.
             fence(Ordering::SeqCst);
             if !connection.has_output.load(Ordering::Relaxed) {
-                return Wrote::All;
+                return WriteOutcome::All;
             }
+
             let output = match connection.output.try_lock() {
                 Ok(output) => output,
                 Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
-                Err(TryLockError::WouldBlock) => return Wrote::All,
+                Err(TryLockError::WouldBlock) => return WriteOutcome::All,
             };
+
             // Acquire pairs with the release in `write`, so that the queued messages are visible.
             connection.has_output.swap(false, Ordering::Acquire);
             match self.write_to(connection, output) {
-                Wrote::All => {}
+                WriteOutcome::All => {}
                 stopped => return stopped,
             }
         }
     }
 
-    fn write_to(&self, connection: &Connection, mut output: MutexGuard<'_, WriteBuffer>) -> Wrote {
+    /// Encodes and writes packets until none is left or the socket accepts no more.
+    fn write_to(
+        &self,
+        connection: &Connection,
+        mut output: MutexGuard<'_, WriteBuffer>,
+    ) -> WriteOutcome {
         // A thread that queues a message after the queue was emptied asks for its own write.
         let mut has_more = true;
         loop {
@@ -184,29 +199,38 @@ impl Peer {
                 has_more = self.fill(connection.number, &mut output);
             }
             if output.bytes.is_empty() {
-                // Flush data that the stream has buffered but not yet written to the socket.
-                match connection.stream.try_flush() {
-                    Ok(()) => {}
-                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                        return Wrote::Blocked;
-                    }
-                    Err(_) => return Wrote::Closed,
-                }
-                let state = self.state();
-                let is_used = state.connection == connection.number;
-                return if is_used && state.session.is_connected() {
-                    Wrote::All
-                } else {
-                    Wrote::Closed
-                };
+                return self.finish_write(connection);
             }
+
             match connection.stream.try_write(&output.bytes) {
                 // Clearing lets the next packet reuse the same memory.
                 Ok(count) if count == output.bytes.len() => output.bytes.clear(),
                 Ok(count) => output.bytes.advance(count),
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Wrote::Blocked,
-                Err(_) => return Wrote::Closed,
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    return WriteOutcome::Blocked;
+                }
+                Err(_) => return WriteOutcome::Closed,
             }
+        }
+    }
+
+    /// Flushes the data that the stream has buffered, after the last packet has been written.
+    #[inline]
+    fn finish_write(&self, connection: &Connection) -> WriteOutcome {
+        match connection.stream.try_flush() {
+            Ok(()) => {}
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                return WriteOutcome::Blocked;
+            }
+            Err(_) => return WriteOutcome::Closed,
+        }
+
+        // The writer task must end when the session has nothing more to send on this connection.
+        let state = self.state();
+        if state.connection == connection.number && state.session.is_connected() {
+            WriteOutcome::All
+        } else {
+            WriteOutcome::Closed
         }
     }
 
@@ -214,6 +238,7 @@ impl Peer {
     /// further packets may be pending.
     fn fill(&self, connection: u64, output: &mut WriteBuffer) -> bool {
         while output.bytes.len() < WRITE_BYTES {
+            // A creditor may renew a lease only for as long as its own right to lend is valid.
             let mut state = self.state();
             let mut membership = Membership::Suspended;
             if let Session::Creditor(session) = &state.session
@@ -229,53 +254,62 @@ impl Peer {
                 }
                 state = self.state();
             }
+
+            // A packet that is dequeued for an abandoned connection would be missing on the new
+            // one.
             if state.connection != connection {
                 return false;
             }
+
             let mut next = state.session.transmit(read_lease_clock, membership);
-            let tells = matches!(state.session, Session::Creditor(_));
+            let is_creditor = matches!(state.session, Session::Creditor(_));
             let renews = matches!(next, Some(Body::Renew { .. } | Body::RenewIdle { .. }));
-            if !tells && (renews || state.session.in_flight() > 0) {
+            if !is_creditor && (renews || state.session.in_flight() > 0) {
                 state.unanswered_since.get_or_insert_with(read_lease_clock);
             }
             drop(state);
+
             if next.is_none() {
-                next = self.aside().pop_front();
+                next = self.out_of_band().pop_front();
             }
+
             // Check the view after dequeuing, so that a response produced under a new view is sent
             // after that view.
-            let is_first = matches!(next, Some(Body::Welcome(_)));
-            if tells
-                && !is_first
-                && let Some(view) = self.node_state.view_after(output.told)
+            let is_welcome = matches!(next, Some(Body::Welcome(_)));
+            if is_creditor
+                && !is_welcome
+                && let Some(view) = self.node_state.view_after(output.sent_epoch)
             {
-                output.told = view.epoch();
-                self.encode(Body::View(view), tells, output);
+                output.sent_epoch = view.epoch();
+                self.encode(Body::View(view), is_creditor, output);
             }
+
             let Some(body) = next else {
                 return false;
             };
-            self.encode(body, tells, output);
+            self.encode(body, is_creditor, output);
         }
         true
     }
 
     #[inline]
-    fn encode(&self, body: Body, tells: bool, output: &mut WriteBuffer) {
+    fn encode(&self, body: Body, is_creditor: bool, output: &mut WriteBuffer) {
         // A creditor uses the epoch of the last view that it sent.
         let epoch = match &body {
             // Use at least the report's epoch, so that the receiver holds the report back until it
             // has adopted that view.
-            Body::Report(report) => output.told.max(report.epoch),
-            _ if tells => output.told,
+            Body::Report(report) => output.sent_epoch.max(report.epoch),
+            _ if is_creditor => output.sent_epoch,
             _ => self.node_state.epoch(),
         };
+
         let packet = self.node_state.packet(epoch, body);
         if let Err(error) = output.codec.encode(&packet, &mut output.bytes) {
             // Only a query response can be too large. The requester then times out and can ask for
             // less.
             tracing::warn!(target: LOG_TARGET, peer = %self.id, %error, "a packet could not be encoded");
         }
+
         if let Body::Data { items, .. } = packet.body {
             ITEMS.recycle(items);
         }
@@ -285,14 +319,14 @@ impl Peer {
     pub(super) async fn run_writer(self: Arc<Self>, connection: Arc<Connection>) {
         loop {
             match self.write(&connection) {
-                Wrote::All => {
+                WriteOutcome::All => {
                     connection.work.notified().await;
                     if self.had_batch() {
                         executor::yield_cpu();
                     }
                 }
-                Wrote::Closed => return,
-                Wrote::Blocked => {
+                WriteOutcome::Closed => return,
+                WriteOutcome::Blocked => {
                     tokio::select! {
                         ready = connection.stream.writable() => if ready.is_err() { return },
                         () = connection.work.notified() => {}

@@ -45,10 +45,12 @@ pub(crate) struct NoServer {
 impl NoServer {
     /// Sends the reason to one caller. A caller that has a session may resume it later.
     async fn explain(self, caller: Caller, refused: &RefusedCallers) {
-        let (text, host) = (self.why, caller.from().host());
+        let text = self.why;
+        let host = caller.from().host();
         let code = RefuseCode::Stopping;
         let node_state = &self.context.node_state;
         let packet = node_state.packet(node_state.epoch(), Body::Refuse { code, text });
+
         let opened = async {
             let (stream, _) = caller.open().await.ok()?;
             // A health check sends nothing, and is not logged.
@@ -75,12 +77,13 @@ pub(crate) fn non_membership_reason(context: &NodeContext) -> String {
 pub(crate) async fn accept(
     listeners: Listeners,
     stopping: &CancellationToken,
-    present: impl Fn() -> Result<Arc<Server>, NoServer>,
+    current_server: impl Fn() -> Result<Arc<Server>, NoServer>,
 ) {
     let limiter = ConnectionLimiter::new(CALLERS_MAX, CONNECTIONS_MAX);
     let refused = Arc::new(RefusedCallers::default());
     let mut is_failing = false;
     loop {
+        // Take the permit first, so that excess callers wait in the kernel's backlog.
         let permit = tokio::select! {
             permit = limiter.permit() => permit,
             () = stopping.cancelled() => return,
@@ -89,26 +92,23 @@ pub(crate) async fn accept(
             accepted = listeners.accept() => accepted,
             () = stopping.cancelled() => return,
         };
-        match accepted {
-            Ok(caller) => {
-                is_failing = false;
-                let server = match present() {
-                    Ok(server) => server,
-                    Err(no_server) => {
-                        let (executor, ended) = (
-                            no_server.context.executor.clone(),
-                            no_server.context.ended.clone(),
-                        );
-                        let refused = Arc::clone(&refused);
-                        executor.spawn(async move {
-                            tokio::select! {
-                                () = no_server.explain(caller, &refused) => drop(permit),
-                                () = ended.cancelled() => {}
-                            }
-                        });
-                        continue;
-                    }
-                };
+
+        let caller = match accepted {
+            Ok(caller) => caller,
+            Err(error) => {
+                // Log only the first of consecutive failures, because accepting is retried many
+                // times per second.
+                if !std::mem::replace(&mut is_failing, true) {
+                    tracing::warn!(target: LOG_TARGET, %error, "cannot accept connections: is the limit of open files too low?");
+                }
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
+                continue;
+            }
+        };
+        is_failing = false;
+
+        match current_server() {
+            Ok(server) => {
                 let executor = server.context.executor.clone();
                 executor.spawn(async move {
                     let ended = server.context.ended.clone();
@@ -118,13 +118,16 @@ pub(crate) async fn accept(
                     }
                 });
             }
-            Err(error) => {
-                // Log only the first of consecutive failures, because accepting is retried many
-                // times per second.
-                if !std::mem::replace(&mut is_failing, true) {
-                    tracing::warn!(target: LOG_TARGET, %error, "cannot accept connections: is the limit of open files too low?");
-                }
-                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
+            Err(no_server) => {
+                let executor = no_server.context.executor.clone();
+                let refused = Arc::clone(&refused);
+                executor.spawn(async move {
+                    let ended = no_server.context.ended.clone();
+                    tokio::select! {
+                        () = no_server.explain(caller, &refused) => drop(permit),
+                        () = ended.cancelled() => {}
+                    }
+                });
             }
         }
     }

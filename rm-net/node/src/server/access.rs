@@ -61,9 +61,10 @@ impl Server {
         if !self.has_rules_for(identity) {
             return Ok(());
         }
+
         let rules = self.context.rules.present();
         let mut checked = rules.admit(identity).map_err(|why| why.to_string());
-        if checked.is_ok() && self.is_name_of_member(NodeId::of_name(&hello.name)) {
+        if checked.is_ok() && self.is_member_name(NodeId::of_name(&hello.name)) {
             checked = rules.check(identity, Action::Member, Target::Node).map_err(|why| {
                 format!(
                     "{why}, and the caller has the name of a server: give the client or agent its \
@@ -71,6 +72,7 @@ impl Server {
                 )
             });
         }
+
         checked.map_err(|why| {
             if let Some(suppressed) = self.unadmitted.note(self.context.now()) {
                 tracing::warn!(target: "rm::audit", %identity, suppressed, unsaid = suppressed, "session refused: {why}");
@@ -94,7 +96,7 @@ impl Server {
         }
     }
 
-    fn is_name_of_member(&self, node: NodeId) -> bool {
+    fn is_member_name(&self, node: NodeId) -> bool {
         let view = self.view();
         let mut members = view.iter().flat_map(|view| view.members());
         members.any(|member| member.id().node == node)
@@ -155,6 +157,7 @@ impl Server {
             let timeout = self.config.terms.length() * SETTLE_LEASES;
             *self.rules_settle_at() = Some(self.context.now().after(timeout));
         }
+
         let rules = self.context.rules.present();
         for peer in self.context.peers.all() {
             let is_own = peer.identity.is_own_process();
@@ -165,8 +168,7 @@ impl Server {
     }
 
     fn rules_settle_at(&self) -> MutexGuard<'_, Option<Time>> {
-        let settle_at = self.rules_settle_at.lock();
-        settle_at.unpoisoned()
+        self.rules_settle_at.lock().unpoisoned()
     }
 
     /// Ends the session of each debtor that has not returned forbidden credit by the deadline. The
@@ -176,6 +178,7 @@ impl Server {
         if self.rules_settle_at().take_if(|at| now >= *at).is_none() {
             return;
         }
+
         for id in domain.beyond_rules() {
             let Some(peer) = self.context.peers.get(id) else {
                 continue;
@@ -194,6 +197,7 @@ impl Server {
             .into_iter()
             .filter(|action| rules.check_any(&anonymous, *action).is_ok())
             .map(Action::name);
+
         let count = u32::try_from(rules.len()).unwrap_or(u32::MAX);
         (count, allowed.collect::<Vec<_>>().join(" "))
     }

@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use bytes::BytesMut;
 use rm_core::access::Identity;
 use rm_core::id::{Incarnation, NodeId, PeerId};
 use rm_core::runtime::Host as _;
@@ -12,12 +11,12 @@ use rm_core::session::packet::{Body, Hello, Packet, RefuseCode};
 use rm_core::session::packet::{WIRE_VERSION, Welcome};
 use rm_core::session::{Admission, Refusal, check_stamp, check_ticket, check_version};
 use rm_core::timestamp::STAMP_AHEAD_MAX;
-use rm_wire::frame::PacketCodec;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::codec::Decoder as _;
 
 use super::Server;
 use super::accept::non_membership_reason;
+use super::client_certificates::CertifiedClient;
 use crate::peer::Peer;
 use crate::peer::connection::{PendingConnection, send_and_close};
 use crate::peer::connection_limiter::{ConnectionLimiter, ConnectionPermit};
@@ -44,20 +43,24 @@ impl Server {
     /// that session ends. If it resumes a session, returns after handing it to that session.
     pub(super) async fn serve(self: Arc<Self>, caller: Caller, permit: ConnectionPermit) {
         let from = caller.from();
-        let until = Instant::now() + self.hello_timeout;
-        let Some((stream, identity)) = self.handshake(caller, until).await else {
+        let deadline = Instant::now() + self.hello_timeout;
+        let Some((stream, identity)) = self.handshake(caller, deadline).await else {
             return;
         };
 
         if let Some((_, expires)) = stream.certificate() {
-            let (now, client) = (self.context.now(), (identity.clone(), from.host()));
+            let client = CertifiedClient {
+                identity: identity.clone(),
+                host: from.host(),
+            };
+            let now = self.context.now();
             if let Some(warning) = self.client_certificates.note(now, client, expires) {
                 tracing::warn!(target: LOG_TARGET, "{warning}: renew it");
             }
         }
 
-        self.serve_stream((stream, identity), from, until, permit)
-            .await;
+        let pending = PendingConnection::accepted(stream, identity);
+        self.serve_stream(pending, from, deadline, permit).await;
     }
 
     /// Returns one end of a new connection from this process, and serves the other end.
@@ -67,87 +70,93 @@ impl Server {
             end.set_nonblocking(true)?;
             Stream::unix(tokio::net::UnixStream::from_std(end)?)
         };
-        let (executor, ended) = (self.context.executor.clone(), self.context.ended.clone());
+
+        let executor = self.context.executor.clone();
+        let ended = self.context.ended.clone();
         executor.spawn(ended.run_until_cancelled_owned(async move {
             let permit = ConnectionLimiter::new(1, 1).permit().await;
-            let until = Instant::now() + self.hello_timeout;
+            let deadline = Instant::now() + self.hello_timeout;
             if let Ok(far) = register(far) {
-                let opened = (far, Identity::own_process());
-                self.serve_stream(opened, CallerAddress::Unix, until, permit)
+                let pending = PendingConnection::accepted(far, Identity::own_process());
+                self.serve_stream(pending, CallerAddress::Unix, deadline, permit)
                     .await;
             }
         }));
         register(near)
     }
 
+    /// Reads the `Hello` packet by `deadline`, and passes the connection to a new or an existing
+    /// session. Any other caller receives a single answer.
     async fn serve_stream(
         self: Arc<Self>,
-        (stream, identity): (Stream, Identity),
+        mut pending: PendingConnection,
         from: CallerAddress,
-        until: Instant,
+        deadline: Instant,
         permit: ConnectionPermit,
     ) {
-        let mut pending = PendingConnection {
-            stream,
-            identity,
-            codec: PacketCodec::new(),
-            input: BytesMut::new(),
-            hello: None,
-            room: None,
-            call: None,
-        };
-        let first = timeout_at(until, first_packet(&mut pending)).await;
-        let caller = match &first {
-            Ok(Ok(packet)) => borrower_name(packet),
-            // A health check sends nothing.
-            Ok(Err(_)) | Err(_) => (!pending.input.is_empty()).then(|| from.host()),
-        };
-        let answer = match first {
-            Ok(Ok(packet)) => {
-                // Check for a self-connection only after the first packet arrives. By then this
-                // node is certain to have recorded the outgoing end.
-                if self.context.self_connections.has(&pending.stream) {
-                    pending.identity = Identity::own_process();
-                }
-                #[cfg(feature = "objects")]
-                if let Body::Hello(hello) = &packet.body
-                    && crate::peer::role::is_for_objects(&hello.name)
-                {
-                    return self.serve_objects(packet, pending, permit).await;
-                }
-                let open_files = pending.stream.open_files();
-                match self.admit(packet, &pending.identity, open_files).await {
-                    Ok(Admitted::New(hello, id)) => {
-                        self.refused_callers.on_admitted(&hello.name);
-                        self.end_predecessors(&hello, &pending.identity).await;
-                        pending.room = Some(permit.for_session());
-                        return self.run(pending, hello, id).await;
-                    }
-                    Ok(Admitted::Resumes(hello, peer)) => {
-                        self.refused_callers.on_admitted(&hello.name);
-                        pending.hello = Some(hello);
-                        pending.room = Some(permit.for_session());
-                        return peer.offer(pending);
-                    }
-                    Err(answer) => answer,
-                }
+        let timed_out = |_| Err("timed out waiting for a hello: close unused connections".into());
+        let first = timeout_at(deadline, first_packet(&mut pending)).await;
+        let packet = match first.unwrap_or_else(timed_out) {
+            Ok(packet) => packet,
+            Err(text) => {
+                // A health check sends nothing, and is not reported to operators.
+                let caller = (!pending.input.is_empty()).then(|| from.host());
+                return self.reject(pending, from, caller, protocol(text)).await;
             }
-            Ok(Err(text)) => protocol(text),
-            Err(_) => protocol("timed out waiting for a hello: close unused connections".into()),
         };
-        tracing::debug!(target: LOG_TARGET, %from, ?answer, "session refused");
-        if let Some(caller) = caller {
-            self.refused_callers
-                .note(self.context.now(), &caller, &answer);
+
+        // Check for a self-connection only after the first packet arrives. By then this node is
+        // certain to have recorded the outgoing end.
+        if self.context.self_connections.has(&pending.stream) {
+            pending.identity = Identity::own_process();
         }
-        pending.turn_away(self.packet(answer)).await;
-        drop(permit);
+
+        #[cfg(feature = "objects")]
+        if let Body::Hello(hello) = &packet.body
+            && crate::peer::role::is_for_objects(&hello.name)
+        {
+            return self.serve_objects(packet, pending, permit).await;
+        }
+
+        let caller = borrower_name(&packet);
+        let open_files = pending.stream.open_files();
+        match self.admit(packet, &pending.identity, open_files).await {
+            Ok(Admitted::New(hello, id)) => {
+                self.refused_callers.on_admitted(&hello.name);
+                self.end_predecessors(&hello, &pending.identity).await;
+                pending.permit = Some(permit.for_session());
+                self.run(pending, hello, id).await;
+            }
+            Ok(Admitted::Resumes(hello, peer)) => {
+                self.refused_callers.on_admitted(&hello.name);
+                pending.hello = Some(hello);
+                pending.permit = Some(permit.for_session());
+                peer.offer(pending);
+            }
+            Err(answer) => self.reject(pending, from, caller, answer).await,
+        }
     }
 
-    /// Completes the transport's handshake by the time `until`, and records a failure.
-    async fn handshake(&self, caller: Caller, until: Instant) -> Option<(Stream, Identity)> {
+    /// Sends `answer` and closes the connection. Reports the refusal if `caller` has a name.
+    async fn reject(
+        &self,
+        pending: PendingConnection,
+        from: CallerAddress,
+        caller: Option<String>,
+        answer: Body,
+    ) {
+        tracing::debug!(target: LOG_TARGET, %from, ?answer, "session refused");
+        if let Some(caller) = caller {
+            let now = self.context.now();
+            self.refused_callers.note(now, &caller, &answer);
+        }
+        pending.turn_away(self.packet(answer)).await;
+    }
+
+    /// Completes the transport's handshake by `deadline`, and records a failure.
+    async fn handshake(&self, caller: Caller, deadline: Instant) -> Option<(Stream, Identity)> {
         let from = caller.from();
-        match timeout_at(until, caller.open()).await {
+        match timeout_at(deadline, caller.open()).await {
             Ok(Ok(opened)) => return Some(opened),
             #[cfg(feature = "tls")]
             Ok(Err(Unopened::Unused)) => {}
@@ -174,13 +183,15 @@ impl Server {
         mut pending: PendingConnection,
         permit: ConnectionPermit,
     ) {
-        let (identity, open_files) = (&pending.identity, pending.stream.open_files());
+        let identity = &pending.identity;
+        let open_files = pending.stream.open_files();
         let admitted = match self.check_hello(packet, identity).await {
             Ok(hello) => self
                 .check_files(&hello, identity, open_files)
                 .map_err(refuse),
             Err(refusal) => Err(refusal),
         };
+
         let answer = match (admitted, self.context.objects.get()) {
             (Ok(()), Some(server)) => {
                 let welcome = Welcome {
@@ -192,7 +203,7 @@ impl Server {
                     lease: self.config.terms.length(),
                     accepts_fragments: true,
                 };
-                pending.room = Some(permit.for_session());
+                pending.permit = Some(permit.for_session());
                 return Arc::clone(server).serve(pending, welcome).await;
             }
             (Ok(()), None) => Body::Refuse {
@@ -218,11 +229,13 @@ impl Server {
         open_files: u64,
     ) -> Result<Admitted, Body> {
         let hello = self.check_hello(packet, identity).await?;
-        // An existing session has already been recorded on disk.
+
+        // An existing session is already recorded on disk, so it resumes even if the disk is full.
         if let Some(peer) = self.sessions().resumes(&hello, identity) {
             let peer = self.context.peers.get(peer).ok_or_else(gone)?;
             return Ok(Admitted::Resumes(hello, peer));
         }
+
         self.check_files(&hello, identity, open_files)
             .map_err(refuse)?;
         let incarnation = Incarnation {
@@ -230,7 +243,8 @@ impl Server {
             boot: hello.boot,
         };
         let id = self.context.peers.fresh_id();
-        let (hello, admission) = self.register(hello, identity, (incarnation, id)).await?;
+        let (hello, admission) = self.register(hello, identity, incarnation, id).await?;
+
         match admission {
             Err(error) => {
                 tracing::error!(target: LOG_TARGET, %error, "cannot write to the data directory");
@@ -256,8 +270,8 @@ impl Server {
                 Ok(Admitted::Resumes(hello, peer))
             }
             Ok(Admission::Succeeds { ends }) => {
-                // If the previous session is not in the peer table yet, it has not started. It
-                // checks whether it was superseded before it starts.
+                // Reclaim the previous session's loans first, because a process has one session. A
+                // session that is not in the peer table yet checks this itself before it starts.
                 if let Some(former) = self.context.peers.get(ends) {
                     former.supersede();
                     former.over.cancelled().await;
@@ -283,12 +297,10 @@ impl Server {
             ));
         };
         check_version(&hello).map_err(refuse)?;
-        let Some(domain) = self
-            .context
-            .domain()
-            .filter(|_| !self.context.stopping.is_cancelled())
-            .filter(|_| !self.context.node_state.is_handing_over())
-        else {
+
+        let node_state = &self.context.node_state;
+        let is_stopping = self.context.stopping.is_cancelled() || node_state.is_handing_over();
+        let (Some(domain), false) = (self.context.domain(), is_stopping) else {
             return Err(stopping(
                 "the server is stopping: try another server, or try again later",
             ));
@@ -296,51 +308,57 @@ impl Server {
         if self.lender.is_some() && self.view().is_none() {
             return Err(stopping(&non_membership_reason(&self.context)));
         }
+
         check_ticket(&hello).map_err(refuse)?;
         self.check_access(&hello, identity).map_err(refuse)?;
-        let is_another = hello.reg != 0 && hello.reg != self.config.reg;
-        if hello.session == 0 && self.context.node_state.is_suspended() {
-            // Do not send the view. If this member was evicted, its view may have no member in
-            // common with the current view, and the caller would conclude that its endpoints belong
-            // to different clusters.
+        self.check_view(&hello, epoch).await?;
+
+        // A client that has had a session may hold locks, so no clock may keep it from connecting.
+        let is_first_session = hello.reg == 0;
+        if is_first_session {
+            check_stamp(&domain.stamps(), stamp_now(), stamp, STAMP_AHEAD_MAX).map_err(refuse)?;
+        }
+        node_state.observe(stamp);
+        Ok(hello)
+    }
+
+    /// Checks that the caller's view of `epoch` allows a session with this server. A caller that
+    /// asks for the view, or has an outdated one, gets the current view as the error.
+    async fn check_view(self: &Arc<Self>, hello: &Hello, epoch: u32) -> Result<(), Body> {
+        // If this member was evicted, its view may have no member in common with the current view.
+        // The caller would then conclude that its endpoints belong to different clusters.
+        let node_state = &self.context.node_state;
+        if is_view_query(hello) && node_state.is_suspended() {
             return Err(gone());
         }
-        if is_another && let Err(error) = self.on_former_client(&hello.name, hello.reg, epoch).await
+
+        // The caller expects the server that had this address before, or an earlier run of it.
+        let expects_another = hello.reg != 0 && hello.reg != self.config.reg;
+        if expects_another
+            && let Err(error) = self.on_former_client(&hello.name, hello.reg, epoch).await
         {
             return Err(Body::Refuse {
                 code: RefuseCode::Limit,
                 text: error.to_string(),
             });
         }
-        if hello.session == 0 || (is_another && self.lender.is_some()) {
-            // The caller is asking for the view, or its view is out of date.
-            return Err(self
-                .context
-                .node_state
-                .view_after(0)
-                .map_or_else(gone, Body::View));
+        if is_view_query(hello) || (expects_another && self.lender.is_some()) {
+            return Err(node_state.view_after(0).map_or_else(gone, Body::View));
         }
+
         // Wait until this node has adopted the caller's view. The `Hello` may end an earlier
         // session, and doing so must not reclaim loans that the newer view has moved to another
         // member.
-        if self.context.node_state.has_to_adopt(epoch) {
-            let adopted = self.context.node_state.adopted(epoch);
-            if tokio::time::timeout(self.hello_timeout, adopted)
-                .await
-                .is_err()
-            {
+        if node_state.has_to_adopt(epoch) {
+            let adopted = tokio::time::timeout(self.hello_timeout, node_state.adopted(epoch));
+            if adopted.await.is_err() {
                 return Err(stopping(
                     "this server does not know the newest view yet: try another server, or \
                      try again later",
                 ));
             }
         }
-        // A client that has had a session may hold locks, so no clock may keep it from connecting.
-        if hello.reg == 0 {
-            check_stamp(&domain.stamps(), stamp_now(), stamp, STAMP_AHEAD_MAX).map_err(refuse)?;
-        }
-        self.context.node_state.observe(stamp);
-        Ok(hello)
+        Ok(())
     }
 
     /// Admits a session unless another session conflicts with it, and records it on disk before any
@@ -349,38 +367,53 @@ impl Server {
         self: &Arc<Self>,
         hello: Hello,
         identity: &Identity,
-        (incarnation, id): (Incarnation, PeerId),
+        incarnation: Incarnation,
+        id: PeerId,
     ) -> Result<(Hello, std::io::Result<Admission>), Body> {
         let server = Arc::clone(self);
-        let caller = identity.clone();
-        self.context
-            .executor
-            .spawn_blocking(move || {
-                let mut notes = server.notes();
-                let noted = notes.set_lent();
-                let admission = noted.and_then(|()| {
-                    let admission = server.sessions().admit(&hello, &caller, id);
-                    if let Admission::New | Admission::Succeeds { .. } = admission
-                        && !is_operator(&hello.name)
-                    {
-                        let listed = notes.add_borrower(incarnation);
-                        listed.inspect_err(|_| server.sessions().remove(incarnation, id))?;
-                    }
-                    Ok(admission)
-                });
-                drop(notes);
-                (hello, admission)
-            })
+        let identity = identity.clone();
+        let registered = self.context.executor.spawn_blocking(move || {
+            let admission = server.register_blocking(&hello, &identity, incarnation, id);
+            (hello, admission)
+        });
+        registered
             .await
             .map_err(|error| protocol(error.to_string()))
     }
+
+    fn register_blocking(
+        &self,
+        hello: &Hello,
+        identity: &Identity,
+        incarnation: Incarnation,
+        id: PeerId,
+    ) -> std::io::Result<Admission> {
+        // Without this record, a restart after a crash would not wait for the session's lease.
+        let mut notes = self.notes();
+        notes.set_lent()?;
+
+        // A restarted server waits only for the listed borrowers, so an unlisted one is refused.
+        let admission = self.sessions().admit(hello, identity, id);
+        if let Admission::New | Admission::Succeeds { .. } = admission
+            && !is_operator(&hello.name)
+        {
+            let listed = notes.add_borrower(incarnation);
+            listed.inspect_err(|_| self.sessions().remove(incarnation, id))?;
+        }
+        Ok(admission)
+    }
+}
+
+/// Returns `true` if the caller asks only for the cluster view, and not for a session.
+const fn is_view_query(hello: &Hello) -> bool {
+    hello.session == 0
 }
 
 /// Returns the name in a borrower's request for a session. Operators and requests for the view have
 /// none, because they do not reconnect.
 fn borrower_name(packet: &Packet) -> Option<String> {
     match &packet.body {
-        Body::Hello(hello) if hello.session != 0 && !is_operator(&hello.name) => {
+        Body::Hello(hello) if !is_view_query(hello) && !is_operator(&hello.name) => {
             Some(String::from_utf8_lossy(&hello.name).into_owned())
         }
         _ => None,
@@ -397,6 +430,7 @@ async fn first_packet(pending: &mut PendingConnection) -> Result<Packet, String>
     } = pending;
     let received = stream.receive_exit_proof(input).await;
     received.map_err(|error| error.to_string())?;
+
     loop {
         let is_tls = input.starts_with(TLS_HANDSHAKE);
         match codec.decode(input) {
@@ -411,6 +445,7 @@ async fn first_packet(pending: &mut PendingConnection) -> Result<Packet, String>
             }
             Err(error) => return Err(error.to_string()),
         }
+
         match stream.read_buf(input).await {
             Ok(0) => return Err("the connection ended before a hello".into()),
             Ok(_) => {}

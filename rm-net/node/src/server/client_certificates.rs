@@ -22,7 +22,11 @@ const REMEMBERED_MAX: usize = 1_024;
 const NAMED_MAX: usize = 4;
 
 /// An identity, and the host from which it connects.
-pub(super) type CertifiedClient = (Identity, String);
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct CertifiedClient {
+    pub(super) identity: Identity,
+    pub(super) host: String,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct ClientCertificates(Mutex<BTreeMap<CertifiedClient, ExpiringCertificate>>);
@@ -81,7 +85,8 @@ impl ClientCertificates {
     }
 }
 
-fn describe((identity, host): &CertifiedClient, expires: SystemTime) -> String {
+fn describe(client: &CertifiedClient, expires: SystemTime) -> String {
+    let CertifiedClient { identity, host } = client;
     let left = expires.duration_since(SystemTime::now());
     let when = match left.map(|left| left.as_secs() / (24 * 60 * 60)) {
         Ok(days) => format!("expires in less than {} d", days + 1),
@@ -96,7 +101,8 @@ mod tests {
 
     fn client(host: &str) -> CertifiedClient {
         let identity = Identity::certified("billing").expect("a valid name");
-        (identity, host.into())
+        let host = host.into();
+        CertifiedClient { identity, host }
     }
 
     fn expiring_at(hosts: &[&str]) -> ClientCertificates {

@@ -15,12 +15,20 @@ pub(super) enum ClockRate {
     #[default]
     Unknown,
     Watching {
-        /// The client's and the server's clock at the first renewal.
-        first: (Time, Time),
+        /// The client's clock at the first renewal.
+        their_start: Time,
+        /// The server's clock at the first renewal.
+        our_start: Time,
         /// The time since which every renewal has shown too much drift.
         wrong_since: Option<Time>,
     },
     Reported,
+}
+
+/// The time since the first renewal, according to each clock.
+pub(super) struct Elapsed {
+    pub(super) on_client: Duration,
+    pub(super) on_server: Duration,
 }
 
 impl ClockRate {
@@ -29,27 +37,36 @@ impl ClockRate {
     ///
     /// A delayed renewal looks like drift. The drift must therefore exceed the allowed amount by
     /// `lease`, and must last for `lease`.
-    pub(super) fn note(
-        &mut self,
-        theirs: Time,
-        ours: Time,
-        lease: Duration,
-    ) -> Option<(Duration, Duration)> {
+    pub(super) fn note(&mut self, theirs: Time, ours: Time, lease: Duration) -> Option<Elapsed> {
         if let Self::Unknown = self {
-            let (first, wrong_since) = ((theirs, ours), None);
-            *self = Self::Watching { first, wrong_since };
+            *self = Self::Watching {
+                their_start: theirs,
+                our_start: ours,
+                wrong_since: None,
+            };
         }
-        let Self::Watching { first, wrong_since } = self else {
+        let Self::Watching {
+            their_start,
+            our_start,
+            wrong_since,
+        } = self
+        else {
             return None;
         };
-        let elapsed = (theirs.since(first.0), ours.since(first.1));
-        let allowed = elapsed.1.mul_f64(2.0 * DRIFT_PER_MILLE as f64 / 1_000.0) + lease;
-        let is_wrong = elapsed.0.abs_diff(elapsed.1) > allowed;
+
+        let on_client = theirs.since(*their_start);
+        let on_server = ours.since(*our_start);
+        let allowed = on_server.mul_f64(2.0 * DRIFT_PER_MILLE as f64 / 1_000.0) + lease;
+        let is_wrong = on_client.abs_diff(on_server) > allowed;
         *wrong_since = is_wrong.then(|| wrong_since.unwrap_or(ours));
+
         let is_certain = wrong_since.is_some_and(|since| ours.since(since) >= lease);
         is_certain.then(|| {
             *self = Self::Reported;
-            elapsed
+            Elapsed {
+                on_client,
+                on_server,
+            }
         })
     }
 }

@@ -30,7 +30,7 @@ pub(super) struct WrongClocks(Mutex<Vec<WrongClock>>);
 #[derive(Debug)]
 struct WrongClock {
     node: String,
-    off: ClockOffset,
+    offset: ClockOffset,
     at: Time,
 }
 
@@ -70,25 +70,27 @@ impl WrongClocks {
         &self,
         now: Time,
         node: &str,
-        (theirs, ours): (Time, Time),
+        theirs: Time,
+        ours: Time,
     ) -> Option<ClockOffset> {
-        let off = ClockOffset::new(theirs, ours);
+        let offset = ClockOffset::new(theirs, ours);
         let mut seen = self.0.lock().unpoisoned();
         seen.retain(|seen| now.since(seen.at) < FORGOTTEN_AFTER);
         let known = seen.iter().position(|seen| seen.node == node);
-        if let Some(place) = known {
-            seen.remove(place);
+        if let Some(index) = known {
+            seen.remove(index);
         }
-        let off = off?;
+
+        let offset = offset?;
         if seen.len() == NAMED_MAX {
             seen.remove(0);
         }
         seen.push(WrongClock {
             node: node.to_owned(),
-            off,
+            offset,
             at: now,
         });
-        known.is_none().then_some(off)
+        known.is_none().then_some(offset)
     }
 
     /// Returns a human-readable warning for each skewed clock.
@@ -97,10 +99,10 @@ impl WrongClocks {
         let fresh = seen
             .iter()
             .filter(|seen| now.since(seen.at) < FORGOTTEN_AFTER);
-        let told = fresh.map(|WrongClock { node, off, .. }| {
-            format!("{WRONG_CLOCK}{node} is {off}: synchronize the clocks with NTP")
+        let warnings = fresh.map(|WrongClock { node, offset, .. }| {
+            format!("{WRONG_CLOCK}{node} is {offset}: synchronize the clocks with NTP")
         });
-        told.collect()
+        warnings.collect()
     }
 }
 
@@ -117,8 +119,7 @@ mod tests {
     /// Records a reading, taken at `now`, in which the clock of `node` shows `theirs` and the
     /// server's clock shows noon. Returns `true` if the skew is newly detected.
     fn note(clocks: &WrongClocks, now: u64, node: &str, theirs: u64) -> bool {
-        let walls = (at(theirs), at(NOON));
-        clocks.note(at(now), node, walls).is_some()
+        clocks.note(at(now), node, at(theirs), at(NOON)).is_some()
     }
 
     #[test]

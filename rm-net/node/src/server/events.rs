@@ -10,7 +10,7 @@ use rm_core::session::{SessionEffect, SessionEffects, TerminationReason};
 use rm_core::time::Time;
 
 use super::Server;
-use super::clock_rate::ClockRate;
+use super::clock_rate::{ClockRate, Elapsed};
 use crate::peer::role::is_operator;
 use crate::peer::{Handler, Peer, ProtocolResult};
 use crate::sys::clock::stamp_now;
@@ -36,15 +36,23 @@ impl Handler for ServerHandler<'_> {
     fn on_head(&mut self, now: Time, packet: &Packet) {
         let Self { server, peer, .. } = *self;
         server.context.node_state.observe(packet.stamp);
+
+        let lease = server.config.terms.length();
         if let Body::Renew { sent, .. } = packet.body
-            && let Some((on_client, on_server)) =
-                (self.clock_rate).note(Time::from_nanos(sent), now, server.config.terms.length())
+            && let Some(Elapsed {
+                on_client,
+                on_server,
+            }) = self.clock_rate.note(Time::from_nanos(sent), now, lease)
         {
             tracing::error!(target: LOG_TARGET, name = peer.name, ?on_client, ?on_server, "the client's clock and this server's run at different rates, so leases are not safe: run 'rmctl doctor' on both machines");
         }
+
         if packet.wall_nanos != 0 {
-            let walls = (Time::from_nanos(packet.wall_nanos), stamp_now());
-            if let Some(off) = server.wrong_clocks.note(now, &peer.name, walls) {
+            let theirs = Time::from_nanos(packet.wall_nanos);
+            if let Some(off) = server
+                .wrong_clocks
+                .note(now, &peer.name, theirs, stamp_now())
+            {
                 let (name, off) = (&*peer.name, off.to_string());
                 tracing::warn!(target: LOG_TARGET, name, off, "the client's wall clock is wrong: synchronize it with NTP");
             }
@@ -56,6 +64,7 @@ impl Handler for ServerHandler<'_> {
         let Some(domain) = server.context.domain() else {
             return Ok(());
         };
+
         match body {
             Body::Command { id, command } => server.on_command(peer, id, command),
             Body::CheckHold { id, query } => server.on_hold_check(peer, id, query),
@@ -76,15 +85,15 @@ impl Handler for ServerHandler<'_> {
 
     fn on_effects(&mut self, now: Time, fx: &mut SessionEffects) -> ProtocolResult {
         let Self { server, peer, .. } = *self;
-        let _gathering = server.context.gather();
+        let _batch = server.context.gather();
         let effects = fx.drain();
-        let mut conduct = Ok(());
+        let mut result = Ok(());
         if let Some(domain) = server.context.domain() {
             for effect in effects {
-                conduct = server.on_effect(now, peer, &domain, effect).and(conduct);
+                result = server.on_effect(now, peer, &domain, effect).and(result);
             }
         }
-        conduct
+        result
     }
 
     fn on_broken(&mut self, error: &io::Error) {
@@ -102,7 +111,7 @@ impl Server {
         effect: SessionEffect,
     ) -> ProtocolResult {
         match effect {
-            SessionEffect::Deliver(item) if !self.has_room_for(peer, domain, &item) => {
+            SessionEffect::Deliver(item) if !self.is_within_quotas(peer, domain, &item) => {
                 domain.refuse(peer.id, item);
             }
             SessionEffect::Deliver(item) => {
@@ -114,35 +123,17 @@ impl Server {
                     self.on_semaphore_request(now, &key);
                 }
             }
-            SessionEffect::ClaimsSaid { epoch } => self.on_claims_said(peer.incarnation, epoch),
+            SessionEffect::ClaimsSaid { epoch } => self.on_claims_complete(peer.incarnation, epoch),
             SessionEffect::Heard => domain.on_debtor_heard(peer.id),
             SessionEffect::Silent => domain.on_debtor_unresponsive(peer.id),
-            // The debtor counts as unresponsive until it reconnects or its lease expires.
+            // Only the connection has ended. The debtor may still use its loans, so it only counts
+            // as unresponsive until it reconnects or its lease expires.
             SessionEffect::Disconnected(why) | SessionEffect::Ended(why) => {
                 tracing::debug!(target: LOG_TARGET, peer = %peer.id, name = peer.name, why = why.to_string(), "connection closed");
                 domain.on_debtor_unresponsive(peer.id);
             }
-            SessionEffect::Void(why) => {
-                tracing::debug!(target: LOG_TARGET, peer = %peer.id, name = peer.name, why = why.to_string(), "session ended");
-                super::exits::log_reclaim(domain, peer, &why);
-                let had = domain.take_back(peer.id);
-                if had > 0 && why == TerminationReason::TakenBack {
-                    self.context.operators.count_lease_lost();
-                }
-                self.sessions().remove(peer.incarnation, peer.id);
-                if !is_operator(peer.name.as_bytes()) {
-                    let incarnation = peer.incarnation;
-                    // The other members must learn that the debtor has left the borrower list.
-                    self.context.lender_changed.notify_one();
-                    if let TerminationReason::Bye { is_final: true, .. }
-                    | TerminationReason::Exited = why
-                    {
-                        self.on_final_close(incarnation);
-                    }
-                    self.note(move |notes| notes.remove_borrower(incarnation));
-                }
-                peer.over.cancel();
-            }
+            // The session itself has ended, so the debtor no longer uses its loans.
+            SessionEffect::Void(why) => self.on_session_terminated(peer, domain, &why),
             // These effects occur only on the debtor's side.
             SessionEffect::Established(_)
             | SessionEffect::Extended { .. }
@@ -151,6 +142,36 @@ impl Server {
             | SessionEffect::Resumed => {}
         }
         Ok(())
+    }
+
+    /// Reclaims the loans of a terminated session, and forgets the session.
+    fn on_session_terminated(
+        self: &Arc<Self>,
+        peer: &Peer,
+        domain: &Domain,
+        why: &TerminationReason,
+    ) {
+        tracing::debug!(target: LOG_TARGET, peer = %peer.id, name = peer.name, why = why.to_string(), "session ended");
+        super::exits::log_reclaim(domain, peer, why);
+        let reclaimed = domain.take_back(peer.id);
+        if reclaimed > 0 && *why == TerminationReason::TakenBack {
+            self.context.operators.count_lease_lost();
+        }
+
+        // A successor need not wait for this debtor anymore, so the other members and the data
+        // directory must learn that it has left the borrower list.
+        self.sessions().remove(peer.incarnation, peer.id);
+        if !is_operator(peer.name.as_bytes()) {
+            let incarnation = peer.incarnation;
+            self.context.lender_changed.notify_one();
+            if let TerminationReason::Bye { is_final: true, .. } | TerminationReason::Exited = why {
+                self.on_final_close(incarnation);
+            }
+            self.note(move |notes| notes.remove_borrower(incarnation));
+        }
+
+        // This comes last, because it lets the debtor's next session start.
+        peer.over.cancel();
     }
 
     /// Records that an incarnation holds no credit from any creditor, and never borrows again.
@@ -164,7 +185,7 @@ impl Server {
 
     /// Records that a debtor has finished reporting the credit that it already holds (its claims),
     /// for the view of `epoch`.
-    fn on_claims_said(self: &Arc<Self>, incarnation: Incarnation, epoch: u32) {
+    fn on_claims_complete(self: &Arc<Self>, incarnation: Incarnation, epoch: u32) {
         let now = self.context.now();
         let is_recent = (self.lender())
             .is_some_and(|mut lender| lender.on_claims_said(now, incarnation, epoch));

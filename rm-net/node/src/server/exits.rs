@@ -28,11 +28,14 @@ impl Server {
         let predecessors = hello.options.predecessors.iter();
         for predecessor in predecessors.filter(|it| it.ticket != hello.ticket) {
             let incarnation = predecessor.incarnation();
-            let session = (self.sessions().find(incarnation)).map(|(id, of)| (id, of == identity));
+            let session =
+                (self.sessions().find(incarnation)).map(|(id, owner)| (id, owner == identity));
             let Some((id, is_same_identity)) = session else {
                 self.on_final_close(incarnation);
                 continue;
             };
+
+            // A caller must not be able to end the session of another identity.
             if is_same_identity && let Some(peer) = self.context.peers.get(id) {
                 peer.note_exit();
                 let _ = tokio::time::timeout(RECLAIM_TIMEOUT, peer.over.cancelled()).await;
@@ -48,7 +51,10 @@ pub(super) fn log_reclaim(domain: &Domain, peer: &Peer, why: &TerminationReason)
     if !(has_exited || *why == TerminationReason::TakenBack) || is_operator(peer.name.as_bytes()) {
         return;
     }
-    let (mut locks, mut blocked_requests, mut named) = (0, 0, Vec::new());
+
+    let mut locks = 0;
+    let mut blocked_requests = 0;
+    let mut named = Vec::new();
     domain.each_lent_to(peer.id, |key, waiting| {
         locks += 1_u64;
         blocked_requests += waiting;
@@ -58,6 +64,7 @@ pub(super) fn log_reclaim(domain: &Domain, peer: &Peer, why: &TerminationReason)
             named.truncate(NAMES_MAX);
         }
     });
+
     let names: Vec<_> = named.into_iter().map(|(_, name)| name).collect();
     let (client, identity) = (&*peer.name, peer.identity.as_str());
     if has_exited {

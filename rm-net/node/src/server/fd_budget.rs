@@ -16,12 +16,12 @@ const LOG_TARGET: &str = "rm_net::server::files";
 
 /// Number of file descriptors that clients cannot use. If the process's limit is low, a quarter of
 /// the limit is reserved instead.
-const KEPT: u64 = 64;
+const RESERVED: u64 = 64;
 
 /// Returns the number of open files at which the server stops accepting clients, given a file
-/// descriptor limit of `most`.
-pub fn for_clients(most: u64) -> u64 {
-    most - KEPT.min(most / 4)
+/// descriptor limit of `limit`.
+pub fn for_clients(limit: u64) -> u64 {
+    limit - RESERVED.min(limit / 4)
 }
 
 /// Returns `true` if the server has too many open files to accept clients. Returns `false` if the
@@ -44,6 +44,7 @@ impl Server {
         if open < for_clients(most) || has_reserve(&hello.name, self.role_of(identity), left) {
             return Ok(());
         }
+
         if let Some(suppressed) = self.crowded.note(self.context.now()) {
             let name = String::from_utf8_lossy(&hello.name);
             tracing::warn!(target: LOG_TARGET, %name, most, suppressed, "session refused: too many open files; raise the limit (ulimit -n, or \
@@ -72,7 +73,7 @@ fn has_reserve(name: &[u8], role: CallerRole, left: u64) -> bool {
         // Object server connections use the same name prefix whether they come from an operator or
         // an application, so they may use only the first half of the reserve.
         #[cfg(feature = "objects")]
-        CallerRole::Operator if crate::peer::role::is_for_objects(name) => left > KEPT / 2,
+        CallerRole::Operator if crate::peer::role::is_for_objects(name) => left > RESERVED / 2,
         CallerRole::Operator => is_operator(name),
     }
 }
@@ -83,26 +84,30 @@ mod tests {
 
     #[test]
     fn descriptors_are_reserved_for_operators() {
-        for (most, clients) in [(64, 48), (1_024, 960), (u64::MAX, u64::MAX - KEPT)] {
+        for (most, clients) in [(64, 48), (1_024, 960), (u64::MAX, u64::MAX - RESERVED)] {
             assert_eq!(for_clients(most), clients);
         }
         for role in [CallerRole::Unrestricted, CallerRole::Operator] {
-            assert!(!has_reserve(b"web-1/7", role, KEPT));
+            assert!(!has_reserve(b"web-1/7", role, RESERVED));
             assert!(has_reserve(b"operator@web-1/7", role, 1));
         }
     }
 
     #[test]
     fn operator_name_without_operator_rights_cannot_use_reserve() {
-        assert!(!has_reserve(b"operator@web-1/7", CallerRole::Client, KEPT));
+        assert!(!has_reserve(
+            b"operator@web-1/7",
+            CallerRole::Client,
+            RESERVED
+        ));
     }
 
     #[test]
     #[cfg(feature = "objects")]
     fn object_connections_leave_operators_at_least_half_of_the_reserve() {
         let name = b"objects@web-1/7";
-        assert!(!has_reserve(name, CallerRole::Unrestricted, KEPT));
-        assert!(has_reserve(name, CallerRole::Operator, KEPT));
-        assert!(!has_reserve(name, CallerRole::Operator, KEPT / 2));
+        assert!(!has_reserve(name, CallerRole::Unrestricted, RESERVED));
+        assert!(has_reserve(name, CallerRole::Operator, RESERVED));
+        assert!(!has_reserve(name, CallerRole::Operator, RESERVED / 2));
     }
 }

@@ -6,7 +6,9 @@
 //! even if its holder has not noticed the loss.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use rm_core::id::PeerId;
 use rm_core::inspect::{Answer, EntryKind, NodeRole, NodeState, Query};
 use rm_core::runtime::{AcquireError, HoldQuery, HoldState, ObserveAt};
 use rm_core::session::packet::Body;
@@ -18,33 +20,36 @@ use crate::peer::Peer;
 use crate::sys::task::TaskSet;
 
 impl Server {
+    /// Answers a hold check in a new task, because the answer depends on other nodes.
     pub(crate) fn on_hold_check(self: &Arc<Self>, peer: &Arc<Peer>, id: u64, query: HoldQuery) {
         let Ok(permit) = Arc::clone(&peer.queries).try_acquire_owned() else {
             peer.say(hold_checks::reply(id, query, HoldState::Unknown));
             return;
         };
+
         let (server, peer) = (Arc::clone(self), Arc::clone(peer));
         self.context.executor.spawn(async move {
-            if query.token == ALL_HOLDS && peer.is_creditor() {
-                let answer = server.show_all_holds(&peer, query).await;
-                drop(permit);
-                peer.say(answer.map_or_else(
-                    |query| hold_checks::reply(id, query, HoldState::Unknown),
-                    |answer| Body::Inspected { id, answer },
-                ));
-                return;
-            }
-            let state = server.check_hold(&peer, query.clone()).await;
+            let reply = server.reply_to_hold_check(&peer, id, query).await;
+            // The peer may send its next query as soon as it has the reply.
             drop(permit);
-            peer.say(state.map_or_else(
-                || {
-                    let text = "the root does not allow this relay to inspect the lock".into();
-                    let answer = Answer::NotAllowed { text };
-                    Body::Inspected { id, answer }
-                },
-                |state| hold_checks::reply(id, query, state),
-            ));
+            peer.say(reply);
         });
+    }
+
+    async fn reply_to_hold_check(&self, peer: &Peer, id: u64, query: HoldQuery) -> Body {
+        if query.token == ALL_HOLDS && peer.is_creditor() {
+            return match self.show_all_holds(peer, query).await {
+                Ok(answer) => Body::Inspected { id, answer },
+                Err(query) => hold_checks::reply(id, query, HoldState::Unknown),
+            };
+        }
+
+        let Some(state) = self.check_hold(peer, query.clone()).await else {
+            let text = "the root does not allow this relay to inspect the lock".into();
+            let answer = Answer::NotAllowed { text };
+            return Body::Inspected { id, answer };
+        };
+        hold_checks::reply(id, query, state)
     }
 
     /// Answers a debtor that observes a resource. Returns the query if the holds are unknown.
@@ -54,6 +59,7 @@ impl Server {
             let text = why.to_string();
             return Ok(Answer::NotAllowed { text });
         }
+
         match self
             .context
             .observe_root(type_id, &query.key, ObserveAt::Now)
@@ -70,18 +76,20 @@ impl Server {
     pub(super) fn serve_observers(self: &Arc<Self>) {
         let server = Arc::downgrade(self);
         let show = move |type_id, key| {
-            let (server, token) = (server.upgrade(), ALL_HOLDS);
+            let server = server.upgrade();
             Box::pin(async move {
                 let server = server.ok_or(AcquireError::ShuttingDown)?;
                 let executor = server.context.executor.clone();
-                let shown = executor.run(server.show_at_root(HoldQuery {
+                let query = HoldQuery {
                     type_id,
                     key,
-                    token,
-                }));
+                    token: ALL_HOLDS,
+                };
+                let shown = executor.run(server.show_at_root(query));
                 shown.await.unwrap_or(Err(AcquireError::ShuttingDown))
             }) as _
         };
+
         if self.role != NodeRole::Relay {
             let _ = self.context.observations.at_root.set(Box::new(show));
         }
@@ -93,11 +101,13 @@ impl Server {
         let Answer::Show(mut view) = self.answer(None, Query::Show { type_id, key }).await else {
             return Err(AcquireError::Unavailable);
         };
+
         if !is_complete {
             // The view can still name a holder that has claimed its loan.
             let view = view.as_mut().ok_or(AcquireError::Unavailable)?;
             view.omitted = view.omitted.max(1);
         }
+
         // Observers need only the holders.
         if let Some(view) = &mut view {
             view.entries.retain(|entry| entry.kind != EntryKind::Waits);
@@ -105,19 +115,24 @@ impl Server {
         Ok(view)
     }
 
+    /// Returns the state of a hold, or `None` if the root does not allow this relay to ask.
     async fn check_hold(&self, asker: &Peer, query: HoldQuery) -> Option<HoldState> {
         let Some(domain) = self.context.domain() else {
             return Some(HoldState::Unknown);
         };
+
         let is_from_debtor = asker.is_creditor();
         if is_from_debtor && !self.may_lock(asker, query.type_id, &query.key) {
             // A caller without access cannot be the holder. This answer reveals nothing about the
             // lock.
             return Some(HoldState::Superseded(u64::MAX));
         }
+
+        // Only the root knows whether the relay's own loan has been revoked.
         if is_from_debtor && self.role == NodeRole::Relay {
             return hold_checks::ask_root(&self.context, &domain, query, RELAY_WAIT).await;
         }
+
         let is_complete = !is_from_debtor || self.knows_all_loans(&query);
         let (mut state, mut debtors) = domain.check_hold(&query);
         let wait = if is_from_debtor {
@@ -125,17 +140,18 @@ impl Server {
         } else {
             DEBTOR_WAIT / 2
         };
+
         // Ask the requester first. It is usually the holder, and a shared lock may have very many
         // other debtors.
-        if let Some(place) = debtors.iter().position(|debtor| *debtor == asker.id) {
-            state = state.and(
-                self.ask_about_hold(vec![debtors.swap_remove(place)], &query, wait)
-                    .await,
-            );
+        if let Some(index) = debtors.iter().position(|debtor| *debtor == asker.id) {
+            let requester = vec![debtors.swap_remove(index)];
+            state = state.and(self.ask_about_hold(requester, &query, wait).await);
         }
         if state != HoldState::Live {
             state = state.and(self.ask_about_hold(debtors, &query, wait).await);
         }
+
+        // A hold that was not found may belong to a debtor that has not claimed its loan yet.
         Some(if is_complete {
             state
         } else {
@@ -146,15 +162,16 @@ impl Server {
     /// Queries `debtors` concurrently, until one of them reports that the hold is live.
     async fn ask_about_hold(
         &self,
-        debtors: Vec<rm_core::id::PeerId>,
+        debtors: Vec<PeerId>,
         query: &HoldQuery,
-        wait: std::time::Duration,
+        wait: Duration,
     ) -> HoldState {
         let mut asked = TaskSet::default();
         for debtor in debtors {
             let (context, query) = (Arc::clone(&self.context), query.clone());
             asked.spawn(async move { hold_checks::ask(&context, debtor, query, wait).await });
         }
+
         let mut state = HoldState::NotHeld;
         while state != HoldState::Live
             && let Some(answer) = asked.join_next().await

@@ -30,14 +30,14 @@ impl Server {
     /// a new epoch if the epoch's counters are almost exhausted. If no lease is outstanding, it
     /// records that on disk.
     pub(crate) fn periodic_maintenance(self: &Arc<Self>) {
-        let Some(only) = ExclusiveRun::begin(&self.is_maintained) else {
+        let Some(run) = ExclusiveRun::begin(&self.is_maintained) else {
             return;
         };
         let server = Arc::clone(self);
         // Use a blocking thread, because maintenance may write to the disk.
         self.context.executor.spawn_blocking(move || {
             server.maintain();
-            drop(only);
+            drop(run);
         });
     }
 
@@ -45,45 +45,48 @@ impl Server {
         let Some(domain) = self.context.domain() else {
             return;
         };
+
         self.end_sessions_beyond_rules(&domain);
         self.heap
             .lock()
             .unpoisoned()
             .observe(domain.resource_count());
+
         // Only a standalone server starts its own epochs. A cluster member gets them from the
         // cluster coordinator.
-        let is_ours = matches!(*self.notes(), LoanNotes::Disk(_));
-        if is_ours
+        let is_standalone = matches!(*self.notes(), LoanNotes::Disk(_));
+        if is_standalone
             && domain.needs_epoch()
             && let Err(error) = self.raise_epoch(self.context.node_state.epoch())
         {
             tracing::error!(target: LOG_TARGET, %error, "cannot write the next epoch");
         }
-        if is_ours && self.grace().is_zero() {
+
+        if is_standalone && self.grace().is_zero() {
             self.notes().on_grace_over();
         }
-        if self.is_quiet()
-            && let Err(error) = self.note_all_back()
+        if self.is_idle()
+            && let Err(error) = self.record_all_returned()
         {
             tracing::error!(target: LOG_TARGET, %error, "cannot write to the data directory");
         }
     }
 
-    fn is_quiet(&self) -> bool {
-        let quiet = self.quiet.lock();
-        let mut quiet = quiet.unpoisoned();
-        quiet.has_lasted(self.context.now(), !self.sessions().is_empty())
+    fn is_idle(&self) -> bool {
+        let mut idle_time = self.idle_time.lock().unpoisoned();
+        idle_time.has_lasted(self.context.now(), !self.sessions().is_empty())
     }
 
     /// If no lease is outstanding, records that on disk and returns `true`.
-    fn note_all_back(&self) -> std::io::Result<bool> {
+    fn record_all_returned(&self) -> std::io::Result<bool> {
+        // While this lock is held, no session can be admitted between the check and the write.
         let mut notes = self.notes();
         let in_grace = !self.grace().is_zero();
         // Acquire pairs with the release in `Node::shut_down_gracefully`, which sets the flag after
         // it has checked every resource.
-        let is_all_back =
+        let is_all_returned =
             self.is_shutdown_complete.load(Ordering::Acquire) || self.sessions().is_empty();
-        if in_grace || !is_all_back {
+        if in_grace || !is_all_returned {
             return Ok(false);
         }
         notes.set_all_back()
@@ -95,7 +98,8 @@ impl Server {
         if let (LoanNotes::Disk(store), Some(ledgers)) = (&*self.notes(), ledgers) {
             store.save_ledgers(ledgers);
         }
-        let noted = self.note_all_back();
+
+        let noted = self.record_all_returned();
         *self.notes() = LoanNotes::Closed;
         noted
     }

@@ -1,5 +1,6 @@
 //! Answers operators' queries about the cluster state and the health of this machine.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use rm_core::time::Time;
 use rm_core::view::{MemberState, RootId, View};
 use rustix::process::{Resource, getrlimit};
 
+use super::client_certificates::CertifiedClient;
 use super::{SESSIONS_MAX, Server};
 use crate::context::NodeContext;
 use crate::context::warning_kind::REFUSED;
@@ -36,58 +38,15 @@ impl Server {
             }),
             ..MembersView::default()
         };
+
         let lender = self.lender();
+        let refusals = self.context.operators.refusals();
         let warnings = &mut members.coordinator.warnings;
-        warnings.extend(lender.iter().flat_map(|it| self.broken_links(it, now)));
-        let awaited = |lender| self.awaited_warning(lender, now);
-        warnings.extend(lender.as_deref().and_then(awaited));
-        warnings.extend(self.wrong_clocks.warnings(now));
-        #[cfg(feature = "tls")]
-        warnings.extend(self.context.operators.expiry_warnings(&self.context.name));
-        let (name, refusals) = (&self.context.name, self.context.operators.refusals());
-        // Members report a temporary refusal as a broken link if it lasts.
-        let reported = refusals
-            .iter()
-            .filter(|it| lender.is_none() || !it.may_pass());
-        warnings.extend(reported.map(|error| format!("{REFUSED}{name} cannot connect: {error}")));
-        warnings.extend(self.refused_callers.warnings(now, name));
-        warnings.extend(self.client_certificates.warnings(now, || {
-            let peers = self.context.peers.all();
-            let connected = peers.iter().filter_map(|peer| {
-                Some((
-                    peer.identity.clone(),
-                    peer.remote_address()?.ip().to_string(),
-                ))
-            });
-            connected.collect()
-        }));
-        warnings.truncate(WARNINGS_MAX);
+        self.add_warnings(warnings, lender.as_deref(), &refusals, now);
+
         match lender {
-            Some(lender) => {
-                members.standing = node_state(&lender, now);
-                members.view = lender.view().cloned();
-                let view = members.view.as_deref();
-                let missing = lender.missing();
-                members.missing = missing.map(|id| name_in(view, id)).collect();
-                let good_for = Some(lender.good_until().since(now));
-                members.good_for = good_for.filter(|_| self.role == NodeRole::Member);
-                members.grace = lender.grace(now);
-            }
-            None => {
-                let domain = self.context.domain();
-                members.good_for = domain.and_then(|domain| domain.valid_for());
-                // A relay that cannot follow its service grants nothing, even under a valid lease.
-                let is_stranded =
-                    |error: &ConnectError| matches!(error, ConnectError::LowerEpoch { .. });
-                members.coordinator.is_connected =
-                    members.good_for != Some(Duration::ZERO) && !refusals.iter().any(is_stranded);
-                if !members.coordinator.is_connected {
-                    members.standing = NodeState::Suspended;
-                    let refusal = refusals.iter().min_by_key(|it| it.may_pass());
-                    members.coordinator.last_error =
-                        refusal.map(ToString::to_string).unwrap_or_default();
-                }
-            }
+            Some(lender) => self.describe_root(&mut members, &lender, now),
+            None => self.describe_relay(&mut members, &refusals),
         }
         if self.context.operators.is_draining() || self.context.stopping.is_cancelled() {
             members.standing = NodeState::Leaving;
@@ -95,13 +54,81 @@ impl Server {
         members
     }
 
+    /// Appends this server's warnings, up to the limit. `refusals` are the errors with which other
+    /// servers have refused this one.
+    fn add_warnings(
+        &self,
+        warnings: &mut Vec<String>,
+        lender: Option<&Lender>,
+        refusals: &[ConnectError],
+        now: Time,
+    ) {
+        let name = &self.context.name;
+        if let Some(lender) = lender {
+            warnings.extend(self.broken_links(lender, now));
+            warnings.extend(self.awaited_warning(lender, now));
+        }
+        warnings.extend(self.wrong_clocks.warnings(now));
+        #[cfg(feature = "tls")]
+        warnings.extend(self.context.operators.expiry_warnings(name));
+
+        // Members report a temporary refusal as a broken link if it lasts.
+        let is_reported = |error: &&ConnectError| lender.is_none() || !error.may_pass();
+        let reported = refusals.iter().filter(is_reported);
+        warnings.extend(reported.map(|error| format!("{REFUSED}{name} cannot connect: {error}")));
+
+        let connected = || self.connected_clients();
+        warnings.extend(self.refused_callers.warnings(now, name));
+        warnings.extend(self.client_certificates.warnings(now, connected));
+        warnings.truncate(WARNINGS_MAX);
+    }
+
+    fn connected_clients(&self) -> BTreeSet<CertifiedClient> {
+        let peers = self.context.peers.all();
+        let clients = peers.iter().filter_map(|peer| {
+            let host = peer.remote_address()?.ip().to_string();
+            let identity = peer.identity.clone();
+            Some(CertifiedClient { identity, host })
+        });
+        clients.collect()
+    }
+
+    /// Fills in the state of a cluster member or a standalone server.
+    fn describe_root(&self, members: &mut MembersView, lender: &Lender, now: Time) {
+        members.standing = node_state(lender, now);
+        members.view = lender.view().cloned();
+        let view = members.view.as_deref();
+        members.missing = lender.missing().map(|id| name_in(view, id)).collect();
+        members.grace = lender.grace(now);
+        if self.role == NodeRole::Member {
+            members.good_for = Some(lender.good_until().since(now));
+        }
+    }
+
+    /// Fills in the state of a relay, for which its creditor takes the place of the coordinator.
+    fn describe_relay(&self, members: &mut MembersView, refusals: &[ConnectError]) {
+        let domain = self.context.domain();
+        members.good_for = domain.and_then(|domain| domain.valid_for());
+
+        // A relay that cannot follow its service grants nothing, even under a valid lease.
+        let is_stranded = |error: &ConnectError| matches!(error, ConnectError::LowerEpoch { .. });
+        members.coordinator.is_connected =
+            members.good_for != Some(Duration::ZERO) && !refusals.iter().any(is_stranded);
+        if !members.coordinator.is_connected {
+            members.standing = NodeState::Suspended;
+            let refusal = refusals.iter().min_by_key(|error| error.may_pass());
+            members.coordinator.last_error = refusal.map(ToString::to_string).unwrap_or_default();
+        }
+    }
+
     /// Checks the health of this node's machine. The checks run in a blocking task, because the
     /// disk may be slow.
     pub(super) async fn health(&self) -> HealthView {
         let context = Arc::clone(&self.context);
-        let looked = (self.context.executor)
+        let checked = (self.context.executor)
             .spawn_blocking(move || (check_data_dir(&context), open_files()));
-        let (data_dir, files) = looked.await.unwrap_or_default();
+        let (data_dir, files) = checked.await.unwrap_or_default();
+
         let (rules, anonymous) = self.describe_rules();
         HealthView {
             node: self.context.name.clone(),

@@ -27,7 +27,7 @@ pub(crate) mod via;
 const LOG_TARGET: &str = "rm_net::server::answers";
 
 /// Maximum number of debtors that are queried about one resource.
-const ASKED_MAX: usize = 64;
+const QUERIED_DEBTORS_MAX: usize = 64;
 /// How long to wait for a debtor's response before reporting it as unresponsive. Halved if the
 /// query came from a creditor.
 const DEBTOR_QUERY_TIMEOUT: Duration = Duration::from_millis(400);
@@ -36,11 +36,13 @@ const DEBTOR_QUERY_TIMEOUT: Duration = Duration::from_millis(400);
 pub(super) const LONG_QUERIES_MAX: usize = 2;
 
 impl Server {
+    /// Answers a query in a new task, so that the session keeps processing its other packets.
     pub(crate) fn on_query(self: &Arc<Self>, peer: &Arc<Peer>, id: u64, query: Query) {
         let Ok(permit) = Arc::clone(&peer.queries).try_acquire_owned() else {
             tracing::debug!(target: LOG_TARGET, peer = %peer.id, name = peer.name, "too many concurrent queries");
             return;
         };
+
         let (server, peer) = (Arc::clone(self), Arc::clone(peer));
         self.context.executor.spawn(async move {
             let _permit = permit;
@@ -58,9 +60,10 @@ impl Server {
     /// Answers a query that visits all resources. It runs on a blocking thread so that it does not
     /// delay sessions.
     async fn answer_on_blocking_thread(self: &Arc<Self>, peer: &Arc<Peer>, query: Query) -> Answer {
-        let Ok(_turn) = self.long_queries.acquire().await else {
+        let Ok(_permit) = self.long_queries.acquire().await else {
             return Answer::Unknown;
         };
+
         let (server, peer) = (Arc::clone(self), Arc::clone(peer));
         let answered = self.context.executor.spawn_blocking(move || {
             let domain = server.context.domain()?;
@@ -89,10 +92,12 @@ impl Server {
                 if asker.is_some_and(|asker| !self.may_inspect(asker, *type_id, key)) {
                     return Answer::Show(None);
                 }
+
                 let names = |id| self.name_of(id);
                 let Some((mut view, debtors)) = domain.show(*type_id, key, &names) else {
                     return Answer::Show(None);
                 };
+
                 self.label_unclaimed(&mut view);
                 Answer::Show(Some(self.ask_debtors(view, debtors, asker, &query).await))
             }
@@ -141,17 +146,19 @@ impl Server {
         asker: Option<&Peer>,
         query: &Query,
     ) -> ResourceView {
-        self.note_sessions(&mut view, &debtors);
+        self.add_session_details(&mut view, &debtors);
+
         let mut peers: Vec<_> = debtors
             .into_iter()
             .filter_map(|id| self.context.peers.get(id))
             .collect();
         let names: Vec<_> = peers.iter().map(|peer| peer.name.clone()).collect();
-        let unasked = peers.len().saturating_sub(ASKED_MAX);
-        peers.truncate(ASKED_MAX);
+        let unasked = peers.len().saturating_sub(QUERIED_DEBTORS_MAX);
+        peers.truncate(QUERIED_DEBTORS_MAX);
+
         let timeout = timeout(asker);
-        let mut gathered = PartialAnswer::new(view);
-        gathered.omit(unasked);
+        let mut merged = PartialAnswer::new(view);
+        merged.omit(unasked);
         let mut asked = TaskSet::default();
         for peer in peers {
             let (context, query) = (Arc::clone(&self.context), query.clone());
@@ -163,36 +170,38 @@ impl Server {
                 (peer, answer)
             });
         }
+
         while let Some(Ok((peer, answer))) = asked.join_next().await {
             match answer {
                 Ok(Answer::Show(Some(theirs))) => {
                     let debtor = Reporter {
                         name: &peer.name,
                         incarnation: peer.incarnation,
-                        has_namesake: names.iter().filter(|it| **it == peer.name).count() > 1,
+                        has_namesake: names.iter().filter(|name| **name == peer.name).count() > 1,
                     };
-                    gathered.add(debtor, theirs);
+                    merged.add(debtor, theirs);
                 }
                 Ok(Answer::Show(None)) => {}
                 // The debtor responded but withheld the information.
-                Ok(_) | Err(InspectError::NotAllowed { .. }) => gathered.omit(1),
+                Ok(_) | Err(InspectError::NotAllowed { .. }) => merged.omit(1),
                 Err(_) => {
                     // A connected debtor may just be busy and may still renew its lease.
                     let left = (!peer.is_connected()).then(|| self.valid_for(peer.id));
-                    gathered.add_unresponsive(&peer.name, peer.incarnation, left);
+                    merged.add_unresponsive(&peer.name, peer.incarnation, left);
                 }
             }
         }
-        gathered.finish()
+        merged.finish()
     }
 
     /// Adds each node's incarnation, and the remaining lease time of disconnected debtors.
-    fn note_sessions(&self, view: &mut ResourceView, debtors: &[PeerId]) {
+    fn add_session_details(&self, view: &mut ResourceView, debtors: &[PeerId]) {
         for entry in &mut view.entries {
             if entry.kind == EntryKind::Holds {
                 entry.attribute_to(self.context.incarnation);
             }
         }
+
         let is_cache = |entry: &&mut Entry| entry.kind == EntryKind::Caches;
         // Both lists come from the same snapshot of the resource's ledger and are in the same
         // order.
@@ -267,12 +276,12 @@ struct PartialAnswer {
 
 impl PartialAnswer {
     fn new(view: ResourceView) -> Self {
-        let mut gathered = Self {
+        let mut merged = Self {
             view,
             waits: HashMap::new(),
         };
-        gathered.find_waits();
-        gathered
+        merged.index_waits();
+        merged
     }
 
     /// Increases the count of omitted entries by the given number.
@@ -288,25 +297,27 @@ impl PartialAnswer {
             if entry.kind == EntryKind::Holds && entry.via.is_empty() {
                 entry.attribute_to(debtor.incarnation);
             }
+
             let known = match (entry.kind, entry.order) {
                 (EntryKind::Waits, Some(order)) => self.waits.get(&order),
                 _ => None,
             };
-            if let Some(&place) = known {
+            if let Some(&index) = known {
                 // The same request is also queued at the debtor, where it may be waiting behind
                 // other requests that only the debtor knows about. Merge those in.
-                let known = &mut self.view.entries[place];
+                let known = &mut self.view.entries[index];
                 if debtor.has_namesake {
                     known.via = debtor.path_of(&entry);
                 }
-                let news = entry.behind.into_iter().take(EDGES_MAX);
-                let news = news.filter(|order| !known.behind.contains(order));
-                let news: Vec<_> = news
+                let blockers = entry.behind.into_iter().take(EDGES_MAX);
+                let blockers = blockers.filter(|order| !known.behind.contains(order));
+                let blockers: Vec<_> = blockers
                     .take(EDGES_MAX.saturating_sub(known.behind.len()))
                     .collect();
-                known.behind.extend(news);
+                known.behind.extend(blockers);
                 continue;
             }
+
             self.push(Entry {
                 via: debtor.path_of(&entry),
                 ..entry
@@ -322,12 +333,14 @@ impl PartialAnswer {
         lease_left: Option<Duration>,
     ) {
         let node = NodeRef::new(debtor, Some(incarnation.boot));
-        let is_its = |e: &&Entry| e.kind == EntryKind::Caches && e.owner().is(node);
-        let cache = self.view.entries.iter().find(is_its).cloned();
+        let is_debtor_cache =
+            |entry: &&Entry| entry.kind == EntryKind::Caches && entry.owner().is(node);
+        let cache = self.view.entries.iter().find(is_debtor_cache).cloned();
         let mut entry = cache.unwrap_or_else(|| {
             let id = NodeId::of_name(debtor.as_bytes());
             Entry::new(EntryKind::Caches, debtor.into(), id, String::new())
         });
+
         entry.attribute_to(incarnation);
         self.push(Entry {
             kind: EntryKind::Silent,
@@ -343,15 +356,15 @@ impl PartialAnswer {
         self.view.entries.push(entry);
         if self.view.entries.len() >= 2 * ENTRIES_MAX {
             self.trim();
-            self.find_waits();
+            self.index_waits();
         }
     }
 
-    fn find_waits(&mut self) {
+    fn index_waits(&mut self) {
         let waits = self.view.entries.iter().enumerate();
         let waits = waits.filter(|(_, entry)| entry.kind == EntryKind::Waits);
         self.waits = waits
-            .filter_map(|(place, entry)| Some((entry.order?, place)))
+            .filter_map(|(index, entry)| Some((entry.order?, index)))
             .collect();
     }
 
@@ -447,42 +460,42 @@ mod tests {
         let waits = (0..ENTRIES_MAX as u64).map(wait).collect();
         let caches = vec![entry(EntryKind::Caches, "c"); ENTRIES_MAX];
         for crowd in [waits, caches] {
-            let mut gathered = PartialAnswer::new(view(crowd));
-            gathered.add(reporter("a"), view(vec![entry(EntryKind::Holds, "a")]));
-            let told = gathered.finish();
-            assert_eq!(told.entries.len(), ENTRIES_MAX);
-            assert_eq!(told.entries[0].kind, EntryKind::Holds);
-            assert_eq!(told.omitted, 1);
+            let mut merged = PartialAnswer::new(view(crowd));
+            merged.add(reporter("a"), view(vec![entry(EntryKind::Holds, "a")]));
+            let answer = merged.finish();
+            assert_eq!(answer.entries.len(), ENTRIES_MAX);
+            assert_eq!(answer.entries[0].kind, EntryKind::Holds);
+            assert_eq!(answer.omitted, 1);
         }
     }
 
     #[test]
     fn debtor_entries_are_trimmed_incrementally_and_counted_once() {
-        let mut gathered = PartialAnswer::new(view(vec![wait(0)]));
+        let mut merged = PartialAnswer::new(view(vec![wait(0)]));
         for debtor in 0..64 {
             let theirs = (0..256).map(|number| wait(debtor * 256 + number));
-            gathered.add(reporter("hostile"), view(theirs.collect()));
-            assert!(gathered.view.entries.len() < 2 * ENTRIES_MAX);
+            merged.add(reporter("hostile"), view(theirs.collect()));
+            assert!(merged.view.entries.len() < 2 * ENTRIES_MAX);
         }
-        let told = gathered.finish();
-        assert_eq!(told.entries.len(), ENTRIES_MAX);
-        assert_eq!(told.omitted, 64 * 256 - ENTRIES_MAX as u32);
+        let answer = merged.finish();
+        assert_eq!(answer.entries.len(), ENTRIES_MAX);
+        assert_eq!(answer.omitted, 64 * 256 - ENTRIES_MAX as u32);
     }
 
     #[test]
     fn omitted_entries_and_unresponsive_debtors_are_reported() {
         let mut theirs = view(Vec::new());
         theirs.omitted = u32::MAX;
-        let mut gathered = PartialAnswer::new(view(Vec::new()));
-        gathered.omit(1);
-        gathered.add(reporter("a"), theirs);
-        gathered.add_unresponsive("b", Incarnation::default(), None);
-        let told = gathered.finish();
-        assert_eq!(told.omitted, u32::MAX);
+        let mut merged = PartialAnswer::new(view(Vec::new()));
+        merged.omit(1);
+        merged.add(reporter("a"), theirs);
+        merged.add_unresponsive("b", Incarnation::default(), None);
+        let answer = merged.finish();
+        assert_eq!(answer.omitted, u32::MAX);
         assert_eq!(
-            (told.entries[0].kind, &*told.entries[0].node),
+            (answer.entries[0].kind, &*answer.entries[0].node),
             (EntryKind::Silent, "b")
         );
-        assert_eq!(told.entries[0].lease_left, None);
+        assert_eq!(answer.entries[0].lease_left, None);
     }
 }

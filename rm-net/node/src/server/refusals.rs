@@ -54,6 +54,7 @@ impl RefusalLog {
             period.since = now;
             period.lines = 0;
         }
+
         if period.lines == LINES_MAX {
             period.suppressed += 1;
             return None;
@@ -103,12 +104,12 @@ impl RefusedCallers {
                 RefusalKind::Routine,
             ),
         };
-        if self
-            .remember(now, caller, why, kind)
-            .is_some_and(|last| last == why)
-        {
+
+        let previous = self.remember(now, caller, why, kind);
+        if previous.is_some_and(|previous| previous == why) {
             return;
         }
+
         match (self.log.note(now), kind) {
             (Some(suppressed), RefusalKind::Routine) => {
                 tracing::info!(target: LOG_TARGET, caller, why, suppressed, "connection refused");
@@ -128,13 +129,18 @@ impl RefusedCallers {
     /// Records a refusal, and returns the reason of the caller's previous one.
     fn remember(&self, now: Time, caller: &str, why: &str, kind: RefusalKind) -> Option<String> {
         let mut recent = self.recent.lock().unpoisoned();
-        recent.retain(|it| now.since(it.at) < FORGOTTEN_AFTER);
-        let place = recent.iter().position(|it| it.caller == caller);
-        let last = place.map(|place| recent.remove(place).why);
+        recent.retain(|entry| now.since(entry.at) < FORGOTTEN_AFTER);
+        let index = recent.iter().position(|entry| entry.caller == caller);
+        let last = index.map(|index| recent.remove(index).why);
+
+        // Routine refusals must not displace a fault that operators need to see.
         if recent.len() == CALLERS_MAX {
-            let routine = recent.iter().position(|it| it.kind == RefusalKind::Routine);
+            let routine = recent
+                .iter()
+                .position(|entry| entry.kind == RefusalKind::Routine);
             recent.remove(routine.unwrap_or(0));
         }
+
         let (caller, why) = (caller.into(), why.into());
         recent.push(RefusedCaller {
             caller,
@@ -149,17 +155,21 @@ impl RefusedCallers {
         self.recent
             .lock()
             .unpoisoned()
-            .retain(|it| it.caller.as_bytes() != name);
+            .retain(|entry| entry.caller.as_bytes() != name);
     }
 
     /// Returns a warning for each recent fault at the server called `node`.
     pub(super) fn warnings(&self, now: Time, node: &str) -> Vec<String> {
         let recent = self.recent.lock().unpoisoned();
-        let faults = recent
-            .iter()
-            .filter(|it| it.kind == RefusalKind::Fault && now.since(it.at) < FORGOTTEN_AFTER);
-        let warning =
-            |it: &RefusedCaller| format!("{REFUSED}{node} did not admit {}: {}", it.caller, it.why);
+        let faults = recent.iter().filter(|entry| {
+            entry.kind == RefusalKind::Fault && now.since(entry.at) < FORGOTTEN_AFTER
+        });
+        let warning = |entry: &RefusedCaller| {
+            format!(
+                "{REFUSED}{node} did not admit {}: {}",
+                entry.caller, entry.why
+            )
+        };
         faults.map(warning).collect()
     }
 }
@@ -190,8 +200,8 @@ mod tests {
     fn flood_is_rate_limited_and_suppressed_count_is_reported() {
         let refusals = RefusalLog::default();
         let at = |seconds: u64| Time::from_nanos(seconds * 1_000_000_000);
-        let said = (0..1_000).filter(|_| refusals.note(at(5)).is_some());
-        assert_eq!(said.count(), LINES_MAX as usize);
+        let logged = (0..1_000).filter(|_| refusals.note(at(5)).is_some());
+        assert_eq!(logged.count(), LINES_MAX as usize);
         assert_eq!(refusals.note(at(20)), Some(1_000 - u64::from(LINES_MAX)));
         assert_eq!(
             refusals.note(at(21)),

@@ -118,19 +118,23 @@ impl SemaphoreIndex {
         is_due
     }
 
+    /// Makes the known siblings of `key` suspects, and schedules their checks.
     fn on_announced(&mut self, now: Time, key: &ResourceKey, notice: SemaphoreNotice) {
         let Some((name, limit)) = SemaphoreType::split(key) else {
             return;
         };
+
         // No sibling sorts before the one with the limit 1.
         let Some(first) = SemaphoreType::join(name, NonZeroU64::MIN) else {
             return;
         };
-        let is_sibling = |it: &&ResourceKey| {
-            SemaphoreType::split(it).is_some_and(|(same, other)| same == name && other != limit)
+        let is_sibling = |candidate: &&ResourceKey| {
+            SemaphoreType::split(candidate)
+                .is_some_and(|(same, other)| same == name && other != limit)
         };
         let nearby = self.known.range(first..).take(SIBLINGS_MAX + 1);
-        let siblings = nearby.map(|(it, _)| it).filter(is_sibling);
+        let siblings = nearby.map(|(key, _)| key).filter(is_sibling);
+
         for sibling in siblings.cloned().collect::<Vec<_>>() {
             let is_new = !self.suspects.contains_key(&sibling);
             if is_new && self.suspects.len() >= SUSPECTS_MAX {
@@ -140,6 +144,7 @@ impl SemaphoreIndex {
             if is_new {
                 self.announce_soon(&sibling);
             }
+
             if notice == SemaphoreNotice::Held
                 && let Some(check) = self.check_soon(&sibling)
                 && check.held_limits.len() < SIBLINGS_MAX
@@ -162,6 +167,7 @@ impl SemaphoreIndex {
         for key in self.suspects.keys() {
             self.due.entry(key.clone()).or_default().announces = true;
         }
+
         let next = self.known.range(after(self.swept.as_ref()));
         let next: Vec<_> = next.take(DUE_MAX).collect();
         self.swept = next.get(DUE_MAX - 1).map(|(key, _)| (*key).clone());
@@ -217,6 +223,7 @@ impl Server {
         let (Some(sibling), Some(domain)) = (sibling, self.context.domain()) else {
             return;
         };
+
         for id in domain.debtors(SEMAPHORE, key).into_iter().take(WARNED_MAX) {
             if let Some(peer) = self.context.peers.get(id)
                 && self.may_lock(&peer, SEMAPHORE, &sibling)
@@ -244,6 +251,7 @@ impl Server {
     fn sweep_semaphores(&self) {
         let mut unused = self.semaphores().on_interval(self.context.now());
         unused.retain(|key| !self.is_lent(key));
+
         let mut index = self.semaphores();
         for key in unused {
             index.known.remove(&key);
@@ -258,15 +266,17 @@ impl Server {
 
     /// Runs one batch of checks.
     async fn check_semaphores(self: &Arc<Self>) {
-        let (mut members, mut pause) = (None, Duration::ZERO);
+        let mut members = None;
+        let mut pause = Duration::ZERO;
         for _ in 0..BATCH {
             let Some((key, check)) = self.semaphores().next_due() else {
                 break;
             };
             pause += CHECK_PAUSE;
-            let Some(notice) = self.use_of(&key).await else {
+            let Some(notice) = self.usage_of(&key).await else {
                 continue;
             };
+
             if notice == SemaphoreNotice::Held {
                 for other in check.held_limits {
                     let now = self.context.now();
@@ -275,13 +285,11 @@ impl Server {
                 }
             }
             if check.announces {
-                self.announce_semaphore(
-                    &key,
-                    notice,
-                    members.get_or_insert_with(|| self.other_members()),
-                );
+                let members = members.get_or_insert_with(|| self.other_members());
+                self.announce_semaphore(&key, notice, members);
             }
         }
+
         if !pause.is_zero() {
             tokio::time::sleep(pause).await;
             self.semaphores.changed.notify_one();
@@ -290,18 +298,22 @@ impl Server {
 
     /// Returns how a semaphore is used, or `None` if it is not lent. Asks the debtors only about a
     /// suspect.
-    async fn use_of(self: &Arc<Self>, key: &ResourceKey) -> Option<SemaphoreNotice> {
+    async fn usage_of(self: &Arc<Self>, key: &ResourceKey) -> Option<SemaphoreNotice> {
         if !self.is_lent(key) {
             return None;
         }
         if !self.semaphores().suspects.contains_key(key) {
             return Some(SemaphoreNotice::Lent);
         }
+
         let (type_id, key) = (SEMAPHORE, key.clone());
         let Answer::Show(Some(view)) = self.answer(None, Query::Show { type_id, key }).await else {
             return None;
         };
-        let is_held = view.entries.iter().any(|it| it.kind == EntryKind::Holds);
+        let is_held = view
+            .entries
+            .iter()
+            .any(|entry| entry.kind == EntryKind::Holds);
         Some(if is_held {
             SemaphoreNotice::Held
         } else {
@@ -320,6 +332,7 @@ impl Server {
             index.known.insert(key.clone(), self.context.now());
         }
         drop(index);
+
         self.on_semaphore_announced(key, notice);
         for member in members {
             member.say(Body::Semaphore(key.clone(), notice));
@@ -331,10 +344,17 @@ impl Server {
         let Some(view) = self.view().filter(|view| view.members().len() > 1) else {
             return Vec::new();
         };
-        let mut nodes: BTreeSet<NodeId> = view.members().iter().map(|it| it.id().node).collect();
+
+        let mut nodes: BTreeSet<NodeId> = view
+            .members()
+            .iter()
+            .map(|member| member.id().node)
+            .collect();
         nodes.remove(&self.context.incarnation.node);
         let mut peers = self.context.peers.all();
-        peers.retain(|it| nodes.contains(&it.incarnation.node) && self.check_member(it).is_ok());
+        peers.retain(|peer| {
+            nodes.contains(&peer.incarnation.node) && self.check_member(peer).is_ok()
+        });
         peers
     }
 }

@@ -26,35 +26,39 @@ const SESSION_WANTS_MAX: u64 = 262_144;
 impl Server {
     /// Returns `true` if the debtor's message is within the limits. If the message requests credit,
     /// it is counted against the quotas.
-    pub(super) fn has_room_for(&self, peer: &Peer, domain: &Domain, item: &Item) -> bool {
+    pub(super) fn is_within_quotas(&self, peer: &Peer, domain: &Domain, item: &Item) -> bool {
         let borrows = !is_operator(peer.name.as_bytes());
         match item.message {
             Message::Want(_) => {}
             Message::Claim(_) => return borrows,
             _ => return true,
         }
-        let most = if borrows { SESSION_WANTS_MAX } else { 0 };
-        let of_session = self.take(&peer.wants, most, || domain.wants_of(peer.id));
-        let of_all = self.take(&self.context.wants, self.wants_max, || domain.wants());
-        of_session && of_all
+
+        // Count the want against both quotas even if one is full, because a denial decrements both.
+        let limit = if borrows { SESSION_WANTS_MAX } else { 0 };
+        let fits_session = self.take_quota(&peer.wants, limit, || domain.wants_of(peer.id));
+        let fits_node = self.take_quota(&self.context.wants, self.wants_max, || domain.wants());
+        fits_session && fits_node
     }
 
     /// Counts one more request against `quota`, and returns `true` if the request is within the
     /// limit.
-    fn take(&self, quota: &Mutex<Quota>, most: u64, recount: impl FnOnce() -> u64) -> bool {
+    fn take_quota(&self, quota: &Mutex<Quota>, limit: u64, recount: impl FnOnce() -> u64) -> bool {
         let lock = || quota.lock().unpoisoned();
-        if lock().take(most) {
+        if lock().take(limit) {
             return true;
         }
+
         let now = self.context.now();
         let is_due = lock().is_due(now);
         // Recount without holding the quota lock. Recounting takes resource locks, and grants take
         // the quota lock while holding a resource lock.
         let count = is_due.then(recount);
+
         let mut quota = lock();
         if let Some(count) = count {
             quota.recount(now, count);
-            if quota.take(most) {
+            if quota.take(limit) {
                 return true;
             }
         }

@@ -80,7 +80,7 @@ impl ObjectServerHandle {
             stream,
             identity,
             input,
-            room: _room,
+            permit: _permit,
             ..
         } = pending;
         let account = self.callers.budget.account(&identity);

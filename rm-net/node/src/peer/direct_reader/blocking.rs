@@ -48,6 +48,7 @@ impl AnswerReader {
                 && direct.is_exclusive();
             is_handled
         });
+
         if !is_handled {
             let wake = direct.control().mode.on_unhandled_input();
             if wake == Wake::Session {
@@ -91,12 +92,14 @@ impl Peer {
         let Some(connection) = self.connection() else {
             return false;
         };
+
         let mut control = direct.control();
         let Some(wake) = control.mode.on_blocking_request(read_lease_clock()) else {
             return false;
         };
         let is_accepted = control.mode.is_blocked_thread();
         self.unlock_and_wake(control, wake);
+
         if is_accepted {
             let peer = Arc::clone(self);
             ACCEPTED.set(Some(AnswerReader { peer, connection }));

@@ -173,9 +173,9 @@ impl<R: Copy + PartialEq> ReadMode<R> {
     /// Returns the runtime of the reader's task, if there is a task.
     const fn runtime(&self) -> Option<R> {
         match self.mode {
-            SocketReaders::Shared(it)
-            | SocketReaders::EnteringExclusive(it)
-            | SocketReaders::Exclusive(it) => Some(it),
+            SocketReaders::Shared(runtime)
+            | SocketReaders::EnteringExclusive(runtime)
+            | SocketReaders::Exclusive(runtime) => Some(runtime),
             SocketReaders::Background
             | SocketReaders::BlockedThread
             | SocketReaders::SharedWithBlockedThread
@@ -189,9 +189,9 @@ impl<R: Copy + PartialEq> ReadMode<R> {
             SocketReaders::Background | SocketReaders::BetweenBlockedReads => {
                 SocketReaders::Background
             }
-            SocketReaders::Shared(it)
-            | SocketReaders::EnteringExclusive(it)
-            | SocketReaders::Exclusive(it) => SocketReaders::Shared(it),
+            SocketReaders::Shared(runtime)
+            | SocketReaders::EnteringExclusive(runtime)
+            | SocketReaders::Exclusive(runtime) => SocketReaders::Shared(runtime),
             SocketReaders::BlockedThread | SocketReaders::SharedWithBlockedThread => {
                 SocketReaders::SharedWithBlockedThread
             }
@@ -365,7 +365,8 @@ mod tests {
     fn request_never_depends_on_another_runtime_or_thread() {
         explore(|model, path| match path {
             [.., Event::Request(runtime)] | [.., Event::Request(runtime), Event::ReaderPoll] => {
-                !model.runs_watchdog || runtime.is_some_and(|it| model.mode.is_exclusive_on(it))
+                !model.runs_watchdog
+                    || runtime.is_some_and(|it| model.mode.is_exclusive_on(runtime))
             }
             _ => true,
         });

@@ -39,8 +39,8 @@ impl AwaitedLog {
             *self = Self::Pending;
         } else if std::mem::replace(self, Self::Written) == Self::Pending {
             let for_at_most = lender.grace(now);
-            for (&party, entry) in awaited.take(LOGGED_MAX) {
-                let (client, locks) = (server.name_of_borrower(party, entry), &entry.names);
+            for (&incarnation, entry) in awaited.take(LOGGED_MAX) {
+                let (client, locks) = (server.name_of_borrower(incarnation, entry), &entry.names);
                 tracing::warn!(target: LOG_TARGET, client, %locks, ?for_at_most, "a client of the previous server has not claimed its locks: withholding them until its lease expires");
             }
         }
@@ -73,7 +73,7 @@ impl Server {
         mut awaited: impl Iterator<Item = (&'a Incarnation, &'a BorrowerEntry)>,
     ) -> Option<String> {
         let named = awaited.by_ref().take(NAMED_MAX);
-        let names = named.map(|(&party, entry)| self.name_of_borrower(party, entry));
+        let names = named.map(|(&incarnation, entry)| self.name_of_borrower(incarnation, entry));
         let mut list = names.reduce(|list, name| format!("{list}, {name}"))?;
         if let others @ 1.. = awaited.count() {
             list = format!("{list} and {others} more");
@@ -83,14 +83,15 @@ impl Server {
 
     /// Returns the name of a listed process. The lists of earlier releases and of standalone servers
     /// have no names, but the process may still have a session with this server.
-    fn name_of_borrower(&self, party: Incarnation, entry: &BorrowerEntry) -> String {
+    fn name_of_borrower(&self, incarnation: Incarnation, entry: &BorrowerEntry) -> String {
         if !entry.node_name.is_empty() {
             return entry.node_name.to_string();
         }
-        let peers = self.context.peers.of_node(party.node);
+
+        let peers = self.context.peers.of_node(incarnation.node);
         let peer = peers.first();
         peer.map_or_else(
-            || format!("process {:016x}", party.boot.0),
+            || format!("process {:016x}", incarnation.boot.0),
             |peer| peer.name.clone(),
         )
     }

@@ -58,17 +58,22 @@ impl Server {
         let Some(mut lender) = self.lender() else {
             return;
         };
+
         let epoch = lender.view().map_or(0, |view| view.epoch());
         if matches!(&body, Body::Report(report) if report.epoch > epoch) {
             let mut early = self.links.early_reports.lock().unpoisoned();
             early.insert(from, (route, body));
             return;
         }
+
         let had_detour = lender.has_detour_to(from);
         let answer = lender.on_message(self.context.now(), from, route, body);
         let is_new_detour = !had_detour && lender.has_detour_to(from);
         drop(lender);
-        if is_new_detour && let Some(member) = self.view().as_ref().and_then(|it| it.member(from)) {
+
+        if is_new_detour
+            && let Some(member) = self.view().as_ref().and_then(|view| view.member(from))
+        {
             let member = member.name.escape_ascii();
             tracing::warn!(target: LOG_TARGET, %member, "the member does not respond directly: sending its messages through etcd");
         }
@@ -114,11 +119,11 @@ impl Server {
     pub(in crate::server) fn on_debtor_connected(&self, peer: &Peer) {
         let view = self.view();
         let members = view.iter().flat_map(|view| view.members());
-        let member = members
-            .map(|member| member.id())
-            .find(|id| id.node == peer.incarnation.node);
-        let member = member.filter(|_| self.check_member(peer).is_ok());
-        if let (Some(member), Some(mut lender)) = (member, self.lender()) {
+        let mut ids = members.map(Member::id);
+        if let Some(member) = ids.find(|id| id.node == peer.incarnation.node)
+            && self.check_member(peer).is_ok()
+            && let Some(mut lender) = self.lender()
+        {
             lender.on_connected(member);
             self.context.lender_changed.notify_one();
         }
@@ -130,7 +135,7 @@ impl Server {
         let is_broken = |member: &&Member| {
             let since = down_since.get(&member.id());
             lender.has_detour_to(member.id())
-                || since.is_some_and(|&it| now.since(it) > BROKEN_AFTER)
+                || since.is_some_and(|&since| now.since(since) > BROKEN_AFTER)
         };
         let warning = |member: &Member| {
             let other = String::from_utf8_lossy(&member.name);
@@ -138,6 +143,7 @@ impl Server {
             ends.sort_unstable();
             format!("{BROKEN_LINK}{} is broken", ends.join(" and "))
         };
+
         let members = lender.view().into_iter().flat_map(|view| view.members());
         members.filter(is_broken).map(warning).collect()
     }
@@ -170,6 +176,7 @@ impl Server {
         let down: Vec<_> = members
             .filter(|&id| id.reg != self.config.reg && is_down(id))
             .collect();
+
         let mut down_since = self.links.down_since.lock().unpoisoned();
         down_since.retain(|id, _| down.contains(id));
         for id in down {

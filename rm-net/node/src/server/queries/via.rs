@@ -25,6 +25,7 @@ impl Reporter<'_> {
         if entry.owner().is(NodeRef::new(self.name, Some(boot))) {
             return String::new();
         }
+
         let own = match self.has_namesake {
             true => format!("{}#{:0DIGITS$x}", self.name, boot.0),
             false => self.name.into(),
@@ -41,7 +42,7 @@ impl Reporter<'_> {
 /// Returns the name of each relay in the path `via`, and its incarnation if the path has it.
 pub fn relays(via: &str) -> impl Iterator<Item = (&str, Option<Boot>)> {
     via.split(SEPARATOR)
-        .filter(|it| !it.is_empty())
+        .filter(|relay| !relay.is_empty())
         .map(|relay| {
             let tagged = relay
                 .rsplit_once('#')
