@@ -1,4 +1,4 @@
-//! The flags of `rmd`. Each flag is also a key in the configuration file; see `rmd::settings`.
+//! The flags of `rmd`. Most flags are also keys in the configuration file; see `rmd::settings`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -130,20 +130,26 @@ pub(crate) struct Rmd {
     /// Serve the status page, metrics and health checks over HTTP at this address. For example,
     /// 127.0.0.1:7680
     #[cfg(feature = "http")]
-    #[arg(long, env = "RM_HTTP", value_name = "ADDR", value_parser = parse_whole_address)]
+    #[arg(long, env = "RM_HTTP", value_name = "ADDR", value_parser = parse_whole_address, help_heading = "HTTP")]
     pub(crate) http: Option<String>,
     /// Serve only /healthz, /readyz, /routez and /metrics at this address, such as 0.0.0.0:7681.
     /// They show no lock names, so any address is allowed without --insecure
     #[cfg(feature = "http")]
-    #[arg(long, env = "RM_HTTP_MONITORING", value_name = "ADDR", value_parser = parse_whole_address)]
+    #[arg(long, env = "RM_HTTP_MONITORING", value_name = "ADDR", value_parser = parse_whole_address, help_heading = "HTTP")]
     pub(crate) http_monitoring: Option<String>,
     /// With --agent, serve locks over HTTP at a loopback address or unix:PATH, for programs in any
     /// language. For example, 127.0.0.1:7690
     #[cfg(feature = "http")]
-    #[arg(long, env = "RM_LOCK_API", value_name = "ADDR", value_parser = parse_whole_address)]
+    #[arg(long, env = "RM_LOCK_API", value_name = "ADDR", value_parser = parse_whole_address, help_heading = "HTTP")]
     pub(crate) lock_api: Option<String>,
     /// Log level (off, error, warn, info, debug or trace), or a filter such as info,rm_net=debug
-    #[arg(long, env = "RUST_LOG", value_name = "FILTER", default_value = "info")]
+    #[arg(
+        long,
+        env = "RUST_LOG",
+        value_name = "FILTER",
+        default_value = "info",
+        help_heading = "Output"
+    )]
     pub(crate) log: String,
     /// Log format
     #[arg(
@@ -151,11 +157,12 @@ pub(crate) struct Rmd {
         env = "RM_LOG_FORMAT",
         value_name = "FORMAT",
         default_value = "text",
-        ignore_case = true
+        ignore_case = true,
+        help_heading = "Output"
     )]
     pub(crate) log_format: LogFormat,
     /// Print one JSON object per line, including errors on standard error
-    #[arg(long)]
+    #[arg(long, help_heading = "Output")]
     pub(crate) json: bool,
     #[command(flatten)]
     pub(crate) capacity: CapacityArgs,
@@ -323,8 +330,9 @@ SIGHUP reloads the configuration file. The server applies the settings that can
 change at run time, and logs those that require a restart.
 
 Flags override environment variables, which override the --config file. Each
-flag is also a key in that file: --data-dir is data-dir, and --etcd-ca is ca in
-the [etcd] section.
+setting has a key in that file: --data-dir is data-dir, and --etcd-ca is ca in
+the [etcd] section. There is no key for --config, --json, --strict,
+--check-config, --confirm-stopped or --change-lease.
 
 The log goes to standard error. Its format is set by --log-format, not by
 --json.
@@ -346,5 +354,17 @@ mod tests {
     fn command_definition_is_valid() {
         use clap::CommandFactory;
         Rmd::command().debug_assert();
+    }
+
+    /// The heading of a flattened struct also applies to all later flags that name none.
+    #[test]
+    fn security_heading_lists_only_security_flags() {
+        use clap::CommandFactory;
+        let command = Rmd::command();
+        let flags = command.get_arguments();
+        let listed = flags.filter(|flag| flag.get_help_heading() == Some("Security"));
+        let names = listed.filter_map(clap::Arg::get_long);
+        let others: Vec<_> = names.filter(|name| !name.starts_with("tls-")).collect();
+        assert_eq!(others, ["rules", "insecure"]);
     }
 }

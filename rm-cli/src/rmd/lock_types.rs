@@ -74,6 +74,29 @@ pub(super) struct FileType {
     table: ModeTable,
 }
 
+/// The resource types of a server.
+pub(super) struct ResourceTypes {
+    /// The types of the program itself.
+    pub(super) built_in: TypeList,
+    /// The types that the file declares.
+    pub(super) declared: Vec<FileType>,
+    /// The types from both sources, which rules can refer to.
+    pub(super) all: TypeList,
+}
+
+impl ResourceTypes {
+    /// Adds the types from the file that the settings name, if any, to `built_in`.
+    pub(super) fn load(settings: &DaemonSettings, built_in: TypeList) -> Result<Self, Failure> {
+        let declared = load(settings, &built_in)?;
+        let all = register(&declared, built_in.clone());
+        Ok(Self {
+            built_in,
+            declared,
+            all,
+        })
+    }
+}
+
 /// An error at a byte offset of the file.
 struct Mistake(usize, String);
 
@@ -97,7 +120,7 @@ pub(super) fn load(
 }
 
 /// Returns `built_in` together with the declared types.
-pub(super) fn register(declared: &[FileType], mut built_in: TypeList) -> TypeList {
+fn register(declared: &[FileType], mut built_in: TypeList) -> TypeList {
     for it in declared {
         let valid = DeclaredType::new(it.id, &it.name, &it.table);
         built_in.register(valid.expect("the table was checked"));

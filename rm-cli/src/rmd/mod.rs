@@ -12,35 +12,26 @@
 //! | `notify` | Notifications to the service manager |
 //! | `liveness` | The liveness check |
 //! | `reload` | Reloading on SIGHUP |
+//! | `running` | The order in which the server's parts start and stop |
 //! | `stop` | Graceful shutdown |
 //!
-//! # Startup order
-//!
-//! 1. Run all checks that have no side effects.
-//! 2. Set up the log and the signal handlers, so that no message or signal is lost.
-//! 3. Bind the addresses.
-//! 4. Report readiness, only after all addresses are listening.
+//! [`run`] handles the flags that exit without serving. Otherwise it starts a [`RunningServer`].
 
 use std::env;
 use std::ffi::OsString;
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rm_node::error::StartError;
-use rm_node::internal::task;
-use rm_node::internal::{NodeBuilderExt as _, NodeExt as _, TypeList};
+use rm_node::internal::{NodeBuilderExt as _, TypeList};
 use rm_node::node::{Node, NodeBuilder};
-use rustix::process::Signal;
 
-use self::event::ServeEvent;
+use self::lock_types::ResourceTypes;
 use self::plan::{Coordinator, ServePlan};
+use self::running::RunningServer;
 use self::settings::{DaemonSettings, SettingsError};
-#[cfg(target_os = "linux")]
-use crate::args::ServingArgs;
-use crate::args::{self, Rmd, agent};
+use crate::args::{self, Rmd};
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::Output;
-use crate::io::signals::Signals;
 
 #[cfg(feature = "etcd")]
 mod change_lease;
@@ -61,13 +52,11 @@ mod plan;
 mod preflight;
 mod reload;
 mod rules;
+mod running;
 mod settings;
 mod stop;
 mod values;
 mod warnings;
-
-/// Maximum duration of a shutdown, not counting the wait for holders.
-const SHUTDOWN_MARGIN: Duration = Duration::from_secs(5);
 
 /// Loads the settings and the output mode of this process. If this prints the help, the version or
 /// an error message instead, returns `Err` with the exit code.
@@ -94,159 +83,31 @@ pub(crate) struct Invocation {
     settings: DaemonSettings,
 }
 
-#[expect(
-    clippy::too_many_lines,
-    reason = "lists the startup and shutdown steps in order"
-)]
+/// Runs the server until it is asked to stop, unless a flag requests a one-time action instead.
 pub(crate) async fn run(
-    told: Invocation,
+    invocation: Invocation,
     built_in: TypeList,
     output: Output,
 ) -> Result<Exit, Failure> {
-    let Invocation { argv, mut settings } = told;
-    let declared = lock_types::load(&settings, &built_in)?;
-    let types = lock_types::register(&declared, built_in.clone());
+    let settings = &invocation.settings;
+    let types = ResourceTypes::load(settings, built_in)?;
+
     if settings.args.check_config {
-        return check::run(&settings, &types, output);
+        return check::run(settings, &types.all, output);
     }
     #[cfg(feature = "etcd")]
     if settings.args.cluster.confirm_stopped {
-        return confirm::run(&settings, output).await;
+        return confirm::run(settings, output).await;
     }
     #[cfg(feature = "etcd")]
     if settings.args.cluster.change_lease {
-        return change_lease::run(&settings, output).await;
+        return change_lease::run(settings, output).await;
     }
-    // Listen for SIGHUP before reading the rules, so that a later reload request is not missed.
-    let deaf = |error| Failure::system("cannot listen for signals", &error);
-    let mut hangups = Signals::listen_even_if_ignored(&[Signal::HUP]).map_err(deaf)?;
-    let plan = checked_plan(&settings, &types)?;
-    let logs = Arc::new(logs::Logs::start(
-        &settings.args.log,
-        settings.args.log_format,
-    )?);
-    plan.remark();
-    // Install the signal handlers now, so that a signal that arrives during startup is not lost.
-    let mut signals = Signals::listen(&[Signal::INT, Signal::TERM]).map_err(deaf)?;
-    #[cfg(feature = "http")]
-    let page = http::HttpListeners::bind(&settings.args).await?;
-    if settings.args.agent {
-        agent::make_dir(&settings.args.listen)?;
-    }
-    #[cfg(feature = "http")]
-    let lock_api = http::locks::LockListener::bind(&settings.args).await?;
-    if settings.args.busy_poll || settings.args.no_busy_poll {
-        rm_node::set_busy_poll(!settings.args.no_busy_poll);
-    }
-    let node = builder(&settings.args, &plan, types.clone())
-        .start()
-        .await?;
-    #[cfg(feature = "http")]
-    let page = page.map(|page| page.serve(&node, &logs, plan.certificates()));
-    #[cfg(target_os = "linux")]
-    let programs = serve_programs(&node, &settings.args.serving, output).await?;
-    let status = announce(&node, &settings.args, &plan, output)?;
-    #[cfg(feature = "http")]
-    for event in page.iter().flat_map(http::HttpServer::events) {
-        output.print(&event, || event.describe())?;
-    }
-    #[cfg(feature = "http")]
-    let lock_api = match lock_api {
-        Some(listener) => Some(listener.serve(&node, settings.args.lease, output).await?),
-        None => None,
-    };
-    notify::ready(&status);
-    if let Some(every) = notify::watchdog_interval() {
-        task::spawn(feed_watchdog(liveness::LivenessCheck::of(&node), every));
-    }
-    let drain_timeout = settings.args.drain_timeout;
-    let reload = reload::Reload {
-        argv,
-        logs,
-        #[cfg(feature = "tls")]
-        transport: plan.transport.clone(),
-        node: &node,
-        types,
-        built_in,
-        declared,
-        status,
-    };
-    let (mut within, signal) = tokio::select! {
-        signal = signals.next() => (drain_timeout, Some(signal)),
-        within = node.drain_ordered() => (within, None),
-        never = reload.reload_on_signals(&mut hangups, &mut settings) => match never {},
-    };
-    node.announce_end(within);
-    notify::stopping(within + SHUTDOWN_MARGIN);
-    #[cfg(feature = "http")]
-    if let Some(page) = &page {
-        page.note_stopping();
-    }
-    #[cfg(feature = "http")]
-    if let Some(lock_api) = &lock_api {
-        lock_api.note_stopping();
-    }
-    #[cfg(target_os = "linux")]
-    if let Some(programs) = &programs {
-        notify::stopping(within + dlm::DlmServer::END_MAX + SHUTDOWN_MARGIN);
-        programs.shut_down_gracefully();
-    }
-    // A service manager sends SIGTERM for both a stop and a restart.
-    if signal == Some(Signal::TERM) && stop::may_have_successor(&node, &settings.args) {
-        let started = Instant::now();
-        stop::recall_idle_loans(&node, within, &mut signals).await;
-        #[cfg(feature = "http")]
-        let proxy = lock_api
-            .as_ref()
-            .and_then(http::locks::LockServer::suspend_if_used);
-        #[cfg(not(feature = "http"))]
-        let proxy = None;
-        if let Some(stopped) = stop::leave_to_successor(&node, proxy).await {
-            output.print(&stopped, || stopped.describe())?;
-            return Ok(Exit::OK);
-        }
-        within = within.saturating_sub(started.elapsed());
-    }
-    let is_member = !matches!(plan.coordinator, Coordinator::Standalone);
-    let blocking = if is_member {
-        stop::hand_over(&node, within, &mut signals).await;
-        Vec::new()
-    } else {
-        stop::drain(&node, within, &mut signals).await
-    };
-    // Printing fails if standard output is closed, but the `libdlm` programs must be terminated
-    // even then.
-    let mut lines = blocking.iter();
-    let printed = lines.try_for_each(|still| output.print(still, || still.describe()));
-    #[cfg(target_os = "linux")]
-    if let Some(programs) = programs {
-        programs.end().await;
-        // If any locks are still held, this drop exits the process without releasing them.
-        drop(programs);
-    }
-    printed?;
-    end(&node, output).await
-}
 
-/// Starts the server for `libdlm` programs, if `--dlm` is set.
-#[cfg(target_os = "linux")]
-async fn serve_programs(
-    node: &Node,
-    args: &ServingArgs,
-    output: Output,
-) -> Result<Option<dlm::DlmServer>, Failure> {
-    if !args.dlm {
-        return Ok(None);
-    }
-    if args.dlm_socket == args::default_dlm_socket() {
-        agent::make_own_dir()?;
-    }
-    let server = dlm::DlmServer::start(node.domain(), args, output).await;
-    server.map(Some).map_err(|error| {
-        let what = format!("cannot listen at {}", args.dlm_socket.display());
-        Failure::system(&what, &error)
-            .hint("choose another path with --dlm-socket or RM_DLM_SOCKET")
-    })
+    let mut server = RunningServer::start(invocation, types, output).await?;
+    let request = server.wait_for_stop().await;
+    server.shut_down(request).await?;
+    Ok(Exit::OK)
 }
 
 /// Returns the startup plan for the settings, after checking that the node builder also accepts
@@ -316,56 +177,4 @@ fn builder(args: &Rmd, plan: &ServePlan, types: TypeList) -> NodeBuilder {
             member.weight(args.cluster.weight).only_lends()
         }
     }
-}
-
-/// Prints the startup event, and returns a short status line for the service manager.
-fn announce(node: &Node, args: &Rmd, plan: &ServePlan, output: Output) -> Result<String, Failure> {
-    let status = node.status();
-    let addresses = node.addresses().iter().map(ToString::to_string);
-    let address = addresses.collect::<Vec<_>>().join(",");
-    let in_short = format!("listening on {address}");
-    let listening = match (&plan.coordinator, &plan.data_dir) {
-        #[cfg(feature = "etcd")]
-        (Coordinator::Etcd(_), _) => ServeEvent::Joining {
-            address,
-            name: args.server_name(),
-            coordinator: args.cluster.coordinator.clone(),
-            cluster: args.cluster.cluster.clone(),
-        },
-        (Coordinator::Standalone, Some(data_dir)) => ServeEvent::Listening {
-            address,
-            name: status.name,
-            epoch: status.epoch,
-            data_dir: data_dir.display().to_string(),
-        },
-        (Coordinator::Standalone, None) => ServeEvent::Relaying {
-            address,
-            name: status.name,
-            creditor: args.creditor.join(","),
-        },
-    };
-    output.print(&listening, || listening.describe())?;
-    Ok(in_short)
-}
-
-/// Sends watchdog notifications to the service manager while the liveness check succeeds.
-async fn feed_watchdog(liveness: liveness::LivenessCheck, every: Duration) {
-    let mut turns = tokio::time::interval(every);
-    loop {
-        turns.tick().await;
-        if liveness.beats().await {
-            notify::alive();
-        }
-    }
-}
-
-/// Stops the node and prints the result.
-async fn end(node: &Node, output: Output) -> Result<Exit, Failure> {
-    let report = node.stop().await;
-    let stopped = ServeEvent::Stopped {
-        clean: report.is_clean,
-        loans: report.loans,
-    };
-    output.print(&stopped, || stopped.describe())?;
-    Ok(Exit::OK)
 }

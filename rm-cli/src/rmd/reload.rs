@@ -6,12 +6,11 @@ use std::ffi::OsString;
 use std::sync::Arc;
 
 use rm_node::Node;
-use rm_node::internal::task;
-use rm_node::internal::{NodeExt as _, TypeList};
+use rm_node::internal::{NodeExt as _, task};
 #[cfg(feature = "tls")]
 use rm_node::transport::Transport;
 
-use super::lock_types::{self, FileType};
+use super::lock_types::{self, ResourceTypes};
 use super::logs::Logs;
 use super::notify;
 use super::settings::{DaemonSettings, SettingsError};
@@ -22,35 +21,31 @@ use crate::io::signals::Signals;
 const LOG_TARGET: &str = "rm_net::cli::serve::reload";
 
 /// The state needed to reload the settings.
-pub(super) struct Reload<'a> {
+pub(super) struct Reload {
     pub(super) argv: Vec<OsString>,
     pub(super) logs: Arc<Logs>,
     /// The node's transport, whose certificates are replaced on reload.
     #[cfg(feature = "tls")]
     pub(super) transport: Transport,
-    /// The node that enforces the access rules.
-    pub(super) node: &'a Node,
-    /// The resource types that rules can refer to.
-    pub(super) types: TypeList,
-    /// The types of the program itself, and those that the file declared at startup.
-    pub(super) built_in: TypeList,
-    pub(super) declared: Vec<FileType>,
+    /// The resource types that the server was started with.
+    pub(super) types: ResourceTypes,
     /// The status line to send to the service manager after a reload.
     pub(super) status: String,
 }
 
-impl Reload<'_> {
+impl Reload {
     /// Reloads the settings on each signal, for as long as the future is polled. This method is
     /// cancel safe.
     pub(super) async fn reload_on_signals(
         &self,
+        node: &Node,
         hangups: &mut Signals,
         settings: &mut DaemonSettings,
     ) -> Infallible {
         loop {
             hangups.next().await;
             notify::reloading();
-            match self.again(settings).await {
+            match self.reload(node, settings).await {
                 Ok(newer) => *settings = newer,
                 Err(failure) => {
                     let hint = failure.hint.as_deref().unwrap_or_default();
@@ -63,16 +58,20 @@ impl Reload<'_> {
 
     /// Loads the settings and applies those that can change at run time. All settings are validated
     /// before any is applied.
-    async fn again(&self, settings: &DaemonSettings) -> Result<DaemonSettings, Failure> {
+    async fn reload(
+        &self,
+        node: &Node,
+        settings: &DaemonSettings,
+    ) -> Result<DaemonSettings, Failure> {
         let newer = DaemonSettings::load(&self.argv).map_err(|refused| match refused {
             SettingsError::Config(failure) => failure,
             SettingsError::Usage(error) => Failure::new(Exit::USAGE, in_one_line(&error)),
         })?;
         // Also validate the settings that require a restart, or the next restart would fail.
-        if lock_types::load(&newer, &self.built_in)? != self.declared {
+        if lock_types::load(&newer, &self.types.built_in)? != self.types.declared {
             tracing::warn!(target: LOG_TARGET, key = "lock-types", "the changed lock types take effect at the next start");
         }
-        let plan = super::checked_plan(&newer, &self.types)?;
+        let plan = super::checked_plan(&newer, &self.types.all)?;
         // The TLS files may have changed even if their paths have not.
         #[cfg(feature = "tls")]
         if let Some(tls) = self.transport.tls_config() {
@@ -80,7 +79,7 @@ impl Reload<'_> {
                 .map_err(|error| Failure::new(Exit::CONFIG, error))?;
         }
         plan.remark();
-        if plan.rules.is_open() && self.node.has_rules() {
+        if plan.rules.is_open() && node.has_rules() {
             // An accidentally deleted line must not give all clients full access.
             tracing::warn!(
                 target: LOG_TARGET,
@@ -89,7 +88,7 @@ impl Reload<'_> {
                  until the next start"
             );
         } else {
-            let node = self.node.clone();
+            let node = node.clone();
             // Applying the rules checks every resource, so do it on another thread to keep handling
             // signals.
             let enforced = task::spawn_blocking(move || node.set_rules(plan.rules)).await;

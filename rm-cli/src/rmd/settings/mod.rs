@@ -403,7 +403,7 @@ fn explain_conflict(
         Some((_, line, key)) => file.error_at(line, format_args!("{key}: {text}")),
         None => Failure::new(Exit::CONFIG, text),
     };
-    failure.hint("each flag is also a key of the settings file: see 'rmd --help'")
+    failure.hint("the keys of the settings file are named after the flags: see 'rmd --help'")
 }
 
 fn told(
