@@ -365,8 +365,7 @@ mod tests {
     fn request_never_depends_on_another_runtime_or_thread() {
         explore(|model, path| match path {
             [.., Event::Request(runtime)] | [.., Event::Request(runtime), Event::ReaderPoll] => {
-                !model.runs_watchdog
-                    || runtime.is_some_and(|it| model.mode.is_exclusive_on(runtime))
+                !model.runs_watchdog || runtime.is_some_and(|it| model.mode.is_exclusive_on(it))
             }
             _ => true,
         });
