@@ -29,6 +29,32 @@ func ExampleClient_Acquire() {
 	// released: true
 }
 
+func ExampleClient_AcquireSemaphore() {
+	ctx, client := context.Background(), rmlock.Client{}
+	hold, err := client.AcquireSemaphore(ctx, "render", 4, rmlock.Options{Units: 3})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer hold.Release()
+
+	_, err = client.AcquireSemaphore(ctx, "render", 4, rmlock.Options{Units: 2, Try: true})
+	fmt.Println("busy:", errors.Is(err, rmlock.ErrBusy))
+	// Output: busy: true
+}
+
+func ExampleClient_AcquireAll() {
+	var client rmlock.Client
+	locks := rmlock.Locks{Read: []string{"rates"}, Write: []string{"accounts/9", "accounts/7"}}
+	hold, err := client.AcquireAll(context.Background(), locks, rmlock.Options{MaxHold: time.Minute})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer hold.Release()
+
+	fmt.Println("tokens:", len(hold.Fences()))
+	// Output: tokens: 3
+}
+
 func ExampleRetryable() {
 	ctx, client := context.Background(), rmlock.Client{}
 	hold, err := client.Acquire(ctx, "nightly", rmlock.Options{})

@@ -16,6 +16,9 @@ import (
 	"net/http"
 	"net/url"
 	"os"
+	"path/filepath"
+	"reflect"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -41,17 +44,39 @@ var (
 	errNoAnswer = fmt.Errorf("%w: no answer from the agent", ErrUnavailable)
 )
 
-// Retryable reports whether a new request can succeed after err.
+// Retryable reports whether a new request can succeed after err. It is false after the deadline of
+// a context.
 func Retryable(err error) bool {
-	return errors.Is(err, ErrBusy) || errors.Is(err, ErrLost) ||
+	isTemporary := errors.Is(err, ErrBusy) || errors.Is(err, ErrLost) ||
 		errors.Is(err, ErrUnavailable) || errors.Is(err, ErrLimit)
+	return isTemporary && !errors.Is(err, context.DeadlineExceeded)
+}
+
+// deadlineError is the end of a context's deadline during an outage. It matches both errors.
+type deadlineError struct{ failure error }
+
+func (e deadlineError) Error() string {
+	return fmt.Sprintf("%v: %v", context.DeadlineExceeded, e.failure)
+}
+func (e deadlineError) Is(target error) bool { return target == context.DeadlineExceeded }
+func (e deadlineError) Unwrap() error        { return e.failure }
+func (e deadlineError) Timeout() bool        { return true }
+
+// withFailure adds the last failure, if there is one, to the error of a context's deadline.
+func withFailure(err, failure error) error {
+	if err == context.DeadlineExceeded && failure != nil {
+		return deadlineError{failure}
+	}
+	return err
 }
 
 const (
 	// The delay before the first retry, and before the first renewal. A brief hold needs no renewal.
 	pause = 50 * time.Millisecond
-	// The time beyond its timeout in which a working agent decides a request.
+	// The time in which a working agent decides a try request.
 	decisionTime = 3 * time.Second
+	// How long a call that has reached its limit waits for each of its last answers.
+	graceTime = 200 * time.Millisecond
 	// The least time that a request gets for an immediate answer.
 	answerTime = time.Second
 	// The time in which a working agent answers a follower.
@@ -66,11 +91,21 @@ const (
 type Options struct {
 	Type          string        // A declared lock type, "path" or "dlm".
 	Mode          string        // "read", "write" or a mode of the type.
-	Label         string        // A description for operators and followers.
+	Label         string        // A description for operators and followers. The default is "PROGRAM (pid N)".
 	Lease         time.Duration // How long a crash of this process blocks the lock. The default is 10 s.
 	Timeout       time.Duration // How long to wait for the lock. A negative timeout is like Try.
 	Try           bool          // Do not wait for other holders.
 	ReleaseOnExit bool          // On a Unix socket, free the lock as soon as this process exits.
+	Units         uint64        // How many units of a semaphore to acquire. The default is 1.
+
+	// MaxHold is the longest time for the hold, if it is not zero. The hold then counts as lost, and
+	// is no longer renewed. The lock stays blocked until Release, or else for the rest of its lease.
+	MaxHold time.Duration
+}
+
+// Locks lists up to 1,024 read-write locks. A name in both lists is locked for writing.
+type Locks struct {
+	Read, Write []string
 }
 
 // Client is a client of one agent. The zero value is ready for use, also by several goroutines.
@@ -81,13 +116,38 @@ type Client struct {
 }
 
 // Acquire waits for a lock, also while the agent is down. Canceling ctx withdraws the request, and
-// has no effect on a hold.
+// has no effect on a hold. If the deadline of ctx ends during an outage of the agent, the error is
+// both context.DeadlineExceeded and ErrUnavailable.
 func (c *Client) Acquire(ctx context.Context, name string, options Options) (*Hold, error) {
-	agent, err := agentAt(c.Address, name)
+	return c.acquire(ctx, []string{name}, map[string]any{"name": name}, options)
+}
+
+// AcquireSemaphore is like [Client.Acquire] for options.Units units of a semaphore. Another capacity
+// is another semaphore.
+func (c *Client) AcquireSemaphore(ctx context.Context, name string, capacity uint64, options Options) (*Hold, error) {
+	return c.acquire(ctx, []string{name}, map[string]any{"name": name, "capacity": capacity}, options)
+}
+
+// AcquireAll is like [Client.Acquire] for several locks, of which it gets all or none. Such calls
+// cannot deadlock with each other. The loss of one lock is the loss of the hold.
+func (c *Client) AcquireAll(ctx context.Context, locks Locks, options Options) (*Hold, error) {
+	names := append(append([]string{}, locks.Read...), locks.Write...)
+	listed := make([]map[string]string, len(names))
+	for index, name := range names {
+		listed[index] = map[string]string{"name": name, "mode": "write"}
+		if index < len(locks.Read) {
+			listed[index]["mode"] = "read"
+		}
+	}
+	return c.acquire(ctx, names, map[string]any{"locks": listed}, options)
+}
+
+func (c *Client) acquire(ctx context.Context, names []string, target map[string]any, options Options) (*Hold, error) {
+	agent, err := agentAt(c.Address, names...)
 	if err != nil {
 		return nil, err
 	}
-	return newRequest(agent, name, options).acquire(ctx, uncancelable{ctx})
+	return newRequest(agent, names, target, options).acquire(ctx, uncancelable{ctx})
 }
 
 // Acquire is like [Client.Acquire] at the address agent, with two differences. Canceling ctx also
@@ -102,7 +162,7 @@ func Acquire(ctx context.Context, agent, name string, options Options) (*Hold, e
 		return nil, err
 	}
 
-	request := newRequest(connections, name, options)
+	request := newRequest(connections, []string{name}, map[string]any{"name": name}, options)
 	if request.timeout == forever {
 		request.silentUntil = time.Now().Add(request.lease)
 	}
@@ -116,20 +176,28 @@ func (uncancelable) Deadline() (time.Time, bool) { return time.Time{}, false }
 func (uncancelable) Done() <-chan struct{}       { return nil }
 func (uncancelable) Err() error                  { return nil }
 
-// request is a wait for one lock. It takes a new ID if the agent has forgotten the previous one.
+// request is a wait for one hold. It takes a new ID if the agent has forgotten the previous one.
 type request struct {
 	agent   *agent
+	names   []string
 	fields  map[string]any
+	maxHold time.Duration
 	lease   time.Duration
 	timeout time.Duration
 	// The end of the wait.
 	end time.Time
 	// The time at which to give up if the agent does not answer.
 	silentUntil time.Time
+	// The reason why the agent is unavailable, or nil if it has answered since.
+	failure error
 }
 
-func newRequest(agent *agent, name string, options Options) *request {
-	r := &request{agent: agent, lease: 10 * time.Second, timeout: forever}
+// newRequest adds the options to the fields that name the locks.
+func newRequest(agent *agent, names []string, fields map[string]any, options Options) *request {
+	r := &request{agent: agent, names: names, fields: fields, maxHold: forever, lease: 10 * time.Second, timeout: forever}
+	if options.MaxHold != 0 {
+		r.maxHold = clamp(options.MaxHold, 0, forever)
+	}
 	if options.Lease != 0 {
 		r.lease = clamp(options.Lease, time.Second, time.Hour)
 	}
@@ -145,7 +213,7 @@ func newRequest(agent *agent, name string, options Options) *request {
 	}
 	r.silentUntil = r.end
 
-	r.fields = map[string]any{"name": name, "lease_ms": milliseconds(r.lease)}
+	r.fields["lease_ms"], r.fields["label"] = milliseconds(r.lease), defaultLabel()
 	for field, value := range map[string]string{"type": options.Type, "mode": options.Mode, "label": options.Label} {
 		if value != "" {
 			r.fields[field] = value
@@ -154,11 +222,27 @@ func newRequest(agent *agent, name string, options Options) *request {
 	if options.ReleaseOnExit {
 		r.fields["release_on_exit"] = true
 	}
+	if options.Units != 0 {
+		r.fields["units"] = options.Units
+	}
 	return r
+}
+
+// defaultLabel names this process, in the form that `rmctl why` knows.
+func defaultLabel() string {
+	program := "go"
+	if len(os.Args) > 0 {
+		program = filepath.Base(os.Args[0])
+	}
+	return fmt.Sprintf("%s (pid %d)", program, os.Getpid())
 }
 
 // acquire returns a hold whose context derives from parent.
 func (r *request) acquire(ctx, parent context.Context) (*Hold, error) {
+	if r.maxHold == 0 {
+		return nil, fmt.Errorf("%w: MaxHold must not be negative", ErrRefused)
+	}
+
 	for attempts := 1; ; attempts++ {
 		var id [16]byte
 		if _, err := rand.Read(id[:]); err != nil {
@@ -168,33 +252,39 @@ func (r *request) acquire(ctx, parent context.Context) (*Hold, error) {
 
 		got, err := r.wait(ctx, path)
 		if err == nil {
-			return startHold(parent, r.agent, path, got), nil
+			return startHold(parent, r, path, got), nil
 		}
 
 		// A stopping agent refuses the request, and a killed agent forgets it.
 		left := time.Until(r.end)
 		isStopping := errors.Is(err, ErrUnavailable) && !errors.Is(err, errNoAnswer)
-		if !errors.Is(err, ErrLost) && !(isStopping && r.timeout > 0 && left > 0) {
-			return nil, err
+		if isStopping && r.timeout > 0 && left > 0 {
+			r.failure = err
+		} else if !errors.Is(err, ErrLost) {
+			return nil, withFailure(err, r.failure)
 		}
 		if err := sleep(ctx, backoff(attempts, left)); err != nil {
-			return nil, err
+			return nil, withFailure(err, r.failure)
 		}
 	}
 }
 
 // wait requests the lock under one ID, and renews the request until it is decided.
+//
+// The agent has graceTime after the end of the wait to send its decision. It then has as long again
+// for an immediate answer, which distinguishes a busy lock from a stalled agent.
 func (r *request) wait(ctx context.Context, path string) (answer, error) {
 	if r.timeout != forever {
 		r.fields["timeout_ms"] = milliseconds(clamp(time.Until(r.end), 0, r.timeout))
 	}
 	method, target, body := "PUT", path, r.fields
-	decideBy := r.end.Add(decisionTime)
+	decideBy := r.end.Add(graceTime)
+	giveUpAt := decideBy.Add(graceTime)
 
 	for failures := 0; ; {
 		limit := clamp(time.Until(decideBy), 0, r.lease/2)
 		if body["known"] == nil {
-			limit = clamp(limit, answerTime, forever)
+			limit = clamp(time.Until(giveUpAt), 0, clamp(r.lease/2, answerTime, forever))
 		}
 		got, err := r.agent.call(ctx, method, target, body, limit)
 
@@ -205,21 +295,21 @@ func (r *request) wait(ctx context.Context, path string) (answer, error) {
 			return got, r.withdraw(path, ErrBusy)
 		case err == nil:
 			method, target, body = "POST", path+"/renew", map[string]any{"known": "waiting"}
-			failures, r.silentUntil = 0, r.end
+			failures, r.silentUntil, r.failure = 0, r.end, nil
 			continue
 		case !errors.Is(err, errNoAnswer):
 			return got, err
+		case ctx.Err() != nil:
+			return got, r.withdraw(path, ctx.Err())
 		}
 
 		// One failure may be due to an old connection.
-		if failures++; failures > 1 && time.Now().After(r.silentUntil) {
+		failures, r.failure = failures+1, err
+		if time.Now().After(giveUpAt) || (failures > 1 && time.Now().After(r.silentUntil)) {
 			return got, r.withdraw(path, err)
 		}
 		if method == "POST" {
 			body = map[string]any{}
-		} else if r.timeout > 0 {
-			// The agent counts the timeout from a later PUT, so the client must enforce it.
-			decideBy = r.end
 		}
 		if err := sleep(ctx, backoff(failures, clamp(time.Until(r.end), 0, r.lease))); err != nil {
 			return got, r.withdraw(path, err)
@@ -227,10 +317,21 @@ func (r *request) wait(ctx context.Context, path string) (answer, error) {
 	}
 }
 
-// withdraw ends a request that may be waiting, and returns cause. Retries run in the background.
+// withdraw ends a request in the background, including a grant that came late, and returns cause.
+// It waits briefly unless the agent is known to be unresponsive, because the process may exit next.
 func (r *request) withdraw(path string, cause error) error {
-	if err := r.agent.remove(path, time.Now()); errors.Is(err, errNoAnswer) {
-		go r.agent.remove(path, time.Now().Add(r.lease))
+	removed := make(chan error, 1)
+	go func() { removed <- r.agent.remove(path, time.Now().Add(r.lease)) }()
+	if errors.Is(cause, errNoAnswer) {
+		return cause
+	}
+
+	select {
+	case <-removed:
+	case <-time.After(graceTime):
+		if r.failure == nil {
+			r.failure = errNoAnswer
+		}
 	}
 	return cause
 }
@@ -239,9 +340,12 @@ func (r *request) withdraw(path string, cause error) error {
 type Hold struct {
 	agent  *agent
 	path   string
-	fence  uint64
+	names  []string
+	grant  answer
 	ctx    context.Context
 	cancel context.CancelFunc
+	// The end of Options.MaxHold.
+	heldUntil time.Time
 
 	mutex    sync.Mutex
 	deadline time.Time
@@ -251,27 +355,68 @@ type Hold struct {
 	releaseErr error
 }
 
-func startHold(parent context.Context, agent *agent, path string, grant answer) *Hold {
-	hold := &Hold{agent: agent, path: path, fence: grant.Fence, deadline: grant.deadline}
+func startHold(parent context.Context, r *request, path string, grant answer) *Hold {
+	hold := &Hold{agent: r.agent, path: path, names: r.names, grant: grant, deadline: grant.deadline}
+	hold.heldUntil = time.Now().Add(r.maxHold)
 	hold.ctx, hold.cancel = context.WithCancel(parent)
 	hold.expire()
 	time.AfterFunc(pause, hold.renew)
 	return hold
 }
 
-// Fence returns the fencing token, which your storage must compare with earlier ones.
-func (h *Hold) Fence() uint64 { return h.fence }
+// Fence returns the fencing token, which your storage must compare with earlier ones. After
+// AcquireAll it returns 0, which is never a token.
+func (h *Hold) Fence() uint64 { return h.grant.Fence }
 
-// Context returns a context that is canceled when the lock is lost or released.
-func (h *Hold) Context() context.Context { return h.ctx }
+// Fences returns the fencing token of each name that was passed to AcquireAll.
+func (h *Hold) Fences() map[string]uint64 {
+	fences := make(map[string]uint64, len(h.grant.Fences))
+	for index, fence := range h.grant.Fences {
+		fences[h.names[index]], _ = strconv.ParseUint(fence, 10, 64)
+	}
+	return fences
+}
+
+// Context returns a context that is canceled when the lock is lost or released. Its Err and Done
+// methods check the deadline. A derived context relies on a timer, which can be late after a pause.
+func (h *Hold) Context() context.Context { return holdContext{h.ctx, h} }
+
+type holdContext struct {
+	context.Context
+	hold *Hold
+}
+
+func (c holdContext) Done() <-chan struct{} {
+	c.hold.ValidFor()
+	return c.Context.Done()
+}
+
+func (c holdContext) Err() error {
+	c.hold.ValidFor()
+	return c.Context.Err()
+}
 
 // ValidFor returns how long the lock stays held without a renewal, or zero if it has ended.
 func (h *Hold) ValidFor() time.Duration {
 	h.mutex.Lock()
 	defer h.mutex.Unlock()
-	if left := time.Until(h.deadline); left > 0 && h.err == nil {
-		return left
+	return h.checkLocked()
+}
+
+// checkLocked ends a hold whose time is over, and returns the time that is left.
+func (h *Hold) checkLocked() time.Duration {
+	leased, allowed := time.Until(h.deadline), time.Until(h.heldUntil)
+	switch {
+	case h.err != nil:
+		return 0
+	case leased > 0 && allowed > 0:
+		return clamp(leased, 0, allowed)
+	case leased < allowed:
+		h.err = fmt.Errorf("%w: it was not renewed in time", ErrLost)
+	default:
+		h.err = fmt.Errorf("%w: it was held for longer than MaxHold", ErrLost)
 	}
+	h.cancel()
 	return 0
 }
 
@@ -293,9 +438,7 @@ func (h *Hold) Release() error {
 func (h *Hold) end(cause error) error {
 	h.mutex.Lock()
 	defer h.mutex.Unlock()
-	if h.err == nil && time.Until(h.deadline) <= 0 {
-		h.err = fmt.Errorf("%w: it was not renewed in time", ErrLost)
-	} else if h.err == nil {
+	if h.checkLocked() > 0 {
 		h.err = cause
 	}
 	h.cancel()
@@ -306,19 +449,18 @@ func (h *Hold) end(cause error) error {
 func (h *Hold) expire() {
 	if left := h.ValidFor(); left > 0 {
 		time.AfterFunc(left, h.expire)
-	} else {
-		h.end(ErrLost)
 	}
 }
 
 func (h *Hold) renew() {
-	for left, failures := h.ValidFor(), 0; left > 0; left = h.ValidFor() {
+	// Only this goroutine changes the deadline, so it can read it without the mutex.
+	for failures := 0; h.ValidFor() > 0; {
 		// After a failure, the agent must answer immediately.
 		body := map[string]any{}
 		if failures == 0 {
 			body["known"] = "held"
 		}
-		got, err := h.agent.call(context.Background(), "POST", h.path+"/renew", body, left*3/4)
+		got, err := h.agent.call(context.Background(), "POST", h.path+"/renew", body, time.Until(h.deadline)*3/4)
 
 		switch {
 		case errors.Is(err, errNoAnswer):
@@ -328,7 +470,7 @@ func (h *Hold) renew() {
 			h.end(err)
 		case err != nil:
 			h.end(fmt.Errorf("%w: %v", ErrLost, err))
-		case got.Fence != h.fence:
+		case got.Fence != h.grant.Fence || !reflect.DeepEqual(got.Fences, h.grant.Fences):
 			h.end(fmt.Errorf("%w: its token has changed", ErrLost))
 		default:
 			failures = 0
@@ -341,7 +483,7 @@ func (h *Hold) renew() {
 func (h *Hold) extend(deadline time.Time) {
 	h.mutex.Lock()
 	defer h.mutex.Unlock()
-	if h.err == nil && time.Until(h.deadline) > 0 && deadline.After(h.deadline) {
+	if h.checkLocked() > 0 && deadline.After(h.deadline) {
 		h.deadline = deadline
 	}
 }
@@ -362,16 +504,17 @@ func (c *Client) Writer(ctx context.Context, name string) (*Writer, error) {
 // while the lock has none. Follow waits out any outage, and returns when ctx is canceled or the
 // request is refused.
 func (c *Client) Follow(ctx context.Context, name string, changed func(*Writer)) error {
+	var failure error
 	for known, failures := "", 0; ; {
 		writer, err := c.writerAfter(ctx, name, known)
 		if Retryable(err) {
-			failures++
-			if err := sleep(ctx, backoff(failures, forever)); err != nil {
-				return err
+			failures, failure = failures+1, err
+			if err = sleep(ctx, backoff(failures, forever)); err == nil {
+				continue
 			}
-			continue
-		} else if err != nil {
-			return err
+		}
+		if err != nil {
+			return withFailure(err, failure)
 		}
 
 		current := "none"
@@ -381,7 +524,7 @@ func (c *Client) Follow(ctx context.Context, name string, changed func(*Writer))
 		if current != known {
 			changed(writer)
 		}
-		known, failures = current, 0
+		known, failures, failure = current, 0, nil
 	}
 }
 
@@ -409,11 +552,13 @@ type agent struct {
 
 var agents sync.Map
 
-// agentAt returns the pool for a request about the lock name.
-func agentAt(address, name string) (*agent, error) {
-	if !utf8.ValidString(name) {
-		// The JSON encoder would replace the invalid bytes, which names a different lock.
-		return nil, fmt.Errorf("%w: the lock name %q is not valid UTF-8", ErrRefused, name)
+// agentAt returns the pool for a request about the locks with these names.
+func agentAt(address string, names ...string) (*agent, error) {
+	for _, name := range names {
+		if !utf8.ValidString(name) {
+			// The JSON encoder would replace the invalid bytes, which names a different lock.
+			return nil, fmt.Errorf("%w: the lock name %q is not valid UTF-8", ErrRefused, name)
+		}
 	}
 	if address == "" {
 		address = os.Getenv("RM_LOCK_API")
@@ -450,7 +595,8 @@ func agentAt(address, name string) (*agent, error) {
 type answer struct {
 	Reason, Error, Hint string
 	Fence               uint64 `json:",string"`
-	ValidMs             int64  `json:"valid_ms"`
+	Fences              []string
+	ValidMs             int64 `json:"valid_ms"`
 	Writer              *Writer
 	deadline            time.Time
 }
