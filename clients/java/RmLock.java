@@ -3,7 +3,6 @@
 import java.io.ByteArrayOutputStream;
 import java.io.EOFException;
 import java.io.IOException;
-import java.io.UncheckedIOException;
 import java.net.InetSocketAddress;
 import java.net.SocketAddress;
 import java.net.StandardProtocolFamily;
@@ -17,31 +16,36 @@ import java.nio.channels.SocketChannel;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.ArrayDeque;
+import java.util.ArrayList;
+import java.util.Collection;
+import java.util.Collections;
 import java.util.Deque;
 import java.util.HashMap;
 import java.util.LinkedHashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.Queue;
 import java.util.StringJoiner;
+import java.util.TreeSet;
 import java.util.UUID;
+import java.util.concurrent.ArrayBlockingQueue;
+import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.CompletionException;
-import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Executor;
-import java.util.concurrent.Executors;
-import java.util.concurrent.Future;
-import java.util.concurrent.ScheduledThreadPoolExecutor;
 import java.util.concurrent.Semaphore;
+import java.util.concurrent.SynchronousQueue;
+import java.util.concurrent.ThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.TimeoutException;
 import java.util.function.Consumer;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 
 /**
  * A distributed lock that is held through the HTTP API of the host's rm agent. Get one from a {@link
- * Client}. Two daemon threads renew all locks until you close them.
+ * Client}. One daemon thread renews all locks until you close them, and ends when it is idle.
  *
  * <p>This file has no dependencies, so you can also copy it. It needs Java 17 or later.
  */
@@ -50,8 +54,12 @@ public final class RmLock implements AutoCloseable {
   private static final long MILLISECOND = 1_000_000;
   /** The delay before the first retry, and before the first renewal. A brief hold needs none. */
   private static final long PAUSE = 50 * MILLISECOND;
-  /** The time beyond its timeout in which a working agent decides a request. */
+  /** The time in which a working agent decides a try request. */
   private static final long DECISION_TIME = 3_000 * MILLISECOND;
+  /** How long a call that has reached its limit waits for each of its last answers. */
+  private static final long GRACE_TIME = 200 * MILLISECOND;
+  /** How long an idle thread remains. A thread keeps its application's classes loaded. */
+  private static final long IDLE_TIME = 1_000 * MILLISECOND;
   /** The least time that a request gets for an immediate answer. */
   private static final long ANSWER_TIME = 1_000 * MILLISECOND;
   /** The time in which a working agent answers a follower. */
@@ -64,15 +72,17 @@ public final class RmLock implements AutoCloseable {
   private static final Semaphore STARTS = new Semaphore(256, true);
 
   private static final long START = System.nanoTime();
-  private static final ScheduledThreadPoolExecutor TIMERS =
-      new ScheduledThreadPoolExecutor(1, task -> daemon(task, "rm-lock-timers"));
+  private static final String DEFAULT_LABEL = describeProcess();
+  private static final EventLoop LOOP = new EventLoop();
   /** Runs the application's callbacks, which must not delay a renewal. */
   private static final Executor CALLBACKS =
-      Executors.newCachedThreadPool(task -> daemon(task, "rm-lock"));
-
-  static {
-    TIMERS.setRemoveOnCancelPolicy(true);
-  }
+      new ThreadPoolExecutor(
+          0,
+          Integer.MAX_VALUE,
+          IDLE_TIME,
+          TimeUnit.NANOSECONDS,
+          new SynchronousQueue<>(),
+          task -> daemon(task, "rm-lock"));
 
   /** A failure. Unless it is one of the subclasses, the request is invalid or forbidden. */
   public static class LockException extends IOException {
@@ -187,7 +197,7 @@ public final class RmLock implements AutoCloseable {
       String escaped = URLEncoder.encode(name, StandardCharsets.UTF_8).replace("+", "%20");
       String path = "/v1/writer?name=" + escaped + "&known=" + known;
 
-      Answer answer = await(agent.call("GET", path, "", FOLLOW_TIME));
+      Answer answer = agent.call("GET", path, "", FOLLOW_TIME);
       Writer writer = new Writer(answer.text("label"), answer.text("node"), answer.number("fence"));
       return Optional.of(writer).filter(found -> found.node() != null);
     }
@@ -198,11 +208,49 @@ public final class RmLock implements AutoCloseable {
     /** The JSON of each field. */
     private final Map<String, String> fields = new LinkedHashMap<>();
 
+    /** The names of a request for several locks, in the order of the response's tokens. */
+    private final List<String> names = new ArrayList<>();
+
     private long lease = 10_000 * MILLISECOND;
     private long timeout = FOREVER;
+    private long maxHold = FOREVER;
 
     public Request(String name) {
+      this();
       fields.put("name", quote(name));
+    }
+
+    private Request() {
+      fields.put("label", quote(DEFAULT_LABEL));
+    }
+
+    /** Requests one unit of a semaphore. Another capacity is another semaphore. */
+    public static Request semaphore(String name, long capacity) {
+      return new Request(name).set("capacity", String.valueOf(capacity));
+    }
+
+    /**
+     * Requests up to 1,024 read-write locks, and gets all or none. Such requests cannot deadlock
+     * with each other. A name in both collections is locked for writing. The loss of one lock is the
+     * loss of all.
+     */
+    public static Request all(Collection<String> read, Collection<String> write) {
+      Request request = new Request();
+      request.names.addAll(read);
+      int reads = request.names.size();
+      request.names.addAll(write);
+
+      StringJoiner locks = new StringJoiner(",", "[", "]");
+      for (int index = 0; index < request.names.size(); index++) {
+        String mode = index < reads ? "read" : "write";
+        locks.add("{\"name\":" + quote(request.names.get(index)) + ",\"mode\":\"" + mode + "\"}");
+      }
+      return request.set("locks", locks.toString());
+    }
+
+    /** Sets how many units of a semaphore to acquire. */
+    public Request units(long units) {
+      return set("units", String.valueOf(units));
     }
 
     /** Selects a declared lock type, "path" or "dlm". */
@@ -215,7 +263,7 @@ public final class RmLock implements AutoCloseable {
       return set("mode", quote(mode));
     }
 
-    /** Sets a description for operators and followers. */
+    /** Sets a description for operators and followers. The default is "PROGRAM (pid N)". */
     public Request label(String label) {
       return set("label", quote(label));
     }
@@ -231,6 +279,19 @@ public final class RmLock implements AutoCloseable {
     public Request lease(Duration lease) {
       long longest = TimeUnit.HOURS.toNanos(1);
       this.lease = clamp(TimeUnit.NANOSECONDS.convert(lease), 1_000 * MILLISECOND, longest);
+      return this;
+    }
+
+    /**
+     * Sets the longest time for the hold, or none with null. The hold then counts as lost, and is no
+     * longer renewed. The lock stays blocked until it is closed, or else for the rest of its lease.
+     */
+    public Request maxHold(Duration longest) {
+      long time = longest == null ? FOREVER : TimeUnit.NANOSECONDS.convert(longest);
+      if (time <= 0) {
+        throw new IllegalArgumentException("maxHold must be positive");
+      }
+      maxHold = Math.min(time, FOREVER);
       return this;
     }
 
@@ -267,7 +328,7 @@ public final class RmLock implements AutoCloseable {
     }
   }
 
-  /** A wait for one lock. It takes a new ID if the agent has forgotten the previous one. */
+  /** A wait for one hold. It takes a new ID if the agent has forgotten the previous one. */
   private static final class Waiter {
     private final Agent agent;
     private final Request request;
@@ -287,9 +348,9 @@ public final class RmLock implements AutoCloseable {
       for (int attempts = 1; ; attempts++) {
         String path = "/v1/holds/" + UUID.randomUUID();
         try {
-          return new RmLock(agent, path, renewUntilDecided(path));
+          return new RmLock(agent, path, request, renewUntilDecided(path));
         } catch (InterruptedException interrupt) {
-          withdraw(path);
+          withdraw(path, GRACE_TIME);
           throw interrupt;
         } catch (LockException error) {
           // A stopping agent refuses the request, and a killed agent forgets it.
@@ -302,28 +363,33 @@ public final class RmLock implements AutoCloseable {
       }
     }
 
+    /**
+     * The agent has GRACE_TIME after the end of the wait to send its decision. It then has as long
+     * again for an immediate answer, which distinguishes a busy lock from a stalled agent.
+     */
     private Answer renewUntilDecided(String path) throws LockException, InterruptedException {
       String put = body();
-      long decideBy = end + DECISION_TIME;
+      long decideBy = end + GRACE_TIME;
+      long giveUpAt = decideBy + GRACE_TIME;
       boolean isQueued = false;
 
       for (int failures = 0; ; ) {
-        long left = clamp(decideBy - now(), 0, request.lease / 2);
-        CompletableFuture<Answer> call;
-        if (!isQueued) {
-          call = start(path, put, Math.max(left, ANSWER_TIME));
-        } else if (failures > 0) {
-          call = agent.call("POST", path + "/renew", "{}", Math.max(left, ANSWER_TIME));
-        } else {
-          call = agent.call("POST", path + "/renew", "{\"known\":\"waiting\"}", left);
-        }
-
         try {
-          Answer answer = await(call);
+          long limit = clamp(giveUpAt - now(), 0, Math.max(request.lease / 2, ANSWER_TIME));
+          Answer answer;
+          if (!isQueued) {
+            answer = start(path, put, limit);
+          } else if (failures > 0) {
+            answer = agent.call("POST", path + "/renew", "{}", limit);
+          } else {
+            long left = clamp(decideBy - now(), 0, request.lease / 2);
+            answer = agent.call("POST", path + "/renew", "{\"known\":\"waiting\"}", left);
+          }
+
           if (now() < answer.deadline()) {
             return answer;
           } else if (now() > decideBy) {
-            withdraw(path);
+            withdraw(path, GRACE_TIME);
             throw new BusyException("the lock is busy");
           }
           isQueued = true;
@@ -334,14 +400,9 @@ public final class RmLock implements AutoCloseable {
             throw error;
           }
           // One failure may be due to an old connection.
-          if (++failures > 1 && now() > silentUntil) {
-            withdraw(path);
+          if (now() > giveUpAt || (++failures > 1 && now() > silentUntil)) {
+            withdraw(path, 0);
             throw error;
-          }
-
-          // The agent counts the timeout from a later PUT, so the client must enforce it.
-          if (!isQueued && request.timeout > 0) {
-            decideBy = end;
           }
           TimeUnit.NANOSECONDS.sleep(backoff(failures, Math.min(end - now(), request.lease)));
         }
@@ -349,16 +410,17 @@ public final class RmLock implements AutoCloseable {
     }
 
     /** Sends the first request for a hold, once few enough others are in flight. */
-    private CompletableFuture<Answer> start(String path, String body, long limit)
-        throws InterruptedException {
+    private Answer start(String path, String body, long limit)
+        throws LockException, InterruptedException {
       long giveUpAt = now() + limit;
       if (!STARTS.tryAcquire(limit, TimeUnit.NANOSECONDS)) {
-        return CompletableFuture.failedFuture(failure(0, "no answer from the agent: timed out"));
+        throw Answer.missing("timed out").failure();
       }
-
-      CompletableFuture<Answer> call = agent.call("PUT", path, body, giveUpAt - now());
-      call.whenComplete((answer, error) -> STARTS.release());
-      return call;
+      try {
+        return agent.call("PUT", path, body, giveUpAt - now());
+      } finally {
+        STARTS.release();
+      }
     }
 
     private String body() {
@@ -371,36 +433,65 @@ public final class RmLock implements AutoCloseable {
       return json.toString();
     }
 
-    /** Ends a request that may be waiting. Retries run in the background. */
-    private void withdraw(String path) {
-      LockException failure = agent.remove(path, now(), 0).join();
-      if (failure != null && failure.status == 0) {
-        agent.remove(path, now() + request.lease, 0);
-      }
+    /**
+     * Ends a request in the background, including a grant that came late. Waits for at most {@code
+     * limit}, because the process may exit next.
+     */
+    private void withdraw(String path, long limit) throws InterruptedException {
+      BlockingQueue<Answer> removed = new ArrayBlockingQueue<>(1);
+      agent.remove(path, now() + request.lease, 0, removed::offer);
+      removed.poll(limit, TimeUnit.NANOSECONDS);
     }
   }
 
   private final Agent agent;
   private final String path;
   private final long fence;
+  private final Map<String, Long> fences = new LinkedHashMap<>();
+  /** The tokens of the grant, which each renewal must repeat. */
+  private final List<String> tokens;
+  /** The end of the request's maxHold. */
+  private final long heldUntil;
   /** Completes with the loss, or with null after the release. */
   private final CompletableFuture<LockException> ended = new CompletableFuture<>();
+  /** The application's futures that are still to be completed. */
+  private final Queue<Ending> watchers = new ArrayDeque<>();
 
   private long deadline;
-  private CompletableFuture<LockException> release;
+  private Task expiry;
+  private CompletableFuture<Answer> release;
 
-  private RmLock(Agent agent, String path, Answer grant) {
+  private RmLock(Agent agent, String path, Request request, Answer grant) {
     this.agent = agent;
     this.path = path;
-    fence = grant.number("fence");
+    heldUntil = now() + request.maxHold;
     deadline = grant.deadline();
+
+    fence = grant.number("fence");
+    tokens = grant.tokens();
+    for (int index = 0; index < request.names.size(); index++) {
+      fences.put(request.names.get(index), Long.parseUnsignedLong(tokens.get(index)));
+    }
+
     expire();
-    schedule(PAUSE, () -> renew(0));
+    LOOP.schedule(PAUSE, () -> renew(0));
   }
 
-  /** Returns the fencing token. Compare tokens with {@link Long#compareUnsigned}. */
+  /**
+   * Returns the fencing token. Compare tokens with {@link Long#compareUnsigned}.
+   *
+   * @throws IllegalStateException if the request was for several locks
+   */
   public long fence() {
+    if (!fences.isEmpty()) {
+      throw new IllegalStateException("each of several locks has its own token; use fences()");
+    }
     return fence;
+  }
+
+  /** Returns the fencing token of each name that was passed to {@link Request#all}. */
+  public Map<String, Long> fences() {
+    return Collections.unmodifiableMap(fences);
   }
 
   /** Returns how long the lock stays held without a renewal, or zero if it has ended. */
@@ -408,9 +499,38 @@ public final class RmLock implements AutoCloseable {
     return Duration.ofNanos(left());
   }
 
-  /** Returns a future that completes with the reason if the lock is lost, or with null on close. */
-  public CompletableFuture<LockException> ended() {
-    return ended.thenApplyAsync(loss -> loss, CALLBACKS);
+  /**
+   * Returns a future that completes with the reason if the lock is lost, or with null on close. Its
+   * methods that do not block check the deadline. Dependent futures rely on a timer, which can be
+   * late after a pause.
+   */
+  public synchronized CompletableFuture<LockException> ended() {
+    Ending ending = new Ending();
+    if (!ending.isDone()) {
+      watchers.add(ending);
+    }
+    return ending;
+  }
+
+  private final class Ending extends CompletableFuture<LockException> {
+    @Override
+    public boolean isDone() {
+      if (left() == 0) {
+        complete(ended.join());
+      }
+      return super.isDone();
+    }
+
+    @Override
+    public LockException getNow(LockException absent) {
+      return isDone() ? join() : absent;
+    }
+
+    @Override
+    public LockException get(long timeout, TimeUnit unit)
+        throws InterruptedException, ExecutionException, TimeoutException {
+      return isDone() ? get() : super.get(timeout, unit);
+    }
   }
 
   /**
@@ -421,83 +541,131 @@ public final class RmLock implements AutoCloseable {
    */
   @Override
   public void close() throws LockException {
-    LockException failure = startRelease().join();
+    LockException failure = startRelease().join().failure();
     LockException loss = ended.join();
     if (loss != null) {
       throw new LostException(loss.getMessage());
     } else if (failure != null) {
-      throw failure(failure.status, failure.getMessage());
+      throw failure;
     }
   }
 
-  private synchronized CompletableFuture<LockException> startRelease() {
+  private synchronized CompletableFuture<Answer> startRelease() {
     if (release == null) {
-      endIfExpired();
-      ended.complete(null);
-      release = agent.remove(path, deadline, 0);
+      if (left() > 0) {
+        end(null);
+      }
+      CompletableFuture<Answer> removed = new CompletableFuture<>();
+      agent.remove(path, deadline, 0, removed::complete);
+      release = removed;
     }
     return release;
   }
 
+  /** Ends a hold whose time is over, and returns the time that is left. */
   private synchronized long left() {
-    return ended.isDone() ? 0 : Math.max(0, deadline - now());
+    long left = Math.min(deadline, heldUntil) - now();
+    if (left <= 0 && !ended.isDone()) {
+      String why = heldUntil <= deadline ? "held for longer than maxHold" : "not renewed in time";
+      end(new LostException("the lock was " + why));
+    }
+    return ended.isDone() ? 0 : left;
   }
 
-  private void endIfExpired() {
-    if (!ended.isDone() && left() == 0) {
-      ended.complete(new LostException("the lock was not renewed in time"));
+  private synchronized void end(LockException loss) {
+    if (ended.complete(loss) && expiry != null) {
+      Task late = expiry;
+      expiry = LOOP.schedule(0, this::expire);
+      LOOP.cancel(late);
     }
   }
 
-  /** Ends the hold at its deadline, even if a renewal is stuck. */
-  private void expire() {
-    endIfExpired();
-    if (!ended.isDone()) {
-      schedule(left(), this::expire);
-    }
-  }
-
-  private void renew(int failures) {
+  /** Ends the hold at its deadline even if a renewal is stuck, and then notifies the watchers. */
+  private synchronized void expire() {
     long left = left();
-    if (left == 0) {
+    if (left > 0) {
+      expiry = LOOP.schedule(left, this::expire);
+      return;
+    }
+    for (; !watchers.isEmpty(); watchers.remove()) {
+      CALLBACKS.execute(watchers.element()::isDone);
+    }
+  }
+
+  private synchronized void renew(int failures) {
+    if (left() == 0) {
       return;
     }
 
     // After a failure, the agent must answer immediately.
     String body = failures == 0 ? "{\"known\":\"held\"}" : "{}";
-    CompletableFuture<Answer> call = agent.call("POST", path + "/renew", body, left - left / 4);
-    call.whenComplete(
-        (answer, error) -> {
-          if (error != null && cause(error).status == 0) {
-            schedule(backoff(failures + 1, left()), () -> renew(failures + 1));
-          } else if (error != null) {
-            ended.complete(new LostException(cause(error).getMessage()));
-          } else if (answer.number("fence") != fence) {
-            ended.complete(new LostException("the token has changed"));
-          } else {
-            extend(answer.deadline());
-            renew(0);
-          }
-        });
+    long limit = (deadline - now()) / 4 * 3;
+    agent.send("POST", path + "/renew", body, limit, answer -> onRenewal(answer, failures));
   }
 
-  private synchronized void extend(long until) {
-    if (left() > 0) {
-      deadline = Math.max(deadline, until);
+  private synchronized void onRenewal(Answer answer, int failures) {
+    LockException failure = answer.failure();
+    if (answer.status == 0) {
+      LOOP.schedule(backoff(failures + 1, left()), () -> renew(failures + 1));
+    } else if (failure != null) {
+      end(new LostException(failure.getMessage()));
+    } else if (!answer.tokens().equals(tokens)) {
+      end(new LostException("the token has changed"));
+    } else if (left() > 0) {
+      deadline = Math.max(deadline, answer.deadline());
+      renew(0);
     }
   }
 
-  /** The JSON of a response to a request that was sent at {@code sent}. */
-  private record Answer(String json, long sent) {
+  /**
+   * The response to a request that was sent at {@code sent}. If none came, the status is 0 and the
+   * body is the reason.
+   */
+  private record Answer(int status, String body, long sent) {
     /** A field with a string or an integer. A quote within a string is always escaped. */
     private static final Pattern FIELD =
         Pattern.compile("\"(\\w+)\":\\s*(?:(\\d+)|\"([^\"\\\\]*+(?:\\\\.[^\"\\\\]*+)*+)\")");
 
     private static final Pattern ESCAPE = Pattern.compile("\\\\(?:u(\\p{XDigit}{4})|(.))");
 
+    private static final Pattern TOKENS = Pattern.compile("\"fences?\":\\s*(\\[[^]]*]|\"\\d+\")");
+    private static final Pattern DIGITS = Pattern.compile("\\d+");
+
+    static Answer missing(String why) {
+      return new Answer(0, why, 0);
+    }
+
+    /** Returns a new exception for the failure that this response stands for, or null. */
+    LockException failure() {
+      boolean isAnswer = body.contains("\"state\"") || body.contains("\"writer\"");
+      if (status == 0) {
+        return new UnavailableException(0, "no answer from the agent: " + body);
+      } else if (status == 204 || (status == 200 && isAnswer)) {
+        return null;
+      } else if (text("reason") == null && text("error") == null) {
+        return new LockException(status, "the response is not from the lock API");
+      }
+
+      String reason = text("reason");
+      String message = reason != null ? reason : text("error") + " (" + text("hint") + ")";
+      return switch (status) {
+        case 409 -> new BusyException(message);
+        case 410 -> new LostException(message);
+        case 429, 503 -> new UnavailableException(status, message);
+        default -> new LockException(status, message);
+      };
+    }
+
+    /** Returns the token of one lock, or the tokens of several. */
+    List<String> tokens() {
+      Matcher field = TOKENS.matcher(body);
+      String value = field.find() ? field.group(1) : "";
+      return DIGITS.matcher(value).results().map(digits -> digits.group()).toList();
+    }
+
     /** Returns the first field with this name at any depth, or null. */
     String text(String name) {
-      for (Matcher field = FIELD.matcher(json); field.find(); ) {
+      for (Matcher field = FIELD.matcher(body); field.find(); ) {
         if (field.group(1).equals(name)) {
           return field.group(2) != null ? field.group(2) : unescape(field.group(3));
         }
@@ -548,104 +716,150 @@ public final class RmLock implements AutoCloseable {
       return new Agent(new InetSocketAddress(url.getHost(), port), url.getRawAuthority());
     }
 
-    /**
-     * Sends DELETE at least once, and repeats it until the agent answers or until the deadline.
-     * The future completes with the failure, or with null.
-     */
-    CompletableFuture<LockException> remove(String path, long deadline, int failures) {
-      long limit = Math.max((deadline - now()) / 2, ANSWER_TIME);
-      return call("DELETE", path, "", limit)
-          .handle((answer, error) -> error == null ? null : cause(error))
-          .thenCompose(
-              failure -> {
-                if (failure == null || failure.status != 0 || now() >= deadline) {
-                  return CompletableFuture.completedFuture(failure);
-                }
-                CompletableFuture<Void> paused = new CompletableFuture<>();
-                schedule(backoff(failures + 1, deadline - now()), () -> paused.complete(null));
-                return paused.thenCompose(unused -> remove(path, deadline, failures + 1));
-              });
+    /** Sends DELETE at least once, and repeats it until the agent answers or until the deadline. */
+    void remove(String path, long deadline, int failures, Consumer<Answer> done) {
+      Consumer<Answer> retry =
+          answer -> {
+            if (answer.status != 0 || now() >= deadline) {
+              done.accept(answer);
+            } else {
+              long pause = backoff(failures + 1, deadline - now());
+              LOOP.schedule(pause, () -> remove(path, deadline, failures + 1, done));
+            }
+          };
+      send("DELETE", path, "", Math.max((deadline - now()) / 2, ANSWER_TIME), retry);
     }
 
-    /** Sends a request with an ASCII body. Completing the future early closes its connection. */
-    CompletableFuture<Answer> call(String method, String path, String body, long limit) {
+    /** Sends a request and waits for its success. An interrupt closes its connection. */
+    Answer call(String method, String path, String body, long limit)
+        throws LockException, InterruptedException {
+      BlockingQueue<Answer> answers = new ArrayBlockingQueue<>(1);
+      Exchange exchange = send(method, path, body, limit, answers::offer);
+
+      Answer answer = null;
+      try {
+        answer = answers.poll(limit, TimeUnit.NANOSECONDS);
+      } finally {
+        if (answer == null) {
+          LOOP.schedule(0, exchange::timeOut);
+        }
+      }
+
+      LockException failure = (answer == null ? Answer.missing("timed out") : answer).failure();
+      if (failure != null) {
+        throw failure;
+      }
+      return answer;
+    }
+
+    /** Sends a request with an ASCII body. The event loop passes the outcome to {@code done}. */
+    Exchange send(String method, String path, String body, long limit, Consumer<Answer> done) {
       String head = method + " " + path + " HTTP/1.1\r\nHost: " + host + "\r\n";
       String type = "Content-Type: application/json\r\nContent-Length: " + body.length() + "\r\n";
       byte[] bytes = (head + type + "\r\n" + body).getBytes(StandardCharsets.US_ASCII);
 
-      // The validity counts from before the request.
-      Exchange exchange = new Exchange(ByteBuffer.wrap(bytes), now(), new CompletableFuture<>());
-      Future<?> timer = schedule(limit, () -> exchange.fail("timed out"));
-      exchange.answer.whenComplete((answer, error) -> timer.cancel(false));
-      Connections.SHARED.send(address, exchange);
-      return exchange.answer;
+      Exchange exchange = new Exchange(ByteBuffer.wrap(bytes), done);
+      LOOP.schedule(0, () -> exchange.start(address, limit));
+      return exchange;
     }
   }
 
-  /** A request, and the future of its answer. */
-  private record Exchange(ByteBuffer request, long sent, CompletableFuture<Answer> answer) {
-    void fail(String why) {
-      answer.completeExceptionally(failure(0, "no answer from the agent: " + why));
+  /** A request in flight. Only the thread of the event loop calls its methods. */
+  private static final class Exchange {
+    private final ByteBuffer request;
+    /** The validity counts from before the request. */
+    private final long sent = now();
+    /** The receiver of the outcome, or null once it has handled one. */
+    private Consumer<Answer> done;
+
+    private Task timeout;
+    private EventLoop.Connection connection;
+
+    Exchange(ByteBuffer request, Consumer<Answer> done) {
+      this.request = request;
+      this.done = done;
     }
 
-    void finish(int status, String json) {
-      Answer got = new Answer(json, sent);
-      boolean isAnswer = json.contains("\"state\"") || json.contains("\"writer\"");
-      if (status == 204 || (status == 200 && isAnswer)) {
-        answer.complete(got);
-      } else if (got.text("reason") != null) {
-        answer.completeExceptionally(failure(status, got.text("reason")));
-      } else if (got.text("error") != null) {
-        String message = got.text("error") + " (" + got.text("hint") + ")";
-        answer.completeExceptionally(failure(status, message));
-      } else {
-        String message = "the response is not from the lock API";
-        answer.completeExceptionally(new LockException(status, message));
+    void start(SocketAddress address, long limit) {
+      if (done == null) {
+        return;
       }
+      if (timeout == null) {
+        timeout = LOOP.schedule(sent + limit - now(), this::timeOut);
+      }
+      if (connection == null) {
+        connection = LOOP.connect(address);
+        connection.exchange = this;
+        connection.advance();
+      }
+    }
+
+    void timeOut() {
+      if (connection != null) {
+        connection.abandon(this);
+      }
+      finish(Answer.missing("timed out"));
+    }
+
+    /** If the receiver runs out of memory, the timeout remains and calls the receiver again. */
+    void finish(Answer answer) {
+      if (done != null) {
+        done.accept(answer);
+        done = null;
+      }
+      if (timeout != null) {
+        LOOP.cancel(timeout);
+      }
+    }
+  }
+
+  /** An action of the event loop. The number orders actions that are due at the same time. */
+  private record Task(long due, long number, Runnable action) implements Comparable<Task> {
+    @Override
+    public int compareTo(Task other) {
+      return due != other.due ? Long.compare(due, other.due) : Long.compare(number, other.number);
     }
   }
 
   /**
-   * The connections to all agents, and the thread that serves them. The JDK's HTTP client cannot use
-   * a Unix socket.
+   * The timers, the connections to all agents, and the thread that serves both. The JDK's HTTP client
+   * cannot use a Unix socket.
+   *
+   * <p>A task that runs out of memory is repeated, and each exchange has a task for its timeout. An
+   * OutOfMemoryError can therefore delay a renewal or a callback, but cannot drop one.
    */
-  private static final class Connections {
-    static final Connections SHARED = new Connections();
+  private static final class EventLoop {
+    // The monitor guards these fields.
+    private final TreeSet<Task> tasks = new TreeSet<>();
+    private long scheduled;
+    private long lastBusy;
+    private Thread thread;
+    private Selector selector;
 
-    private final Selector selector;
-    private final Queue<Runnable> tasks = new ConcurrentLinkedQueue<>();
+    // Only the thread uses these fields.
     private final Map<SocketAddress, Deque<Connection>> idle = new HashMap<>();
-    private final ByteBuffer buffer = ByteBuffer.allocateDirect(8192);
+    private final ByteBuffer buffer = ByteBuffer.allocate(8192);
 
-    private Connections() {
-      try {
-        selector = Selector.open();
-      } catch (IOException error) {
-        throw new UncheckedIOException(error);
+    synchronized Task schedule(long delay, Runnable action) {
+      if (thread == null || !thread.isAlive()) {
+        thread = daemon(this::run, "rm-lock-connections");
+        thread.start();
       }
-      daemon(this::run, "rm-lock-connections").start();
-    }
 
-    void send(SocketAddress address, Exchange exchange) {
-      execute(
-          () -> {
-            Connection connection = take(address);
-            exchange.answer.exceptionally(
-                error -> {
-                  execute(() -> connection.abandon(exchange));
-                  return null;
-                });
-            connection.exchange = exchange;
-            connection.advance();
-          });
-    }
-
-    private void execute(Runnable task) {
+      lastBusy = now();
+      Task task = new Task(lastBusy + delay, scheduled++, action);
       tasks.add(task);
-      selector.wakeup();
+      if (selector != null && tasks.first() == task && Thread.currentThread() != thread) {
+        selector.wakeup();
+      }
+      return task;
     }
 
-    private Connection take(SocketAddress address) {
+    synchronized void cancel(Task task) {
+      tasks.remove(task);
+    }
+
+    Connection connect(SocketAddress address) {
       Deque<Connection> pool = idle.computeIfAbsent(address, unused -> new ArrayDeque<>());
       while (!pool.isEmpty() && !pool.peek().channel.isOpen()) {
         pool.pop();
@@ -656,19 +870,83 @@ public final class RmLock implements AutoCloseable {
     private void run() {
       while (true) {
         try {
-          selector.select(key -> ((Connection) key.attachment()).advance());
-        } catch (IOException error) {
-          throw new UncheckedIOException(error);
+          // An interrupt would end every wait immediately, and the locks still need their renewals.
+          Thread.interrupted();
+          long wait = prepare();
+          if (wait == FOREVER) {
+            return;
+          }
+
+          Consumer<SelectionKey> advance = key -> ((Connection) key.attachment()).advance();
+          if (wait > 0) {
+            selector.select(advance, milliseconds(wait));
+          } else {
+            selector.selectNow(advance);
+          }
+          if (runDueTasks()) {
+            continue;
+          }
+        } catch (IOException | RuntimeException | Error error) {
+          // Memory or descriptors may become available, and a report would need them too.
         }
 
-        // New tasks wait for the next turn, so that they cannot delay the responses indefinitely.
-        for (int count = tasks.size(); count > 0; count--) {
-          tasks.remove().run();
+        try {
+          Thread.sleep(PAUSE / MILLISECOND);
+        } catch (InterruptedException ignored) {
+          // The next turn only comes sooner.
         }
       }
     }
 
-    /** One HTTP/1.1 connection. Only the thread of {@link Connections} uses it. */
+    /** Returns the time until the next turn. If the thread must end, returns FOREVER. */
+    private synchronized long prepare() throws IOException {
+      if (selector == null) {
+        selector = Selector.open();
+      }
+      if (!tasks.isEmpty()) {
+        lastBusy = now();
+        return Math.min(tasks.first().due - lastBusy, IDLE_TIME);
+      } else if (now() < lastBusy + IDLE_TIME) {
+        return lastBusy + IDLE_TIME - now();
+      }
+
+      for (SelectionKey key : selector.keys()) {
+        key.channel().close();
+      }
+      idle.clear();
+      Selector unused = selector;
+      selector = null;
+      unused.close();
+      thread = null;
+      return FOREVER;
+    }
+
+    /**
+     * Runs the tasks that are due, and returns false if one must be repeated. New tasks wait for the
+     * next turn, so that they cannot delay the responses indefinitely.
+     */
+    private boolean runDueTasks() {
+      boolean isComplete = true;
+      long now = now();
+      for (Task task = after(null); task != null && task.due <= now; task = after(task)) {
+        try {
+          task.action.run();
+          cancel(task);
+        } catch (OutOfMemoryError error) {
+          isComplete = false;
+        } catch (RuntimeException | Error error) {
+          cancel(task);
+          Thread.currentThread().getUncaughtExceptionHandler().uncaughtException(thread, error);
+        }
+      }
+      return isComplete;
+    }
+
+    private synchronized Task after(Task task) {
+      return tasks.isEmpty() ? null : task == null ? tasks.first() : tasks.higher(task);
+    }
+
+    /** One HTTP/1.1 connection. Only the thread of the event loop uses it. */
     private final class Connection {
       private static final int RESPONSE_BYTES_MAX = 1 << 20;
       private static final Pattern LENGTH = Pattern.compile("(?im)^content-length: *(\\d+)");
@@ -701,11 +979,11 @@ public final class RmLock implements AutoCloseable {
           } else {
             read();
           }
-        } catch (IOException | RuntimeException error) {
+        } catch (IOException | RuntimeException | OutOfMemoryError error) {
           Exchange failed = exchange;
           abandon(failed);
           if (failed != null) {
-            failed.fail(error.toString());
+            failed.finish(Answer.missing(error.toString()));
           }
         }
       }
@@ -742,6 +1020,7 @@ public final class RmLock implements AutoCloseable {
         int status = Integer.parseInt(head.split(" ", 3)[1]);
         String json = new String(received.toByteArray(), start, length, StandardCharsets.UTF_8);
         Exchange finished = exchange;
+        Answer answer = new Answer(status, json, finished.sent);
         if (CLOSES.matcher(head).find()) {
           abandon(finished);
         } else {
@@ -749,7 +1028,7 @@ public final class RmLock implements AutoCloseable {
           received.reset();
           idle.get(address).push(this);
         }
-        finished.finish(status, json);
+        finished.finish(answer);
       }
 
       /** Closes the connection, unless it has gone on to another exchange. */
@@ -767,42 +1046,18 @@ public final class RmLock implements AutoCloseable {
     }
   }
 
-  private static LockException failure(int status, String message) {
-    return switch (status) {
-      case 409 -> new BusyException(message);
-      case 410 -> new LostException(message);
-      case 0, 429, 503 -> new UnavailableException(status, message);
-      default -> new LockException(status, message);
-    };
-  }
-
-  private static LockException cause(Throwable error) {
-    return (LockException) (error instanceof CompletionException ? error.getCause() : error);
-  }
-
-  private static Answer await(CompletableFuture<Answer> call)
-      throws LockException, InterruptedException {
-    try {
-      return call.get();
-    } catch (ExecutionException error) {
-      // A new exception has the stack trace of this thread.
-      LockException cause = cause(error.getCause());
-      throw cause.isRetryable()
-          ? failure(cause.status, cause.getMessage())
-          : new LockException(cause.status, cause.getMessage());
-    } finally {
-      call.cancel(false);
-    }
-  }
-
-  private static Future<?> schedule(long delay, Runnable task) {
-    return TIMERS.schedule(task, delay, TimeUnit.NANOSECONDS);
-  }
-
+  /** Creates a thread that keeps neither the class loader nor the locals of its creator. */
   private static Thread daemon(Runnable task, String name) {
-    Thread thread = new Thread(task, name);
+    Thread thread = new Thread(null, task, name, 0, false);
+    thread.setContextClassLoader(RmLock.class.getClassLoader());
     thread.setDaemon(true);
     return thread;
+  }
+
+  /** Names this process by its jar or main class, in the form that `rmctl why` knows. */
+  private static String describeProcess() {
+    String program = System.getProperty("sun.java.command", "java").split(" ", 2)[0];
+    return program.replaceFirst(".*[/\\\\]", "") + " (pid " + ProcessHandle.current().pid() + ")";
   }
 
   /** Returns the pause after some failures, which leaves time for more attempts within left. */
