@@ -6,23 +6,53 @@ export interface LockOptions {
   type?: string | undefined;
   /** "read", "write" or a mode of the type. */
   mode?: string | undefined;
-  /** A description for operators and followers. */
+  /** A description for operators and followers. The default is "PROGRAM (pid N)". */
   label?: string | undefined;
-  /** How long a crash of this process blocks the lock. The default is 10 s. */
+  /**
+   * How long a crash of this process blocks the lock. The default is 10 s. The agent shortens it to
+   * its own lease and to the server's.
+   */
   leaseMs?: number | undefined;
   /** How long to wait for the lock. With 0 or less, the request waits for no holder. */
   timeoutMs?: number | undefined;
+  /**
+   * The longest time for the hold. The hold then counts as lost, and is no longer renewed. The lock
+   * stays blocked until its release, or else for the rest of its lease. By default, there is no limit.
+   */
+  maxHoldMs?: number | undefined;
   /** On a Unix socket, frees the lock as soon as this process exits. */
   releaseOnExit?: boolean | undefined;
   /** Withdraws a waiting request. It has no effect on a hold. */
   signal?: AbortSignal | undefined;
 }
 
+/** Units of a semaphore. Another capacity is another semaphore. */
+export interface SemaphoreUnits {
+  /** The name of the semaphore. */
+  semaphore: string;
+  capacity: number;
+  /** The default is 1. */
+  units?: number | undefined;
+}
+
+/**
+ * Up to 1,024 read-write locks, of which a request gets all or none. Such requests cannot deadlock
+ * with each other. A name in both lists is locked for writing.
+ */
+export interface Locks {
+  read?: readonly string[] | undefined;
+  write?: readonly string[] | undefined;
+}
+
 /** A held lock. It is renewed until you release it, unless the event loop is blocked. */
 export interface Hold extends AsyncDisposable {
   /** The fencing token, which your storage must compare with earlier ones. */
   readonly fence: bigint;
-  /** A signal that is aborted when the lock is lost or released. */
+  /**
+   * A signal that is aborted when the lock is lost or released. `aborted`, `reason` and
+   * `throwIfAborted()` check the deadline. Listeners and derived signals rely on a timer, which
+   * synchronous work delays.
+   */
   readonly signal: AbortSignal;
   /** Returns the milliseconds for which the lock stays held without a renewal, or 0. */
   validFor(): number;
@@ -31,6 +61,12 @@ export interface Hold extends AsyncDisposable {
    * "network" if the agent did not answer before the hold's deadline.
    */
   release(): Promise<void>;
+}
+
+/** Several held locks. The loss of one lock is the loss of the hold. */
+export interface LocksHold extends Omit<Hold, "fence"> {
+  /** The fencing token of each name. */
+  readonly fences: ReadonlyMap<string, bigint>;
 }
 
 /** The holder of a write lock, such as a leader. */
@@ -61,11 +97,18 @@ export class Client {
   constructor(options?: { address?: string | undefined });
 
   /** Waits for a lock, also while the agent is down. The hold does not keep the process alive. */
-  acquire(name: string, options?: LockOptions): Promise<Hold>;
+  acquire(locks: Locks, options?: LockOptions): Promise<LocksHold>;
+  acquire(target: string | SemaphoreUnits, options?: LockOptions): Promise<Hold>;
 
   /** Runs `work` while the lock is held, and always releases it. Rejects if the lock was lost. */
-  withLock<T>(name: string, work: (hold: Hold) => T): Promise<Awaited<T>>;
-  withLock<T>(name: string, options: LockOptions, work: (hold: Hold) => T): Promise<Awaited<T>>;
+  withLock<T>(locks: Locks, work: (hold: LocksHold) => T): Promise<Awaited<T>>;
+  withLock<T>(locks: Locks, options: LockOptions, work: (hold: LocksHold) => T): Promise<Awaited<T>>;
+  withLock<T>(target: string | SemaphoreUnits, work: (hold: Hold) => T): Promise<Awaited<T>>;
+  withLock<T>(
+    target: string | SemaphoreUnits,
+    options: LockOptions,
+    work: (hold: Hold) => T,
+  ): Promise<Awaited<T>>;
 
   /** Returns the holder of a write lock, or `null` if the lock has no writer. */
   writer(name: string, options?: { signal?: AbortSignal | undefined }): Promise<Writer | null>;

@@ -3,18 +3,23 @@
 
 import { randomUUID } from "node:crypto";
 import http from "node:http";
+import { basename } from "node:path";
 
 const DEFAULT_ADDRESS = "127.0.0.1:7690";
 // The delay before the first retry, and before the first renewal. A brief hold needs no renewal.
 const PAUSE_MS = 50;
-// The time beyond its timeout in which a working agent decides a request.
+// The time in which a working agent decides a try request.
 const DECISION_MS = 3000;
+// How long a call that has reached its limit waits for each of its last answers.
+const GRACE_MS = 200;
 // The least time that a request gets for an immediate answer.
 const ANSWER_MS = 1000;
 // The time in which a working agent answers a follower.
 const FOLLOW_MS = 30_000;
 // The longest path of a Unix socket, in bytes.
 const SOCKET_PATH_MAX = 107;
+// Names this process, in the form that `rmctl why` knows.
+const DEFAULT_LABEL = `${basename(process.argv[1] ?? "node")} (pid ${process.pid})`;
 
 const OPTION_TYPES = {
   type: "string",
@@ -22,6 +27,7 @@ const OPTION_TYPES = {
   label: "string",
   leaseMs: "number",
   timeoutMs: "number",
+  maxHoldMs: "number",
   releaseOnExit: "boolean",
   signal: "AbortSignal",
 };
@@ -49,17 +55,16 @@ export class Client {
     this.#agent = parseAddress(options.address || process.env.RM_LOCK_API || DEFAULT_ADDRESS);
   }
 
-  async acquire(name, options = {}) {
-    checkName(name);
+  async acquire(target, options = {}) {
+    const fields = parseTarget(target);
     checkOptions(options, OPTION_TYPES);
-    const { path, grant } = await new LockRequest(this.#agent, name, options).acquire();
-    return new Hold(this.#agent, path, grant, { isBackground: true });
+    return new LockRequest(this.#agent, fields, options).acquire({ isBackground: true });
   }
 
-  async withLock(name, ...rest) {
+  async withLock(target, ...rest) {
     const [work, options] = rest.reverse();
     if (typeof work !== "function") throw new TypeError("the last argument must be a function");
-    const hold = await this.acquire(name, options);
+    const hold = await this.acquire(target, options);
 
     let result;
     try {
@@ -108,32 +113,36 @@ export async function acquire(agent, name, options = {}) {
   if (!/^(http:\/\/|unix:)/.test(agent)) {
     throw new TypeError(`the agent ${agent} is not an http:// URL or unix:PATH`);
   }
-  const address = parseAddress(agent);
-  const request = new LockRequest(address, name, options);
+  const request = new LockRequest(parseAddress(agent), { name }, options);
   request.requireFirstAnswer();
-  const { path, grant } = await request.acquire();
-  return new Hold(address, path, grant, { isBackground: false });
+  return request.acquire({ isBackground: false });
 }
 
-/** A wait for one lock. It takes a new ID if the agent has forgotten the previous one. */
+/** A wait for one hold. It takes a new ID if the agent has forgotten the previous one. */
 class LockRequest {
   #agent;
   #fields;
   #signal;
   #leaseMs;
   #timeoutMs;
+  #maxHoldMs;
   /** The end of the wait. */
   #end;
   /** The time at which to give up if the agent does not answer. */
   #silentUntil;
 
-  constructor(agent, name, { type, mode, label, leaseMs, timeoutMs, releaseOnExit, signal }) {
+  /** `target` has the fields that name the locks. */
+  constructor(agent, target, options) {
+    const { type, mode, label, leaseMs, timeoutMs, maxHoldMs, releaseOnExit, signal } = options;
+    this.#maxHoldMs = maxHoldMs ?? Infinity;
+    if (!(this.#maxHoldMs > 0)) throw new TypeError("the option maxHoldMs must be positive");
+
     this.#agent = agent;
     this.#signal = signal;
     this.#leaseMs = Math.ceil(clamp(leaseMs || 10_000, 1000, 3_600_000));
     this.#timeoutMs = (timeoutMs ?? Infinity) < 2 ** 53 ? Math.max(timeoutMs, 0) : Infinity;
     this.#end = this.#silentUntil = performance.now() + (this.#timeoutMs || DECISION_MS);
-    this.#fields = { name, type, mode, label, lease_ms: this.#leaseMs };
+    this.#fields = { ...target, type, mode, label: label ?? DEFAULT_LABEL, lease_ms: this.#leaseMs };
     if (releaseOnExit) this.#fields.release_on_exit = true;
   }
 
@@ -142,12 +151,14 @@ class LockRequest {
     if (this.#timeoutMs === Infinity) this.#silentUntil = performance.now() + this.#leaseMs;
   }
 
-  async acquire() {
+  async acquire(renewalOptions) {
     for (let attempts = 1; ; attempts++) {
       this.#signal?.throwIfAborted();
       const path = `/v1/holds/${randomUUID()}`;
       try {
-        return { path, grant: await this.#wait(path) };
+        const grant = await this.#wait(path);
+        const terms = { locks: this.#fields.locks, maxHoldMs: this.#maxHoldMs };
+        return new Hold(this.#agent, path, grant, terms, renewalOptions);
       } catch (error) {
         // A stopping agent refuses the request, and a killed agent forgets it.
         const left = this.#end - performance.now();
@@ -163,22 +174,28 @@ class LockRequest {
     try {
       return await this.#renewUntilDecided(path);
     } catch (error) {
-      if (!(error instanceof LockError && error.status)) await this.#withdraw(path);
+      if (!(error instanceof LockError && error.status)) await this.#withdraw(path, error);
       throw error;
     }
   }
 
+  /**
+   * The agent has GRACE_MS after the end of the wait to send its decision. It then has as long again
+   * for an immediate answer, which distinguishes a busy lock from a stalled agent.
+   */
   async #renewUntilDecided(path) {
     if (this.#timeoutMs !== Infinity) {
       this.#fields.timeout_ms = Math.ceil(clamp(this.#end - performance.now(), 0, this.#timeoutMs));
     }
     const options = { signal: this.#signal };
     let [method, target, body] = ["PUT", path, this.#fields];
-    let decideBy = this.#end + DECISION_MS;
+    const decideBy = this.#end + GRACE_MS;
+    const giveUpAt = decideBy + GRACE_MS;
 
     for (let failures = 0; ; ) {
-      const left = clamp(decideBy - performance.now(), 1, this.#leaseMs / 2);
-      const limit = body.known ? left : Math.max(left, ANSWER_MS);
+      const limit = body.known
+        ? clamp(decideBy - performance.now(), 1, this.#leaseMs / 2)
+        : clamp(giveUpAt - performance.now(), 1, Math.max(this.#leaseMs / 2, ANSWER_MS));
       try {
         const answer = await call(this.#agent, method, target, body, limit, options);
         if (performance.now() < answer.deadline) return answer;
@@ -186,12 +203,10 @@ class LockRequest {
         [method, target, body] = ["POST", `${path}/renew`, { known: "waiting" }];
         [failures, this.#silentUntil] = [0, this.#end];
       } catch (error) {
+        if (error?.code !== "network" || performance.now() > giveUpAt) throw error;
         // One failure may be due to an old connection.
-        if (error?.code !== "network") throw error;
         if (++failures > 1 && performance.now() > this.#silentUntil) throw error;
 
-        // The agent counts the timeout from a later PUT, so the client must enforce it.
-        if (method === "PUT" && this.#timeoutMs > 0) decideBy = this.#end;
         if (method === "POST") body = {};
         const time = Math.min(this.#end - performance.now(), this.#leaseMs);
         await sleep(backoff(failures, time), options);
@@ -199,12 +214,19 @@ class LockRequest {
     }
   }
 
-  /** Ends a request that may be waiting. Retries run in the background. */
-  async #withdraw(path) {
-    const error = await remove(this.#agent, path, 0).catch((error) => error);
-    if (error?.code !== "network") return;
+  /**
+   * Ends a request in the background, including a grant that came late. Waits briefly unless the
+   * agent is known to be unresponsive, because the process may exit next.
+   */
+  async #withdraw(path, cause) {
     const deadline = performance.now() + this.#leaseMs;
-    remove(this.#agent, path, deadline, { isBackground: true }).catch(() => {});
+    const removed = remove(this.#agent, path, deadline, { isBackground: true }).catch(() => {});
+    if (cause?.code === "network") return;
+
+    await new Promise((resolve) => {
+      const timer = setTimeout(resolve, GRACE_MS);
+      removed.then(() => resolve(clearTimeout(timer)));
+    });
   }
 }
 
@@ -214,16 +236,36 @@ class Hold {
   #path;
   #deadline;
   #options;
-  #ended = new AbortController();
+  /** The end of `maxHoldMs`. */
+  #heldUntil;
+  /** The tokens of the grant, which each renewal must repeat. */
+  #tokens;
+  #controller = new AbortController();
+  /** The loss, or null after the release. It is undefined until then. */
+  #loss;
   #expiry;
   #renewal;
   #release;
 
-  /** With `isBackground`, the renewals do not keep the process alive. */
-  constructor(agent, path, { fence, deadline }, options) {
-    this.fence = BigInt(fence);
-    this.signal = this.#ended.signal;
-    [this.#agent, this.#path, this.#deadline, this.#options] = [agent, path, deadline, options];
+  /** With `options.isBackground`, the renewals do not keep the process alive. */
+  constructor(agent, path, grant, { locks, maxHoldMs }, options) {
+    [this.#agent, this.#path, this.#options] = [agent, path, options];
+    this.#deadline = grant.deadline;
+    this.#heldUntil = performance.now() + maxHoldMs;
+
+    this.#tokens = String(grant.fence ?? grant.fences);
+    if (locks) this.fences = new Map(locks.map(({ name }, at) => [name, BigInt(grant.fences[at])]));
+    else this.fence = BigInt(grant.fence);
+
+    // No timer can run between synchronous work and the check that follows it.
+    const signal = (this.signal = this.#controller.signal);
+    for (const key of ["aborted", "reason", "throwIfAborted"]) {
+      const get = () => {
+        this.validFor();
+        return Reflect.get(Object.getPrototypeOf(signal), key, signal);
+      };
+      Object.defineProperty(signal, key, { get, configurable: true });
+    }
 
     this.#expire();
     this.#renewal = setTimeout(() => this.#renew(), PAUSE_MS);
@@ -231,9 +273,14 @@ class Hold {
   }
 
   validFor() {
-    const left = this.#deadline - performance.now();
-    if (left <= 0) this.#ended.abort(new LockError("lost", "the lock was not renewed in time"));
-    return this.signal.aborted ? 0 : left;
+    if (this.#loss !== undefined) return 0;
+    const left = Math.min(this.#deadline, this.#heldUntil) - performance.now();
+    if (left > 0) return left;
+
+    const isOverdue = this.#heldUntil <= this.#deadline;
+    const why = isOverdue ? "was held for longer than maxHoldMs" : "was not renewed in time";
+    this.#finish(new LockError("lost", `the lock ${why}`));
+    return 0;
   }
 
   release() {
@@ -246,13 +293,18 @@ class Hold {
 
   async #end() {
     this.validFor();
-    this.#ended.abort();
+    this.#finish(null);
     clearTimeout(this.#expiry);
     clearTimeout(this.#renewal);
 
     const failure = await remove(this.#agent, this.#path, this.#deadline).catch((error) => error);
-    if (this.signal.reason instanceof LockError) throw this.signal.reason;
-    if (failure) throw failure;
+    if (this.#loss ?? failure) throw this.#loss ?? failure;
+  }
+
+  #finish(loss) {
+    if (this.#loss !== undefined) return;
+    this.#loss = loss;
+    this.#controller.abort(loss ?? undefined);
   }
 
   #expire() {
@@ -262,19 +314,21 @@ class Hold {
 
   async #renew() {
     const path = `${this.#path}/renew`;
-    for (let failures = 0, left; (left = this.validFor()) > 0; ) {
+    for (let failures = 0; this.validFor() > 0; ) {
       try {
         // After a failure, the agent must answer immediately.
         const body = failures === 0 ? { known: "held" } : {};
-        const answer = await call(this.#agent, "POST", path, body, left * 0.75, this.#options);
-        if (answer.fence !== String(this.fence)) throw new Error("the token has changed");
+        const limit = (this.#deadline - performance.now()) * 0.75;
+        const answer = await call(this.#agent, "POST", path, body, limit, this.#options);
+        const tokens = String(answer.fence ?? answer.fences);
+        if (tokens !== this.#tokens) throw new Error("the token has changed");
         if (this.validFor() > 0) this.#deadline = Math.max(this.#deadline, answer.deadline);
         failures = 0;
       } catch (error) {
         if (error.code === "network") {
           await sleep(backoff(++failures, this.validFor()), this.#options);
         } else {
-          this.#ended.abort(new LockError("lost", error.message, error.status));
+          this.#finish(new LockError("lost", error.message, error.status));
         }
       }
     }
@@ -400,6 +454,30 @@ function parseAddress(address) {
   throw new TypeError(`the address ${address} is not HOST:PORT or unix:PATH`);
 }
 
+/** Returns the fields of a request that name a lock, a semaphore or several locks. */
+function parseTarget(target) {
+  if (typeof target !== "object" || !target || Array.isArray(target)) {
+    checkName(target);
+    return { name: target };
+  }
+
+  if ("semaphore" in target) {
+    checkOptions(target, { semaphore: "string", capacity: "number", units: "number" });
+    const { semaphore, capacity, units = 1 } = target;
+    checkName(semaphore);
+    if (![capacity, units].every(Number.isSafeInteger)) {
+      throw new TypeError("the capacity and the units of a semaphore must be integers");
+    }
+    return { name: semaphore, capacity, units };
+  }
+
+  checkOptions(target, { read: "array", write: "array" });
+  const listed = (mode) => Array.from(target[mode] ?? [], (name) => ({ name, mode }));
+  const locks = [...listed("read"), ...listed("write")];
+  locks.forEach(({ name }) => checkName(name));
+  return { locks };
+}
+
 function checkName(name) {
   if (typeof name !== "string" || /\p{Surrogate}/u.test(name)) {
     throw new TypeError("the name of a lock must be a string that UTF-8 can encode");
@@ -412,7 +490,8 @@ function checkOptions(options, types) {
     if (!Object.hasOwn(types, key)) {
       throw new TypeError(`unknown option ${key}; the options are ${Object.keys(types).join(", ")}`);
     }
-    const type = value instanceof AbortSignal ? "AbortSignal" : typeof value;
+    const kind = Array.isArray(value) ? "array" : typeof value;
+    const type = value instanceof AbortSignal ? "AbortSignal" : kind;
     if (value !== undefined && (type !== types[key] || Number.isNaN(value))) {
       throw new TypeError(`the option ${key} must be a valid ${types[key]}`);
     }
