@@ -8,6 +8,8 @@ import java.util.Random;
 import java.util.Scanner;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
 
 /** A participant of conftest.py, which describes its commands and its output. */
 public final class Contender {
@@ -62,10 +64,62 @@ public final class Contender {
     return usesFunction ? request.acquire(address) : client().acquire(request);
   }
 
+  private List<String> listed(String name, String mode) {
+    String suffixes = settings.getOrDefault(mode, "");
+    return suffixes.chars().mapToObj(suffix -> name + (char) suffix).toList();
+  }
+
+  private RmLock.Request target(String name) {
+    if (settings.containsKey("capacity")) {
+      long capacity = Long.parseLong(settings.get("capacity"));
+      RmLock.Request request = RmLock.Request.semaphore(name, capacity);
+      String units = settings.get("units");
+      return units == null ? request : request.units(Long.parseLong(units));
+    } else if (settings.containsKey("write")) {
+      return RmLock.Request.all(listed(name, "read"), listed(name, "write"));
+    }
+    return new RmLock.Request(name).mode(settings.getOrDefault("mode", "write"));
+  }
+
+  private String tokens(RmLock lock) {
+    if (!settings.containsKey("write")) {
+      return String.valueOf(lock.fence());
+    }
+    return Stream.concat(listed(name, "read").stream(), listed(name, "write").stream())
+        .map(listed -> String.valueOf(lock.fences().get(listed)))
+        .collect(Collectors.joining(" "));
+  }
+
+  private RmLock acquireFor(String command, RmLock.Request request)
+      throws IOException, InterruptedException {
+    long started = System.nanoTime();
+    try {
+      return acquire(request);
+    } finally {
+      if (command.equals("timed")) {
+        System.out.println((System.nanoTime() - started) / 1_000_000);
+        told().join();
+      }
+    }
+  }
+
+  private static void watch(CompletableFuture<?> ended) {
+    long valid = 0;
+    for (long before = System.nanoTime(); !ended.isDone(); before = System.nanoTime()) {
+      valid = before;
+    }
+    System.out.println(valid);
+  }
+
   private void request(String command) throws IOException, InterruptedException {
-    RmLock.Request request = new RmLock.Request(name + (settings.containsKey("name") ? "\ud800" : ""));
-    request.label("replaced").label(name).releaseOnExit(command.equals("exit"));
-    request.mode(settings.getOrDefault("mode", "write"));
+    RmLock.Request request = target(name + (settings.containsKey("name") ? "\ud800" : ""));
+    request.releaseOnExit(command.equals("exit"));
+    if (!settings.containsKey("label")) {
+      request.label("replaced").label(name);
+    }
+    if (settings.containsKey("max_hold_ms")) {
+      request.maxHold(duration("max_hold_ms"));
+    }
     if (settings.containsKey("lease_ms")) {
       request.lease(duration("lease_ms"));
     }
@@ -77,12 +131,19 @@ public final class Contender {
           .execute(Thread.currentThread()::interrupt);
     }
 
-    try (RmLock lock = acquire(request)) {
-      System.out.println("held " + lock.fence());
+    try (RmLock lock = acquireFor(command, request)) {
+      CompletableFuture<RmLock.LockException> ended = lock.ended();
+      System.out.println("held " + tokens(lock));
       if (command.equals("exit")) {
         System.exit(0);
+      } else if (command.equals("watch")) {
+        watch(ended);
+      } else if (command.equals("overstay")) {
+        ended.join();
+        System.out.println("ended");
+        told().join();
       } else if (command.equals("hold")) {
-        CompletableFuture.anyOf(lock.ended(), told()).join();
+        CompletableFuture.anyOf(ended, told()).join();
       }
     }
   }

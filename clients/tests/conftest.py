@@ -4,18 +4,32 @@ A participant takes a command, an address, a lock name and settings of the form 
 
     once      takes the lock, prints "held FENCE" and releases it
     hold      does the same, but waits for a loss or a line of input before the release
+    watch     takes the lock, prints "held FENCE", and polls the loss signal without ever yielding.
+              It then prints the last time at which the signal showed no loss
+    overstay  takes the lock, prints "held FENCE", then "ended" after a loss, and waits for input
+    timed     makes a request, prints its milliseconds, and waits for a line of input
     exit      takes the lock with `release_on_exit`, and exits without a release
     many      takes `count` locks, prints "held COUNT", waits for a line of input, releases them all
               and prints "kept COUNT"
+    queue     (Go) makes `count` requests, which hold the lock in turn, and prints "served COUNT"
     follow    prints "FENCE LABEL" or "none" for each writer
     contend   takes the lock forever. While it holds the lock, it prints
               "held MODE FENCE NOW VALID_FOR", and "end NOW" before the release
 
 It then prints its outcome: released, busy, lost, canceled, unavailable or "refused ERROR". The
-settings are `mode`, `lease_ms`, `timeout_ms`, `cancel_ms`, `name=malformed`, which appends invalid
-Unicode to the name, and `api=function`, which avoids the client object.
+settings are:
 
-Times are nanoseconds of CLOCK_MONOTONIC. Python and Rust have only the command `contend`.
+    mode, lease_ms, timeout_ms, max_hold_ms   the options of the request
+    cancel_ms         cancels the request. Go's `deadline_ms` sets the context's deadline instead
+    capacity, units   select a semaphore
+    read, write       select several locks. Each character is a suffix of one name, and the
+                      participant prints one token for each, starting with `read`
+    name=malformed    appends invalid Unicode to the name
+    label=default     sets no label. Otherwise the label is the name
+    api=function      avoids the client object
+
+Times are nanoseconds of CLOCK_MONOTONIC. Python has only the command `contend`. Rust also has
+`hold`, with `capacity` and `units`, or with `write`.
 """
 
 import contextlib

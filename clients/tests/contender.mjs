@@ -31,17 +31,46 @@ async function contend() {
   }
 }
 
+function target(name) {
+  if (settings.capacity) {
+    return { semaphore: name, capacity: number("capacity"), units: number("units") };
+  }
+  const listed = (mode) => Array.from(settings[mode] ?? "", (suffix) => name + suffix);
+  return settings.write ? { read: listed("read"), write: listed("write") } : name;
+}
+
+function watch({ signal }) {
+  let valid = 0;
+  for (let before; (before = process.hrtime.bigint()) && !signal.aborted; ) valid = before;
+  print(valid);
+}
+
 async function request() {
-  const hold = await acquire(settings.name === "malformed" ? `${name}\ud800` : name, {
+  const locks = target(settings.name === "malformed" ? `${name}\ud800` : name);
+  const started = performance.now();
+  const hold = await acquire(locks, {
     mode: settings.mode,
-    label: name,
+    label: settings.label === "default" ? undefined : name,
+    maxHoldMs: number("max_hold_ms"),
     leaseMs: number("lease_ms"),
     timeoutMs: number("timeout_ms"),
     releaseOnExit: command === "exit",
     signal: settings.cancel_ms && AbortSignal.timeout(number("cancel_ms")),
+  }).finally(async () => {
+    if (command !== "timed") return;
+    print(Math.round(performance.now() - started));
+    await told();
   });
 
-  print("held", hold.fence);
+  const names = locks.write && [...locks.read, ...locks.write];
+  print("held", ...(names?.map((name) => hold.fences.get(name)) ?? [hold.fence]));
+  if (command === "watch") watch(hold);
+  if (command === "overstay") {
+    const line = told();
+    await once(hold.signal, "abort");
+    print("ended");
+    await line;
+  }
   if (command === "exit") process.exit();
   if (command === "hold") await Promise.race([once(hold.signal, "abort"), told()]);
   await hold.release();

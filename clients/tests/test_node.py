@@ -3,6 +3,8 @@
 import os
 import subprocess
 
+import pytest
+
 from conftest import HERE
 from processes import DEADLINE
 
@@ -29,6 +31,23 @@ def test_callback_that_throws_releases_the_lock(deployment):
         await client.withLock("a", () => { throw "failed"; }).catch(console.log);
         await client.withLock("a", { timeoutMs: 1000 }, () => console.log("free"));"""
     assert node(deployment, code).split() == ["failed", "free"]
+
+
+@pytest.mark.parametrize("check", ["signal.aborted", "signal.reason", "signal.throwIfAborted()"])
+def test_signal_reports_a_loss_during_synchronous_work(deployment, check):
+    code = f"""
+        const {{ signal }} = await client.acquire("a", {{ leaseMs: 1000 }});
+        Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1500);
+        try {{ if (!{check}) console.log("valid"); }} catch {{}}"""
+    assert node(deployment, code) == ""
+
+
+def test_ambiguous_target_is_rejected(deployment):
+    code = """
+        const targets = [["a"], { write: "a" }, { semaphore: "a" }, { semaphore: "a", read: [] }];
+        const report = (error) => console.log(error.name);
+        for (const target of targets) await client.acquire(target).catch(report);"""
+    assert node(deployment, code).split() == 4 * ["TypeError"]
 
 
 def test_forgotten_hold_lets_the_process_exit(deployment):

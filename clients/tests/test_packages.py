@@ -42,6 +42,15 @@ for await (const _ of process.stdin);
 // @ts-expect-error
 export const misspelled = () => client.acquire("a", { timeout: 1 });"""
 
+COMMONJS = """import { Client } from "rmlock";
+export async function count(): Promise<number> {
+  const client = new Client();
+  const units = await client.withLock({ semaphore: "a", capacity: 2 }, (hold) => hold.fence > 0n);
+  return client.withLock({ write: ["a", "b"] }, (hold) => Number(units) + hold.fences.size);
+}"""
+
+JEST = """test("locks", async () => expect(await require("./service.js").count()).toBe(3));"""
+
 
 def call(*command, **options):
     subprocess.run(command, check=True, **options)
@@ -97,3 +106,16 @@ def test_installed_client_keeps_its_lock(deployment, packages, tmp_path, install
         assert not is_granted(client.rw_lock("a").write, timeout=1)
         finish(program)
         assert is_granted(client.rw_lock("a").write, timeout=1)
+
+
+def test_commonjs_project_compiles_and_passes_under_jest(deployment, packages, tmp_path):
+    files = {"package.json": "{}", "service.ts": COMMONJS, "service.test.js": JEST}
+    for name, text in files.items():
+        (tmp_path / name).write_text(text)
+    options = {"cwd": tmp_path, "env": os.environ | {"RM_LOCK_API": deployment.apis[0]}}
+
+    tools = "typescript@5.6.3", "jest@29.7.0"
+    call("npm", "install", "--silent", *packages.glob("*.tgz"), *tools, **options)
+    flags = "--strict", "--target", "es2022", "--module", "node16"
+    call("node_modules/.bin/tsc", *flags, "--skipLibCheck", "service.ts", **options)
+    call("node_modules/.bin/jest", **options)

@@ -28,18 +28,40 @@ def outcome(participant):
     return participant.stdout.readlines()[-1].strip()
 
 
-def held(participant):
-    word, number = participant.stdout.readline().split()
+def tokens(participant):
+    word, *numbers = participant.stdout.readline().split()
     assert word == "held"
-    return int(number)
+    return [int(number) for number in numbers]
+
+
+def held(participant):
+    [number] = tokens(participant)
+    return number
 
 
 def tell(participant):
     print(file=participant.stdin, flush=True)
 
 
-def until_waiting(deployment, lock):
-    until(lambda: '"waits"' in rmctl(deployment.server, "show", lock.name.decode()))
+def until_waiting(deployment, lock, suffix="", kind="rw-lock"):
+    show = "show", "--type", kind, lock.name.decode() + suffix
+    until(lambda: '"waits"' in rmctl(deployment.server, *show))
+
+
+def restart_agent(deployment):
+    deployment.stop("agent-0")
+    deployment.start("agent-0")
+
+
+@pytest.fixture
+def client(deployment):
+    with rmlock.Client(deployment.server) as connected:
+        yield connected
+
+
+@pytest.fixture
+def rust(deployment, lock):
+    return lambda *settings: deployment.participant("rust", "hold", lock.name.decode(), *settings)
 
 
 @both_apis
@@ -179,6 +201,152 @@ def test_follower_sees_each_writer_across_a_restart(deployment, run, lock):
             deployment.stop("agent-0")
             deployment.start("agent-0")
         assert follower.stdout.readline() == "none\n"
+
+
+def test_loss_signal_is_not_late_after_a_pause(run, lock):
+    holder = run("watch", "lease_ms=2000")
+    held(holder)
+    holder.send_signal(signal.SIGSTOP)
+    with lock.write(timeout=20):
+        taken = time.monotonic_ns()
+        holder.send_signal(signal.SIGCONT)
+        assert int(holder.stdout.readline()) < taken
+    assert outcome(holder) == "lost"
+
+
+@default_lease
+@pytest.mark.parametrize(
+    ("limit", "expected"), [("timeout_ms=500", "unavailable"), ("cancel_ms=500", "canceled")]
+)
+def test_stalled_agent_delays_no_call_and_keeps_no_late_grant(
+    deployment, run, lock, limit, expected
+):
+    agent = deployment.processes["agent-0"]
+    assert outcome(run("once")) == "released"
+    agent.send_signal(signal.SIGSTOP)
+    caller = run("timed", limit)
+    assert int(caller.stdout.readline()) < 1400
+
+    # The second request follows the late one, whose lease is longer than its timeout.
+    agent.send_signal(signal.SIGCONT)
+    assert outcome(run("once", "timeout_ms=5000")) == "released"
+    assert is_granted(lock.write, timeout=2)
+    tell(caller)
+    assert outcome(caller) == expected
+
+
+def test_holder_is_named_by_its_program_and_process(request, deployment, run, lock):
+    holder = run("hold", "label=default")
+    held(holder)
+    programs = {"go": "contender", "java": "Contender", "node": "contender.mjs"}
+    label = f"{programs[request.node.callspec.params['run']]} (pid {holder.pid})"
+    assert lock.writer().label == label
+
+    run("once")
+    until_waiting(deployment, lock)
+    assert label in rmctl(deployment.server, "why", lock.name.decode())
+
+
+@default_lease
+def test_semaphore_is_shared_with_rust_across_a_restart(deployment, run, rust, lock, client):
+    native = rust("capacity=4", "units=1")
+    held(native)
+    holder = run("hold", "capacity=4", "units=2")
+    held(holder)
+    waiter = run("hold", "capacity=4", "units=2")
+    until_waiting(deployment, lock, "#4", "semaphore")
+
+    restart_agent(deployment)
+    assert outcome(run("once", "capacity=4", "units=2", "timeout_ms=300")) == "busy"
+    tell(native)
+    held(waiter)
+    slots = client.semaphore(lock.name, 4)
+    assert not is_granted(slots.permit, timeout=0.3)
+
+    for participant in holder, waiter:
+        tell(participant)
+        assert outcome(participant) == "released"
+    held(rust("capacity=4", "units=4"))
+
+
+def test_another_capacity_is_another_semaphore(run, rust):
+    held(rust("capacity=2", "units=2"))
+    assert outcome(run("once", "capacity=2", "timeout_ms=300")) == "busy"
+    assert outcome(run("once", "capacity=3")) == "released"
+
+
+def test_invalid_request_for_a_new_kind_of_hold_is_refused(run):
+    for settings in (
+        ["capacity=0"],
+        ["capacity=2", "units=3"],
+        ["write=ab", "name=malformed"],
+        ["max_hold_ms=-1"],
+    ):
+        assert outcome(run("once", *settings)).startswith("refused"), settings
+
+
+@default_lease
+def test_several_locks_keep_their_tokens_across_a_restart(deployment, run, rust, lock, client):
+    a, b, c = (client.rw_lock(lock.name + suffix) for suffix in (b"a", b"b", b"c"))
+    native = rust("write=c")
+    earlier = held(native)
+    holder = run("hold", "read=bc", "write=ca")
+    until_waiting(deployment, lock, "c")
+    restart_agent(deployment)
+    tell(native)
+
+    _, *fences = tokens(holder)
+    assert fences[0] > earlier
+    restart_agent(deployment)
+    until(lambda: not is_granted(c.read))
+    assert fences == [c.writer().fence, c.writer().fence, a.writer().fence]
+    assert is_granted(b.read, timeout=5)
+    assert not is_granted(b.write, timeout=0.3)
+
+    native = rust("write=cba")
+    until_waiting(deployment, lock, "a")
+    tell(holder)
+    assert outcome(holder) == "released"
+    assert held(native) > fences[2]
+
+
+def test_several_locks_are_acquired_all_or_none(run, rust, lock, client):
+    held(rust("write=b"))
+    assert outcome(run("once", "write=ab", "timeout_ms=300")) == "busy"
+    assert is_granted(client.rw_lock(lock.name + b"a").write, timeout=1)
+
+
+def test_loss_of_one_lock_is_the_loss_of_the_hold(deployment, run, lock):
+    holder = run("hold", "write=ab")
+    tokens(holder)
+    rmctl(deployment.server, "release", lock.name.decode() + "b", "--force", "--reason", "test")
+    assert outcome(holder) == "lost"
+
+
+@default_lease
+def test_longest_hold_ends_across_a_restart_without_a_release(deployment, run, rust, lock):
+    holder = run("overstay", "write=a", "max_hold_ms=2000")
+    held(holder)
+    restart_agent(deployment)
+    native = rust("write=a")
+    assert holder.stdout.readline() == "ended\n"
+    assert outcome(run("once", "write=a", "timeout_ms=500")) == "busy"
+    until_waiting(deployment, lock, "a")
+
+    tell(holder)
+    assert outcome(holder) == "lost"
+    released = time.monotonic()
+    held(native)
+    assert time.monotonic() - released < 3
+
+
+def test_hold_is_renewed_only_until_its_longest_time(run, lock):
+    started = time.monotonic()
+    holder = run("overstay", "lease_ms=2000", "max_hold_ms=3000")
+    held(holder)
+    assert holder.stdout.readline() == "ended\n"
+    assert time.monotonic() - started > 3
+    assert is_granted(lock.write, timeout=10)
 
 
 def cpu_seconds(process):

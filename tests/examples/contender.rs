@@ -1,9 +1,11 @@
-//! The Rust participant of `clients/tests/test_clients.py`, which describes its output.
+//! The Rust participant of `clients/tests/conftest.py`, which describes its output.
 
+use std::error::Error;
 use std::time::Duration;
 
 use rm_core::testing::random::Random;
 use rm_net::Client;
+use rm_rwlock::all::LockSpec;
 use rm_rwlock::{Guard, Mode, RwLockType};
 use rustix::time::{ClockId, clock_gettime};
 
@@ -27,10 +29,37 @@ fn work<M: Mode>(guard: Guard<M, rm_rwlock::Handle<RwLockType>>, mode: &str, rou
     println!("end {}", now());
 }
 
-fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// Holds units of a semaphore, or several locks, until a line of input arrives.
+fn hold(client: &Client, name: &str, settings: &[String]) -> Result<(), Box<dyn Error>> {
+    let setting = |key| settings.iter().find_map(|text| text.strip_prefix(key));
+    let wait = |fence| {
+        println!("held {fence}");
+        std::io::stdin().read_line(&mut String::new())
+    };
+
+    if let Some(capacity) = setting("capacity=") {
+        let semaphore = client.semaphore(name, capacity.parse()?);
+        let units = setting("units=").unwrap_or("1").parse()?;
+        let permit = semaphore.acquire(units).blocking()?;
+        wait(permit.fence())?;
+    } else {
+        let suffixes = setting("write=").ok_or("`write` is missing")?.chars();
+        let locks = suffixes.map(|suffix| LockSpec::write(format!("{name}{suffix}")));
+        let guards: Vec<_> = client.lock_all(locks).blocking()?.into_iter().collect();
+        wait(guards[0].1.fence())?;
+    }
+    println!("released");
+    Ok(())
+}
+
+fn main() -> Result<(), Box<dyn Error>> {
     let arguments: Vec<_> = std::env::args().collect();
     let builder = Client::builder().connect_timeout(Duration::from_secs(60));
     let client = builder.endpoint(&arguments[2]).connect().blocking()?;
+    if arguments[1] == "hold" {
+        return hold(&client, &arguments[3], &arguments[4..]);
+    }
+
     let (lock, mut random) = (client.rw_lock(&arguments[3]), Random::new(now() as u64));
     loop {
         let rounds = random.pick(&[1, 2, 3, 4, 5, 60]);

@@ -42,7 +42,37 @@ func acquire(ctx context.Context, name string, options rmlock.Options) (*rmlock.
 	if setting("api") == "function" {
 		return rmlock.Acquire(ctx, address, name, options)
 	}
+	if setting("capacity") != "" {
+		options.Units = number("units")
+		return client.AcquireSemaphore(ctx, name, number("capacity"), options)
+	}
+	if locks := (rmlock.Locks{Read: listed(name, "read"), Write: listed(name, "write")}); locks.Write != nil {
+		return client.AcquireAll(ctx, locks, options)
+	}
 	return client.Acquire(ctx, name, options)
+}
+
+func number(key string) uint64 {
+	value, _ := strconv.ParseUint(setting(key), 10, 64)
+	return value
+}
+
+func listed(name, mode string) (names []string) {
+	for _, suffix := range setting(mode) {
+		names = append(names, name+string(suffix))
+	}
+	return names
+}
+
+func printTokens(hold *rmlock.Hold) {
+	words := []any{"held"}
+	for _, name := range append(listed(name, "read"), listed(name, "write")...) {
+		words = append(words, hold.Fences()[name])
+	}
+	if len(words) == 1 {
+		words = append(words, hold.Fence())
+	}
+	fmt.Println(words...)
 }
 
 // now reads CLOCK_MONOTONIC, which all participants share.
@@ -73,7 +103,12 @@ func once() error {
 	if setting("cancel_ms") != "" {
 		time.AfterFunc(duration("cancel_ms"), cancel)
 	}
+	if setting("deadline_ms") != "" {
+		ctx, cancel = context.WithTimeout(ctx, duration("deadline_ms"))
+		defer cancel()
+	}
 	options := rmlock.Options{
+		MaxHold:       duration("max_hold_ms"),
 		Mode:          setting("mode"),
 		Label:         name,
 		Lease:         duration("lease_ms"),
@@ -81,19 +116,37 @@ func once() error {
 		Try:           setting("timeout_ms") == "0",
 		ReleaseOnExit: command == "exit",
 	}
+	if setting("label") == "default" {
+		options.Label = ""
+	}
 	key := name
 	if setting("name") == "malformed" {
 		key += "\xe9"
 	}
+	started := time.Now()
 	hold, err := acquire(ctx, key, options)
+	if command == "timed" {
+		fmt.Println(time.Since(started).Milliseconds())
+		fmt.Scanln()
+	}
 	if err != nil {
 		return err
 	}
 
-	fmt.Println("held", hold.Fence())
+	printTokens(hold)
 	switch command {
 	case "exit":
 		os.Exit(0)
+	case "watch":
+		ended, valid := hold.Context(), int64(0)
+		for before := now(); ended.Err() == nil; before = now() {
+			valid = before
+		}
+		fmt.Println(valid)
+	case "overstay":
+		<-hold.Context().Done()
+		fmt.Println("ended")
+		fmt.Scanln()
 	case "hold":
 		told := make(chan struct{})
 		go func() { fmt.Scanln(); close(told) }()
@@ -133,7 +186,7 @@ func each(count int, work func(int) error) int32 {
 }
 
 func many() error {
-	count, _ := strconv.Atoi(setting("count"))
+	count := int(number("count"))
 	holds := make([]*rmlock.Hold, count)
 	fmt.Println("held", each(count, func(index int) (err error) {
 		holds[index], err = acquire(context.Background(), fmt.Sprint(name, index), rmlock.Options{})
@@ -144,12 +197,27 @@ func many() error {
 	return nil
 }
 
+func queue() error {
+	var latest atomic.Uint64
+	fmt.Println("served", each(int(number("count")), func(int) error {
+		hold, err := acquire(context.Background(), name, rmlock.Options{})
+		if err != nil {
+			return err
+		}
+		if latest.Swap(hold.Fence()) >= hold.Fence() {
+			panic("the tokens do not rise")
+		}
+		return hold.Release()
+	}))
+	return nil
+}
+
 func main() {
 	rand.Seed(now())
 	for command == "contend" {
 		contend()
 	}
-	run := map[string]func() error{"follow": follow, "many": many}[command]
+	run := map[string]func() error{"follow": follow, "many": many, "queue": queue}[command]
 	if run == nil {
 		run = once
 	}
@@ -157,6 +225,8 @@ func main() {
 	switch err := run(); {
 	case err == nil:
 		fmt.Println("released")
+	case errors.Is(err, context.DeadlineExceeded):
+		fmt.Println("deadline", errors.Is(err, rmlock.ErrUnavailable), rmlock.Retryable(err), err)
 	case errors.Is(err, rmlock.ErrBusy):
 		fmt.Println("busy")
 	case errors.Is(err, rmlock.ErrLost):
