@@ -136,7 +136,9 @@ pub(crate) fn line(text: &str) -> Result<(), Failure> {
 /// Writes a line to standard error. Write errors are ignored, because there is nowhere to report
 /// them.
 pub(crate) fn print_error(text: &str) {
-    drop(writeln!(anstream::stderr(), "{text}"));
+    // A single write keeps the line whole if the command of `rmctl lock` writes concurrently.
+    let line = format!("{text}\n");
+    drop(anstream::stderr().write_all(line.as_bytes()));
 }
 
 /// Formats a name for text or JSON output. Printable UTF-8 without backslashes is unchanged. In any
