@@ -1,6 +1,7 @@
 //! The guard for a file lock.
 
 use std::io;
+use std::os::fd::{AsFd as _, BorrowedFd};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -69,5 +70,12 @@ impl FileGuard {
         let flags = fcntl_getfd(&*self.0.file)?;
         fcntl_setfd(&*self.0.file, flags - FdFlags::CLOEXEC)?;
         Ok(())
+    }
+
+    /// Returns the descriptor that holds the lock. This method is not part of the stable API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn descriptor(&self) -> BorrowedFd<'_> {
+        self.0.file.as_fd()
     }
 }

@@ -28,6 +28,10 @@ pub(crate) const CHECK_INTERVAL_MAX: Duration = Duration::from_millis(250);
 /// Minimum interval between two lease checks, which is the timer resolution.
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(1);
 
+/// The message for a command that was terminated while `rmctl` was suspended.
+pub(crate) const SUSPENDED_NOTICE: &str =
+    "rmctl was suspended and could not renew the lease: the command was sent SIGTERM";
+
 /// The state of a running command's locks.
 #[derive(Clone, Debug)]
 pub(crate) struct LeaseWatch {
@@ -57,7 +61,7 @@ pub(crate) struct WatchAction {
     pub(crate) notice: &'static str,
 }
 
-/// The times after which the watchdog signals the command, unless the lease is renewed.
+/// The times after which the front signals the command, unless the lease is renewed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SignalDelays {
     pub(crate) term: Option<Duration>,
@@ -133,9 +137,9 @@ impl LeaseWatch {
         Some(self.action())
     }
 
-    /// Returns the watchdog's deadlines, given that the locks remain valid for `left`.
+    /// Returns the deadlines for the front of `rmctl lock`, given that the locks remain valid for `left`.
     ///
-    /// The watchdog's SIGTERM is slightly late, so that a running `rmctl` acts first and the
+    /// The front's SIGTERM is slightly late, so that a running keeper acts first and the
     /// command gets only one.
     pub(crate) fn delays(&self, left: Option<Duration>) -> SignalDelays {
         let margin = self.margin() - (self.margin() / 2).min(CHECK_INTERVAL_MAX);
@@ -147,14 +151,13 @@ impl LeaseWatch {
         }
     }
 
-    /// Records that the watchdog has terminated the command. Returns the message to show, if any.
+    /// Records that the front has terminated the command. Returns the message to show, if any.
     pub(crate) fn on_intervention(&mut self) -> Option<WatchAction> {
         (self.stage == LeaseHealth::Good).then(|| {
             self.stage = LeaseHealth::AboutToBeLost;
             WatchAction {
                 signal: None,
-                notice: "rmctl was suspended and could not renew the lease: the command was sent \
-                         SIGTERM",
+                notice: SUSPENDED_NOTICE,
             }
         })
     }

@@ -1,7 +1,7 @@
 //! Signal handling.
 
 use std::io;
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll};
 
 use nix::sys::signal::SigSet;
 use rustix::process::Signal;
@@ -9,6 +9,9 @@ use tokio::signal::unix::{SignalKind, signal};
 
 /// The signals that ask a program to terminate.
 pub(crate) const ENDING: [Signal; 4] = [Signal::HUP, Signal::INT, Signal::QUIT, Signal::TERM];
+
+/// The signals whose default action neither terminates nor stops a process.
+const HARMLESS: [Signal; 3] = [Signal::CHILD, Signal::CONT, Signal::URG];
 
 /// A stream of received signals.
 #[derive(Debug)]
@@ -22,10 +25,12 @@ impl Signals {
     ///
     /// A parent that ignores a signal (`nohup`, or `&` in a script) expects this program's children
     /// to ignore it too. Installing a handler would reset the signal to its default action in those
-    /// children.
+    /// children. That makes no difference for the [`HARMLESS`] signals.
     pub(crate) fn listen(wanted: &[Signal]) -> io::Result<Self> {
         let ignored = ignored_mask();
-        let is_heard = |signal: &Signal| ignored >> (signal.as_raw() - 1) & 1 == 0;
+        let is_heard = |signal: &Signal| {
+            HARMLESS.contains(signal) || ignored >> (signal.as_raw() - 1) & 1 == 0
+        };
         let heard: Vec<_> = wanted.iter().copied().filter(is_heard).collect();
         Self::listen_even_if_ignored(&heard)
     }
@@ -49,17 +54,10 @@ impl Signals {
         Ok(Self { streams })
     }
 
-    /// Waits for the next signal. This method is cancel safe.
+    /// Waits for the next signal. Signals that are pending together are returned in the order in
+    /// which they were requested. This method is cancel safe.
     pub(crate) async fn next(&mut self) -> Signal {
         std::future::poll_fn(|cx| self.poll_next(cx)).await
-    }
-
-    /// Returns a signal that the runtime has already collected, if there is one.
-    pub(crate) fn pending(&mut self) -> Option<Signal> {
-        match self.poll_next(&mut Context::from_waker(Waker::noop())) {
-            Poll::Ready(signal) => Some(signal),
-            Poll::Pending => None,
-        }
     }
 
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Signal> {
@@ -79,7 +77,8 @@ fn ignored_mask() -> u64 {
     parse_ignored(&status).unwrap_or(0)
 }
 
-fn parse_ignored(status: &str) -> Option<u64> {
+/// Parses that mask from the contents of a process's `status` file.
+pub(crate) fn parse_ignored(status: &str) -> Option<u64> {
     let mask = status
         .lines()
         .find_map(|line| line.strip_prefix("SigIgn:"))?;

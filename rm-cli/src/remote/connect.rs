@@ -60,6 +60,8 @@ pub(crate) struct SessionOptions {
     pub(crate) name: Option<String>,
     pub(crate) lease: Option<Duration>,
     pub(crate) reclaim: Reclaim,
+    /// Whether a background thread renews the lease, instead of the caller's runtime.
+    pub(crate) has_thread: bool,
     /// A custom type to register.
     pub(crate) declared: Option<DeclaredType>,
     /// A read-write lock whose credit is requested while connecting, which saves a round trip.
@@ -73,6 +75,7 @@ impl SessionOptions {
             name: Some(format!("rmctl@{}/{}", host_name(), std::process::id())),
             lease: None,
             reclaim: Reclaim::OnExit,
+            has_thread: true,
             declared: None,
             prefetch: None,
         }
@@ -145,6 +148,9 @@ impl SessionOptions {
         }
         if let Some(declared) = self.declared {
             builder = builder.register(declared);
+        }
+        if !self.has_thread {
+            builder = builder.without_thread();
         }
         match &self.reclaim {
             Reclaim::OnExit => builder,

@@ -10,7 +10,6 @@ use serde::Serialize;
 
 use super::lock::acquire::{self, Taken};
 use super::lock::selection::Selection;
-use super::lock::wait_for_termination;
 use crate::args::HoldArgs;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{Output, escape_text, hex, readable};
@@ -67,7 +66,7 @@ pub(crate) async fn run(
     let limit = CommandWait::of(&args.wanted);
     let selection = tokio::select! {
         selection = Selection::of(endpoints, &args.wanted, limit) => selection?,
-        signal = wait_for_termination(&mut signals) => return Ok(Exit::signaled(signal.as_raw())),
+        signal = signals.next() => return Ok(Exit::signaled(signal.as_raw())),
     };
     let names = selection.keys(names)?;
     let session = SessionOptions {
@@ -80,10 +79,11 @@ pub(crate) async fn run(
         } else {
             Reclaim::OnExit
         },
+        has_thread: true,
     };
     let client = tokio::select! {
         client = session.connect(endpoints, limit, output) => client?,
-        signal = wait_for_termination(&mut signals) => return Ok(Exit::signaled(signal.as_raw())),
+        signal = signals.next() => return Ok(Exit::signaled(signal.as_raw())),
     };
     let taking = acquire::take(
         &client,
@@ -108,7 +108,7 @@ async fn hold(
     let mut closed = stdin::closed();
     let taken: Taken = tokio::select! {
         taken = taking => taken?,
-        signal = wait_for_termination(signals) => return Ok(Exit::signaled(signal.as_raw())),
+        signal = signals.next() => return Ok(Exit::signaled(signal.as_raw())),
         _ = &mut closed => {
             let error = "standard input closed before the locks were acquired";
             return Err(Failure::new(Exit(args.wanted.conflict_exit_code), error)
@@ -119,7 +119,7 @@ async fn hold(
     let loss = tokio::select! {
         reason = taken.lost() => Some(reason),
         _ = &mut closed => None,
-        _ = wait_for_termination(signals) => None,
+        _ = signals.next() => None,
     };
     // If this process was suspended, it may learn of a lost lock and of a request to release the
     // locks at the same time. The loss takes precedence.

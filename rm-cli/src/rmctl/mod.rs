@@ -42,9 +42,6 @@ mod why;
 /// Runs `rmctl` with the arguments of the process.
 #[must_use]
 pub fn rmctl() -> ExitCode {
-    if let Some(exit) = lock::run_if_reexecuted() {
-        return exit;
-    }
     let args: Rmctl = match args::parse() {
         Ok(args) => args,
         Err(exit) => return exit.into(),
@@ -117,7 +114,7 @@ fn run(args: Rmctl, output: Output) -> Result<Exit, Failure> {
         RmctlCommand::Objects(args) => {
             one_thread()?.block_on(objects::run(endpoints, args, output))
         }
-        RmctlCommand::Op(op) => one_thread()?.block_on(op::run(endpoints, op, output)),
+        RmctlCommand::Op(op) => op::run(endpoints, op, output),
         RmctlCommand::Txn(txn) => one_thread()?.block_on(txn::run(endpoints, txn, output)),
         RmctlCommand::Types(args) => one_thread()?.block_on(types::run(endpoints, &args, output)),
         RmctlCommand::Wait(wait) => one_thread()?.block_on(wait::run(endpoints, &wait, output)),

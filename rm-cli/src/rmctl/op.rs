@@ -8,10 +8,12 @@ use rm_txn::TransactionId;
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use super::lock::supervision;
 use super::txn::{InheritedFences, locks_of_environment, object_admin};
 use crate::args::{OpArgs, OpCommand};
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{self, Output, duration, escape_text, plural, table};
+use crate::io::runtime::one_thread;
 
 mod run;
 
@@ -35,17 +37,17 @@ pub(crate) struct OperationLine {
     age_ms: u64,
 }
 
-pub(crate) async fn run(
-    endpoints: &[String],
-    args: OpArgs,
-    output: Output,
-) -> Result<Exit, Failure> {
+pub(crate) fn run(endpoints: &[String], args: OpArgs, output: Output) -> Result<Exit, Failure> {
     match args.command {
-        OpCommand::Run(args) => run::run(endpoints, &args, output).await,
-        OpCommand::Ls => list(endpoints, None, output).await,
-        OpCommand::Show { id } => list(endpoints, Some(id), output).await,
-        OpCommand::Phase { name } => phase(endpoints, &name).await,
-        OpCommand::End { id, reason, .. } => end(endpoints, id, &reason, output).await,
+        OpCommand::Run(args) => supervision::run(output, async |keeper| {
+            run::run(endpoints, &args, keeper, output).await
+        }),
+        OpCommand::Ls => one_thread()?.block_on(list(endpoints, None, output)),
+        OpCommand::Show { id } => one_thread()?.block_on(list(endpoints, Some(id), output)),
+        OpCommand::Phase { name } => one_thread()?.block_on(phase(endpoints, &name)),
+        OpCommand::End { id, reason, .. } => {
+            one_thread()?.block_on(end(endpoints, id, &reason, output))
+        }
     }
 }
 

@@ -7,7 +7,7 @@ use rm_test_support::cli::{Daemon, RMCTL};
 use rm_test_support::process::{Running, code, program};
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::killed::{is_granted, local_server, proc_file, wait_until, watchdog_of};
+use crate::killed::{is_granted, local_server, proc_file, wait_until};
 
 /// Work that prints its process ID and ignores SIGTERM.
 pub(crate) const STUBBORN: &str = "trap '' TERM; echo $$; exec sleep 100";
@@ -34,6 +34,10 @@ pub(crate) fn start(server: &Daemon, args: &[&str], script: &str, work: &str) ->
 pub(crate) fn is_alive(id: &str) -> bool {
     let status = proc_file(id, "status");
     !status.is_empty() && !status.contains("State:\tZ") && !status.contains("State:\tX")
+}
+
+pub(crate) fn is_stopped(id: &str) -> bool {
+    proc_file(id, "status").contains("State:\tT")
 }
 
 pub(crate) fn signal(id: &str, signal: Signal) {
@@ -74,7 +78,7 @@ fn work_in_another_group_is_dead_before_the_next_grant() {
         holder.signal(Signal::KILL);
         assert!(is_granted(&server, "20", &[]), "{script}");
         assert!(!is_alive(&work), "{script}");
-        // The nested watchdog was spared, and has made its own proof.
+        // The nested keeper was spared, and has made its own proof.
         assert!(is_granted(&server, "20", &["y"]), "{script}");
         holder.end();
     }
@@ -94,56 +98,62 @@ fn work_in_another_group_dies_with_rmctl_over_tcp() {
 }
 
 #[test]
-fn work_in_another_session_survives_and_delays_the_proof() {
+fn work_of_a_nested_call_whose_processes_are_killed_is_dead_before_the_next_grant() {
     let (server, _dir) = local_server();
-    let script = r#"(setsid sh -c "$WORK" &); read line"#;
-    let (holder, work) = start(&server, &["lock", "x"], script, PLAIN);
-    holder.signal(Signal::KILL);
-    assert!(!is_granted(&server, "0.3", &[]));
-    assert!(is_alive(&work));
-    signal(&work, Signal::KILL);
-    assert!(is_granted(&server, "20", &[]));
-}
-
-#[test]
-fn an_orphan_without_the_marker_prevents_the_proof() {
-    let (server, _dir) = local_server();
-    let script = r#"ulimit -Sx unlimited; timeout 100 sh -c "$WORK"; true"#;
-    let (mut holder, work) = start(&server, &["lock", "x"], script, "echo $$; read line");
-    holder.signal(Signal::KILL);
-    // The work is killed only if a routine scan has already seen it.
-    assert!(!is_granted(&server, "0.3", &[]) || !is_alive(&work));
-    holder.close_stdin();
-    holder.end();
-}
-
-#[test]
-fn a_killed_nested_watchdog_does_not_falsify_the_outer_proof() {
-    let (server, _dir) = local_server();
-    let script = format!(r#""$RMCTL" lock y -- bash -c '{UNDER_TIMEOUT}'; true"#);
+    let script = format!(r#""$RMCTL" lock y -- bash -c '{UNDER_TIMEOUT}'; read line"#);
     let (holder, work) = start(&server, &["lock", "x"], &script, STUBBORN);
-    let inner = parent_of(&parent_of(&parent_of(&work)));
-    kill_process(watchdog_of(&inner), Signal::KILL).expect("killed");
+    let keeper = parent_of(&parent_of(&parent_of(&work)));
+    let front = parent_of(&keeper);
+    signal(&front, Signal::STOP);
+    wait_until(|| is_stopped(&front));
+    signal(&keeper, Signal::KILL);
+
     holder.signal(Signal::KILL);
     assert!(is_granted(&server, "20", &[]));
     assert!(!is_alive(&work));
 }
 
 #[test]
-fn a_child_that_rmctl_inherited_is_not_signaled() {
+fn a_suspended_nested_call_keeps_its_lock_for_a_job_whose_parent_has_died() {
     let server = Daemon::start();
+    let nested = r#"echo $PPID; read line; setsid -fw sh -c "$WORK"; true"#;
+    let script = format!(r#""$RMCTL" lock x -- sh -c '{nested}'; true"#);
+    let (mut holder, keeper) = start(&server, &["lock", "outer"], &script, STUBBORN);
+    signal(&keeper, Signal::STOP);
+    wait_until(|| is_stopped(&keeper));
+    writeln!(holder.child.stdin.as_mut().expect("piped")).expect("written");
+    let work = holder.lines.next().expect("the work starts");
+
+    holder.signal(Signal::TERM);
+    wait_until(|| parent_of(&work) == keeper);
+    assert!(!is_granted(&server, "0.3", &[]));
+
+    signal(&work, Signal::KILL);
+    assert!(is_granted(&server, "20", &[]));
+}
+
+#[test]
+fn a_child_that_rmctl_inherited_is_not_signaled() {
     let script = r#"set -m; sleep 100 >&- 2>&- & echo $!
-        exec "$0" lock x -- sh -c 'echo in; read line'"#;
-    let mut shell = program("bash");
-    shell.args(["-c", script, &RMCTL]);
-    shell.env("RM_ENDPOINTS", &server.address);
-    let mut holder = Running::start(shell);
-    let unrelated = holder.lines.next().expect("an ID");
-    assert_eq!(holder.lines.next().as_deref(), Some("in"));
-    revoke(&server);
-    assert_eq!(holder.end().code(), Some(113));
-    assert!(is_alive(&unrelated));
-    signal(&unrelated, Signal::KILL);
+        exec "$0" lock x -- sh -c 'echo $PPID; read line'"#;
+    for kills_keeper in [false, true] {
+        let server = Daemon::start();
+        let mut shell = program("bash");
+        shell.args(["-c", script, &RMCTL]);
+        shell.env("RM_ENDPOINTS", &server.address);
+        let mut holder = Running::start(shell);
+        let unrelated = holder.lines.next().expect("an ID");
+        let keeper = holder.lines.next().expect("an ID");
+
+        if kills_keeper {
+            signal(&keeper, Signal::KILL);
+        } else {
+            revoke(&server);
+        }
+        assert_eq!(holder.end().code(), (!kills_keeper).then_some(113));
+        assert!(is_alive(&unrelated));
+        signal(&unrelated, Signal::KILL);
+    }
 }
 
 #[test]
@@ -202,26 +212,52 @@ fn a_command_that_ends_normally_leaves_its_background_jobs() {
     signal(&work, Signal::KILL);
 }
 
+/// Suspends the front or the keeper of the command whose first process is `command`.
+fn suspend(command: &str, generations: usize) -> String {
+    let id = (0..generations).fold(command.to_owned(), |id, _| parent_of(&id));
+    signal(&id, Signal::STOP);
+    id
+}
+
+/// The number of generations from a command to its keeper, and to its front.
+const KEEPER_AND_FRONT: [usize; 2] = [1, 2];
+
 #[test]
 fn the_command_of_a_suspended_rmctl_is_killed() {
-    let server = Daemon::start_with_lease("2s");
-    let (mut holder, work) = start(&server, &["lock", "x"], UNDER_TIMEOUT, STUBBORN);
-    holder.signal(Signal::STOP);
-    wait_until(|| !is_alive(&work));
-    holder.signal(Signal::CONT);
-    assert_eq!(holder.end().code(), Some(113));
+    let assert_killed = |generations| {
+        let server = Daemon::start_with_lease("2s");
+        let (mut holder, work) = start(&server, &["lock", "x"], UNDER_TIMEOUT, STUBBORN);
+        let suspended = suspend(&parent_of(&parent_of(&work)), generations);
+        wait_until(|| !is_alive(&work));
+        signal(&suspended, Signal::CONT);
+        assert_eq!(holder.end().code(), Some(113));
+    };
+    std::thread::scope(|scope| {
+        for generations in KEEPER_AND_FRONT {
+            scope.spawn(move || assert_killed(generations));
+        }
+    });
 }
 
 #[test]
-fn the_watchdog_of_a_suspended_rmctl_obeys_on_lost() {
-    let server = Daemon::start_with_lease("2s");
-    let run = |args| start(&server, args, r#"exec sh -c "$WORK""#, ECHO).0;
-    let mut term = run(&["lock", "--on-lost", "term", "x"]);
-    let mut notify = run(&["lock", "--on-lost", "notify", "y"]);
-    term.signal(Signal::STOP);
-    notify.signal(Signal::STOP);
-    assert!(is_granted(&server, "20", &["y"]));
-    assert_eq!(term.lines.next().as_deref(), Some("term"));
-    assert_echoes(&mut term);
-    assert_echoes(&mut notify);
+fn a_suspended_rmctl_obeys_on_lost() {
+    let assert_obeyed = |generations| {
+        let server = Daemon::start_with_lease("2s");
+        let run = |args| {
+            let (holder, command) = start(&server, args, r#"exec sh -c "$WORK""#, ECHO);
+            suspend(&command, generations);
+            holder
+        };
+        let mut term = run(&["lock", "--on-lost", "term", "x"]);
+        let mut notify = run(&["lock", "--on-lost", "notify", "y"]);
+        assert!(is_granted(&server, "20", &["y"]));
+        assert_eq!(term.lines.next().as_deref(), Some("term"));
+        assert_echoes(&mut term);
+        assert_echoes(&mut notify);
+    };
+    std::thread::scope(|scope| {
+        for generations in KEEPER_AND_FRONT {
+            scope.spawn(move || assert_obeyed(generations));
+        }
+    });
 }

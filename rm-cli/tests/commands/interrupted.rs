@@ -58,6 +58,30 @@ fn a_file_lock_is_kept_although_the_command_dies_before_rmctl_handles_its_signal
 }
 
 #[test]
+fn a_file_stays_locked_until_the_work_of_a_killed_keeper_is_dead() {
+    let (server, file) = (Daemon::start(), tempfile::NamedTempFile::new().unwrap());
+    let path = file.path().to_str().unwrap();
+    let args = ["lock", "--file", "--close", path];
+    let (holder, work) = start(&server, &args, BACKGROUND, STUBBORN);
+    let keeper = parent_of(&parent_of(&work));
+    let is_free = |wait| {
+        server
+            .run(&["lock", "--file", "-w", wait, path, "--", "true"])
+            .status
+            .success()
+    };
+
+    holder.signal(Signal::STOP);
+    signal(&keeper, Signal::KILL);
+    wait_until(|| !is_alive(&keeper));
+    assert!(!is_free("0"));
+
+    holder.signal(Signal::CONT);
+    assert!(is_free("20"));
+    assert!(!is_alive(&work));
+}
+
+#[test]
 fn another_signal_kills_the_work() {
     let server = Daemon::start();
     let (mut holder, work) = interrupt(&server, &["lock", "x"], Signal::INT);

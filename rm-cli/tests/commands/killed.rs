@@ -1,14 +1,17 @@
 //! Tests of how long a killed `rmctl` blocks its locks. The servers' lease is longer than any test.
 
 use std::fs;
-use std::time::Instant;
+use std::os::unix::process::ExitStatusExt as _;
+use std::time::{Duration, Instant};
 
+use rm_test_support::cli::Daemon;
 use rm_test_support::cli::agent::Agent;
-use rm_test_support::cli::{Daemon, RMCTL};
 use rm_test_support::process::{Running, TIMEOUT, code, stderr, stdout};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 
-/// A command with a child process. It prints the ID of its `rmctl`.
+use crate::descendants::{is_stopped, signal};
+
+/// A command with a child process. It prints the ID of its keeper.
 const JOB: [&str; 4] = ["--", "sh", "-c", "sleep 1000 & echo $PPID; wait"];
 
 /// Starts a server whose `address` is a Unix socket.
@@ -36,18 +39,17 @@ pub(crate) fn wait_until(condition: impl Fn() -> bool) {
     let started = Instant::now();
     while !condition() {
         assert!(started.elapsed() < TIMEOUT, "the condition never holds");
-        std::thread::yield_now();
+        std::thread::park_timeout(Duration::from_millis(2));
     }
 }
 
-pub(crate) fn watchdog_of(rmctl: &str) -> Pid {
+/// Returns the process ID of the only child of `rmctl`.
+fn keeper_of(rmctl: &Running) -> String {
+    let is_child =
+        |id: &String| proc_file(id, "status").contains(&format!("PPid:\t{}\n", rmctl.child.id()));
     let entries = fs::read_dir("/proc").expect("Linux").flatten();
-    let mut ids = entries.filter_map(|it| it.file_name().to_str()?.parse::<i32>().ok());
-    let found = ids.find(|id| {
-        proc_file(id, "status").contains(&format!("PPid:\t{rmctl}\n"))
-            && proc_file(id, "cmdline").contains("__watchdog")
-    });
-    found.and_then(Pid::from_raw).expect("a watchdog")
+    let mut ids = entries.filter_map(|entry| entry.file_name().into_string().ok());
+    ids.find(is_child).expect("a keeper")
 }
 
 pub(crate) fn is_granted(server: &Daemon, wait: &str, flags: &[&str]) -> bool {
@@ -102,26 +104,44 @@ fn no_reclaim_on_exit_keeps_the_lock() {
 }
 
 #[test]
-fn killed_watchdog_proves_nothing() {
+fn locks_are_not_reclaimed_if_both_processes_are_killed() {
     let (server, _dir) = local_server();
-    let mut holder = server.hold(&["x"], "read line");
-    let watchdog = watchdog_of(&holder.child.id().to_string());
-    kill_process(watchdog, Signal::KILL).expect("killed");
+    let mut holder = server.hold(&["x"], "echo $PPID; read line");
+    let keeper = holder.lines.next().expect("an ID");
+
+    // The stopped front cannot react to the keeper's death.
+    holder.signal(Signal::STOP);
+    signal(&keeper, Signal::KILL);
     holder.signal(Signal::KILL);
+
+    // The output ends because the parent-death signal has killed the command.
     holder.end();
     assert!(!is_granted(&server, "0.3", &[]));
 }
 
 #[test]
-fn outer_lock_is_kept_until_a_nested_command_is_dead() {
+fn killing_the_parent_of_the_command_kills_rmctl() {
     let (server, _dir) = local_server();
-    let (holder, inner) = start(&server, &["lock", "x", "--", &RMCTL, "lock", "inner"]);
-    // While this end of its pipe is open, the inner watchdog does not kill its group.
-    let pipe = format!("/proc/{}/fd/0", watchdog_of(&inner).as_raw_pid());
-    let pipe = fs::File::options().write(true).open(pipe).expect("a pipe");
+    let output = server.run(&["lock", "x", "--", "sh", "-c", "kill -9 $PPID; sleep 100"]);
+    assert_eq!(output.status.signal(), Some(Signal::KILL.as_raw()));
+}
+
+#[test]
+fn killing_rmctl_by_its_name_or_arguments_misses_the_keeper() {
+    let (server, _dir) = local_server();
+    let (_holder, keeper) = start(&server, &["lock", "x"]);
+    assert_eq!(proc_file(&keeper, "comm").trim_end(), "rm-keeper");
+    let arguments = proc_file(&keeper, "cmdline");
+    assert_eq!(arguments.trim_end_matches('\0'), "rm-keeper");
+}
+
+#[test]
+fn suspended_keeper_kills_the_command_of_a_killed_rmctl() {
+    let (server, _dir) = local_server();
+    let (holder, keeper) = start(&server, &["lock", "x"]);
+    signal(&keeper, Signal::STOP);
+    wait_until(|| is_stopped(&keeper));
     holder.signal(Signal::KILL);
-    assert!(!is_granted(&server, "0.3", &[]));
-    drop(pipe);
     assert!(is_granted(&server, "20", &[]));
 }
 
@@ -134,14 +154,37 @@ fn command_that_is_killed_while_waiting_strands_nothing() {
 }
 
 #[test]
-fn watchdog_that_is_killed_during_the_wait_is_replaced() {
+fn keeper_that_is_killed_while_waiting_strands_nothing() {
     let (server, _dir) = local_server();
+    let (waiter, _blocker) = start_waiter(&server);
+    signal(&keeper_of(&waiter), Signal::KILL);
+    assert!(is_granted(&server, "20", &[]));
+}
+
+#[test]
+fn suspended_waiter_loses_its_locks_and_does_not_start_its_command() {
+    let server = Daemon::start_with_lease("2s");
     let (mut waiter, mut blocker) = start_waiter(&server);
-    let watchdog = watchdog_of(&waiter.child.id().to_string());
-    kill_process(watchdog, Signal::KILL).expect("killed");
-    wait_until(|| proc_file(watchdog.as_raw_pid(), "status").contains("State:\tZ"));
+    waiter.signal(Signal::STOP);
     blocker.close_stdin();
-    assert_eq!(waiter.end().code(), Some(0));
+    assert!(is_granted(&server, "20", &["y"]));
+
+    waiter.signal(Signal::CONT);
+    assert_eq!(waiter.end().code(), Some(75));
+}
+
+#[test]
+fn keeper_of_a_killed_rmctl_does_not_wait_for_a_dead_server() {
+    let (server, _dir) = local_server();
+    let mut holder = server.hold(&["x"], "echo $$; read line");
+    let command = holder.lines.next().expect("an ID");
+    drop(server);
+    holder.close_stdin();
+    wait_until(|| proc_file(&command, "status").is_empty());
+
+    // The output ends when the keeper has exited.
+    holder.signal(Signal::KILL);
+    assert_eq!(holder.lines.next(), None);
 }
 
 #[test]

@@ -6,6 +6,8 @@ mod demo;
 #[cfg(target_os = "linux")]
 mod descendants;
 mod doctor;
+#[cfg(target_os = "linux")]
+mod endings;
 mod files;
 #[cfg(target_os = "linux")]
 mod flock;

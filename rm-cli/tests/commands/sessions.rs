@@ -6,8 +6,8 @@ use rm_test_support::cli::{Daemon, RMCTL};
 use rm_test_support::process::{Running, program};
 use rustix::process::Signal;
 
-use crate::descendants::{PLAIN, STUBBORN, is_alive, parent_of, revoke, signal, start};
-use crate::killed::{is_granted, local_server, proc_file, wait_until};
+use crate::descendants::{PLAIN, STUBBORN, is_alive, revoke, start};
+use crate::killed::{is_granted, local_server, wait_until};
 
 /// A script that waits for a job in a new session, like `su` but without privileges.
 const AWAITED: &str = r#"setsid -fw sh -c "$WORK"; true"#;
@@ -45,15 +45,24 @@ fn a_lost_lock_stops_an_awaited_job() {
 }
 
 #[test]
-fn a_lost_lock_stops_a_background_job_during_wait() {
-    for shell in ["bash", "sh"] {
+fn a_background_job_becomes_work_again_when_its_shell_waits() {
+    let assert_stopped = |shell: &str| {
         let server = Daemon::start();
-        let script = format!(r#"{shell} -c 'setsid sh -c "$WORK" & wait'"#);
-        let (_holder, work) = start(&server, &["lock", "x"], &script, STUBBORN);
-        wait_until(|| proc_file(parent_of(&work), "status").contains("State:\tS"));
+        // The second daemon is recognized only after a walk has seen the shell in `wait`.
+        let lines = r#"setsid sh -c "$WORK" & read line; (setsid -f sleep 9 >&- 2>&- &) ; wait"#;
+        let script = format!("{shell} -c '{lines}'");
+        let (mut holder, work) = start(&server, &["lock", "--verbose", "x"], &script, STUBBORN);
+        assert!(holder.errors.find(&format!("{work} is a daemon")).is_some());
+        holder.close_stdin();
+        assert!(holder.errors.find("is a daemon").is_some());
+
         revoke(&server);
         wait_until(|| !is_alive(&work));
-    }
+    };
+    std::thread::scope(|scope| {
+        scope.spawn(|| assert_stopped("bash"));
+        scope.spawn(|| assert_stopped("sh"));
+    });
 }
 
 #[test]
@@ -69,38 +78,7 @@ fn a_lost_lock_stops_a_job_under_su() {
 }
 
 #[test]
-fn a_lost_lock_spares_a_daemon() {
-    for script in [
-        r#"setsid sh -c "$WORK" & read line"#,
-        r#"setsid sh -c "$WORK" & exec sleep 100"#,
-        r#"sleep 100 & setsid sh -c "$WORK" & wait %1"#,
-        r#"setsid env --default-signal=INT sh -c "$WORK" & read line"#,
-        r#"id=$(setsid -f sh -c "$WORK"); echo $id; read line"#,
-        r#""$RMCTL" lock y -- sh -c 'id=$(setsid -f sh -c "$WORK"); echo $id; read line'"#,
-    ] {
-        let server = Daemon::start();
-        let daemon = "echo $$; exec sleep 100 >&- 2>&-";
-        let (mut holder, id) = start(&server, &["lock", "x"], script, daemon);
-        revoke(&server);
-        assert_eq!(holder.end().code(), Some(113), "{script}");
-        assert!(is_alive(&id), "{script}");
-        signal(&id, Signal::KILL);
-    }
-}
-
-#[test]
-fn an_awaited_job_is_dead_before_the_next_grant() {
-    let (server, _dir) = local_server();
-    for (ending, work) in [(Signal::TERM, PLAIN), (Signal::KILL, STUBBORN)] {
-        let (holder, id) = start(&server, &["lock", "x"], AWAITED, work);
-        holder.signal(ending);
-        assert!(is_granted(&server, "20", &[]), "{ending:?}");
-        assert!(!is_alive(&id), "{ending:?}");
-    }
-}
-
-#[test]
-fn the_watchdog_kills_a_job_whose_parent_an_earlier_signal_has_killed() {
+fn a_killed_rmctl_kills_a_job_whose_parent_an_earlier_signal_has_killed() {
     let server = Daemon::start();
     let (holder, work) = start(&server, &["lock", "x"], AWAITED, STUBBORN);
     holder.signal(Signal::TERM);
@@ -110,33 +88,49 @@ fn the_watchdog_kills_a_job_whose_parent_an_earlier_signal_has_killed() {
 }
 
 #[test]
-fn the_watchdog_of_a_suspended_rmctl_kills_an_awaited_job() {
+fn a_suspended_rmctl_kills_an_awaited_job() {
     let server = Daemon::start_with_lease("2s");
     let (holder, work) = start(&server, &["lock", "x"], AWAITED, STUBBORN);
     holder.signal(Signal::STOP);
     wait_until(|| !is_alive(&work));
 }
 
-#[test]
-fn a_process_that_cannot_be_killed_is_reported() {
-    // Without `CAP_KILL`, root cannot signal the processes of another user.
+/// Starts `script` under the `locks`, in an `rmctl` that cannot signal the user `setpriv --reuid=1`.
+/// Returns the first line of the script too, or `None` if the test must be skipped.
+fn start_without_cap_kill(
+    server: &Daemon,
+    locks: &[&str],
+    script: &str,
+) -> Option<(Running, String)> {
     let restricted = ["--bounding-set=-kill", "--inh-caps=-kill"];
-    let other_user = "setpriv --reuid=1";
-    if !is_permitted(&format!(
-        "setpriv {} {other_user} true",
-        restricted.join(" ")
-    )) {
-        return;
+    let probe = format!("setpriv {} setpriv --reuid=1 true", restricted.join(" "));
+    if !is_permitted(&probe) {
+        return None;
     }
 
+    let mut command = program("setpriv");
+    command
+        .args(restricted)
+        .arg(&*RMCTL)
+        .arg("lock")
+        .args(locks);
+    command.args(["--", "sh", "-c", script]);
+    command.env("RM_ENDPOINTS", &server.address);
+    let holder = Running::start(command);
+    let work = holder.lines.next().expect("the work starts");
+    Some((holder, work))
+}
+
+/// A job of another user, which runs until its input closes.
+const UNKILLABLE: &str = "setpriv --reuid=1 sh -c 'echo $$; read line'";
+
+#[test]
+fn a_process_that_cannot_be_killed_is_reported() {
     let assert_reported = |script: String| {
         let server = Daemon::start();
-        let mut command = program("setpriv");
-        command.args(restricted).arg(&*RMCTL);
-        command.args(["lock", "x", "--", "sh", "-c", &script]);
-        command.env("RM_ENDPOINTS", &server.address);
-        let mut holder = Running::start(command);
-        let work = holder.lines.next().expect("the work starts");
+        let Some((mut holder, work)) = start_without_cap_kill(&server, &["x"], &script) else {
+            return;
+        };
 
         revoke(&server);
         let notice = holder.errors.find("cannot stop").expect("a notice");
@@ -144,9 +138,29 @@ fn a_process_that_cannot_be_killed_is_reported() {
         holder.close_stdin();
         assert_eq!(holder.end().code(), Some(113));
     };
-    let job = format!("{other_user} sh -c 'echo $$; read line'");
     std::thread::scope(|scope| {
-        scope.spawn(|| assert_reported(format!("{job}; true")));
-        scope.spawn(|| assert_reported(format!("exec {job}")));
+        scope.spawn(|| assert_reported(format!("{UNKILLABLE}; true")));
+        scope.spawn(|| assert_reported(format!("exec {UNKILLABLE}")));
+    });
+}
+
+#[test]
+fn a_valid_lock_is_kept_for_a_process_that_cannot_be_killed() {
+    let assert_kept = |end: fn(&Daemon, &Running)| {
+        let (server, _dir) = local_server();
+        let script = format!("{UNKILLABLE}; true");
+        let Some((mut holder, _)) = start_without_cap_kill(&server, &["x", "y"], &script) else {
+            return;
+        };
+
+        end(&server, &holder);
+        assert!(holder.errors.find("cannot stop").is_some());
+        assert!(!is_granted(&server, "0.3", &["y"]));
+        holder.close_stdin();
+        assert!(is_granted(&server, "20", &["y"]));
+    };
+    std::thread::scope(|scope| {
+        scope.spawn(|| assert_kept(|_, holder| holder.signal(Signal::KILL)));
+        scope.spawn(|| assert_kept(|server, _| revoke(server)));
     });
 }

@@ -18,33 +18,33 @@ struct TerminalUser {
     child: ChildGuard,
 }
 
+/// Opens a pseudo-terminal. Returns the user's end and the program's end.
+pub(crate) fn open_terminal() -> (File, File) {
+    let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
+    let master = openpt(flags).expect("a terminal");
+    grantpt(&master).expect("granted");
+    unlockpt(&master).expect("unlocked");
+
+    let path = ptsname(&master, Vec::new()).expect("a name");
+    let path = path.to_str().expect("a plain path");
+    let terminal = OpenOptions::new().read(true).write(true).open(path);
+    (File::from(master), terminal.expect("opened"))
+}
+
 impl TerminalUser {
     fn starts(daemon: &Daemon, script: &str) -> Self {
-        let master = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC)
-            .expect("a terminal");
-        grantpt(&master)
-            .and_then(|()| unlockpt(&master))
-            .expect("ours");
-        let path = ptsname(&master, Vec::new()).expect("a name");
-        let path = path.to_str().expect("a plain path");
-        let terminal = || {
-            OpenOptions::new()
-                .read(true)
-                .write(true)
-                .open(path)
-                .expect("opened")
-        };
+        Self::runs(daemon, &[&RMCTL, "lock", "x", "--", "sh", "-c", script])
+    }
+
+    fn runs(daemon: &Daemon, args: &[&str]) -> Self {
+        let (keys, terminal) = open_terminal();
+        let stream = || terminal.try_clone().expect("cloned");
         let mut command = program("setsid");
-        command.args(["--ctty", &RMCTL, "lock", "x", "--", "sh", "-c", script]);
+        command.arg("--ctty").args(args);
         command.env("RM_ENDPOINTS", &daemon.address);
-        command
-            .stdin(terminal())
-            .stdout(terminal())
-            .stderr(terminal());
+        command.stdin(stream()).stdout(stream()).stderr(stream());
         let child = ChildGuard::spawn(&mut command).expect("util-linux has setsid");
-        // `command` holds handles to the terminal, which would otherwise keep it open.
-        drop(command);
-        let keys = File::from(master);
+
         let screen = Lines::of(keys.try_clone().expect("cloned"));
         Self {
             keys,
@@ -97,6 +97,21 @@ fn ctrl_z_without_a_shell_does_not_leave_the_command_stopped() {
     assert!(person.sees("name?"));
     person.types(CTRL_Z);
     person.types(b"Ada\n");
+    assert!(person.sees("hello Ada"));
+    assert_eq!(person.code(), Some(0));
+}
+
+#[test]
+fn ctrl_z_stops_the_job_until_the_shell_resumes_it() {
+    let daemon = Daemon::start();
+    let job = r#""$0" lock x -- sh -c 'echo name?; read name; echo hello $name'"#;
+    let script = format!("set -m; {job}; echo stopped with $?; read line; fg >/dev/null");
+    let mut person = TerminalUser::runs(&daemon, &["bash", "-c", &script, &RMCTL]);
+    assert!(person.sees("name?"));
+    person.types(CTRL_Z);
+    assert!(person.sees("stopped with 148"));
+
+    person.types(b"resume\nAda\n");
     assert!(person.sees("hello Ada"));
     assert_eq!(person.code(), Some(0));
 }

@@ -49,7 +49,7 @@ pub(crate) struct Taken {
 enum Guards {
     ReadWrite(AllGuards, LockMode),
     InTurn(GuardsInTurn, AnyMode),
-    Files(files::FileGuards),
+    Files(files::FileNames),
     Operation(Box<Working>),
 }
 
@@ -326,8 +326,8 @@ async fn ask(
     Ok(Guards::ReadWrite(request.await?, mode))
 }
 
-impl From<files::FileGuards> for Taken {
-    fn from(guards: files::FileGuards) -> Self {
+impl From<files::FileNames> for Taken {
+    fn from(guards: files::FileNames) -> Self {
         Self {
             guards: Guards::Files(guards),
             domain: None,
@@ -438,6 +438,16 @@ impl Taken {
             Guards::InTurn(guards, _) => guards.valid_for(),
             Guards::Files(_) => None,
             Guards::Operation(working) => working.operation.valid_for(),
+        }
+    }
+
+    /// Returns `true` unless all the locks are lost.
+    pub(crate) fn has_valid_lock(&self) -> bool {
+        match &self.guards {
+            Guards::ReadWrite(guards, _) => guards.iter().any(|(_, guard)| guard.is_valid()),
+            Guards::InTurn(guards, _) => guards.has_valid_lock(),
+            Guards::Files(_) => true,
+            Guards::Operation(working) => working.operation.is_valid(),
         }
     }
 

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
+use std::os::fd::BorrowedFd;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -18,6 +19,12 @@ use crate::io::output::{Output, escape_text, readable};
 #[derive(Debug)]
 pub(crate) struct FileGuards {
     held: Vec<(OsString, FileGuard)>,
+}
+
+/// The sorted names of a set of locked files, and their mode.
+#[derive(Debug)]
+pub(crate) struct FileNames {
+    names: Vec<OsString>,
     mode: Mode,
 }
 
@@ -51,17 +58,13 @@ impl FileGuards {
             }
             held.push((name.clone(), guard));
         }
-        held.sort_by(|(one, _), (other, _)| one.cmp(other));
-        Ok(Self { held, mode })
+        Ok(Self { held })
     }
 
-    /// Returns other guards for the same holds.
-    pub(super) fn share(&self) -> Self {
+    /// Returns the descriptors that hold the locks.
+    pub(super) fn descriptors(&self) -> Vec<BorrowedFd<'_>> {
         let held = self.held.iter();
-        Self {
-            held: held.map(|(name, it)| (name.clone(), it.share())).collect(),
-            mode: self.mode,
-        }
+        held.map(|(_, guard)| guard.descriptor()).collect()
     }
 
     /// Warns about each path that no longer names the locked file.
@@ -75,6 +78,18 @@ impl FileGuards {
             output.notice("rmctl", &text);
         }
     }
+}
+
+impl FileNames {
+    /// Lists the files that [`FileGuards::take`] has locked for the same arguments.
+    pub(super) fn of(names: &[OsString], args: &LockArgs) -> Self {
+        let mut names: Vec<_> = in_order(names).cloned().collect();
+        names.sort_unstable();
+        Self {
+            names,
+            mode: mode(args),
+        }
+    }
 
     pub(crate) const fn mode(&self) -> &'static str {
         match self.mode {
@@ -84,7 +99,7 @@ impl FileGuards {
     }
 
     pub(crate) fn names(&self) -> impl Iterator<Item = &[u8]> {
-        self.held.iter().map(|(name, _)| name.as_bytes())
+        self.names.iter().map(|name| name.as_bytes())
     }
 }
 

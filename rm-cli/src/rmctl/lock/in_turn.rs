@@ -62,6 +62,12 @@ impl GuardsInTurn {
         held.filter_map(|(_, guard)| guard.valid_for()).min()
     }
 
+    /// Returns `true` unless all the locks are lost.
+    pub(crate) fn has_valid_lock(&self) -> bool {
+        let mut held = self.held.iter();
+        held.any(|(_, guard)| guard.valid_for() != Some(Duration::ZERO))
+    }
+
     /// Waits until any of the locks is lost.
     pub(crate) async fn lost(&self) -> LostLock {
         let losses = self

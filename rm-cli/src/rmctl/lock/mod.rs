@@ -8,30 +8,22 @@
 //! files          file locks, for `--file`, which need no server
 //! descriptor     file locks on an inherited descriptor, without a command
 //! causes         explains why a lock is not granted
-//! exec           starts the command so that it dies when rmctl does
-//! process_table  reads the system's processes from /proc
-//! lineage        makes the command's orphans recognizable
-//! sessions       distinguishes the command's jobs in other sessions from daemons
-//! descendants    finds and signals the command's descendants, and proves that they are dead
-//! watchdog       stops the command when rmctl is gone or suspended
-//! terminal       hands the terminal to the command, so that it receives Ctrl-C and Ctrl-Z
 //! environment    sets the command's environment variables
-//! supervision    listens for signals before the command starts
-//! guard          starts the command, and stops it and its descendants
-//! child          supervises the command: signals, the lease and the exit code
+//! supervision    runs the command, and stops its work before the locks are released
 //! ```
 
 use std::env;
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt as _;
-use std::process::{Command, ExitCode};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use rm_node::Client;
-use rustix::process::Signal;
+use rustix::io::{FdFlags, fcntl_setfd};
 
 use self::selection::Selection;
 use crate::args::LockArgs;
+use crate::host::lease_watch::LeaseWatch;
 use crate::io::exit::{Exit, Failure};
 use crate::io::inherited;
 use crate::io::output::{Output, duration, readable};
@@ -43,63 +35,40 @@ use crate::remote::wait_limit::CommandWait;
 
 pub(crate) mod acquire;
 mod causes;
-pub(crate) mod child;
-mod descendants;
 mod descriptor;
 pub(crate) mod environment;
-mod exec;
 mod files;
-mod guard;
 mod in_turn;
-mod lineage;
-mod process_table;
 pub(super) mod selection;
-mod sessions;
 pub(crate) mod supervision;
 mod target;
-mod terminal;
-mod watchdog;
 
 use self::acquire::Taken;
-use self::child::CommandEnd;
-pub(crate) use self::exec::cannot_run;
-use self::guard::EndCause;
-use self::supervision::{Supervision, is_stop_request};
+use self::files::{FileGuards, FileNames};
+use self::supervision::child::{self, CommandEnd};
+pub(crate) use self::supervision::exec::cannot_run;
+use self::supervision::guard::EndCause;
+use self::supervision::{FORWARDED, Front, Keeper, is_stop_request, refused};
 use self::target::LockTarget;
-
-/// Runs this process as a helper of `rmctl lock`, if it was started as one. Returns `None`
-/// otherwise.
-///
-/// A helper process is recognized by its first argument. It reads none of `rmctl`'s flags,
-/// environment variables or files. These settings were valid when the lock was requested, and later
-/// changes to them must not prevent the command from running.
-pub(crate) fn run_if_reexecuted() -> Option<ExitCode> {
-    let args: Vec<OsString> = env::args_os().skip(1).collect();
-    let (is_json, done) = match args.first().and_then(|first| first.to_str())? {
-        exec::EXEC => {
-            let is_json = args.get(1).is_some_and(|form| form == "json");
-            let number = |index: usize| args.get(index)?.to_str()?.parse().ok();
-            let [parent, report] = [2, 3].map(|index| number(index).unwrap_or_default());
-            let command = args.get(4..).unwrap_or_default();
-            (is_json, Err(exec::run(parent, report, command)))
-        }
-        process_table::WATCHDOG => (false, watchdog::run()),
-        _ => return None,
-    };
-    Some(Output::new(is_json).finish("rmctl", done))
-}
 
 pub(crate) fn run(endpoints: &[String], args: &LockArgs, output: Output) -> Result<Exit, Failure> {
     let done = if args.is_for_descriptor() {
         run_for_descriptor(args, output)
     } else {
         let target = LockTarget::of(args, env::var_os("SHELL").as_deref())?;
-        if args.file {
-            one_thread()?.block_on(run_with_files(&target, args, output))
+        if !args.file {
+            supervision::run(output, async |keeper| {
+                let command = run_with_server(endpoints, &target, args, keeper, output);
+                old_servers::explain(endpoints, args.wanted.newer_flag(), command).await
+            })
+        } else if args.no_fork && !args.close {
+            // With `--close`, only `rmctl` holds the locks, so it has to keep running.
+            one_thread()?.block_on(exec_with_files(&target, args, output))
         } else {
-            let command = run_with_server(endpoints, &target, args, output);
-            let feature = args.wanted.newer_flag();
-            one_thread()?.block_on(old_servers::explain(endpoints, feature, command))
+            supervision::run_in_both(
+                async |front| hold_files(&target, args, front, output).await,
+                async |keeper| run_with_files(&target, args, keeper, output).await,
+            )
         }
     };
     match done {
@@ -117,39 +86,72 @@ fn run_for_descriptor(args: &LockArgs, output: Output) -> Result<Exit, Failure> 
     Ok(Exit::OK)
 }
 
-async fn run_with_files(
+/// Locks the files, and replaces this process with the command.
+async fn exec_with_files(
     target: &LockTarget,
     args: &LockArgs,
     output: Output,
 ) -> Result<Exit, Failure> {
-    let mut supervision = Supervision::new()?;
+    let signals = Signals::listen(&FORWARDED);
+    let mut signals =
+        signals.map_err(|error| Failure::system("cannot listen for signals", &error))?;
+
+    let started = Instant::now();
+    let _files = tokio::select! {
+        files = FileGuards::take(&target.names, args) => files?,
+        signal = signals.next() => return Ok(Exit::signaled(signal.as_raw())),
+    };
+    let command = &target.command;
+    report_grant(args, started, command, output);
+
+    let taken = Taken::from(FileNames::of(&target.names, args));
+    let mut program = Command::new(&command[0]);
+    environment::export(&taken, program.args(&command[1..]));
+    inherited::pass_all(&mut program);
+    Err(cannot_run(&command[0], &program.exec()))
+}
+
+/// Locks the files in the front, and holds them until the keeper has exited.
+async fn hold_files(
+    target: &LockTarget,
+    args: &LockArgs,
+    mut front: Front,
+    output: Output,
+) -> Result<Exit, Failure> {
     let started = Instant::now();
     let files = tokio::select! {
-        files = files::FileGuards::take(&target.names, args) => files?,
-        signal = wait_for_termination(&mut supervision.signals) => return Ok(Exit::signaled(signal.as_raw())),
+        files = FileGuards::take(&target.names, args) => files?,
+        signal = front.interrupted() => return Ok(Exit::signaled(signal.as_raw())),
     };
-    let (taken, command) = (Taken::from(files.share()), &target.command);
-    report_grant(args, started, command, output);
-    // With `--close`, only `rmctl` holds the locks, so it has to keep running.
-    if args.no_fork && !args.close {
-        let mut program = Command::new(&command[0]);
-        environment::export(&taken, program.args(&command[1..]));
-        inherited::pass_all(&mut program);
-        return Err(cannot_run(&command[0], &program.exec()));
-    }
-    let done = child::run(
-        &taken,
-        Duration::ZERO,
-        command,
-        args.on_lost,
-        &mut supervision,
-        output,
-    )
-    .await;
+    report_grant(args, started, &target.command, output);
+
+    front.send_files(&files.descriptors()).map_err(refused)?;
+    let done = front.run(output).await;
     if !args.quiet {
         files.report_replaced(output);
     }
-    Ok(done?.exit)
+    done
+}
+
+/// Runs the command in the keeper, once the front has locked the files.
+async fn run_with_files(
+    target: &LockTarget,
+    args: &LockArgs,
+    keeper: &mut Keeper,
+    output: Output,
+) -> Result<Exit, Failure> {
+    let files = keeper.receive_files().map_err(refused)?;
+    if args.close {
+        let keep_from_command = |file| fcntl_setfd(file, FdFlags::CLOEXEC);
+        let closed = files.iter().try_for_each(keep_from_command);
+        closed.map_err(|error| refused(error.into()))?;
+    }
+
+    let taken = Taken::from(FileNames::of(&target.names, args));
+    let watch = LeaseWatch::new(args.on_lost, Duration::ZERO);
+    keeper.is_verbose = args.verbose;
+    let end = child::run(&taken, watch, &target.command, keeper, output).await?;
+    Ok(end.exit)
 }
 
 /// Prints the messages of `--verbose` for locks that were requested at `started`.
@@ -173,29 +175,26 @@ async fn run_with_server(
     endpoints: &[String],
     target: &LockTarget,
     args: &LockArgs,
+    keeper: &mut Keeper,
     output: Output,
 ) -> Result<Exit, Failure> {
     let names = target.keys()?;
-    let mut supervision = Supervision::new()?;
     let progress = if args.quiet { output.quiet() } else { output };
     let limit = CommandWait::of(&args.wanted);
     let selection = tokio::select! {
         selection = Selection::of(endpoints, &args.wanted, limit) => selection?,
-        signal = wait_for_termination(&mut supervision.signals) => return Ok(Exit::signaled(signal.as_raw())),
+        signal = keeper.interrupted() => return Ok(Exit::signaled(signal.as_raw())),
     };
     let names = selection.keys(names)?;
     let session = SessionOptions {
         name: None,
         declared: selection.declared(),
         prefetch: selection.prefetch(&names),
-        lease: args.wanted.session.lease,
-        reclaim: supervision
-            .watchdog
-            .offer_proof(endpoints, &args.wanted.session),
+        ..keeper.session(&args.wanted.session)
     };
     let client = tokio::select! {
         client = session.connect(endpoints, limit, progress) => client?,
-        signal = wait_for_termination(&mut supervision.signals) => return Ok(Exit::signaled(signal.as_raw())),
+        signal = keeper.interrupted() => return Ok(Exit::signaled(signal.as_raw())),
     };
     let taking = acquire::take(
         &client,
@@ -205,12 +204,12 @@ async fn run_with_server(
         limit,
         progress,
     );
-    let done = run_over(&client, taking, target, args, &mut supervision, output).await;
+    let done = run_over(&client, taking, target, args, keeper, output).await;
 
     // Return the locks immediately, even if the command failed.
     let cause = done.as_ref().map(|end| end.cause);
     let is_aborted = matches!(cause, Err(_) | Ok(EndCause::Interrupted(_)));
-    disconnect(&client, is_aborted).await;
+    keeper.complete(disconnect(&client, is_aborted)).await;
     Ok(done?.exit)
 }
 
@@ -219,13 +218,13 @@ async fn run_over(
     taking: impl Future<Output = Result<Taken, Failure>>,
     target: &LockTarget,
     args: &LockArgs,
-    supervision: &mut Supervision,
+    keeper: &mut Keeper,
     output: Output,
 ) -> Result<CommandEnd, Failure> {
     let started = Instant::now();
     let taken: Taken = tokio::select! {
         taken = taking => taken?,
-        signal = wait_for_termination(&mut supervision.signals) => {
+        signal = keeper.interrupted() => {
             return Ok(CommandEnd::before_start(signal));
         }
     };
@@ -234,15 +233,18 @@ async fn run_over(
     // time instead.
     let lease = client.lease().or(taken.valid_for()).unwrap_or_default();
     let granted = Instant::now();
-    let end = child::run(
-        &taken,
-        lease,
-        &target.command,
-        args.on_lost,
-        supervision,
-        output,
-    )
-    .await?;
+    let watch = LeaseWatch::new(args.on_lost, lease);
+    keeper.is_verbose = args.verbose;
+    let end = child::run(&taken, watch, &target.command, keeper, output).await;
+
+    // `--min-hold` also applies to a command that cannot run.
+    let end = end.unwrap_or_else(|failure| {
+        output.fail("rmctl", &failure);
+        CommandEnd {
+            exit: failure.exit,
+            cause: EndCause::Finished,
+        }
+    });
     let left = args
         .min_hold
         .unwrap_or_default()
@@ -255,7 +257,7 @@ async fn run_over(
     if keeps_holding && !left.is_zero() {
         tokio::select! {
             () = tokio::time::sleep(left) => {}
-            () = async { while !is_stop_request(supervision.signals.next().await) {} } => {
+            () = async { while !is_stop_request(keeper.interrupted().await) {} } => {
                 output.notice("rmctl", "a signal has ended --min-hold");
             }
             reason = taken.lost() => {
@@ -264,14 +266,4 @@ async fn run_over(
         }
     }
     Ok(end)
-}
-
-/// Waits for a signal that aborts the wait for the locks. Ignores `SIGCONT`.
-pub(crate) async fn wait_for_termination(signals: &mut Signals) -> Signal {
-    loop {
-        let signal = signals.next().await;
-        if signal != Signal::CONT {
-            return signal;
-        }
-    }
 }

@@ -16,13 +16,10 @@ use crate::args::RunArgs;
 use crate::host::lease_watch::LeaseWatch;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{Output, escape_text};
-use crate::remote::connect::SessionOptions;
 use crate::remote::servers::past_agent;
 use crate::remote::wait_limit::CommandWait;
 use crate::rmctl::lock::acquire::{Taken, Working};
-use crate::rmctl::lock::child;
-use crate::rmctl::lock::supervision::Supervision;
-use crate::rmctl::lock::wait_for_termination;
+use crate::rmctl::lock::supervision::{Keeper, child};
 
 impl From<BeginError> for Failure {
     fn from(error: BeginError) -> Self {
@@ -48,9 +45,10 @@ impl From<BeginError> for Failure {
 pub(super) async fn run(
     endpoints: &[String],
     args: &RunArgs,
+    keeper: &mut Keeper,
     output: Output,
 ) -> Result<Exit, Failure> {
-    let mut supervision = Supervision::new()?;
+    let session = keeper.session(&args.session);
     let limit = CommandWait::start(args.wait);
     let connecting = async {
         // The host agent stores no objects, so a journal needs its upstream servers.
@@ -58,17 +56,12 @@ pub(super) async fn run(
             Some(_) => limit.retry(|| past_agent(endpoints)).await?,
             None => endpoints.to_vec(),
         };
-        let session = SessionOptions {
-            lease: args.session.lease,
-            reclaim: supervision.watchdog.offer_proof(&endpoints, &args.session),
-            ..SessionOptions::named()
-        };
         let client = session.connect(&endpoints, limit, output).await;
         client.map(|client| (client, endpoints))
     };
     let (client, endpoints) = tokio::select! {
         connected = connecting => connected?,
-        signal = wait_for_termination(&mut supervision.signals) => return Ok(Exit::signaled(signal.as_raw())),
+        signal = keeper.interrupted() => return Ok(Exit::signaled(signal.as_raw())),
     };
     let run = OperationRun {
         endpoints: &endpoints,
@@ -77,8 +70,8 @@ pub(super) async fn run(
         limit,
         output,
     };
-    let done = run.begin_and_execute(&mut supervision).await;
-    client.close().await;
+    let done = run.begin_and_execute(keeper).await;
+    keeper.complete(client.close()).await;
     done
 }
 
@@ -115,24 +108,24 @@ impl OperationRun<'_> {
         request
     }
 
-    async fn begin_and_execute(&self, supervision: &mut Supervision) -> Result<Exit, Failure> {
+    async fn begin_and_execute(&self, keeper: &mut Keeper) -> Result<Exit, Failure> {
         let acquire = || async { Ok(LockedOperation::acquire(self.request()).await?) };
         let prepared = tokio::select! {
             prepared = self.limit.retry(acquire) => prepared?,
-            signal = wait_for_termination(&mut supervision.signals) => return Ok(Exit::signaled(signal.as_raw())),
+            signal = keeper.interrupted() => return Ok(Exit::signaled(signal.as_raw())),
         };
         let id = prepared.id();
         let mut recording = std::pin::pin!(prepared.record());
         let (recorded, signal) = tokio::select! {
             biased;
-            signal = wait_for_termination(&mut supervision.signals) => (recording.await, Some(signal)),
+            signal = keeper.interrupted() => (recording.await, Some(signal)),
             recorded = &mut recording => (recorded, None),
         };
         if let Err(BeginError::Journal(CommitError::Unknown { .. })) = recorded {
             self.report_stale_entry(id);
         }
         let Some(signal) = signal else {
-            return self.execute(recorded?, supervision).await;
+            return self.execute(recorded?, keeper).await;
         };
         if let Ok(operation) = recorded {
             self.retract(operation).await;
@@ -140,11 +133,7 @@ impl OperationRun<'_> {
         Ok(Exit::signaled(signal.as_raw()))
     }
 
-    async fn execute(
-        &self,
-        operation: Operation,
-        supervision: &mut Supervision,
-    ) -> Result<Exit, Failure> {
+    async fn execute(&self, operation: Operation, keeper: &mut Keeper) -> Result<Exit, Failure> {
         let tokens = operation.tokens();
         if tokens.is_empty() {
             self.retract(operation).await;
@@ -160,20 +149,12 @@ impl OperationRun<'_> {
         // lease time instead.
         let lease = self.client.lease().or(taken.valid_for());
         let watch = LeaseWatch::for_operation(lease.unwrap_or_default(), self.args.limit);
-        let mut has_started = false;
-        let done = child::supervise(
-            &taken,
-            watch,
-            &self.args.command,
-            supervision,
-            self.output,
-            &mut has_started,
-        );
-        let done = done.await.map(|end| end.exit);
+        let done = child::run(&taken, watch, &self.args.command, keeper, self.output).await;
+        let done = done.map(|end| end.exit);
         let operation = taken
             .into_operation()
             .expect("`taken` was created from an operation");
-        if !has_started {
+        if done.is_err() {
             self.retract(operation).await;
         } else if done == Ok(Exit::OK) {
             let finished = operation.finish().await;

@@ -1,4 +1,4 @@
-//! Job control: passes the terminal between `rmctl`'s process group and the command's.
+//! Job control: passes the terminal between the caller's job and the command's group.
 //!
 //! The command runs in its own process group, so that all its processes can be killed if a lock is
 //! lost. A terminal has only one foreground group. In an interactive session, `rmctl` therefore
@@ -11,31 +11,25 @@
 
 use std::io::{self, IsTerminal as _};
 
-use nix::sys::signal::{SigSet, Signal as NixSignal};
-// Avoid rustix's `getpgrp`, which assumes that the process group has an ID in this PID namespace.
-use nix::unistd::getpgrp;
-use rustix::process::{
-    Pid, Signal, WaitId, WaitIdOptions, kill_current_process_group, kill_process_group, waitid,
-};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
 use rustix::termios::{tcgetpgrp, tcsetpgrp};
 
 /// The controlling terminal, if there is one.
 #[derive(Debug)]
-pub(crate) struct Terminal {
+pub(super) struct Terminal {
     command: Pid,
-    /// Our process group. `None` if it is outside our PID namespace, as it may be for a container's
-    /// first process. In that case we do not own the terminal.
-    own: Option<Pid>,
+    /// The process group of the caller's job. Without one, `rmctl` does not own the terminal.
+    job: Option<Pid>,
     is_lent: bool,
 }
 
 impl Terminal {
     /// Gives the terminal to the command's group if both standard input and standard output are
     /// terminals.
-    pub(crate) fn new(command: Pid) -> Self {
+    pub(super) fn new(command: Pid, job: Option<Pid>) -> Self {
         let mut terminal = Self {
             command,
-            own: Pid::from_raw(getpgrp().as_raw()),
+            job,
             is_lent: false,
         };
         if io::stdin().is_terminal() && io::stdout().is_terminal() {
@@ -46,9 +40,9 @@ impl Terminal {
 
     /// Checks whether the command has stopped, and if so stops the whole job, as a shell expects.
     ///
-    /// Returns `true` if the job was stopped and has now resumed. The caller must then check the
-    /// locks and call [`on_continue`](Self::on_continue).
-    pub(crate) fn on_child_change(&mut self) -> bool {
+    /// Returns `true` if the job was told to stop. Once the job runs, the caller must check the locks
+    /// and call [`on_continue`](Self::on_continue).
+    pub(super) fn on_child_change(&mut self) -> bool {
         let options = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG;
         let Ok(Some(status)) = waitid(WaitId::Pid(self.command), options) else {
             return false;
@@ -61,16 +55,15 @@ impl Terminal {
         let stops = self.is_lent || needs_terminal;
         if stops {
             self.take_back();
-            // The whole job stops here, as with Ctrl-Z, until it is continued. The kernel does not
-            // stop an orphaned process group, and in that case the command must not stay stopped
-            // either.
-            ignore_errors(kill_current_process_group(Signal::TSTP));
+            if let Some(job) = self.job {
+                ignore_errors(kill_process_group(job, Signal::TSTP));
+            }
         }
         stops
     }
 
     /// Resumes the command after the job was continued in the foreground or background.
-    pub(crate) fn on_continue(&mut self) {
+    pub(super) fn on_continue(&mut self) {
         if !(io::stdin().is_terminal() && self.lend()) {
             ignore_errors(kill_process_group(self.command, Signal::CONT));
         }
@@ -79,7 +72,7 @@ impl Terminal {
     /// Gives the terminal to the command and resumes the command. Returns `false` if we do not own
     /// the terminal or the handover fails.
     fn lend(&mut self) -> bool {
-        let is_ours = tcgetpgrp(io::stdin()).is_ok_and(|group| Some(group) == self.own);
+        let is_ours = tcgetpgrp(io::stdin()).is_ok_and(|group| Some(group) == self.job);
         if !is_ours || tcsetpgrp(io::stdin(), self.command).is_err() {
             return false;
         }
@@ -95,15 +88,8 @@ impl Terminal {
             return;
         }
         let is_theirs = tcgetpgrp(io::stdin()).is_ok_and(|group| group == self.command);
-        // A background group that calls `tcsetpgrp` is stopped unless it blocks `SIGTTOU`.
-        let mut reaching = SigSet::empty();
-        reaching.add(NixSignal::SIGTTOU);
-        if is_theirs
-            && let Some(own) = self.own
-            && reaching.thread_block().is_ok()
-        {
-            ignore_errors(tcsetpgrp(io::stdin(), own));
-            let _ = reaching.thread_unblock();
+        if is_theirs && let Some(job) = self.job {
+            ignore_errors(tcsetpgrp(io::stdin(), job));
         }
     }
 }

@@ -1,0 +1,166 @@
+//! Recognizes the daemons among the command's descendants.
+//!
+//! `su`, `sudo` and `script` run a job in a new session and wait for it. A daemon also has its own
+//! session, but no process of the command waits for it. A session is *detached* if a keeper has
+//! adopted one of its processes, and its leader is dead or adopted too. The only other detached
+//! sessions are those of [`setsid JOB &`](classify_child_of_shell).
+//!
+//! A signal can kill a job's parent, after which the job looks detached. A session is therefore a
+//! daemon only if two consecutive walks find it detached before any stop has begun.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use rustix::process::getpid;
+use rustix::time::{ClockId, clock_gettime};
+
+use super::process_table::{
+    ProcessStatus, ProcessTable, group_exists, is_alive, is_keeper, is_shell, pipes_of, session_of,
+    wait_channel,
+};
+
+/// Maximum number of daemons. Further sessions count as work.
+pub(super) const DAEMONS_MAX: usize = 4096;
+/// Minimum pause between two walks.
+const WALK_PAUSE_MIN: Duration = Duration::from_millis(250);
+/// Minimum ratio of that pause to the CPU time of a walk, which limits the cost for a large tree.
+const WALK_PAUSE_FACTOR: u32 = 50;
+
+/// The periodic search for daemons.
+#[derive(Debug)]
+pub(super) struct DaemonSearch {
+    next_walk: Instant,
+    /// The sessions that the latest walk found detached.
+    candidates: BTreeSet<i32>,
+}
+
+/// What a walk has found out about a session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Evidence {
+    Detached,
+    /// A shell waits for its background jobs, which include the session's leader.
+    Awaited,
+    Inconclusive,
+}
+
+impl DaemonSearch {
+    pub(super) fn new() -> Self {
+        Self {
+            next_walk: Instant::now() + WALK_PAUSE_MIN,
+            candidates: BTreeSet::new(),
+        }
+    }
+
+    /// Returns the time until the next walk is due.
+    pub(super) fn pause(&self) -> Duration {
+        self.next_walk.saturating_duration_since(Instant::now())
+    }
+
+    /// Walks the descendants if that is due, and removes the `daemons` that have ended or have
+    /// become work. Returns the other sessions that qualify as daemons.
+    pub(super) fn run(&mut self, command: i32, daemons: &mut BTreeSet<i32>) -> Vec<i32> {
+        if !self.pause().is_zero() {
+            return Vec::new();
+        }
+        let cpu_before = cpu_time();
+        let found = walk(command);
+        let cost = cpu_time().saturating_sub(cpu_before);
+        self.next_walk = Instant::now() + WALK_PAUSE_MIN.max(cost * WALK_PAUSE_FACTOR);
+
+        let sessions_with = |wanted: Evidence| -> BTreeSet<i32> {
+            let matching = found.iter().filter(|(_, evidence)| *evidence == wanted);
+            matching.map(|(session, _)| *session).collect()
+        };
+        let detached = sessions_with(Evidence::Detached);
+        let awaited = sessions_with(Evidence::Awaited);
+
+        // The ID of a session that has ended can be reused for work. A walk can miss a session, so
+        // its leader's process group is checked too.
+        let exists = |session: &i32| detached.contains(session) || group_exists(*session);
+        daemons.retain(|session| exists(session) && !awaited.contains(session));
+
+        let confirmed = detached.intersection(&self.candidates).copied();
+        let new = confirmed.filter(|session| !daemons.contains(session));
+        let new = new.take(DAEMONS_MAX - daemons.len()).collect();
+        self.candidates = detached;
+        new
+    }
+}
+
+/// Returns the evidence for each descendant whose session differs from its parent's.
+fn walk(command: i32) -> Vec<(i32, Evidence)> {
+    let table = ProcessTable::read();
+    let root = getpid().as_raw_pid();
+    let mut found = Vec::new();
+    let mut parents = vec![root];
+    while let Some(parent) = parents.pop() {
+        for child in table.children(parent).unwrap_or_default() {
+            let (Some(session), Some(parent_session)) = (session_of(child), session_of(parent))
+            else {
+                continue;
+            };
+            if session == parent_session || child == command {
+                parents.push(child);
+                continue;
+            }
+
+            let is_adopted = parent == root || is_keeper(parent);
+            let evidence = if !is_adopted {
+                classify_child_of_shell(&table, child, parent).unwrap_or(Evidence::Inconclusive)
+            } else if child == session || !is_alive(session) {
+                Evidence::Detached
+            } else {
+                Evidence::Inconclusive
+            };
+
+            found.push((session, evidence));
+            if evidence != Evidence::Detached {
+                parents.push(child);
+            }
+        }
+    }
+    found
+}
+
+/// Recognizes `setsid JOB &`, which release 0.1.1 recommended for a job that must survive.
+///
+/// The session of `leader` is detached if `shell` has started it with `&`, and is not in `wait`.
+/// State that both processes have inherited is no evidence. Returns `None` if there is no evidence,
+/// or if any of it cannot be read.
+fn classify_child_of_shell(table: &ProcessTable, leader: i32, shell: i32) -> Option<Evidence> {
+    if !is_shell(shell) || session_of(leader)? != leader {
+        return None;
+    }
+
+    // Bash blocks in the same call for `wait` and for a foreground command. Only the latter gives
+    // it a child that does not ignore SIGINT.
+    let before = ProcessStatus::read(shell)?;
+    let channel = wait_channel(shell)?;
+    let children = table.children(shell)?;
+    let is_foreground = |child: i32| {
+        session_of(child) == session_of(shell)
+            && ProcessStatus::read(child).and_then(|status| status.ignores_sigint()) == Some(false)
+    };
+    let calls = ["do_wait", "wait4", "sigsuspend"];
+    let waits_for_children = calls.iter().any(|call| channel.contains(call));
+    let is_in_wait = waits_for_children && !children.into_iter().any(is_foreground);
+
+    // These observations belong together only if the shell has slept through all of them.
+    if before.sleep_count()? != ProcessStatus::read(shell)?.sleep_count()? {
+        return None;
+    }
+    if is_in_wait {
+        return Some(Evidence::Awaited);
+    }
+
+    // `&` makes the job ignore SIGINT. A job can also do that by itself, so one that the shell has
+    // put into a pipeline or a command substitution does not qualify.
+    let is_background = ProcessStatus::read(leader)?.ignores_sigint()?
+        && !before.ignores_sigint()?
+        && pipes_of(leader)?.is_subset(&pipes_of(shell)?);
+    is_background.then_some(Evidence::Detached)
+}
+
+fn cpu_time() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
+}

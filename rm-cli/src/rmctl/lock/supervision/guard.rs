@@ -1,0 +1,394 @@
+//! Starts the command, and stops its work after a signal, the loss of a lock or the front's death.
+//!
+//! **Invariant.** Unless the command ends by itself, valid locks are kept until no work is left.
+
+use std::ffi::OsString;
+use std::os::unix::process::ExitStatusExt as _;
+use std::process::ExitStatus;
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use rm_node::clock::BootClock;
+use rustix::process::{Pid, Signal, WaitOptions, wait};
+
+use super::daemons::DaemonSearch;
+use super::link::Report;
+use super::work::{EXIT_GRACE, Work, sweep_pause};
+use super::{ECHO, FORWARDED, Keeper, exec, is_stop_request, keeper, refused};
+use crate::host::lease_watch::{LeaseWatch, SUSPENDED_NOTICE, WatchAction};
+use crate::io::exit::{Exit, Failure};
+use crate::io::output::{Output, millis};
+use crate::io::signals::ENDING;
+use crate::rmctl::lock::acquire::Taken;
+
+/// How long a signal that has killed the command may take to reach `rmctl` too. Some tools signal
+/// the processes of a tree one at a time, children first.
+const SIGNAL_DELAY_MAX: Duration = Duration::from_millis(250);
+
+/// The reason why a command has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum EndCause {
+    /// The command ended by itself.
+    Finished,
+    /// A signal from the terminal, or to `rmctl`, ended the command.
+    Interrupted(Signal),
+    /// A lock was lost or about to be lost, or the time limit was reached.
+    Lost,
+}
+
+/// The progress of stopping the work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum StopStage {
+    Running,
+    /// A request to end was forwarded to the command. From now on, no session becomes a daemon.
+    Signaled,
+    /// The work was sent SIGTERM because of its lease or its time limit.
+    Terminated,
+    /// The work was first sent SIGKILL at this time.
+    Killed(Instant),
+    /// The processes that survived have been reported.
+    Reported,
+}
+
+/// Warns or signals the command according to the state of its locks.
+pub(super) struct ChildGuard<'a> {
+    taken: &'a Taken,
+    watch: LeaseWatch,
+    pub(super) keeper: &'a mut Keeper,
+    /// The ID of the command's first process.
+    pub(super) command: Pid,
+    /// The exit status of that process, once it has been reaped.
+    pub(super) status: Option<ExitStatus>,
+    started: Instant,
+    work: Work,
+    daemon_search: DaemonSearch,
+    stage: StopStage,
+    /// The signals that the command's whole group may have received.
+    group_signals: Vec<Signal>,
+    /// The latest signal that asked `rmctl` to end.
+    request_to_end: Option<Signal>,
+    output: Output,
+    notices: Vec<JoinHandle<()>>,
+}
+
+impl<'a> ChildGuard<'a> {
+    /// Starts the command.
+    pub(super) fn start(
+        taken: &'a Taken,
+        watch: LeaseWatch,
+        command: &[OsString],
+        keeper: &'a mut Keeper,
+        output: Output,
+    ) -> Result<Self, Failure> {
+        if keeper.follow_front() && taken.valid_for() == Some(Duration::ZERO) {
+            let error = "the lock was lost while rmctl was suspended";
+            return Err(Failure::new(Exit::UNAVAILABLE, error).hint("try again"));
+        }
+
+        // The front must know of the command before it exists, in case the keeper dies.
+        let mut work = Work::new();
+        let sent = keeper.link.send_report(Some(report(&work, &watch, taken)));
+        sent.map_err(refused)?;
+
+        let spawned = exec::spawn(taken, command);
+        let command = spawned.inspect_err(|_| drop(keeper.link.send_report(None)))?;
+        work.group = Some(command.as_raw_pid());
+
+        let mut guard = Self {
+            taken,
+            watch,
+            keeper,
+            command,
+            status: None,
+            started: Instant::now(),
+            work,
+            daemon_search: DaemonSearch::new(),
+            stage: StopStage::Running,
+            // The terminal sends these signals directly to the command's group.
+            group_signals: vec![Signal::INT, Signal::QUIT],
+            request_to_end: None,
+            output,
+            notices: Vec::new(),
+        };
+        guard.check();
+        Ok(guard)
+    }
+
+    /// Waits for a signal or until a check is due, and then runs that check.
+    pub(super) async fn next_signal(&mut self) -> Option<Signal> {
+        let pause = self.pause().min(self.daemon_search.pause());
+        let signal = tokio::select! {
+            _ = self.taken.lost(), if !self.watch.is_over() => None,
+            signal = self.keeper.signals.next() => Some(signal),
+            () = tokio::time::sleep(pause) => None,
+        };
+
+        // A suspended `rmctl` must not renew its lease, but the deadlines still apply.
+        while self.keeper.is_front_stopped() {
+            self.check();
+            keeper::block(&mut [], self.pause());
+        }
+
+        self.check();
+        signal
+    }
+
+    /// Reaps children, sends the signals that are due, and reports the result to the front.
+    fn check(&mut self) {
+        while let Ok(Some((id, status))) = wait(WaitOptions::NOHANG) {
+            if id == self.command && self.status.is_none() {
+                self.status = Some(ExitStatus::from_raw(status.as_raw()));
+            }
+        }
+
+        if self.keeper.link.receive_intervention()
+            && let Some(action) = self.watch.on_intervention()
+        {
+            self.stage = self.stage.max(StopStage::Terminated);
+            self.act(action);
+        }
+        if let Some(action) = self.watch.check_limit(self.started.elapsed()) {
+            self.act(action);
+        }
+        if let Some(action) = self.watch.check(self.taken.valid_for()) {
+            self.act(action);
+        }
+
+        // SIGKILL is repeated, because a process may have forked during the walk.
+        if self.has_killed() || self.keeper.is_front_dead() {
+            self.kill();
+        }
+        self.send_report();
+    }
+
+    fn send_report(&mut self) {
+        // After a failure, the next check tries again. Until then, the front has earlier deadlines.
+        let report = report(&self.work, &self.watch, self.taken);
+        let _ = self.keeper.link.send_report(Some(report));
+    }
+
+    /// Updates the known daemons, if a walk is due.
+    pub(super) fn search_for_daemons(&mut self) {
+        let command = self.command.as_raw_pid();
+        let found = self.daemon_search.run(command, &mut self.work.daemons);
+        if found.is_empty() || self.stage != StopStage::Running || self.status.is_some() {
+            return;
+        }
+
+        self.work.daemons.extend(&found);
+        self.send_report();
+
+        if self.keeper.is_verbose {
+            for session in found {
+                self.notify(format!(
+                    "session {session} is a daemon, and will not be stopped"
+                ));
+            }
+        }
+    }
+
+    /// Passes a signal that `rmctl` has received to the command's group.
+    pub(super) fn forward(&mut self, signal: Signal) {
+        if ENDING.contains(&signal) {
+            self.stage = self.stage.max(StopStage::Signaled);
+            self.request_to_end = Some(signal);
+        }
+
+        self.work.signal_group(signal);
+        if !self.group_signals.contains(&signal) {
+            self.group_signals.push(signal);
+        }
+    }
+
+    /// Sends SIGKILL to all work, and reports the work that has survived it for [`EXIT_GRACE`].
+    fn kill(&mut self) {
+        self.work.signal(Signal::KILL);
+        let has_work = self.work.remains();
+
+        match self.stage {
+            StopStage::Running | StopStage::Signaled | StopStage::Terminated => {
+                self.stage = StopStage::Killed(Instant::now());
+            }
+            StopStage::Killed(at) if has_work && at.elapsed() >= EXIT_GRACE => {
+                self.report_survivors();
+            }
+            StopStage::Killed(_) | StopStage::Reported => {}
+        }
+    }
+
+    const fn has_killed(&self) -> bool {
+        matches!(self.stage, StopStage::Killed(_) | StopStage::Reported)
+    }
+
+    /// Ends the supervision of a command that has exited with `status`. Stops the remaining work,
+    /// unless the command has ended by itself. Does not return if the front has died.
+    pub(super) async fn finish(mut self, status: ExitStatus) -> EndCause {
+        let fatal = status.signal().and_then(Signal::from_named_raw);
+        if self.stage == StopStage::Running && self.work.remains() {
+            self.collect_late_signals(fatal).await;
+        }
+
+        // A command that traps the signal and then exits has not ended by itself either.
+        let fatal = fatal.filter(|signal| self.group_signals.contains(signal));
+        let interruption = fatal.or(self.request_to_end);
+        let is_forced = self.watch.has_signaled() || self.has_killed();
+        if let (Some(signal), false) = (interruption, is_forced) {
+            self.work.signal_other_groups(signal);
+        }
+        if is_forced || interruption.is_some() {
+            self.wait_for_work().await;
+        }
+
+        let _ = self.keeper.link.send_report(None);
+        let is_abandoned = self.has_killed() && self.keeper.is_front_dead();
+        if is_abandoned && !self.work.remains() {
+            self.keeper.link.prove_exit();
+        }
+
+        for notice in self.notices {
+            // Ignore a panic in a notice thread.
+            drop(notice.join());
+        }
+        if is_abandoned {
+            keeper::die();
+        }
+
+        let stop_request = self
+            .request_to_end
+            .filter(|signal| is_stop_request(*signal));
+        match stop_request.or(interruption) {
+            _ if self.watch.is_lost() => EndCause::Lost,
+            Some(signal) => EndCause::Interrupted(signal),
+            None => EndCause::Finished,
+        }
+    }
+
+    /// Waits until the front has forwarded the signals that may have caused the command's exit.
+    ///
+    /// A service manager signals all processes together, so that exit can be noticed first.
+    async fn collect_late_signals(&mut self, fatal: Option<Signal>) {
+        let is_unexplained = fatal.is_some_and(|signal| !self.group_signals.contains(&signal));
+        let delay = if is_unexplained {
+            SIGNAL_DELAY_MAX
+        } else {
+            Duration::ZERO
+        };
+
+        let echo_at = Instant::now() + delay;
+        while self.stage == StopStage::Running {
+            let is_echo_due = Instant::now() >= echo_at;
+            if is_echo_due {
+                self.keeper.request_echo();
+            }
+
+            match self.next_signal().await {
+                Some(ECHO) if is_echo_due => return,
+                Some(signal) if FORWARDED.contains(&signal) => self.forward(signal),
+                Some(_) | None => {}
+            }
+            self.search_for_daemons();
+        }
+    }
+
+    /// Waits until no work is left, or for [`EXIT_GRACE`] after the loss of all locks.
+    async fn wait_for_work(&mut self) {
+        let started = Instant::now();
+        let mut last_protected = started;
+        let mut is_announced = false;
+        loop {
+            if self.watch.must_kill() && !self.has_killed() {
+                self.kill();
+            }
+            if !self.work.remains() {
+                return;
+            }
+
+            // Waiting is pointless without the locks.
+            if self.taken.has_valid_lock() {
+                last_protected = Instant::now();
+            } else if last_protected.elapsed() >= EXIT_GRACE {
+                return self.report_survivors();
+            }
+
+            if !is_announced && !self.has_killed() && last_protected >= started + EXIT_GRACE {
+                is_announced = true;
+                self.notify(format!(
+                    "the command has ended, but its descendants are still running ({}): keeping \
+                     the lock until they exit; press Ctrl-C or send SIGTERM to kill them",
+                    self.work.describe()
+                ));
+            }
+
+            match self.next_signal().await {
+                Some(signal) if is_announced && is_stop_request(signal) => {
+                    self.request_to_end = Some(signal);
+                    self.kill();
+                }
+                Some(signal) if FORWARDED.contains(&signal) => {
+                    self.forward(signal);
+                    self.work.signal_other_groups(signal);
+                }
+                Some(_) | None => {}
+            }
+            self.search_for_daemons();
+        }
+    }
+
+    fn report_survivors(&mut self) {
+        if self.stage != StopStage::Reported {
+            self.stage = StopStage::Reported;
+            self.notify(self.work.describe_failed_kill());
+        }
+    }
+
+    fn act(&mut self, action: WatchAction) {
+        let is_suspended = self.keeper.is_front_stopped();
+        match action.signal {
+            Some(Signal::KILL) => self.kill(),
+            // A suspension gives one SIGTERM, whichever process is stopped.
+            Some(_) if is_suspended && self.stage >= StopStage::Terminated => return,
+            Some(signal) => {
+                self.stage = self.stage.max(StopStage::Terminated);
+                self.work.signal(signal);
+            }
+            None => {}
+        }
+
+        let text = match self.taken.why_lost() {
+            _ if is_suspended && action.signal == Some(Signal::TERM) => SUSPENDED_NOTICE.into(),
+            Some(why) => format!("{} ({why})", action.notice),
+            None => action.notice.into(),
+        };
+        self.notify(text);
+    }
+
+    /// Prints on a separate thread, because standard error may block and must not delay a signal or
+    /// a renewal. The message is dropped if the command has used up the user's processes.
+    fn notify(&mut self, text: String) {
+        let output = self.output;
+        let notice = thread::Builder::new().spawn(move || output.notice("rmctl", &text));
+        self.notices.extend(notice);
+    }
+
+    /// Returns the time until the next check is due.
+    fn pause(&self) -> Duration {
+        let lease_pause = self.watch.pause(self.taken.valid_for());
+        let pause = lease_pause.min(self.watch.limit_pause(self.started.elapsed()));
+        if let StopStage::Killed(at) = self.stage {
+            return pause.min(sweep_pause(at.elapsed()));
+        }
+        pause
+    }
+}
+
+/// Describes the work and its current deadlines for the front.
+fn report(work: &Work, watch: &LeaseWatch, taken: &Taken) -> Report {
+    // Read the clock first, so that a pause between the two readings cannot extend a deadline.
+    let now = Duration::from_nanos(BootClock::new().now().as_nanos());
+    let delays = watch.delays(taken.valid_for());
+    Report {
+        work: work.clone(),
+        term_at_ms: delays.term.map(|delay| millis(now + delay)),
+        kill_at_ms: delays.kill.map(|delay| millis(now + delay)),
+    }
+}

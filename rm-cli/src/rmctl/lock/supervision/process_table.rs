@@ -1,0 +1,242 @@
+//! The system's processes, as Linux's `/proc` lists them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+
+use nix::unistd::{self, getpgid, getsid};
+use rustix::io::Errno;
+use rustix::process::{Pid, test_kill_process_group};
+
+use crate::io::signals::parse_ignored;
+
+/// The process name of a keeper.
+const KEEPER_NAME: &str = "rm-keeper";
+/// The file names of common shells.
+const SHELLS: [&str; 8] = ["sh", "ash", "bash", "busybox", "dash", "ksh", "mksh", "zsh"];
+
+/// Whether `/proc` exists and belongs to this PID namespace. Otherwise, its IDs are meaningless.
+static HAS_OWN_PROC: LazyLock<bool> = LazyLock::new(|| {
+    let status = ProcessStatus(read_text("/proc/self/status").unwrap_or_default());
+    let ids = status.field("NSpid:").or_else(|| status.field("Pid:"));
+    ids == Some(&std::process::id().to_string())
+});
+
+/// The source of each process's children.
+#[derive(Debug)]
+pub(super) enum ProcessTable {
+    /// The `children` file of each thread.
+    ChildrenFiles,
+    /// The parent IDs of all processes, for a kernel without those files.
+    ByParent(BTreeMap<i32, Vec<i32>>),
+    Unavailable,
+}
+
+impl ProcessTable {
+    /// Prepares one walk of the processes.
+    pub(super) fn read() -> Self {
+        if !*HAS_OWN_PROC {
+            Self::Unavailable
+        } else if Path::new("/proc/thread-self/children").exists() {
+            Self::ChildrenFiles
+        } else {
+            read_parents().map_or(Self::Unavailable, Self::ByParent)
+        }
+    }
+
+    /// Returns the children of `parent`, or `None` if they cannot be read. The list is complete
+    /// only if `parent` reaps no child meanwhile.
+    pub(super) fn children(&self, parent: i32) -> Option<Vec<i32>> {
+        match self {
+            Self::ChildrenFiles => read_children(parent).ok(),
+            Self::ByParent(children) => Some(children.get(&parent).cloned().unwrap_or_default()),
+            Self::Unavailable => None,
+        }
+    }
+}
+
+fn read_children(parent: i32) -> io::Result<Vec<i32>> {
+    let mut children = Vec::new();
+    for thread in fs::read_dir(format!("/proc/{parent}/task"))? {
+        let ids = read_unless_exited(thread?.path().join("children"))?;
+        children.extend(ids.split(' ').filter_map(|id| id.parse::<i32>().ok()));
+    }
+    Ok(children)
+}
+
+/// Groups all processes by their parent. Returns `None` if a process may be missing.
+fn read_parents() -> Option<BTreeMap<i32, Vec<i32>>> {
+    if read_text("/proc/self/mounts").ok()?.contains("hidepid=") {
+        return None;
+    }
+
+    let mut children = BTreeMap::<i32, Vec<i32>>::new();
+    for entry in fs::read_dir("/proc").ok()? {
+        let entry = entry.ok()?;
+        let Ok(id) = entry.file_name().to_string_lossy().parse() else {
+            continue;
+        };
+        let status = ProcessStatus(read_unless_exited(entry.path().join("status")).ok()?);
+        if let Some(parent) = status.field("PPid:").and_then(|text| text.parse().ok()) {
+            children.entry(parent).or_default().push(id);
+        }
+    }
+    Some(children)
+}
+
+/// The contents of a process's `status` file.
+#[derive(Debug)]
+pub(super) struct ProcessStatus(String);
+
+impl ProcessStatus {
+    /// Reads the status of a process. Returns `None` if the process has exited or is hidden.
+    pub(super) fn read(id: i32) -> Option<Self> {
+        read_text(file_of(id, "status")?).ok().map(Self)
+    }
+
+    pub(super) fn is_stopped(&self) -> bool {
+        self.has_state('T')
+    }
+
+    /// Returns `true` if all threads have exited, and the process has not been reaped.
+    fn is_zombie(&self) -> bool {
+        self.has_state('Z') && self.field("Threads:") == Some("1")
+    }
+
+    pub(super) fn ignores_sigint(&self) -> Option<bool> {
+        const SIGINT_BIT: u64 = 2;
+        parse_ignored(&self.0).map(|mask| mask & SIGINT_BIT != 0)
+    }
+
+    /// Returns how often the process has gone to sleep, or `None` if it is not asleep now.
+    pub(super) fn sleep_count(&self) -> Option<u64> {
+        let count = self.field("voluntary_ctxt_switches:")?.parse().ok()?;
+        self.has_state('S').then_some(count)
+    }
+
+    fn has_state(&self, letter: char) -> bool {
+        let state = self.field("State:");
+        state.is_some_and(|state| state.starts_with(letter))
+    }
+
+    fn field(&self, name: &str) -> Option<&str> {
+        let value = self.0.lines().find_map(|line| line.strip_prefix(name));
+        value.map(str::trim)
+    }
+}
+
+/// Returns the session of a process. The result is 0 for a session outside this PID namespace.
+pub(super) fn session_of(id: i32) -> Option<i32> {
+    let session = getsid(Some(unistd::Pid::from_raw(id)));
+    session.ok().map(unistd::Pid::as_raw)
+}
+
+pub(super) fn group_of(id: i32) -> Option<Pid> {
+    Pid::from_raw(getpgid(Some(unistd::Pid::from_raw(id))).ok()?.as_raw())
+}
+
+pub(super) fn group_exists(group: i32) -> bool {
+    Pid::from_raw(group).is_some_and(|group| test_kill_process_group(group) != Err(Errno::SRCH))
+}
+
+/// Returns `false` if it is certain that a process has exited.
+pub(super) fn is_alive(id: i32) -> bool {
+    let exists = getsid(Some(unistd::Pid::from_raw(id))) != Err(nix::errno::Errno::ESRCH);
+    exists && !ProcessStatus::read(id).is_some_and(|status| status.is_zombie())
+}
+
+/// Returns `true` if the process is the keeper of any `rmctl`.
+pub(super) fn is_keeper(id: i32) -> bool {
+    let name = file_of(id, "comm").and_then(|path| read_text(path).ok());
+    name.is_some_and(|name| name.trim_end() == KEEPER_NAME)
+}
+
+pub(super) fn is_shell(id: i32) -> bool {
+    let program = file_of(id, "exe").and_then(|path| fs::read_link(path).ok());
+    program.is_some_and(|program| SHELLS.iter().any(|shell| program.ends_with(shell)))
+}
+
+/// Returns the name of the kernel function in which a process sleeps.
+pub(super) fn wait_channel(id: i32) -> Option<String> {
+    let channel = read_text(file_of(id, "wchan")?).ok();
+    channel.filter(|name| !name.is_empty() && name != "0")
+}
+
+/// Returns the pipes among the standard streams of a process.
+pub(super) fn pipes_of(id: i32) -> Option<BTreeSet<PathBuf>> {
+    let mut pipes = BTreeSet::new();
+    for stream in ["fd/0", "fd/1", "fd/2"] {
+        match fs::read_link(file_of(id, stream)?) {
+            Ok(file) if file.as_os_str().as_bytes().starts_with(b"pipe:") => {
+                pipes.insert(file);
+            }
+            Err(error) if error.kind() != ErrorKind::NotFound => return None,
+            Ok(_) | Err(_) => {}
+        }
+    }
+    Some(pipes)
+}
+
+/// Replaces this process's name and arguments, so that `pkill` does not select it together with the
+/// front, even with `-f`. Without `/proc`, nothing can select it.
+pub(super) fn rename_to_keeper() {
+    let _ = fs::write("/proc/self/comm", KEEPER_NAME);
+    let _ = overwrite_arguments();
+}
+
+fn overwrite_arguments() -> Option<()> {
+    // The fields 48 and 49 of `stat` are the bounds of the arguments. The name is field 2.
+    let stat = read_text("/proc/self/stat").ok()?;
+    let mut fields = stat.rsplit_once(") ")?.1.split(' ').skip(48 - 3);
+    let start: u64 = fields.next()?.parse().ok()?;
+    let end: u64 = fields.next()?.parse().ok()?;
+
+    // The last byte must remain zero.
+    let mut title = KEEPER_NAME.as_bytes().to_vec();
+    title.resize(usize::try_from(end.checked_sub(start + 1)?).ok()?, 0);
+    let memory = fs::File::options().write(true).open("/proc/self/mem");
+    memory.ok()?.write_all_at(&title, start).ok()
+}
+
+fn file_of(id: i32, name: &str) -> Option<String> {
+    HAS_OWN_PROC.then(|| format!("/proc/{id}/{name}"))
+}
+
+/// Reads a file of a process or a thread. The file is empty if its owner has exited.
+fn read_unless_exited(path: PathBuf) -> io::Result<String> {
+    read_text(path).or_else(|error| match Errno::from_io_error(&error) {
+        Some(Errno::NOENT | Errno::SRCH) => Ok(String::new()),
+        _ => Err(error),
+    })
+}
+
+/// Reads a file that may contain names that are not UTF-8.
+fn read_text(path: impl AsRef<Path>) -> io::Result<String> {
+    Ok(String::from_utf8_lossy(&fs::read(path)?).into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn zombie_leader_with_a_live_thread_is_alive() {
+        let zombie = |threads| ProcessStatus(format!("State:\tZ (zombie)\nThreads:\t{threads}\n"));
+        assert!(zombie(1).is_zombie());
+        assert!(!zombie(2).is_zombie());
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn parent_ids_show_a_child_that_has_not_been_reaped() {
+        let mut child = std::process::Command::new("true").spawn().unwrap();
+        let table = read_parents().map_or_else(ProcessTable::read, ProcessTable::ByParent);
+        let children = table.children(std::process::id().cast_signed()).unwrap();
+        assert!(children.contains(&child.id().cast_signed()));
+        child.wait().unwrap();
+    }
+}
