@@ -20,6 +20,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 const R3: &str = "6f68bc45";
 const V0_1_1: &str = "62f01fb5";
+const V0_1_2: &str = "b30faf3c";
 
 /// Returns the path of a file that `release` wrote.
 fn recorded(release: &str, name: &str) -> PathBuf {
@@ -150,7 +151,7 @@ mod objects {
 
     #[test]
     fn data_directory_keeps_its_counters_and_objects() {
-        for release in [R3, V0_1_1] {
+        for release in [R3, V0_1_1, V0_1_2] {
             let data = unpack(&recorded(release, "data"));
             let server = start(data.path());
             let next = run(&server, &["counter", "invoices", "--add", "1"]);
@@ -162,28 +163,32 @@ mod objects {
     /// The lock was held in the modes `A` and `C`. Its ledger has class groups and a digest.
     #[test]
     fn held_lock_of_a_declared_type_admits_only_compatible_modes() {
-        let data = unpack(&recorded(V0_1_1, "data"));
-        let server = start(data.path());
-        let is_granted = ["B", "C"].map(|mode| {
-            let lock = ["lock", "-n", "--type", "chain", "--mode", mode, "x"];
-            code(&try_run(&server, &[&lock[..], &["--", "true"]].concat())) == Some(0)
-        });
-        assert_eq!(is_granted, [false, true]);
+        for release in [V0_1_1, V0_1_2] {
+            let data = unpack(&recorded(release, "data"));
+            let server = start(data.path());
+            let is_granted = ["B", "C"].map(|mode| {
+                let lock = ["lock", "-n", "--type", "chain", "--mode", mode, "x"];
+                code(&try_run(&server, &[&lock[..], &["--", "true"]].concat())) == Some(0)
+            });
+            assert_eq!(is_granted, [false, true]);
+        }
     }
 
     #[test]
     fn only_the_listed_counters_are_in_doubt_after_a_crash() {
-        let data = unpack(&recorded(V0_1_1, "crashed"));
-        let server = start(data.path());
-        let unlisted = run(&server, &["counter", "orders", "--add", "1"]);
-        assert_eq!(stdout(&unlisted), "1\n");
-        let listed = stderr(&try_run(&server, &["counter", "invoices", "--add", "1"]));
-        assert!(listed.contains("in doubt"), "{listed}");
+        for release in [V0_1_1, V0_1_2] {
+            let data = unpack(&recorded(release, "crashed"));
+            let server = start(data.path());
+            let unlisted = run(&server, &["counter", "orders", "--add", "1"]);
+            assert_eq!(stdout(&unlisted), "1\n");
+            let listed = stderr(&try_run(&server, &["counter", "invoices", "--add", "1"]));
+            assert!(listed.contains("in doubt"), "{listed}");
+        }
     }
 
     #[test]
     fn backup_can_be_restored() {
-        for release in [R3, V0_1_1] {
+        for release in [R3, V0_1_1, V0_1_2] {
             let dir = tempfile::tempdir().expect("a directory");
             let mut restore = rmctl(&["restore", "--name", "n0", "--data-dir", "data"]);
             restore.arg(recorded(release, "backup"));
@@ -236,7 +241,7 @@ async fn state_file_proves_the_exit_of_its_client() {
 
 #[test]
 fn handover_file_is_decoded() {
-    for release in [R3, V0_1_1] {
+    for release in [R3, V0_1_1, V0_1_2] {
         assert_handover_is_decoded(release);
     }
 }

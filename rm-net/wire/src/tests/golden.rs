@@ -326,3 +326,47 @@ fn type_list_encoding_is_stable() {
          1a10 01020000000000000000000000000000 2205 0200010152",
     );
 }
+
+// Release `b30faf3c` added the following fields.
+
+/// Asserts that decoding and encoding `hex` loses no field.
+fn assert_round_trip(hex: &str) {
+    let digits = hex.replace(' ', "");
+    let byte_at = |index| u8::from_str_radix(&digits[index..index + 2], 16).unwrap();
+    let bytes: Bytes = (0..digits.len()).step_by(2).map(byte_at).collect();
+    assert_bytes(&decode(bytes).unwrap(), hex);
+}
+
+#[test]
+fn summary_of_unclaimed_names_encoding_is_stable() {
+    assert_round_trip(
+        "0801110700000000000000 72 26 0803 110200000000000000 2001 2a 17 0a 0a 0803 1002 \
+         1880acc7f037 1005 22 07 0a 01 6b 12 02 702f",
+    );
+}
+
+#[test]
+fn kept_borrower_entry_encoding_is_stable() {
+    assert_round_trip(
+        "0801110700000000000000 72 49 0803 110200000000000000 2001 3801 42 38 0a 12 \
+         090500000000000000 110600000000000000 1001 1a 12 090500000000000000 110600000000000000 \
+         22 0c 0a 01 61 12 07 0a 01 6b 12 02 702f",
+    );
+}
+
+#[test]
+fn borrower_change_with_entry_encoding_is_stable() {
+    assert_round_trip(
+        "0801110700000000000000 72 31 110200000000000000 4a 26 0801 1a 22 0a 12 \
+         090500000000000000 110600000000000000 1a 0c 0a 01 61 12 07 0a 01 6b 12 02 702f",
+    );
+}
+
+#[test]
+fn note_with_conversion_encoding_is_stable() {
+    assert_round_trip(
+        "0801110700000000000000 1a 3d 0809 100a 1a 37 0801 12016b 1a 30 0a 1f 0801 \
+         110400000000000000 190500000000000000 210600000000000000 2807 1002 1a020102 32 07 \
+         120172 32 02 0102",
+    );
+}
