@@ -29,7 +29,7 @@ const RETENTION_LEASES: u32 = 3;
 /// A log of recent closes, and the progress of sending it to the other members.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ClosedLog {
-    entries: VecDeque<(Time, Incarnation)>,
+    entries: VecDeque<ClosedEntry>,
     /// The sequence number of the oldest entry.
     base: u64,
     /// The sequence number of each incarnation's newest entry.
@@ -37,7 +37,14 @@ pub(super) struct ClosedLog {
     cursors: BTreeMap<RootId, LogCursor>,
     lease: Duration,
     /// The end of the current exchange, if one is in progress.
-    shared_until: Option<Time>,
+    exchange_until: Option<Time>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct ClosedEntry {
+    /// The time at which this member learned of the close.
+    at: Time,
+    incarnation: Incarnation,
 }
 
 /// The progress of sending the log to one member.
@@ -56,16 +63,21 @@ impl ClosedLog {
     /// Appends an entry. If the log already has `incarnation`, its retention period restarts.
     pub(super) fn insert(&mut self, now: Time, incarnation: Incarnation) {
         self.numbers.insert(incarnation, self.end());
-        self.entries.push_back((now, incarnation));
+        self.entries.push_back(ClosedEntry {
+            at: now,
+            incarnation,
+        });
         self.prune(now);
     }
 
     /// Drops old entries, and ends the exchange if it has lasted long enough.
     pub(super) fn prune(&mut self, now: Time) {
-        self.shared_until = self.shared_until.filter(|&until| now < until);
-        while let Some(&(at, incarnation)) = self.entries.front()
+        self.exchange_until = self.exchange_until.filter(|&until| now < until);
+
+        while let Some(&ClosedEntry { at, incarnation }) = self.entries.front()
             && (self.entries.len() > CLOSED_MAX || now.since(at) > RETENTION_LEASES * self.lease)
         {
+            // A newer entry for the same incarnation must stay in effect.
             if self.numbers.get(&incarnation) == Some(&self.base) {
                 self.numbers.remove(&incarnation);
             }
@@ -77,7 +89,8 @@ impl ClosedLog {
     /// Starts an exchange with the other members of `view`.
     pub(super) fn share(&mut self, now: Time, me: RootId, view: &View) {
         self.lease = view.lease().length();
-        self.shared_until = Some(now.after(2 * self.lease));
+        self.exchange_until = Some(now.after(2 * self.lease));
+
         self.cursors.retain(|&id, _| view.has(id));
         for id in view.members().iter().map(Member::id).filter(|&id| id != me) {
             self.cursors.entry(id).or_default();
@@ -85,20 +98,25 @@ impl ClosedLog {
     }
 
     /// Returns the batch to send to member `to` now, if any. An unacknowledged batch is
-    /// retransmitted after the interval `again`.
+    /// retransmitted after `interval`.
     pub(super) fn next_to_send(
         &mut self,
         now: Time,
         to: RootId,
-        again: Duration,
+        interval: Duration,
     ) -> Option<MemberNote> {
-        self.send_time(self.cursors.get(&to)?)
-            .filter(|&at| at <= now)?;
+        if now < self.send_time(self.cursors.get(&to)?)? {
+            return None;
+        }
+
         let cursor = self.cursors.get_mut(&to)?;
-        cursor.send_at = now.after(again);
+        cursor.send_at = now.after(interval);
         let first = cursor.next.max(self.base);
         let batch = self.entries.range((first - self.base) as usize..);
-        let incarnations: Vec<_> = batch.take(RUNS_MAX).map(|entry| entry.1).collect();
+        let incarnations: Vec<_> = batch
+            .take(RUNS_MAX)
+            .map(|entry| entry.incarnation)
+            .collect();
         let next = first + incarnations.len() as u64;
         Some(MemberNote::Closed { next, incarnations })
     }
@@ -128,7 +146,7 @@ impl ClosedLog {
 
     fn send_time(&self, cursor: &LogCursor) -> Option<Time> {
         let is_behind = cursor.next.max(self.base) < self.end();
-        (is_behind && self.shared_until.is_some()).then_some(cursor.send_at)
+        (is_behind && self.exchange_until.is_some()).then_some(cursor.send_at)
     }
 
     fn end(&self) -> u64 {

@@ -1,12 +1,11 @@
 //! A cluster member's history of views. The history determines what the member assumes about a
 //! resource that has no ledger (record of loans).
 //!
-//! At any time, most resources of a cluster have no ledger (record of loans), because nothing is
-//! lent and their root has evicted them from memory. A missing ledger must therefore usually mean
-//! that the root has all the credit. That conclusion is valid if this member has been the root
-//! continuously since it last knew the outstanding loans. When a resource moves, the new root can
-//! draw the same conclusion from the previous root's report, which lists the views in which that
-//! root was active ([`ReportedPast`]).
+//! Most resources have no ledger, because nothing is lent and their root has evicted them from
+//! memory. A missing ledger must therefore usually mean that the root has all the credit. That
+//! conclusion is valid if this member has been the root continuously since it last knew the
+//! outstanding loans. When a resource moves, the new root can draw the same conclusion from the
+//! previous root's report, which lists the views in which that root was active ([`ReportedPast`]).
 //!
 //! # Invariants
 //!
@@ -89,7 +88,7 @@ struct Activation {
     /// The loans without a ledger, for the resources that have moved to another member since.
     unclaimed_elsewhere: UnclaimedLoans,
     /// The history reported by each member, including this one.
-    told: Vec<MemberHistory>,
+    histories: Vec<MemberHistory>,
     /// The resource types that may have lost values. If a resource of such a type has no ledger,
     /// its value is possibly stale.
     doubted_types: BTreeSet<TypeId>,
@@ -98,22 +97,30 @@ struct Activation {
 /// The history that one member reported.
 #[derive(Clone, Debug)]
 struct MemberHistory {
-    by: RootId,
-    /// The views that the member adopted. If the member was active in a view, the entry also gives
-    /// the state to assume for resources that have no ledger.
-    past: Vec<(Arc<View>, Option<MissingLedger>)>,
+    member: RootId,
+    /// The views that the member adopted, oldest first.
+    past: Vec<ReportedView>,
     /// The resource types whose values may have been lost. For these types, a `Free` entry in
     /// `past` is treated as `Doubtful`.
     doubted_types: BTreeSet<TypeId>,
+}
+
+/// One view in a member's history.
+#[derive(Clone, Debug)]
+struct ReportedView {
+    view: Arc<View>,
+    /// The state to assume for resources that have no ledger. `None` if the member was not active
+    /// in the view.
+    missing: Option<MissingLedger>,
 }
 
 /// The information about one resource that can be derived from one member's handover report.
 struct ReportEvidence {
     /// The epoch of the newest view in which the reporting member served the resource as its root.
     version: u32,
-    absent: MissingLedger,
+    missing: MissingLedger,
     /// The members to which the resource was assigned in views later than epoch `version`.
-    given: Vec<RootId>,
+    later_roots: Vec<RootId>,
 }
 
 /// The views that one member has adopted.
@@ -150,9 +157,10 @@ impl History {
             may_be_lost: true,
             unclaimed: UnclaimedLoans::default(),
             unclaimed_elsewhere: UnclaimedLoans::default(),
-            told: Vec::new(),
+            histories: Vec::new(),
             doubted_types,
         };
+
         let activation = match missing {
             MissingValues::MayBeLent => None,
             MissingValues::AllDoubted => Some(activation(MissingLedger::Doubtful, BTreeSet::new())),
@@ -165,7 +173,10 @@ impl History {
     /// Returns the known state of resources without a ledger. Returns `None` unless this member was
     /// the sole active root in the most recent view that had a root.
     pub(crate) fn as_only_root(&self, now: Time) -> Option<MissingValues> {
-        let last = self.past.iter().rfind(|it| roots(&it.view).count() > 0)?;
+        let last = self
+            .past
+            .iter()
+            .rfind(|past| roots(&past.view).count() > 0)?;
         let activation = last.activation.as_ref()?;
         roots(&last.view).eq([self.me]).then(|| {
             if !activation.unclaimed_elsewhere.remaining(now).is_zero() {
@@ -180,8 +191,8 @@ impl History {
 
     /// Returns `true` if this member has started serving resources in the current view.
     pub(crate) fn is_active(&self) -> bool {
-        let present = self.past.last();
-        present.is_some_and(|past| past.activation.is_some())
+        let current = self.past.last();
+        current.is_some_and(|past| past.activation.is_some())
     }
 
     /// Returns `true` if this member has activated a view in which it may lend some resources.
@@ -203,30 +214,39 @@ impl History {
         // This member's own report can omit the list of types with possibly stale values, because
         // each local resource already has its own staleness flag.
         let own = (self.me, now, self.reported(now, &BTreeSet::new()));
-        let Some(present) = self.past.last_mut() else {
+        let Some(current) = self.past.last_mut() else {
             return;
         };
-        let view = Arc::clone(&present.view);
-        let mut told: Vec<_> = others.into_iter().chain([own]).collect();
+        let view = Arc::clone(&current.view);
+
+        let mut histories: Vec<_> = others.into_iter().chain([own]).collect();
         // Keep only the reported views that precede the current view.
-        for (_, _, past) in &mut told {
+        for (_, _, past) in &mut histories {
             past.retain(|past| past.view.epoch() < view.epoch());
         }
+
+        // A former root may itself have been waiting for unknown loans. This member continues each
+        // wait.
         let mut unclaimed = UnclaimedLoans::default();
         let mut lent_until = |until, names| {
             let pseudo_debtor = pseudo_debtors.add(LoanHolder::Unknown, until);
             unclaimed.insert(pseudo_debtor, until, names);
             MissingLedger::Unknown(pseudo_debtor, until)
         };
-        let told: Vec<_> = (told.into_iter())
-            .map(|(by, arrived, past)| MemberHistory::new(by, arrived, past, &mut lent_until))
+        let histories: Vec<_> = (histories.into_iter())
+            .map(|(member, arrived, past)| {
+                MemberHistory::new(member, arrived, past, &mut lent_until)
+            })
             .collect();
+
+        // No report covers the resources of a failed root. That root stopped lending before its
+        // eviction, so all of its loans expire within one lease from now.
         let lease = view.lease().length().max(former_lease);
         let until = now.after(LeaseTerms::wait(lease));
-        let since = known_since(&told, &view);
+        let since = known_since(&histories, &view);
         let lost = match since {
             Some(HistoryStart::Founding) => MissingLedger::Free,
-            Some(HistoryStart::Opened) => {
+            Some(HistoryStart::Activated) => {
                 // The reports cover every resource, so these loans do not count as a grace period.
                 let pseudo_debtor = pseudo_debtors.add(LoanHolder::Unknown, until);
                 unclaimed.insert(pseudo_debtor, Time::ZERO, NameSummary::everything());
@@ -234,20 +254,21 @@ impl History {
             }
             None => lent_until(until, NameSummary::everything()),
         };
+
         let activation = Activation {
             may_be_lost: since.is_none(),
             lost,
             unclaimed_elsewhere: unclaimed.clone(),
             unclaimed,
-            doubted_types: told
+            doubted_types: histories
                 .iter()
-                .flat_map(|it| &it.doubted_types)
+                .flat_map(|history| &history.doubted_types)
                 .copied()
                 .collect(),
-            told,
+            histories,
             view,
         };
-        present.activation = Some(Arc::new(activation));
+        current.activation = Some(Arc::new(activation));
     }
 
     /// Records that `names` covers the loans that no member had reported when view `epoch` was
@@ -273,52 +294,50 @@ impl History {
     pub(crate) fn has_lost(&self, now: Time, epoch: u32) -> bool {
         let past = self.past.iter().find(|past| past.view.epoch() == epoch);
         let activation = past.and_then(|past| past.activation.as_ref());
-        activation
-            .is_some_and(|it| matches!(it.lost, MissingLedger::Unknown(_, until) if now < until))
+        activation.is_some_and(
+            |activation| matches!(activation.lost, MissingLedger::Unknown(_, until) if now < until),
+        )
     }
 
     /// Returns `true` if the placeholder debtor `pseudo_debtor` has no loans. It was created to
     /// stand in for lost ledgers, but none were lost in its view.
     pub(crate) fn is_idle(&self, pseudo_debtor: PeerId) -> bool {
         let mut activations = self.past.iter().filter_map(|past| past.activation.as_ref());
-        activations.any(|it| {
-            !it.may_be_lost
-                && matches!(it.lost, MissingLedger::Unknown(peer, _) if peer == pseudo_debtor)
+        activations.any(|activation| {
+            !activation.may_be_lost
+                && matches!(activation.lost, MissingLedger::Unknown(peer, _) if peer == pseudo_debtor)
         })
     }
 
     /// Returns the one member that has left since the previous view. Returns `None` unless every
     /// other member of the previous view was active in that view and has sent its report.
     pub(crate) fn only_gone(&self, others: &[(RootId, Time, Vec<ReportedPast>)]) -> Option<RootId> {
-        let present = self.view()?;
-        let own = self
-            .past
-            .iter()
-            .map(|past| (&past.view, past.activation.is_some()));
-        let own = (self.me, own.collect::<Vec<_>>());
-        let others = others.iter().map(|(id, _, past)| {
-            let past = past
-                .iter()
-                .map(|past| (&past.view, past.remaining.is_some()));
-            (*id, past.collect::<Vec<_>>())
+        let current = self.view()?;
+        let own = self.past.iter();
+        let own = own.map(|past| (self.me, &past.view, past.activation.is_some()));
+        let others = others.iter().flat_map(|(member, _, past)| {
+            let views = past.iter();
+            views.map(|past| (*member, &past.view, past.remaining.is_some()))
         });
-        let told: Vec<_> = others.chain([own]).collect();
-        let views = told.iter().flat_map(|(_, past)| past);
-        let before = views.filter(|(view, _)| view.epoch() < present.epoch());
-        let (newest, _) = before.max_by_key(|(view, _)| view.epoch())?;
-        if newest.epoch() + 1 != present.epoch() {
-            // No member reported the immediately preceding view, which may have had other members.
+        let adoptions = others.chain(own);
+
+        // If no member reported the immediately preceding view, it may have had other members.
+        let views = adoptions.clone().map(|(_, view, _)| view);
+        let earlier = views.filter(|view| view.epoch() < current.epoch());
+        let previous = earlier.max_by_key(|view| view.epoch())?;
+        if previous.epoch() + 1 != current.epoch() {
             return None;
         }
+
         let was_active = |id: RootId| {
-            let told = told.iter().find(|(by, _)| *by == id);
-            let mut past = told.iter().flat_map(|(_, past)| past);
-            past.any(|(view, is_active)| view.epoch() == newest.epoch() && *is_active)
+            adoptions.clone().any(|(member, view, is_active)| {
+                member == id && view.epoch() == previous.epoch() && is_active
+            })
         };
-        let members = newest.members().iter().map(Member::id);
+        let members = previous.members().iter().map(Member::id);
         let mut gone = members.filter(|&id| !was_active(id));
-        let only = gone.next().filter(|_| gone.next().is_none())?;
-        (!present.has(only)).then_some(only)
+        let only = gone.next()?;
+        (gone.next().is_none() && !current.has(only)).then_some(only)
     }
 
     /// Returns `true` if this member is the root of the resource in the current view.
@@ -330,20 +349,21 @@ impl History {
     /// Returns this member's root status for a resource.
     pub(crate) fn root_status(&self, now: Time, type_id: TypeId, key: &ResourceKey) -> RootStatus {
         let mine = |past: &&AdoptedView| past.view.root_id(type_id, key) == Some(self.me);
-        let mut opened = None;
+        let mut activation = None;
         let mut is_mine = false;
         for past in self.past.iter().rev().take_while(mine) {
             is_mine = true;
             // Use the earliest view that this member activated since it became the resource's root,
             // because it started to track the resource's loans in that view.
-            opened = past.activation.as_ref().or(opened);
+            activation = past.activation.as_ref().or(activation);
         }
-        match opened {
+
+        match activation {
             None if is_mine => RootStatus::Recovering,
             None => RootStatus::NotMine,
-            Some(opened) => RootStatus::Active(match opened.absent(type_id, key) {
+            Some(activation) => RootStatus::Active(match activation.missing_ledger(type_id, key) {
                 MissingLedger::Unknown(_, until) if now >= until => MissingLedger::Doubtful,
-                absent => absent,
+                missing => missing,
             }),
         }
     }
@@ -354,7 +374,9 @@ impl History {
     pub(crate) fn reported(&self, now: Time, doubted: &BTreeSet<TypeId>) -> Vec<ReportedPast> {
         let reported = self.past.iter().map(|past| {
             let activation = past.activation.as_ref();
-            let (remaining, types) = activation.map(|it| it.reported(now, doubted)).unzip();
+            let (remaining, types) = activation
+                .map(|activation| activation.reported(now, doubted))
+                .unzip();
             let names = activation.map(|activation| activation.unclaimed_elsewhere.names(now));
             ReportedPast {
                 view: Arc::clone(&past.view),
@@ -370,8 +392,8 @@ impl History {
     /// Returns the lease duration if this member is not yet active.
     pub(crate) fn grace(&self, now: Time) -> Duration {
         self.past.last().map_or(Duration::ZERO, |past| {
-            let opened = past.activation.as_ref();
-            let remaining = opened.map(|opened| opened.unclaimed.remaining(now));
+            let activation = past.activation.as_ref();
+            let remaining = activation.map(|activation| activation.unclaimed.remaining(now));
             remaining.unwrap_or(past.view.lease().length())
         })
     }
@@ -379,28 +401,35 @@ impl History {
     /// For a resource whose ledger no member reported, returns the epoch of the newest view in
     /// which one of the reporting members served the resource. Returns 0 if there is no such view.
     pub(crate) fn version_without_ledger(&self, type_id: TypeId, key: &ResourceKey) -> u32 {
-        let opened = self.past.last().and_then(|past| past.activation.as_ref());
-        let told = opened.iter().flat_map(|opened| &opened.told);
-        let words = told.filter_map(|told| told.word(type_id, key));
-        words.map(|word| word.version).max().unwrap_or(0)
+        let activation = self.past.last().and_then(|past| past.activation.as_ref());
+        let histories = activation
+            .iter()
+            .flat_map(|activation| &activation.histories);
+        let evidence = histories.filter_map(|history| history.evidence_for(type_id, key));
+        evidence.map(|evidence| evidence.version).max().unwrap_or(0)
     }
 }
 
 impl Activation {
     /// Returns the known state of a resource that has no ledger.
-    fn absent(&self, type_id: TypeId, key: &ResourceKey) -> MissingLedger {
-        let words = self.told.iter().filter_map(|told| told.word(type_id, key));
-        let absent = match words.max_by_key(|word| word.version) {
-            Some(word) if word.given.iter().all(|&id| self.view.has(id)) => word.absent,
+    fn missing_ledger(&self, type_id: TypeId, key: &ResourceKey) -> MissingLedger {
+        let histories = self.histories.iter();
+        let evidence = histories.filter_map(|history| history.evidence_for(type_id, key));
+
+        // A later root that has since failed may have lent the resource, which outdates the report.
+        let missing = match evidence.max_by_key(|evidence| evidence.version) {
+            Some(newest) if newest.later_roots.iter().all(|&id| self.view.has(id)) => {
+                newest.missing
+            }
             Some(_) | None => self.lost,
         };
 
         // A resource outside the summaries is not lent, but its value was lost with its root.
-        match absent {
+        match missing {
             MissingLedger::Unknown(peer, _) if !self.unclaimed.covers(peer, key) => {
                 MissingLedger::Doubtful
             }
-            absent => absent,
+            missing => missing,
         }
     }
 
@@ -421,35 +450,40 @@ impl Activation {
     /// Returns `true` if any resource without a ledger, regardless of its type, may have lost its
     /// value.
     fn has_doubts(&self) -> bool {
-        let told = self.told.iter().flat_map(|told| &told.past);
-        let mut told = told.filter_map(|(_, absent)| *absent);
-        let is_doubt = |absent| absent != MissingLedger::Free;
-        told.any(is_doubt) || (self.may_be_lost && is_doubt(self.lost))
+        let views = self.histories.iter().flat_map(|history| &history.past);
+        let mut reported = views.filter_map(|past| past.missing);
+        let is_doubt = |missing| missing != MissingLedger::Free;
+        reported.any(is_doubt) || (self.may_be_lost && is_doubt(self.lost))
     }
 }
 
 impl MemberHistory {
     fn new(
-        by: RootId,
+        member: RootId,
         arrived: Time,
         past: Vec<ReportedPast>,
         lent_until: &mut impl FnMut(Time, NameSummary) -> MissingLedger,
     ) -> Self {
         let doubted_types = past.iter().flat_map(|past| &past.doubted_types);
         let doubted_types = doubted_types.copied().collect();
+
+        // A reported duration counts from the report's arrival, so a delay only lengthens the wait.
         let past = past.into_iter().map(|past| {
             let is_by_type = !past.doubted_types.is_empty();
-            let absent = past.remaining.map(|remaining| {
+            let missing = past.remaining.map(|remaining| {
                 if remaining.is_zero() || (is_by_type && remaining == DOUBT) {
                     return MissingLedger::Free;
                 }
                 lent_until(arrived.after(LeaseTerms::wait(remaining)), past.unclaimed)
             });
-            (past.view, absent)
+            ReportedView {
+                view: past.view,
+                missing,
+            }
         });
         let past = past.collect();
         Self {
-            by,
+            member,
             past,
             doubted_types,
         }
@@ -457,35 +491,37 @@ impl MemberHistory {
 
     /// Returns what this member's report implies about a resource, if the member was ever its
     /// active root.
-    fn word(&self, type_id: TypeId, key: &ResourceKey) -> Option<ReportEvidence> {
-        let mut word: Option<ReportEvidence> = None;
+    fn evidence_for(&self, type_id: TypeId, key: &ResourceKey) -> Option<ReportEvidence> {
+        let mut evidence: Option<ReportEvidence> = None;
         let mut is_active = false;
-        for (view, absent) in &self.past {
+        for ReportedView { view, missing } in &self.past {
             let root = view.root_id(type_id, key);
-            if root != Some(self.by) {
+            if root != Some(self.member) {
                 is_active = false;
-                if let (Some(word), Some(root)) = (&mut word, root) {
-                    word.given.push(root);
+                if let (Some(evidence), Some(root)) = (&mut evidence, root) {
+                    evidence.later_roots.push(root);
                 }
                 continue;
             }
-            let present = match (is_active, *absent, &word) {
-                (true, _, Some(word)) => Some(word.absent),
-                (_, absent, _) => absent,
+
+            // A member that stays the root keeps the knowledge from its first activation.
+            let current = match (is_active, *missing, &evidence) {
+                (true, _, Some(evidence)) => Some(evidence.missing),
+                (_, missing, _) => missing,
             };
-            if let Some(mut absent) = present {
-                if absent == MissingLedger::Free && self.doubted_types.contains(&type_id) {
-                    absent = MissingLedger::Doubtful;
+            if let Some(mut missing) = current {
+                if missing == MissingLedger::Free && self.doubted_types.contains(&type_id) {
+                    missing = MissingLedger::Doubtful;
                 }
                 is_active = true;
-                word = Some(ReportEvidence {
+                evidence = Some(ReportEvidence {
                     version: view.epoch(),
-                    absent,
-                    given: Vec::new(),
+                    missing,
+                    later_roots: Vec::new(),
                 });
             }
         }
-        word
+        evidence
     }
 }
 
@@ -496,7 +532,7 @@ enum HistoryStart {
     /// The first view of the cluster, before which nothing was lent.
     Founding,
     /// A view in which every member became active.
-    Opened,
+    Activated,
 }
 
 /// Finds a starting view such that the members' reports account for every resource lent since.
@@ -506,35 +542,40 @@ enum HistoryStart {
 /// members of every later view that was adopted. A view that no reporting member adopted can be
 /// ignored. It cannot have become active, because that requires all its members to adopt it,
 /// including the members of the starting view.
-fn known_since(told: &[MemberHistory], present: &View) -> Option<HistoryStart> {
-    if present.is_founding() {
+fn known_since(histories: &[MemberHistory], current: &View) -> Option<HistoryStart> {
+    if current.is_founding() {
         return Some(HistoryStart::Founding);
     }
-    let past_of = |id: RootId| told.iter().find(|told| told.by == id);
-    let has_opened = |id: RootId, epoch: u32| {
-        let mut past = past_of(id).into_iter().flat_map(|told| &told.past);
-        past.any(|(view, absent)| view.epoch() == epoch && absent.is_some())
+
+    let past_of = |id: RootId| histories.iter().find(|history| history.member == id);
+    let has_activated = |id: RootId, epoch: u32| {
+        let mut past = past_of(id).into_iter().flat_map(|history| &history.past);
+        past.any(|past| past.view.epoch() == epoch && past.missing.is_some())
     };
-    let views = told.iter().flat_map(|told| &told.past);
-    let views: BTreeMap<_, _> = views.map(|(view, _)| (view.epoch(), view)).collect();
+    let views = histories.iter().flat_map(|history| &history.past);
+    let views: BTreeMap<_, _> = views.map(|past| (past.view.epoch(), &past.view)).collect();
+
     // The cluster is young if it has had so few views that no member has dropped one from its
     // history yet.
-    let age = present.epoch().checked_sub(present.founded());
+    let age = current.epoch().checked_sub(current.founded());
     let is_young = age.is_some_and(|age| age < PAST_MAX as u32);
+
     for (&epoch, view) in views.iter().rev() {
         let mut roots = roots(view);
         if roots.clone().next().is_none() {
             // This view has no root, so nothing was lent in it.
             continue;
         }
+
+        // A root that has not reported may have lent any of its resources.
         if !roots.clone().all(|id| past_of(id).is_some()) {
             return None;
         }
         if view.is_founding() && is_young {
             return Some(HistoryStart::Founding);
         }
-        if roots.all(|id| has_opened(id, epoch)) {
-            return Some(HistoryStart::Opened);
+        if roots.all(|id| has_activated(id, epoch)) {
+            return Some(HistoryStart::Activated);
         }
     }
     None

@@ -53,6 +53,7 @@ impl Lender {
     /// `epoch`. Returns `true` if that view is at least as new as this member's. The debtor then
     /// has no unclaimed loans left from a previous process incarnation.
     pub fn on_claims_said(&mut self, now: Time, incarnation: Incarnation, epoch: u32) -> bool {
+        // A claim in an older view says nothing about the loans that have moved here since.
         let is_recent = self.view().is_some_and(|view| epoch >= view.epoch());
         if is_recent {
             if !self.is_active() {
@@ -140,6 +141,7 @@ impl Lender {
         // Update the domain's view history first, so that no resource is created with such a loan
         // after the others have been visited.
         domain.set_term(&self.history);
+
         if names.is_empty() {
             self.settled += 1;
             self.pseudo_debtors.remove(unknown);

@@ -17,8 +17,11 @@ pub(super) async fn run(context: Arc<NodeContext>) {
             // Answer the renewals that a failing lease has held back.
             context.peers.all().iter().for_each(|peer| peer.flush());
         }
+
         let view = domain.view();
         let lease = view.map_or(LEASE_DEFAULT, |view| view.lease().length());
+
+        // A reference that is held during the sleep would keep a dropped node from stopping.
         drop(domain);
         tokio::select! {
             () = tokio::time::sleep((lease / 32).min(INTERVAL_MAX)) => {}

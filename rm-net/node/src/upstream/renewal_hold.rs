@@ -12,38 +12,31 @@ use crate::peer::Peer;
 #[derive(Clone)]
 pub(crate) struct RenewalHold {
     context: Arc<NodeContext>,
-    withholds: Arc<AtomicBool>,
+    is_on: Arc<AtomicBool>,
 }
 
 impl RenewalHold {
     pub(crate) fn new(context: &Arc<NodeContext>) -> Self {
         Self {
             context: Arc::clone(context),
-            withholds: Arc::new(AtomicBool::new(false)),
+            is_on: Arc::new(AtomicBool::new(false)),
         }
     }
 
     /// Stops answering the debtors' lease renewals.
     pub(crate) fn withhold(&self) {
-        if !self.withholds.swap(true, Ordering::AcqRel) {
+        if !self.is_on.swap(true, Ordering::AcqRel) {
             // Release pairs with the acquire in `is_suspended`.
-            self.context
-                .node_state
-                .withheld
-                .fetch_add(1, Ordering::Release);
+            let suspensions = &self.context.node_state.withheld;
+            suspensions.fetch_add(1, Ordering::Release);
         }
     }
 
     /// Lifts this suspension. If no other suspension remains, pending renewals are answered.
     pub(crate) fn allow(&self) {
-        let was_last = self.withholds.swap(false, Ordering::AcqRel)
-            && self
-                .context
-                .node_state
-                .withheld
-                .fetch_sub(1, Ordering::AcqRel)
-                == 1;
-        if was_last {
+        let suspensions = &self.context.node_state.withheld;
+        let was_on = self.is_on.swap(false, Ordering::AcqRel);
+        if was_on && suspensions.fetch_sub(1, Ordering::AcqRel) == 1 {
             self.answer_pending();
         }
     }

@@ -15,8 +15,16 @@ use super::{ClusterSessions, LOG_TARGET};
 use crate::error::ConnectError;
 use crate::server::RefusalLog;
 
-/// The latest refusal for each member and endpoint. The member is `None` until a view arrives.
-type RefusalMap = BTreeMap<(Option<RootId>, String), ConnectError>;
+/// The server that has refused a connection.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct RefusalSource {
+    /// The member, or `None` until a view arrives.
+    root: Option<RootId>,
+    endpoint: String,
+}
+
+/// The latest refusal of each server.
+type RefusalMap = BTreeMap<RefusalSource, ConnectError>;
 
 #[derive(Debug, Default)]
 pub(super) struct UpstreamRefusals {
@@ -29,14 +37,13 @@ pub(super) struct UpstreamRefusals {
 impl ClusterSessions {
     /// Records that `endpoint` refused a connection to the member `root`.
     pub(crate) fn on_refusal(&self, root: Option<RootId>, endpoint: &str, error: ConnectError) {
-        let key = (root, endpoint.to_owned());
-        if self
-            .change_refusals(|all| all.insert(key, error.clone()))
-            .as_ref()
-            == Some(&error)
-        {
+        let endpoint = endpoint.to_owned();
+        let source = RefusalSource { root, endpoint };
+        let previous = self.change_refusals(|all| all.insert(source, error.clone()));
+        if previous.as_ref() == Some(&error) {
             return;
         }
+
         let Some(suppressed) = self.refusals.log.note(self.context.now()) else {
             return;
         };
@@ -51,6 +58,7 @@ impl ClusterSessions {
             return;
         }
         tracing::warn!(target: LOG_TARGET, %error, suppressed, "connection refused");
+
         // A refusal of the first connection is the result of `connect`, and a survey warns of a
         // second service itself.
         let is_reported = matches!(error, ConnectError::SeveralClusters { .. });
@@ -68,7 +76,7 @@ impl ClusterSessions {
 
     /// Forgets a refusal, because its endpoint has become unreachable.
     pub(crate) fn on_unreachable(&self, endpoint: &str) {
-        self.change_refusals(|all| all.retain(|(_, at), _| at != endpoint));
+        self.change_refusals(|all| all.retain(|source, _| source.endpoint != endpoint));
     }
 
     /// Records that the borrower has connected to `root`.
@@ -79,13 +87,15 @@ impl ClusterSessions {
 
     /// Forgets the refusals of `root`, and those from before the first view.
     pub(crate) fn forget_refusals(&self, root: Option<RootId>) {
-        self.change_refusals(|all| all.retain(|(of, _), _| of.is_some() && *of != root));
+        self.change_refusals(|all| {
+            all.retain(|source, _| source.root.is_some() && source.root != root)
+        });
     }
 
     /// Returns the most significant current refusal.
     pub(crate) fn refusal(&self) -> Option<ConnectError> {
         let all = self.refusals.current.lock().unpoisoned();
-        all.values().min_by_key(|it| it.may_pass()).cloned()
+        all.values().min_by_key(|error| error.may_pass()).cloned()
     }
 
     fn change_refusals<R>(&self, change: impl FnOnce(&mut RefusalMap) -> R) -> R {

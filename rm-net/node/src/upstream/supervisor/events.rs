@@ -37,17 +37,17 @@ pub(super) struct ClientHandler {
     pub(super) phase: watch::Sender<ClientPhase>,
     endpoint: String,
     lease: Duration,
-    /// The server's name and registration number, from its `Welcome` packet.
-    welcomed: Option<(Vec<u8>, u64)>,
+    /// The server's registration, once its `Welcome` packet has arrived.
+    registration: Option<RootId>,
     /// The lock service that has accepted the session.
     service: ViewSource,
     pub(super) outcome: SessionOutcome,
     /// The server's refusal, if any.
     pub(super) refused: Option<ConnectError>,
     /// The server's protocol violation, if any. It is reported as the cause of all later failures.
-    offense: Option<String>,
+    violation: Option<String>,
     /// The error that broke the connection, if any.
-    broke: Option<String>,
+    io_error: Option<String>,
     /// The name and boot ID of the most recent creditor.
     pub(super) creditor: Option<(Vec<u8>, Boot)>,
     server: Option<Arc<Server>>,
@@ -69,12 +69,12 @@ impl ClientHandler {
             phase: supervisor.phase.clone(),
             endpoint: endpoint.to_owned(),
             lease: Duration::ZERO,
-            welcomed: None,
+            registration: None,
             service: ViewSource::OwnService,
             outcome: SessionOutcome::NeverEstablished,
             refused: None,
-            offense: None,
-            broke: None,
+            violation: None,
+            io_error: None,
             creditor: supervisor.creditor.take(),
             server: supervisor.server.clone(),
             cluster: Arc::clone(&supervisor.cluster),
@@ -84,13 +84,10 @@ impl ClientHandler {
         }
     }
 
+    /// Applies a lease that the creditor has granted. The first lease makes the session usable.
     fn on_extended(&mut self, domain: &Domain, deadline: Time) {
-        if self
-            .context
-            .node_state
-            .serves_callers
-            .load(Ordering::Relaxed)
-        {
+        let node_state = &self.context.node_state;
+        if node_state.serves_callers.load(Ordering::Relaxed) {
             self.peer.as_debtor(DebtorSession::renew_early);
         }
 
@@ -101,6 +98,7 @@ impl ClientHandler {
                     None => domain.on_creditor_up(self.peer.id, lease),
                     Some(member) => domain.on_root_up(member.root, self.peer.id, lease),
                 }
+
                 self.renewals.allow();
                 self.renewals.answer_pending();
                 if domain.withholds(self.peer.id) {
@@ -149,6 +147,7 @@ impl ClientHandler {
             self.cluster
                 .on_refusal(self.root(), &self.endpoint, refusal);
         }
+
         match effect {
             SessionEffect::Deliver(item) => {
                 if let Some(proxy) = self.context.proxy() {
@@ -160,6 +159,7 @@ impl ClientHandler {
             }
             SessionEffect::Established(welcome) => return self.on_welcome(domain, welcome),
             SessionEffect::Extended { deadline } => self.on_extended(domain, deadline),
+            // The connection broke. All locks stay valid, and the supervisor dials again.
             SessionEffect::Disconnected(why) => {
                 let why = self.reason(&why);
                 tracing::info!(
@@ -176,10 +176,12 @@ impl ClientHandler {
                 });
             }
             SessionEffect::Resumed => {
-                self.broke = None;
+                self.io_error = None;
                 tracing::info!(target: LOG_TARGET, endpoint = self.endpoint, "the session was resumed");
                 self.on_connected();
             }
+            // The connection has ended, and no other can resume the session. Its locks stay valid
+            // until the lease expires.
             SessionEffect::Ended(why) => {
                 tracing::info!(
                     target: LOG_TARGET,
@@ -206,20 +208,23 @@ impl ClientHandler {
             SessionEffect::JeopardyCleared => {
                 tracing::info!(target: LOG_TARGET, endpoint = self.endpoint, "the lease is no longer in jeopardy");
             }
-            SessionEffect::Void(why) => self.on_void(domain, &why),
+            // The session itself has ended.
+            SessionEffect::Void(why) => self.on_terminated(domain, &why),
             SessionEffect::ClaimsSaid { .. } | SessionEffect::Heard | SessionEffect::Silent => {}
         }
         Ok(())
     }
 
     /// Handles the termination of the session. All credit borrowed through the session is lost.
-    fn on_void(&mut self, domain: &Domain, why: &TerminationReason) {
+    fn on_terminated(&mut self, domain: &Domain, why: &TerminationReason) {
         let lost = if *why == TerminationReason::Expired {
             self.outcome = SessionOutcome::Expired;
             LostReason::LeaseExpired
         } else {
             LostReason::SessionEnded
         };
+
+        // Stop extending the leases that depend on this session before its credit is given up.
         self.withhold_renewals();
         if let Some(proxy) = self.context.proxy() {
             proxy.on_session_end();
@@ -231,6 +236,7 @@ impl ClientHandler {
             why = why.to_string(),
             "the session is over"
         );
+
         if let TerminationReason::Ended(why @ EndReason::Refused(_)) = why {
             self.refused = refusal_of(why, &self.endpoint);
         }
@@ -256,22 +262,33 @@ impl ClientHandler {
         if welcome.boot == self.context.incarnation.boot && self.member.is_none() {
             return Err("it is this node itself, which cannot borrow from itself".into());
         }
-        let wanted = self.context.client.get().and_then(|it| it.hello.lease);
+
+        let wanted = self
+            .context
+            .client
+            .get()
+            .and_then(|client| client.hello.lease);
         if wanted.is_some_and(|wanted| wanted < welcome.lease) {
             tracing::warn!(target: LOG_TARGET, endpoint = self.endpoint, lease = ?welcome.lease, "the server is too old to grant a shorter lease: upgrade it");
         }
         self.lease = welcome.lease;
-        self.welcomed = Some((welcome.name.clone(), welcome.reg));
-        let creditor = (welcome.name, welcome.boot);
-        let former = self.creditor.replace(creditor);
+        self.registration = Some(RootId {
+            node: NodeId::of_name(&welcome.name),
+            reg: welcome.reg,
+        });
+
+        // A restarted relay, unlike a root, may issue lower loan IDs than before.
+        let former = self.creditor.replace((welcome.name, welcome.boot));
         if former.is_some() && former != self.creditor && self.member.is_none() {
             domain.on_creditor_replaced();
         }
         Ok(())
     }
 
+    /// Returns the cause to report for a failure. A known violation or I/O error is more specific
+    /// than `why`.
     fn reason(&self, why: &impl ToString) -> String {
-        let known = self.offense.as_ref().or(self.broke.as_ref());
+        let known = self.violation.as_ref().or(self.io_error.as_ref());
         known.cloned().unwrap_or_else(|| why.to_string())
     }
 
@@ -294,27 +311,26 @@ impl ClientHandler {
     /// it identifies the server as a cluster member.
     fn on_view(&mut self, view: Arc<View>) {
         let is_first = self.member.is_none() && self.outcome == SessionOutcome::NeverEstablished;
-        if let Some((name, reg)) = self.welcomed.as_ref().filter(|_| is_first) {
-            let root = RootId {
-                node: NodeId::of_name(name),
-                reg: *reg,
-            };
-            if view.has(root) {
-                let left = self.cluster.enlist(root);
-                self.left.send_replace(Some(left.clone()));
-                self.member = Some(SupervisedMember { root, left });
-                self.phase = own_phase();
-            }
+        if is_first
+            && let Some(root) = self.registration
+            && view.has(root)
+        {
+            let left = self.cluster.enlist(root);
+            self.left.send_replace(Some(left.clone()));
+            self.member = Some(SupervisedMember { root, left });
+            self.phase = own_phase();
         }
         if self.member.is_none() {
             return;
         }
+
         self.context.node_state.expect_views();
         let service = self.cluster.on_view(self.root(), &self.endpoint, view);
 
         // A member of another cluster can have the expected registration number, and then accepts
         // the session. Its view arrives before its first lease, grant or report.
-        let is_new = self.welcomed.is_some() && self.outcome == SessionOutcome::NeverEstablished;
+        let is_new =
+            self.registration.is_some() && self.outcome == SessionOutcome::NeverEstablished;
         if service == ViewSource::OtherService && is_new {
             self.service = service;
             self.peer.bye("this is another lock service", |_| {});
@@ -323,9 +339,9 @@ impl ClientHandler {
     }
 
     /// Handles a relay's refusal to resume the session like a broken connection.
-    fn on_doubted_gone(&mut self, why: String) {
+    fn on_foreign_gone(&mut self, why: String) {
         self.connectivity.send_modify(Connectivity::on_refused);
-        self.broke = Some(why.clone());
+        self.io_error = Some(why.clone());
         let endpoint = self.endpoint.clone();
         let refusal = ConnectError::NotResumed { endpoint, why };
         self.cluster.on_refusal(None, &self.endpoint, refusal);
@@ -376,12 +392,13 @@ impl Handler for ClientHandler {
         let (Some(domain), ViewSource::OwnService) = (self.context.domain(), self.service) else {
             return Ok(());
         };
+
         match body {
             Body::Command { id, command } => {
                 let outcome = commands::turn_away(&command);
                 self.peer.say(Body::Commanded { id, outcome });
             }
-            Body::Gone { reason } => self.on_doubted_gone(reason),
+            Body::Gone { reason } => self.on_foreign_gone(reason),
             Body::View(view) => self.on_view(view),
             Body::ReportAck { .. } => {
                 if let Some(member) = &self.member
@@ -393,7 +410,10 @@ impl Handler for ClientHandler {
             Body::Report(report) => {
                 // The report is authentic, because this node dialed the member at its address in
                 // the view.
-                if let Some(member) = self.member.as_ref().filter(|m| m.root.reg == report.reg)
+                if let Some(member) = self
+                    .member
+                    .as_ref()
+                    .filter(|member| member.root.reg == report.reg)
                     && let Some(lender) = self.cluster.lender()
                 {
                     lender.on_report(member.root, report);
@@ -429,12 +449,13 @@ impl Handler for ClientHandler {
 
     fn on_effects(&mut self, _: Time, fx: &mut SessionEffects) -> ProtocolResult {
         let context = Arc::clone(&self.context);
-        let _gathering = context.gather();
+        let _batch = context.gather();
         let domain = context.domain();
-        let mut conduct = Ok(());
+        let mut result = Ok(());
         for effect in fx.drain() {
             self.connectivity
-                .send_if_modified(|now| now.on_effect(&effect));
+                .send_if_modified(|state| state.on_effect(&effect));
+
             if let SessionEffect::Void(
                 TerminationReason::Unanswered | TerminationReason::Ended(_),
             ) = effect
@@ -450,15 +471,16 @@ impl Handler for ClientHandler {
                 );
                 self.peer.hang_up();
             }
+
             if let Some(domain) = &domain {
-                conduct = self.on_effect(domain, effect).and(conduct);
+                result = self.on_effect(domain, effect).and(result);
             }
         }
-        conduct
+        result
     }
 
     fn on_broken(&mut self, error: &std::io::Error) {
-        self.broke = Some(error.to_string());
+        self.io_error = Some(error.to_string());
         // In TLS 1.3, a client learns only after the handshake that the server rejected its
         // certificate.
         if let Some(why) = transport::problem(error) {
@@ -471,7 +493,7 @@ impl Handler for ClientHandler {
     }
 
     fn on_violation(&mut self, why: &str) {
-        self.offense = Some(format!("the server violated the protocol: {why}"));
+        self.violation = Some(format!("the server violated the protocol: {why}"));
     }
 }
 

@@ -35,15 +35,22 @@ impl Supervisor {
                 } else {
                     quiet_rounds + 1
                 };
+
+                // Stop once no request waits, so that an idle client has no timer.
                 let is_due = quiet_rounds == QUIET_ROUNDS;
                 if is_due {
                     quiet_rounds = 0;
-                    if !self.context.domain().is_some_and(|it| it.has_waiters()) {
+                    if !self
+                        .context
+                        .domain()
+                        .is_some_and(|domain| domain.has_waiters())
+                    {
                         break;
                     }
                 }
+
                 if self.silence(peer) >= ANSWER_TIMEOUT && (is_due || peer.has_unacknowledged()) {
-                    self.check(peer).await;
+                    self.probe_connection(peer).await;
                 }
             }
         }
@@ -56,9 +63,11 @@ impl Supervisor {
         let elapsed = self.context.now().since(since);
         let is_due = view.is_some_and(|view| elapsed > view.lease().length() / 2);
         let member = self.member.as_ref().filter(|_| is_due);
-        let Some(text) = member.and_then(|it| self.cluster.describe_unreachable(it.root)) else {
+        let Some(text) = member.and_then(|member| self.cluster.describe_unreachable(member.root))
+        else {
             return false;
         };
+
         tracing::warn!(target: LOG_TARGET, "{text}");
         self.context.warnings.push(text);
         true
@@ -67,18 +76,24 @@ impl Supervisor {
     /// Returns how long the server has sent nothing, or zero if there is no connection to check.
     fn silence(&self, peer: &Peer) -> Duration {
         let silence = peer.as_debtor(|session| session.silent_for(self.context.now()));
-        silence.filter(|&it| it < Duration::MAX).unwrap_or_default()
+        silence
+            .filter(|&silence| silence < Duration::MAX)
+            .unwrap_or_default()
     }
 
-    async fn check(&self, peer: &Peer) {
+    /// Closes the connection if the server answers on a new connection, but not on this one.
+    async fn probe_connection(&self, peer: &Peer) {
         let started = self.context.now();
         let is_silent = || self.silence(peer) >= self.context.now().since(started).max(LAG_MAX);
+
         peer.as_debtor(DebtorSession::renew_now);
         peer.flush();
         sleep(ANSWER_TIMEOUT).await;
         if !is_silent() || !self.cluster.answers_at(&peer.name).await {
             return;
         }
+
+        // A server that was paused answers on both connections at about the same time.
         sleep(LAG_MAX).await;
         if is_silent() {
             let endpoint = &peer.name;
