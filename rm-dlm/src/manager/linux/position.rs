@@ -1,14 +1,18 @@
 //! The kernel's conversion queue and wait queue, as ranges of request timestamps.
 //!
-//! | Timestamps | Requests | Order |
+//! In this table, *R* is [`RANGE`]. *t* is the service time in units of 1,024 ns, limited to the
+//! range from 1 to *R* − 2.
+//!
+//! | Timestamp | Requests | Order |
 //! |---|---|---|
 //! | 0 | tries that ignore both queues | |
-//! | first range | conversions with `HEADQUE` | newest first |
-//! | second range | other conversions | oldest first |
-//! | third range | new requests with `HEADQUE` | newest first |
-//! | the real time | other new requests | oldest first |
+//! | *R* − *t* | conversions with `HEADQUE` | newest first |
+//! | *R* + *t* | other conversions | oldest first |
+//! | 3*R* − *t* | new requests with `HEADQUE` | newest first |
+//! | the service time, plus 3*R* if it is below 3*R* | other new requests | oldest first |
 //!
-//! The three ranges lie in the first half of 1970. They count roughly in microseconds.
+//! A timestamp below 3*R*, which lies in the first half of 1970, is therefore a position and not a
+//! time. All these requests have the class of a new request.
 //!
 //! The ranges are part of the protocol between hosts, so they must never change. Hosts compare
 //! positions for equality, so no node may correct a request's timestamp.

@@ -2,7 +2,8 @@
 //!
 //! Waking a thread on an idle CPU takes longer than granting a lock, especially in a virtual
 //! machine. If requests and responses follow each other closely, the next message arrives within
-//! [`WINDOW`] while the thread is still awake.
+//! [`WINDOW`] while the thread is still awake. Polling then keeps a CPU busy, so it is off by
+//! default. A process with one CPU and a `without_thread` client never poll.
 //!
 //! ```text
 //! after 1 to 4 credit messages   poll the last 8 active sockets, yielding the CPU between polls

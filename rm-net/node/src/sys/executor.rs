@@ -10,6 +10,11 @@
 //! rm-lease   one thread for the urgent tasks of both
 //! ```
 //!
+//! **Workers.** Connections are not bound to workers. One worker watches the sockets, and tokio
+//! wakes more when several tasks are ready. Sequential requests therefore use one core, and another
+//! connection may have to wait while that worker serves a request. A session yields after 5 ms, and
+//! another worker is woken if a single step lasts longer.
+//!
 //! **Urgent tasks.** The lease thread renews the leases of sessions that have fallen behind, and
 //! maintains a member's registration. Its tasks never lock a resource, so no workload delays them.
 //! They pause if their executor has run no timer for [`STALL_MAX`], so that a process that hangs
