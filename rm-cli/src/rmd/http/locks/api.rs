@@ -12,6 +12,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use super::body::invalid;
 use super::holds::{HoldEnd, HoldKey, HoldStatus, KnownState, NotStarted};
 use super::proxied::HoldRefusal;
 use super::request::HoldRequest;
@@ -254,10 +255,6 @@ async fn read_json<T: DeserializeOwned>(request: Request<Incoming>) -> Result<T,
         return Err(invalid("the body is not a JSON object", hint));
     }
     serde_json::from_slice(text).map_err(|error| invalid(&error.to_string(), hint))
-}
-
-pub(super) fn invalid(error: &str, hint: &str) -> HttpReply {
-    HttpReply::refuse(StatusCode::BAD_REQUEST, error, hint)
 }
 
 pub(super) fn refused(HoldRefusal { error, name }: &HoldRefusal) -> HttpReply {

@@ -10,11 +10,12 @@ use rm_node::Client;
 use serde::{Deserialize, Serialize};
 
 use super::LockApi;
+use super::body::HoldBody;
 use super::exits::{CallerExit, pid_namespace};
 use super::holds::{ApiHold, ApiHoldState, HoldEnd, HoldKey, HoldProgress};
 use super::losses::HoldLoss;
 use super::proxied::ProxiedLock;
-use super::request::{HoldBody, HoldRequest};
+use super::request::HoldRequest;
 
 /// An agent that finds an unknown field restores nothing, because the field may restrict a hold.
 #[derive(Deserialize, Serialize)]

@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `api` | The routes and their responses |
 //! | `writer` | The route that returns the writer of a lock |
+//! | `body` | The fields of a request for a lock |
 //! | `request` | The validation of a request for a lock |
 //! | `target` | The lock, the semaphore or the several locks that a request names |
 //! | `sender` | The identification of the process that writes to a Unix socket |
@@ -52,6 +53,7 @@ use crate::report::why::paths::HTTP_CALLERS;
 use crate::rmd::event::ServeEvent;
 
 mod api;
+mod body;
 mod exits;
 mod handover;
 mod holds;

@@ -11,11 +11,10 @@ use rm_core::session::LeaseTerms;
 use rm_node::Node;
 use rm_node::internal::NodeExt as _;
 use rm_types::PathType;
-use serde::{Deserialize, Serialize};
 
-use super::api::invalid;
+use super::body::{HoldBody, invalid};
 use super::sender::Sender;
-use super::target::{HoldTarget, ListedLock};
+use super::target::HoldTarget;
 use super::{ApiCaller, LockApi, identity_of};
 use crate::rmd::http::routes::HttpReply;
 
@@ -23,28 +22,6 @@ use crate::rmd::http::routes::HttpReply;
 const LEASE_MS: u64 = 10_000;
 /// Maximum length of a label before it is truncated. The table keeps the whole label.
 const LABEL_BYTES_MAX: usize = 4 * 1_024;
-
-/// The body of `PUT /v1/holds/ID`, which is also saved in the handover file.
-///
-/// An agent refuses a request or a handover with an unknown field. Fields that release 0.1.2 does not
-/// know are therefore saved only if they are set.
-#[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
-#[serde(deny_unknown_fields)]
-pub(super) struct HoldBody {
-    pub(super) name: Option<String>,
-    pub(super) r#type: Option<String>,
-    pub(super) mode: Option<String>,
-    pub(super) label: Option<String>,
-    lease_ms: Option<u64>,
-    timeout_ms: Option<u64>,
-    release_on_exit: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) capacity: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) units: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) locks: Option<Vec<ListedLock>>,
-}
 
 /// A valid request.
 #[derive(Debug)]

@@ -13,19 +13,10 @@ use rm_rwlock::all::LOCKS_MAX;
 use rm_rwlock::{LockMode, RwLockType};
 use rm_types::semaphore::Units;
 use rm_types::{Semaphore, SemaphoreType};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
-use super::api::invalid;
-use super::request::HoldBody;
+use super::body::{HoldBody, ListedLock, invalid};
 use crate::rmd::http::routes::HttpReply;
-
-/// An element of the field `locks`.
-#[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
-#[serde(deny_unknown_fields)]
-pub(super) struct ListedLock {
-    name: String,
-    mode: Option<String>,
-}
 
 /// The locks of a hold.
 #[derive(Debug)]

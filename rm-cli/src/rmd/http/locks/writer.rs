@@ -11,7 +11,8 @@ use rm_node::internal::NodeExt as _;
 use rm_rwlock::{RwLockType, Writer};
 use serde_json::json;
 
-use super::api::{Answered, invalid, refused};
+use super::api::{Answered, refused};
+use super::body::invalid;
 use super::{ApiCaller, LockApi, identity_of};
 use crate::rmd::http::query::QueryFields;
 use crate::rmd::http::routes::HttpReply;
