@@ -4,6 +4,7 @@
 use proptest::sample::select;
 use proptest::strategy::Just;
 
+use super::coverage::{Coverage, Unchecked};
 use super::credit::{bytes_of, credit_laws};
 use super::{BrokenLaw, LawSettings, check_amounts, run, samples};
 use crate::credit::Credit;
@@ -15,10 +16,11 @@ const DOUBLINGS_MAX: usize = 130;
 const CHANGED_BYTES_MAX: usize = 32;
 
 /// Tests the credit on amounts that it derives from `amounts`.
-pub(in crate::testing) fn check_large_amounts<C: Credit>(
+pub(super) fn check_large_amounts<C: Credit>(
     amounts: &[C],
     capital: &C,
     settings: LawSettings,
+    coverage: &mut Coverage,
 ) -> Result<(), BrokenLaw> {
     for amount in amounts {
         check_doublings(amount, settings)?;
@@ -26,6 +28,9 @@ pub(in crate::testing) fn check_large_amounts<C: Credit>(
     // A set of items cannot be doubled, but a change to its encoding adds other items.
     let variants: Vec<_> = amounts.iter().flat_map(variants).collect();
     if variants.is_empty() {
+        if amounts.iter().all(|amount| amount.join(amount).is_none()) {
+            coverage.unchecked.push(Unchecked::LargeAmounts);
+        }
         return Ok(());
     }
     let samples = samples(select(variants), capital);

@@ -132,7 +132,7 @@ fn replaced(encoding: &[u8], place: usize, width: usize, by: &[u8]) -> Vec<u8> {
 }
 
 /// Returns the peak address space size of this process, in kB.
-fn peak() -> Option<u64> {
+pub(super) fn peak() -> Option<u64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let mut lines = status.lines();
     let peak = lines.find_map(|line| line.strip_prefix("VmPeak:"))?;

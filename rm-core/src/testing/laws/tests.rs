@@ -1,5 +1,7 @@
 //! Tests that each bug injected into a toy type breaks the corresponding law.
 
+mod coverage;
+
 use proptest::prelude::*;
 
 use super::*;

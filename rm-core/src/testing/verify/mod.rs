@@ -11,7 +11,8 @@
 //!    and on amounts derived from them by joining, meeting and subtracting. It then tests the
 //!    credit on large amounts, which it derives by doubling the samples and by changing their
 //!    encoding. If the credit can consist of many pieces, the decoder must accept scattered sums,
-//!    and the result says how many pieces a node can hold.
+//!    and the result says how many pieces a node can hold. If a law had too few cases, the result
+//!    has a line that starts with `not checked`.
 //! 2. **Exploration** ([`explore`]). It visits every interleaving of small scenarios built from the
 //!    samples. The scenarios cover compatible and conflicting requests, `try`, cancellation,
 //!    upgrades, downgrades and voluntary returns. They run under every policy on two leaves, on
@@ -75,7 +76,7 @@ use self::scenarios::{Ask, Scenario};
 pub use self::specification::{Specification, verify_table};
 use super::any_key;
 use super::explore::{self, Explorer, Violation};
-use super::laws::{self, BrokenLaw, EncodingGrowth, LawSettings};
+use super::laws::{self, BrokenLaw, Coverage, LawSettings};
 use super::quiet::quietly;
 use super::simulate::Failure;
 use crate::credit::{Credit, Opaque};
@@ -229,14 +230,14 @@ pub struct Verified {
     pub explored: explore::Report,
     /// The simulation statistics, summed over all policies.
     pub simulated: Simulated,
-    growth: Option<EncodingGrowth>,
+    coverage: Coverage,
 }
 
 /// The result of the law checks.
 struct CheckedLaws {
     /// The number of amounts on which the laws were tested.
     amounts: usize,
-    growth: Option<EncodingGrowth>,
+    coverage: Coverage,
 }
 
 impl fmt::Display for Verified {
@@ -247,12 +248,10 @@ impl fmt::Display for Verified {
             scenarios,
             explored,
             simulated,
-            growth,
+            coverage,
         } = self;
         writeln!(f, "laws: each on {law_cases} samples of {amounts} amounts")?;
-        if let Some(growth) = growth {
-            writeln!(f, "limit: {growth}")?;
-        }
+        write!(f, "{coverage}")?;
         writeln!(
             f,
             "explored: {scenarios} scenarios x {} policies, {} runs, {} states, {:.1} s",
@@ -349,11 +348,9 @@ fn check_laws<T: ResourceType>(
     laws::check_credit(strategy(), &capital, settings)?;
     laws::check_level(resource_type, strategy(), settings)?;
     laws::check_type(resource_type, strategy(), settings)?;
-    laws::check_asks(resource_type, &samples.asks, settings)?;
-    laws::check_large_amounts(&samples.asks, &capital, settings)?;
-    let growth = laws::check_pieces::<T>(&samples.asks, &capital, settings)?;
+    let coverage = laws::check_derived_cases(resource_type, &samples.asks, settings)?;
     let amounts = amounts.len();
-    Ok(CheckedLaws { amounts, growth })
+    Ok(CheckedLaws { amounts, coverage })
 }
 
 /// Explores and simulates clients that request `asks`.
@@ -361,7 +358,7 @@ fn check_protocol<T: ResourceType>(
     resource_type: &T,
     asks: &[Ask<T::Credit>],
     budget: Budget,
-    CheckedLaws { amounts, growth }: CheckedLaws,
+    CheckedLaws { amounts, coverage }: CheckedLaws,
 ) -> Result<Verified, Failed> {
     let capital = resource_type.capital(&any_key());
     let scenarios = scenarios::all::<T>(asks, &capital, budget);
@@ -384,7 +381,7 @@ fn check_protocol<T: ResourceType>(
         scenarios: scenarios.len(),
         explored,
         simulated,
-        growth,
+        coverage,
     })
 }
 

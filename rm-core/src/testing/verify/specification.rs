@@ -133,7 +133,8 @@ impl<T: ResourceType> Specification<T> {
         }
         let mut checked = self.check_laws(&self.resource_type)?;
         if let Some(deployed) = &self.deployed {
-            checked.growth = self.check_laws(deployed)?.growth;
+            let deployed = self.check_laws(deployed)?.coverage;
+            checked.coverage = checked.coverage.and_deployed(deployed);
         }
         let capital = self.resource_type.capital(&any_key());
         for mode in &self.modes {
