@@ -54,6 +54,8 @@ mod machine;
 mod ours;
 mod peer;
 mod postgres;
+#[cfg(test)]
+mod postgres_fencing;
 mod ratios;
 mod redis;
 mod results;

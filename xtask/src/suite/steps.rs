@@ -106,7 +106,7 @@ pub(crate) enum Step {
     Targets,
     /// The documentation builds without warnings
     Doc,
-    /// The database, web framework and telemetry tests pass
+    /// The database, web framework and telemetry tests pass; needs PostgreSQL
     Integrations,
 
     /// No dependency has a security advisory or was yanked; needs cargo-deny

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rm_rwlock::RwLock;
 use rm_rwlock::doc::{block_on, domain};
-use rm_rwlock::fencing::sql::{BindError, MYSQL, POSTGRES, SQLITE, bind};
+use rm_rwlock::fencing::sql::{BindError, MYSQL, SQLITE, bind};
 use rm_rwlock::fencing::{HighWaterMark, Refused};
 use rusqlite::{Connection, ErrorCode, TransactionBehavior, params};
 use tempfile::TempDir;
@@ -326,18 +326,10 @@ fn bind_rejects_reader_tokens_and_oversized_tokens() {
     assert_eq!(bind(token), Err(BindError::TooLarge { token }));
 }
 
-/// The tests run no PostgreSQL or MySQL server, so this only checks that the statements have the
-/// documented number of parameters.
+/// The tests run no MySQL server, so this only checks that the statements have the documented number
+/// of parameters. `bench/peers/src/postgres_fencing.rs` tests PostgreSQL.
 #[test]
-fn the_other_dialects_take_the_same_parameters() {
-    for statement in [POSTGRES.register, POSTGRES.mark] {
-        assert!(statement.contains("$1") && !statement.contains("$2"));
-    }
-    assert!(
-        POSTGRES
-            .admit_write
-            .contains("resource = $1 AND mark <= $2")
-    );
+fn mysql_statements_take_the_documented_parameters() {
     let questions = |statement: &str| statement.matches('?').count();
     assert_eq!(questions(MYSQL.register), 1);
     assert_eq!(questions(MYSQL.admit_write), 3);
