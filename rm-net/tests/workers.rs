@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;
-use rm_net::Client;
+use rm_net::{Client, Node};
 use rm_rwlock::OwnedWriteGuard;
 use rm_test_support::net::{Cluster, until, within};
 use tokio::sync::{Mutex, Notify};
@@ -190,6 +190,40 @@ async fn client_renews_while_its_thread_is_stalled() {
         .expect("connected");
     let guard = client.rw_lock("held").write_owned().await.expect("free");
     let mut request = pin!(cluster.server.rw_lock("held").write_owned().into_future());
+    let recall = async { assert!(request.as_mut().now_or_never().is_none()) };
+    assert_renewed_during_stall(&guard, guard.wanted(), recall).await;
+}
+
+/// Starts a server, and a relay that grants much shorter leases than it announces.
+async fn server_and_relay() -> (Cluster, Node, Client) {
+    let cluster = Cluster::new(SHORT_LEASE).await;
+    let relay = Node::builder().listen("127.0.0.1:0").lease(LEASE / 2);
+    let relay = relay
+        .creditor(&cluster.endpoint)
+        .start()
+        .await
+        .expect("started");
+    until("the relay is connected", || relay.is_connected()).await;
+    let client = Client::connect(&relay.addresses()[0].to_string()).await;
+    (cluster, relay, client.expect("connected"))
+}
+
+#[tokio::test]
+async fn relay_renews_a_shortened_lease_while_the_session_is_stalled() {
+    let _turn = TURN.lock().await;
+    let (_cluster, relay, client) = server_and_relay().await;
+    let guard = client.rw_lock("held").write_owned().await.expect("free");
+    let passed = client.rw_lock("passed").write_owned().await.expect("free");
+    let request = relay.rw_lock("passed").write_owned().into_future();
+    assert_renewed_during_stall(&guard, request, async { drop(passed) }).await;
+}
+
+#[tokio::test]
+async fn client_renews_a_shortened_lease_while_its_thread_is_stalled() {
+    let _turn = TURN.lock().await;
+    let (_cluster, relay, client) = server_and_relay().await;
+    let guard = client.rw_lock("held").write_owned().await.expect("free");
+    let mut request = pin!(relay.rw_lock("held").write_owned().into_future());
     let recall = async { assert!(request.as_mut().now_or_never().is_none()) };
     assert_renewed_during_stall(&guard, guard.wanted(), recall).await;
 }

@@ -100,6 +100,8 @@ pub struct CreditorSession {
     /// The longest lease duration that a loan may have when the debtor claims it.
     claimed: Duration,
     lease: CreditorLease,
+    /// The duration of the last ordinary lease that was granted.
+    pub(super) granted: Option<Duration>,
     /// The first packet of each connection. Only `next_expected` changes between connections.
     welcome: Welcome,
     /// Whether the `Welcome` packet still has to be sent.
@@ -145,6 +147,7 @@ impl CreditorSession {
             terms,
             claimed: config.claimed.max(config.terms.length()),
             lease: CreditorLease::new(now, terms),
+            granted: None,
             welcome: Welcome {
                 version: WIRE_VERSION,
                 name: config.name.clone(),
@@ -417,6 +420,7 @@ impl CreditorSession {
                 return Some(Body::RenewAck { sent, length });
             }
             self.lease.on_answer(length);
+            self.granted = Some(length);
             return Some(Body::RenewAck { sent, length });
         }
         if self.idle.holds_messages {

@@ -1,5 +1,7 @@
 //! A wrapper for either side of a session, so that one driver can serve both.
 
+use core::time::Duration;
+
 use super::packet::{Body, Hello, Item};
 use super::{
     CannotResume, CreditorSession, DebtorSession, EndReason, Membership, SessionEffects, Window,
@@ -42,6 +44,17 @@ impl Session {
     pub fn say_claims(&mut self, epoch: u32) {
         if let Self::Debtor(session) = self {
             session.say_claims(epoch);
+        }
+    }
+
+    /// Returns the duration of the last ordinary lease that was granted. A relay grants less than
+    /// the session's terms allow.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn granted_lease(&self) -> Option<Duration> {
+        match self {
+            Self::Creditor(session) => session.granted,
+            Self::Debtor(session) => session.granted(),
         }
     }
 

@@ -27,6 +27,8 @@ pub(super) struct IdleRequest {
     is_active: bool,
     /// Whether any renewal may have asked for an idle lease.
     was_active: bool,
+    /// The duration of the last lease that was not an idle lease.
+    ordinary_lease: Option<Duration>,
 }
 
 impl DebtorSession {
@@ -58,6 +60,14 @@ impl DebtorSession {
     #[must_use]
     pub const fn is_idle(&self) -> bool {
         matches!(&self.state, DebtorState::Live(live) if live.lease.is_idle())
+    }
+
+    /// Returns the duration of the last ordinary lease that was granted, if there was one.
+    pub(in crate::session) const fn granted(&self) -> Option<Duration> {
+        match &self.state {
+            DebtorState::Live(live) => live.idle.ordinary_lease,
+            DebtorState::Connecting { .. } | DebtorState::Terminated(_) => None,
+        }
     }
 
     /// Sends the next renewal without waiting for the renewal interval.
@@ -141,7 +151,10 @@ impl Live {
         self.idle.quiet_renewals = self.idle.quiet_renewals.wrapping_add(1);
         let is_idle_lease = self.idle.was_active && length > self.terms.length();
         match (is_idle_lease, self.idle.is_active) {
-            (false, _) => self.lease.on_renew_ack(now, sent, length),
+            (false, _) => {
+                self.idle.ordinary_lease = Some(length);
+                self.lease.on_renew_ack(now, sent, length)
+            }
             (true, true) => self.lease.on_idle_ack(now, sent, length),
             // The request was withdrawn, and credit may have arrived since.
             (true, false) => Renewed::Unchanged,

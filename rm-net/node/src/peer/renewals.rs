@@ -24,7 +24,10 @@ use super::connection::Connection;
 use crate::sys::clock::read_lease_clock;
 use crate::sys::executor::{AbortOnDrop, Executor};
 
-/// Number of checks per lease while a session is behind.
+/// Maximum factor by which a short granted lease shortens the interval between checks.
+const SHORTENING_MAX: u32 = 16;
+
+/// Number of checks per granted lease while a session is behind.
 const CHECKS_PER_LEASE: u32 = 16;
 
 /// Number of check intervals between two renewals of a session that is not behind.
@@ -45,25 +48,29 @@ impl Peer {
     /// Serves the session's renewals if it has missed one. Returns the time until the next check.
     pub(super) fn catch_up(&self, connection: &Connection) -> Duration {
         let now = read_lease_clock();
-        let (lease, renewed_at) = {
+        let (full, granted, renewed_at) = {
             let state = self.state();
-            match &state.session {
+            let (full, renewed_at) = match &state.session {
                 Session::Creditor(session) => (session.terms().length(), state.renewed_at),
                 Session::Debtor(session) => (
                     session.welcome().map_or(LEASE_MIN, |welcome| welcome.lease),
                     state.renewed_at.filter(|_| !session.is_idle()),
                 ),
-            }
+            };
+            (full, state.session.granted_lease(), renewed_at)
         };
 
+        // A relay grants only the rest of its own lease, which could expire before a check that is
+        // timed by the full duration.
+        let lease = granted.map_or(full, |granted| granted.clamp(full / SHORTENING_MAX, full));
         let interval = lease / CHECKS_PER_LEASE;
         let late_at = (renewed_at.unwrap_or(now)).after(interval * (CHECKS_PER_RENEWAL + 1));
         if now >= late_at {
             self.serve_renewals(connection);
         }
 
-        // Round up, so that one wakeup serves many sessions.
-        let step = interval.as_nanos() as u64;
+        // Round up to a power of two, so that one wakeup serves sessions with different leases.
+        let step = 1 << (interval.as_nanos() as u64).ilog2();
         let next = (late_at.max(now).as_nanos() + 1).next_multiple_of(step);
         Time::from_nanos(next).since(now)
     }
@@ -108,7 +115,11 @@ impl Peer {
 /// Checks a session until its connection is gone.
 async fn watch(peer: Weak<Peer>, connection: Weak<Connection>) {
     let check = || Some(peer.upgrade()?.catch_up(&*connection.upgrade()?));
+
+    // The first checks come early, because the granted lease is unknown until the first answer.
+    let mut pause_max = LEASE_MIN / CHECKS_PER_RENEWAL;
     while let Some(pause) = check() {
-        tokio::time::sleep(pause).await;
+        tokio::time::sleep(pause.min(pause_max)).await;
+        pause_max = pause_max.saturating_mul(2);
     }
 }
