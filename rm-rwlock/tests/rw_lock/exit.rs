@@ -1,4 +1,4 @@
-//! Tests of what a process's threads see while one of them exits the process.
+//! Tests of what a process's threads see during a graceful shutdown, and while one of them exits.
 
 use core::task::Waker;
 use core::time::Duration;
@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Wake;
 
+use rm_core::runtime::Scope;
 use rm_core::sync::thread_number;
 use rm_rwlock::AcquireError;
 
@@ -120,4 +121,30 @@ fn request_of_the_exiting_thread_fails_immediately() {
 
     let denied = step(world.lock("x").write_owned()).ready();
     assert_eq!(denied.err(), Some(AcquireError::ShuttingDown));
+}
+
+#[test]
+fn graceful_shutdown_is_reported_once_to_a_holder_that_is_already_wanted() {
+    let mut world = World::debtor();
+    world.begin_session();
+    let lock = world.lock("x");
+    let mut request = step(lock.write());
+    assert!(request.is_pending());
+    world.grant_all("x");
+    let guard = request.ready().expect("granted");
+
+    let mut follower = step(lock.write());
+    assert!(follower.is_pending());
+    assert!(!step(guard.wanted()).ready().expect("held").is_shutdown);
+    let (task, waker) = Task::new();
+    let mut wanted = step_of(guard.wanted(), waker);
+    assert!(wanted.is_pending());
+
+    drop(
+        world
+            .domain
+            .shut_down_gracefully(Scope::Everything, Duration::ZERO),
+    );
+    assert!(task.is_woken() && wanted.ready().expect("held").is_shutdown);
+    assert!(step(guard.wanted()).is_pending());
 }

@@ -29,6 +29,9 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
     /// requests have started waiting since the last call, only the latest is reported. If none is
     /// still waiting, nothing is reported. The future fails if the hold is lost.
     ///
+    /// A graceful shutdown of this node is always reported, as the last
+    /// [waiter](Waiter::is_shutdown).
+    ///
     /// A holder can use this notification to release the lock early and queue again behind the
     /// waiters. Each guard of a shared hold is notified separately. Several tasks that wait on the
     /// same guard share its notifications.

@@ -19,10 +19,17 @@ pub struct Waiter {
     pub waited: Duration,
     /// The request's distributed trace context, if it has one.
     pub trace: Option<TraceContext>,
+    /// Whether the waiter is a graceful shutdown of this node, and not a request. The other fields
+    /// are then empty.
+    pub is_shutdown: bool,
 }
 
 impl fmt::Display for Waiter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.is_shutdown {
+            return f.write_str("this node is shutting down");
+        }
+
         let node = if self.node.is_empty() {
             "a node"
         } else {

@@ -387,19 +387,25 @@ impl<T: ResourceType> Resource<T> {
         order: Order,
         drain: Option<&Arc<dyn Draining>>,
     ) -> bool {
-        let mut is_busy = false;
-        self.input(|inner, now| {
-            inner.owner.shut_down_gracefully(now, order, &mut inner.fx);
-            is_busy = !inner.fx.is_empty();
+        let mut transition = self.enter(ClockPrecision::Exact);
+        let inner = &mut *transition.inner;
+        inner
+            .owner
+            .shut_down_gracefully(transition.now, order, &mut inner.fx);
+        let is_busy = !inner.fx.is_empty();
 
-            // `leave` notifies the registered shutdowns once no credit is outstanding.
-            if let Some(drain) = drain
-                && !inner.owner.is_shutdown_complete()
-            {
-                drain.expect();
-                inner.drains.push(Arc::clone(drain));
-            }
-        });
+        // The owner does not notify a holder that another request already waits for.
+        transition.after.wake.extend(inner.slots.take_watchers());
+
+        // `leave` notifies the registered shutdowns once no credit is outstanding.
+        if let Some(drain) = drain
+            && !inner.owner.is_shutdown_complete()
+        {
+            drain.expect();
+            inner.drains.push(Arc::clone(drain));
+        }
+
+        self.leave(transition);
         is_busy
     }
 

@@ -14,6 +14,10 @@ use crate::runtime::request::waiter::Waiter;
 use crate::runtime::resource::slots::WatcherId;
 use crate::time::Time;
 
+/// The number of the last notification of a guard that has reported a graceful shutdown. The shutdown
+/// waits for the whole hold, so no further waiter follows.
+const SHUTDOWN_REPORTED: u32 = u32::MAX;
+
 impl<T: ResourceType> Resource<T> {
     /// Polls for a waiter that has not yet been reported to this guard. If there is none, `waker`
     /// is woken when one arrives.
@@ -34,19 +38,24 @@ impl<T: ResourceType> Resource<T> {
 
         // Relaxed: only the users of one guard share `reported`, and nothing depends on which of
         // them reports a waiter.
-        let notice = inner.slots.notice(token, reported.load(Ordering::Relaxed));
-        let news = notice.and_then(|(number, by, since)| {
-            // The shutdown at the exit of the process is a waiter too.
-            if self.context.exit_delay.poll(waker).is_pending() {
-                return None;
-            }
-            reported.store(number, Ordering::Relaxed);
+        let news = if inner.owner.is_shutting_down() {
+            let is_new = self.context.exit_delay.poll(waker).is_ready()
+                && reported.swap(SHUTDOWN_REPORTED, Ordering::Relaxed) != SHUTDOWN_REPORTED;
+            is_new.then(|| Waiter {
+                is_shutdown: true,
+                ..Waiter::default()
+            })
+        } else {
+            let notice = inner.slots.notice(token, reported.load(Ordering::Relaxed));
+            notice.and_then(|(number, by, since)| {
+                reported.store(number, Ordering::Relaxed);
 
-            // Check that a request is still waiting, because the waiter in the notification may
-            // have given up since.
-            let is_wanted = inner.owner.hold(token).is_some_and(Hold::is_wanted);
-            is_wanted.then(|| self.waiter(by, since))
-        });
+                // Check that a request is still waiting, because the waiter in the notification may
+                // have given up since.
+                let is_wanted = inner.owner.hold(token).is_some_and(Hold::is_wanted);
+                is_wanted.then(|| self.waiter(by, since))
+            })
+        };
 
         let poll = match (inner.why_lost(token), news) {
             (Some(why), _) => Poll::Ready(Err(why)),
@@ -91,6 +100,7 @@ impl<T: ResourceType> Resource<T> {
             label: note.label,
             mode: note.mode,
             waited: self.context.host.now().since(since),
+            is_shutdown: false,
         }
     }
 

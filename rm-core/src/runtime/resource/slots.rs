@@ -296,6 +296,11 @@ impl Slots {
         wake
     }
 
+    /// Takes the wakers of the watchers of all holds.
+    pub(super) fn take_watchers(&mut self) -> impl Iterator<Item = Waker> {
+        self.slab.iter_mut().flat_map(|(_, slot)| slot.watchers())
+    }
+
     /// Returns the sequence number, contents and arrival time of the latest notification about a
     /// waiter. Returns `None` if the guard has already reported that notification, meaning that its
     /// sequence number equals `reported`.
