@@ -25,8 +25,9 @@ pub enum Denied {
         /// The number of older requests waiting at this node.
         ahead: u32,
     },
-    /// Converting holders wait for each other in a cycle, which this conversion would close.
-    #[error("another holder is also converting, and each waits for the other")]
+    /// Converting holders wait for each other in a cycle, or may do so. If the cycle is proven, a
+    /// blocker has the kind [`Rule`](crate::message::BlockerKind::Rule).
+    #[error("an older conversion needs part of this hold")]
     WouldDeadlock {
         /// The holders or requests that block this request, as far as they are known.
         blockers: Blockers,

@@ -38,6 +38,13 @@ pub const FRAGMENTED_BYTES_MAX: usize = 16 << 20;
 /// [`FRAGMENTED_BYTES_MAX`].
 pub(crate) const AMOUNT_BYTES_MAX: usize = 4 << 20;
 
+/// Maximum length of an extended description of a conversion, in bytes. Such a description uses the
+/// part of a frame that is reserved for the other steps of a recall.
+pub const EXTENDED_CONVERSION_BYTES_MAX: usize = 63 * CREDIT_BYTES_MAX;
+
+/// The tag of the blocker that marks a denied conversion as part of a proven cycle.
+pub(crate) const CYCLE: &str = "cycle";
+
 /// A message between two owners of the same resource.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[expect(

@@ -291,6 +291,40 @@ fn three_upgrades_in_a_cycle() {
     );
 }
 
+/// The explorer checks that a denial claims a cycle only if there is one.
+#[test]
+fn conversion_of_ranges_passes_an_older_one() {
+    let older = || converts(1, &read(0, 0), &write(0, 0));
+    let scenarios = [
+        (
+            "an upgrade of bytes without another reader",
+            vec![
+                older(),
+                converts(2, &read(0, 1), &both(&read(0, 0), &write(1, 1))),
+            ],
+        ),
+        (
+            "a reader of further bytes",
+            vec![older(), converts(2, &read(0, 0), &read(0, 1))],
+        ),
+        (
+            "two readers that need each other's last share",
+            vec![
+                converts(1, &read(0, 0), &read(0, 1)),
+                converts(2, &read(1, 1), &both(&write(0, 0), &read(1, 1))),
+                converts(2, &read(1, 1), &both(&write(0, 0), &read(1, 1))),
+            ],
+        ),
+    ];
+    explore(
+        "passing, root + 2",
+        &FILE,
+        &Tree::star(2),
+        Fences::Forgotten,
+        &scenarios,
+    );
+}
+
 #[test]
 fn ranges_in_a_tree() {
     let scenarios = [

@@ -3,8 +3,9 @@
 use core::fmt;
 use core::time::Duration;
 use std::io::{self, ErrorKind};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
+use rm_process::ProcessLocal;
 use thiserror::Error;
 
 use crate::access::RuleMatch;
@@ -14,6 +15,12 @@ use crate::id::BadName;
 use crate::message::{Blocker, BlockerKind};
 use crate::trace::TraceContext;
 use crate::value::Value;
+
+/// The mode of the rule that denies a conversion without proof of a cycle.
+const UNDECIDED: &str = "possible deadlock";
+
+/// The function that describes this process's unreachable servers.
+static OUTAGE_DETAILS: ProcessLocal<OnceLock<fn() -> String>> = ProcessLocal::new(OnceLock::new);
 
 /// The error returned when a request fails.
 ///
@@ -122,19 +129,26 @@ pub enum AcquireError {
     },
     /// No server could decide the request within its time limit. The server is unreachable,
     /// unresponsive, suspended or recovering, or it waits for earlier clients to claim their locks.
+    ///
+    /// While a client from `Client::from_env` has no connection, the message also names the
+    /// addresses that the client tries.
     #[error(
         "no server could decide the request in time: the server is unreachable, is not responding \
-         or is still recovering; try again later"
+         or is still recovering; try again later{}",
+        OUTAGE_DETAILS.get().map_or_else(String::new, |describe| describe())
     )]
     Unavailable,
-    /// The request was chosen as the victim of a deadlock, in one of two situations:
+    /// The request was denied to end or prevent a deadlock, in one of three situations:
     ///
-    /// * Converting holders wait for each other in a cycle. One of the conversions fails. If units
-    ///   are interchangeable, a conversion fails whenever an older one lacks part of its hold.
+    /// * Converting holders wait for each other in a cycle. One of the conversions fails.
+    /// * An older conversion lacks part of this conversion's hold, and a cycle cannot be ruled out.
+    ///   That is so for interchangeable units, groups, holds whose encoding exceeds 882 KiB, and
+    ///   nodes of older releases. The message then says "possible deadlock", and the last entry of
+    ///   `holders` has the kind [`Rule`](BlockerKind::Rule).
     /// * Lock transactions wait for each other in a cycle. The request of the youngest transaction
     ///   fails. Release everything that the transaction holds, then try again with
     ///   [`LockTransaction::retry`](super::LockTransaction::retry).
-    #[error("deadlock: {}", describe_deadlock(holders))]
+    #[error("{}", describe_deadlock(holders))]
     WouldDeadlock {
         /// The known blockers of the request. If lock transactions form a cycle, these are the
         /// other transactions in the cycle, and each one blocks the one listed before it. The
@@ -178,6 +192,13 @@ impl AcquireError {
             | Self::SelfDeadlock { .. }
             | Self::ShuttingDown => false,
         }
+    }
+
+    /// Makes the message of [`Unavailable`](Self::Unavailable) end with the result of `describe`.
+    /// That variant has no fields, so the details can only come from the process's current state.
+    #[doc(hidden)]
+    pub fn describe_outages_with(describe: fn() -> String) {
+        OUTAGE_DETAILS.get_or_init(|| describe);
     }
 
     /// Makes a timeout report the `total` time of a request that takes several locks in turn.
@@ -251,6 +272,15 @@ pub struct Holder {
 }
 
 impl Holder {
+    /// Returns the rule that denies a conversion without proof of a cycle.
+    pub(super) fn undecided() -> Self {
+        Blocker::tagged(UNDECIDED, "", "").remove(0).into()
+    }
+
+    fn is_undecided(&self) -> bool {
+        self.kind == BlockerKind::Rule && self.mode == UNDECIDED
+    }
+
     pub(super) fn in_cycle(member: &Member) -> Self {
         let kind = if member.is_older {
             BlockerKind::Older
@@ -296,6 +326,12 @@ impl fmt::Display for Holder {
             BlockerKind::Holder => "held",
             BlockerKind::Older => "asked for earlier",
             BlockerKind::Silent => "possibly held",
+            BlockerKind::Rule if self.is_undecided() => {
+                return write!(
+                    f,
+                    "{UNDECIDED}: an older conversion needs part of this hold"
+                );
+            }
             BlockerKind::Rule => return f.write_str(&describe_rule(self)),
         };
         let node = if self.node.is_empty() {
@@ -330,13 +366,16 @@ fn describe_rule(rule: &Holder) -> String {
 fn describe_deadlock(holders: &[Holder]) -> String {
     let is_cycle = |holder: &Holder| !holder.waits_for.is_empty();
     match holders {
+        [others @ .., rule] if rule.is_undecided() => {
+            format!("{rule}{}", list_holders(others))
+        }
         [only] if is_cycle(only) && only.at == only.waits_for => format!(
-            "this transaction waits for {}, which it already holds; release it first",
+            "deadlock: this transaction waits for {}, which it already holds; release it first",
             only.at
         ),
-        [first, ..] if is_cycle(first) => describe_cycle(holders),
+        [first, ..] if is_cycle(first) => format!("deadlock: {}", describe_cycle(holders)),
         _ => format!(
-            "another holder is also converting, and each waits for the other{}",
+            "deadlock: another holder is also converting, and each waits for the other{}",
             list_holders(holders)
         ),
     }

@@ -240,8 +240,10 @@ pub(super) fn note(note: Option<&Arc<Note>>) -> Result<Option<pb::Note>, WireErr
     limits::length("Note.label", note.label.len(), 0, NOTE_BYTES_MAX)?;
     limits::length("Note.mode", note.mode.len(), 0, NOTE_BYTES_MAX)?;
     limits::length("Note.node", note.node.len(), 0, NOTE_BYTES_MAX)?;
-    let conversion = note.conversion().unwrap_or_default();
-    limits::conversion(conversion)?;
+
+    // Older releases reject an extended description in this field.
+    let is_short = |conversion: &&[u8]| limits::conversion(conversion).is_ok();
+    let conversion = note.conversion().filter(is_short).unwrap_or_default();
     Ok(Some(pb::Note {
         conversion: bytes(conversion),
         node: note.node.clone(),

@@ -16,6 +16,7 @@ mod adaptive;
 mod conversions;
 mod deadlocks;
 mod random_conversions;
+mod random_modes;
 mod rw_lock;
 mod rw_variants;
 mod semaphore;

@@ -1,15 +1,17 @@
-//! Random conversions on random conflict tables, compared with a reference that knows only the
-//! table and the modes of the holders.
+//! Random conversions of each kind of resource type, compared with a reference that knows only the
+//! modes of the holders and which modes conflict.
 
 use rm_core::error::Denied;
-use rm_core::id::TypeId;
-use rm_core::modes::{DeclaredType, ModeDescription, ModeTable};
+use rm_core::message::BlockerKind;
 use rm_core::policy::Policy;
+use rm_core::resource::ResourceType;
 use rm_core::runtime::WaitMode;
 use rm_core::testing::cluster::{Asked, Cluster};
 use rm_core::testing::explore::Tree;
 use rm_core::testing::random::Random;
 use rm_tests::exploration::is_long;
+
+use crate::random_modes::{self, Modes};
 
 const HOLDERS_MAX: usize = 6;
 const ROUNDS: usize = 150;
@@ -22,39 +24,36 @@ struct Holder {
     target: Option<usize>,
 }
 
-/// The holders of one lock, on the nodes of a tree.
-struct Holders {
-    random: Random,
-    table: ModeTable,
-    lock_type: DeclaredType,
-    cluster: Cluster<DeclaredType>,
-    holders: Vec<Holder>,
+/// The outcomes of conversions.
+#[derive(Debug, Default)]
+struct Tally {
+    conversions: usize,
+    /// The denials that claim a cycle.
+    deadlocks: usize,
+    /// The other denials.
+    undecided: usize,
 }
 
-impl Holders {
-    fn new(seed: u64) -> Self {
-        let mut random = Random::new(seed);
-        let (modes, density) = (2 + random.index(9), 10 + random.below(50));
-        let cells: Vec<_> = (0..256).map(|_| random.below(100) < density).collect();
-        let describe = |row: usize| ModeDescription {
-            name: format!("M{row}"),
-            is_read_only: row % 2 == 1,
-            conflicts: (0..modes)
-                .map(|column| u16::from(cells[row.max(column) * 16 + row.min(column)]) << column)
-                .sum(),
-        };
-        let table = ModeTable((0..modes).map(describe).collect());
-        let lock_type = DeclaredType::new(TypeId(6_202), "random", &table).expect("a valid table");
+/// The holders of one lock, on the nodes of a tree.
+struct Holders<'a, T: ResourceType> {
+    random: Random,
+    modes: Modes<T>,
+    cluster: Cluster<T>,
+    holders: Vec<Holder>,
+    tally: &'a mut Tally,
+}
 
+impl<'a, T: ResourceType> Holders<'a, T> {
+    fn new(mut random: Random, modes: Modes<T>, tally: &'a mut Tally) -> Self {
         let trees = [Tree::star(4), crate::tree(), crate::deep_tree()];
         let tree = trees[random.index(trees.len())].clone();
         let policy = random.pick(&[Policy::Exact, Policy::Max, Policy::default()]);
         Self {
-            cluster: Cluster::new(&lock_type, tree, policy),
+            cluster: Cluster::new(&modes.resource_type, tree, policy),
             random,
-            table,
-            lock_type,
+            modes,
             holders: Vec::new(),
+            tally,
         }
     }
 
@@ -62,8 +61,7 @@ impl Holders {
     fn blockers(&self, waiter: usize) -> impl Iterator<Item = usize> {
         let target = self.holders[waiter].target;
         (0..self.holders.len()).filter(move |&other| {
-            let excludes =
-                |target: usize| self.table.0[target].conflicts_with(self.holders[other].mode);
+            let excludes = |target: usize| self.modes.conflicts[target][self.holders[other].mode];
             other != waiter && target.is_some_and(excludes)
         })
     }
@@ -82,9 +80,11 @@ impl Holders {
     }
 
     fn add_holder(&mut self) {
-        let mode = self.random.index(self.table.0.len());
+        let mode = self.random.index(self.modes.levels.len());
         let node = self.random.index(self.cluster.size());
-        let request = self.cluster.try_acquire(node, self.lock_type.level(mode));
+        let request = self
+            .cluster
+            .try_acquire(node, self.modes.levels[mode].clone());
         self.cluster.settle();
         if self.cluster.holds(request) {
             self.holders.push(Holder {
@@ -97,7 +97,7 @@ impl Holders {
 
     /// Starts a conversion, and delivers some of the messages in flight.
     fn start_conversion(&mut self, holder: usize) {
-        let target = self.random.index(self.table.0.len());
+        let target = self.random.index(self.modes.levels.len());
         let Holder {
             request,
             target: None,
@@ -107,8 +107,12 @@ impl Holders {
             return;
         };
         self.holders[holder].target = Some(target);
-        self.cluster
-            .convert(request, self.lock_type.level(target), WaitMode::Forever);
+        self.tally.conversions += 1;
+        self.cluster.convert(
+            request,
+            self.modes.levels[target].clone(),
+            WaitMode::Forever,
+        );
 
         for _ in 0..self.random.index(60) {
             let [from, to] = [(); 2].map(|()| self.random.index(self.cluster.size()));
@@ -118,22 +122,30 @@ impl Holders {
         }
     }
 
-    /// Delivers all messages and compares the outcomes with the reference. Returns the number of
-    /// reported deadlocks.
-    fn settle(&mut self) -> usize {
+    /// Delivers all messages and compares the outcomes with the reference.
+    fn settle(&mut self) {
         self.cluster.settle();
 
-        let mut deadlocks = 0;
         for (index, holder) in self.holders.iter().enumerate() {
-            if let Some(why) = holder.target.and(self.cluster.denial(holder.request)) {
-                assert!(matches!(why, Denied::WouldDeadlock { .. }), "{why:?}");
-                assert!(
-                    self.is_in_cycle(index),
-                    "false deadlock of {index}: {:?}",
-                    self.holders
-                );
-                deadlocks += 1;
+            let Some(why) = holder.target.and(self.cluster.denial(holder.request)) else {
+                continue;
+            };
+            let Denied::WouldDeadlock { blockers } = why else {
+                panic!("{why:?}");
+            };
+            if blockers
+                .iter()
+                .all(|blocker| blocker.kind != BlockerKind::Rule)
+            {
+                self.tally.undecided += 1;
+                continue;
             }
+            assert!(
+                self.is_in_cycle(index),
+                "false deadlock of {index}: {:?}",
+                self.holders
+            );
+            self.tally.deadlocks += 1;
         }
 
         for holder in &mut self.holders {
@@ -153,14 +165,12 @@ impl Holders {
                 self.holders
             );
         }
-        deadlocks
     }
 
-    /// Makes a random change. Returns the number of reported deadlocks.
-    fn play_round(&mut self) -> usize {
+    /// Makes a random change.
+    fn play_round(&mut self) {
         if self.random.index(HOLDERS_MAX) >= self.holders.len() {
-            self.add_holder();
-            return 0;
+            return self.add_holder();
         }
 
         let chosen = self.random.index(self.holders.len());
@@ -177,7 +187,7 @@ impl Holders {
                 }
             }
         }
-        self.settle()
+        self.settle();
     }
 
     /// Releases each hold when it has no waiting conversion. Every conversion must then end.
@@ -199,19 +209,54 @@ impl Holders {
     }
 }
 
-#[test]
-fn conversion_fails_exactly_if_holders_wait_for_each_other() {
-    let tables = if is_long() { 5_000 } else { 300 };
+/// Plays `locks` locks with random modes, and 16 times as many in a long run. Fails after a false
+/// or an unreported deadlock.
+fn compare<T: ResourceType>(locks: u64, modes: impl Fn(&mut Random) -> Modes<T>) -> Tally {
+    let locks = if is_long() { 16 * locks } else { locks };
     let first = rm_core::testing::fresh_seed();
-    let mut deadlocks = 0;
-    for seed in (0..tables).map(|offset| first.wrapping_add(offset)) {
+    let mut tally = Tally::default();
+    for seed in (0..locks).map(|offset| first.wrapping_add(offset)) {
         println!("RM_SEED={seed}");
-        let mut holders = Holders::new(seed);
-        deadlocks += (0..ROUNDS).map(|_| holders.play_round()).sum::<usize>();
+        let mut random = Random::new(seed);
+        let modes = modes(&mut random);
+        let mut holders = Holders::new(random, modes, &mut tally);
+        (0..ROUNDS).for_each(|_| holders.play_round());
         holders.drain();
     }
-    println!("{deadlocks} deadlocks, each with a cycle");
-    assert!(deadlocks > 100, "the run must contain real deadlocks");
+    println!("{tally:?}");
+    assert!(
+        tally.deadlocks as u64 > locks / 3,
+        "the run must contain real deadlocks"
+    );
+    tally
+}
+
+#[test]
+fn conversion_fails_exactly_if_holders_wait_for_each_other() {
+    assert_eq!(compare(320, random_modes::table).undecided, 0);
+}
+
+#[test]
+fn conversion_of_byte_ranges_fails_exactly_in_a_cycle() {
+    assert_eq!(compare(100, random_modes::byte_ranges).undecided, 0);
+}
+
+#[test]
+fn conversion_of_large_sets_fails_exactly_in_a_cycle() {
+    assert_eq!(compare(20, random_modes::large_sets).undecided, 0);
+}
+
+#[test]
+fn conversion_of_shared_credit_fails_exactly_in_a_cycle() {
+    let modes = |random: &mut Random| random_modes::shared_credit(random, 1 << 20);
+    assert_eq!(compare(100, modes).undecided, 0);
+}
+
+/// Two readers use up a component, so holders can also wait for each other without a conflict.
+#[test]
+fn conversion_of_scarce_shares_never_hangs_and_claims_only_real_cycles() {
+    let modes = |random: &mut Random| random_modes::shared_credit(random, 2);
+    assert!(compare(100, modes).undecided > 0);
 }
 
 /// Two holders take turns in a mode that excludes the target of a third. All three have passed a

@@ -3,12 +3,11 @@
 //! A converting holder keeps its hold, so an older conversion may wait for the hold of a younger
 //! one. Serving the two by age would leave both waiting. One of two rules resolves this.
 //!
-//! # Conversions with exact blockers
+//! # Described conversions
 //!
-//! A conversion has *exact blockers* if every holder either excludes it or does not delay it. That
-//! is so for lock modes and for sets. The [note](Note) of such a conversion carries its *target*,
-//! and the holds of the *chain* of conversions that wait for it, which includes its own hold. If
-//! the target of an older conversion conflicts with the hold of a local one, then:
+//! The [note](super::conversion_notes) of a conversion carries its *target*, and the holds of the
+//! *chain* of conversions that wait for it, which includes its own hold. If the hold of a local
+//! conversion excludes the target of an older one, then:
 //!
 //! * The local conversion is **denied** if its target conflicts with a hold in the older one's
 //!   chain. The holders then wait for each other in a cycle.
@@ -28,25 +27,32 @@
 //! # Other conversions
 //!
 //! If units are interchangeable, an owner cannot know which holder will release them. A conversion
-//! is then denied if an older conversion lacks part of its hold. The same rule applies if either
-//! conversion belongs to a group or has no description, as with an older release.
+//! is then denied if an older conversion lacks part of its hold. Such a denial has no [`CYCLE`] tag.
+//! This rule applies in three cases:
+//!
+//! * Either conversion belongs to a group.
+//! * Either conversion has no description. It enlarges a share that it holds, its description is too
+//!   long, or an older release has discarded the description.
+//! * The older conversion lacks a share that the holders together may have used up. As with lock
+//!   modes, [small shares](Increase::SmallShares) alone are assumed never to run out.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::conversion_notes::{Description, Increase};
 use crate::credit::{Credit as _, Level as _};
 use crate::effect::Effects;
-use crate::id::{CONVERSION_BYTES_MAX, Class, GroupId, Note, Order, Stamp};
-use crate::message::Refusal;
+use crate::id::{Class, GroupId, Note, Order, Stamp};
+use crate::message::{Blocker, CYCLE, Refusal};
 use crate::owner::walk::Walk;
 use crate::owner::{Owner, Requester, Waiting};
-use crate::resource::{Lending, ResourceType};
+use crate::resource::ResourceType;
 
 /// The kind of a waiting conversion, which selects the deadlock rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::owner) enum Converter {
-    /// The conversion has exact blockers, and its note describes them.
-    Described,
+    /// The conversion's note describes it.
+    Described(Increase),
     /// The request belongs to a group that has a hold.
     Member(GroupId),
     Undescribed,
@@ -54,15 +60,18 @@ pub(in crate::owner) enum Converter {
 
 impl Converter {
     pub(in crate::owner) fn of(note: Option<&Arc<Note>>, group: Option<GroupId>) -> Self {
-        match (group, Note::conversion_of(note)) {
+        match (
+            group,
+            Note::conversion_of(note).and_then(Increase::stated_in),
+        ) {
             (Some(group), _) => Self::Member(group),
-            (None, Some(_)) => Self::Described,
+            (None, Some(increase)) => Self::Described(increase),
             (None, None) => Self::Undescribed,
         }
     }
 }
 
-/// A waiting conversion with exact blockers, decoded from its note.
+/// A waiting conversion, decoded from its note.
 struct DescribedConversion<L> {
     order: Order,
     target: L,
@@ -80,7 +89,7 @@ struct OlderConversions<'a, L> {
 /// The change that a local conversion must make.
 enum Reordering<L> {
     Deadlock,
-    Pass { older: Order, chain: L },
+    Pass { older: Order, held: L, chain: L },
     RestartChain { held: L },
 }
 
@@ -94,35 +103,6 @@ fn stamp_before(older: Stamp, own: Stamp) -> Option<Stamp> {
 }
 
 impl<T: ResourceType> Owner<T> {
-    /// Returns `true` if every holder either excludes a request for `level` or does not delay it.
-    /// Upgrades of byte ranges always wait for each other mutually, so they need no description.
-    pub(crate) fn has_exact_blockers(level: &T::Level, capital: &T::Credit) -> bool {
-        let takes_whole_components = || level.reaches(&T::Level::of(capital).only_where(level));
-        T::HAS_MODES
-            || T::LENDING == Lending::Loaned
-                && T::Credit::INTERVALS.is_none()
-                && takes_whole_components()
-    }
-
-    /// Returns `note` with the description of a conversion, or `None` if the conversion cannot have
-    /// one.
-    pub(super) fn describe_conversion(
-        &self,
-        note: Option<&Arc<Note>>,
-        target: &T::Level,
-        chain: &T::Level,
-    ) -> Option<Arc<Note>> {
-        if !Self::has_exact_blockers(target, &self.capital) {
-            return None;
-        }
-
-        let [target, chain] = [target, chain].map(|level| T::encode_level(level, &self.capital).0);
-        let bytes = [&[u8::try_from(target.len()).ok()?], &target[..], &chain[..]].concat();
-
-        let note = note.unwrap_or(&self.settings.unlabelled);
-        (bytes.len() <= CONVERSION_BYTES_MAX).then(|| Arc::clone(note).with_conversion(&bytes))
-    }
-
     /// Moves or denies the local conversions whose holds block older conversions. Returns `true` if
     /// the queue has changed.
     #[inline]
@@ -143,10 +123,11 @@ impl<T: ResourceType> Owner<T> {
         };
         let mut request = self.waiting.take(order).expect("the conversion is queued");
 
-        let (passed, chain) = match reordering {
-            Reordering::Pass { older, chain } => (Some(older), chain),
-            Reordering::RestartChain { held } => (None, held),
+        let (passed, held, chain) = match reordering {
+            Reordering::Pass { older, held, chain } => (Some(older), held, chain),
+            Reordering::RestartChain { held } => (None, held.clone(), held),
             Reordering::Deadlock => {
+                request.blockers = Blocker::tagged(CYCLE, "", "");
                 self.deny(&request, Refusal::Deadlock, fx);
                 return true;
             }
@@ -154,7 +135,7 @@ impl<T: ResourceType> Owner<T> {
 
         // A conversion that cannot move might leave both holders waiting forever.
         let stamp = stamp_before(passed.unwrap_or(order).stamp, order.stamp);
-        let note = self.describe_conversion(request.note.as_ref(), &request.level, &chain);
+        let note = self.describe_conversion(request.note.as_ref(), &held, &request.level, &chain);
         let (Some(stamp), Some(note)) = (stamp, note) else {
             self.deny(&request, Refusal::Deadlock, fx);
             return true;
@@ -203,23 +184,19 @@ impl<T: ResourceType> Owner<T> {
         order: Order,
         note: Option<&'a Arc<Note>>,
     ) {
-        let decode = |bytes: &[u8]| {
-            let (length, rest) = bytes.split_first()?;
-            let (target, chain) = rest.split_at_checked(usize::from(*length))?;
-            Some(DescribedConversion {
-                order,
-                target: T::Level::read(target).ok()?,
-                chain: T::Level::read(chain).ok()?,
-            })
-        };
-        if let Some(bytes) = Note::conversion_of(note)
-            && older.seen.insert(bytes)
+        if let Some(note) = Note::conversion_of(note)
+            && older.seen.insert(note)
+            && let Some(Description { target, chain }) = Self::read_description(note)
         {
-            older.conversions.extend(decode(bytes));
+            older.conversions.push(DescribedConversion {
+                order,
+                target,
+                chain,
+            });
         }
     }
 
-    /// Returns the change that `request` needs, if it is a local conversion with exact blockers.
+    /// Returns the change that `request` needs, if it is a local conversion with a description.
     fn reordering_of(
         &self,
         request: &Waiting<T::Level>,
@@ -250,6 +227,7 @@ impl<T: ResourceType> Owner<T> {
             return Some(Reordering::Pass {
                 older: oldest.order,
                 chain: Self::cover_both(&oldest.chain, &held, &self.capital),
+                held,
             });
         }
 
@@ -277,8 +255,8 @@ impl<T: ResourceType> Owner<T> {
         self.waiting.find(order).is_ok() || steps.any(|recalled| recalled.step.order == order)
     }
 
-    /// Applies the rule for conversions without exact blockers. Returns `true` if `request` or its
-    /// group holds credit that an older conversion lacks.
+    /// Applies the rule for the other conversions. Returns `true` if `request` or its group holds
+    /// credit that an older conversion lacks and may not get elsewhere.
     pub(in crate::owner) fn may_be_deadlocked(
         &self,
         walk: &Walk<T>,
@@ -292,9 +270,14 @@ impl<T: ResourceType> Owner<T> {
 
         // Members of a group share their hold, and described conversions are already in order.
         let mut older = walk.conversion_shortfalls.iter();
-        older.any(|(&other, missing)| {
-            let is_exempt = other == own && own != Converter::Undescribed;
-            !is_exempt && !missing.draw(&held).is_empty()
+        older.any(|(&other, missing)| match (other, own) {
+            (Converter::Member(_), _) if other == own => false,
+            (Converter::Described(Increase::Exact), Converter::Described(_)) => false,
+            (Converter::Described(Increase::SmallShares), Converter::Described(_)) => {
+                let needed = held.restrict(&missing.draw(&held));
+                Self::has_large_share(&T::Level::of(&needed), &self.capital)
+            }
+            _ => !missing.draw(&held).is_empty(),
         })
     }
 }

@@ -1,6 +1,7 @@
 //! The rules for requests and credit that are more than plain reading and writing.
 
 pub(super) mod compatibility;
+pub(super) mod conversion_notes;
 pub(super) mod conversions;
 pub(super) mod group;
 pub(super) mod intervals;

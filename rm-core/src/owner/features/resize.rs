@@ -85,7 +85,7 @@ impl<T: ResourceType> Owner<T> {
         let mut note = conversion.note.or_else(|| hold.note.clone());
         if is_alone && order.class == Class::Convert {
             let held = self.level_held(&hold.credit);
-            let described = self.describe_conversion(note.as_ref(), &conversion.to, &held);
+            let described = self.describe_conversion(note.as_ref(), &held, &conversion.to, &held);
             note = described.or(note);
         }
 

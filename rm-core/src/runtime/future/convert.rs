@@ -65,8 +65,8 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
     ///
     /// The future fails with:
     ///
-    /// * [`AcquireError::WouldDeadlock`] if another holder is also converting and each waits for
-    ///   the other.
+    /// * [`AcquireError::WouldDeadlock`] if converting holders wait for each other, or if that
+    ///   cannot be ruled out.
     /// * [`AcquireError::Refused`] if `to` exceeds the resource's total credit.
     /// * [`AcquireError::BadRequest`] if the hold is shared with other guards.
     /// * [`AcquireError::SessionLost`] if the hold was lost.

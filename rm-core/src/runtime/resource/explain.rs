@@ -9,7 +9,7 @@ use core::time::Duration;
 use super::Resource;
 use crate::effect::{Effects, Undecided};
 use crate::error::Denied;
-use crate::message::{Blocker, BlockerKind, Blockers};
+use crate::message::{Blocker, BlockerKind, Blockers, CYCLE};
 use crate::owner::features::size::TOO_LARGE;
 use crate::owner::{CreditorHealth, Owner};
 use crate::resource::ResourceType;
@@ -72,9 +72,16 @@ impl<T: ResourceType> Resource<T> {
                 holders: named(blockers),
                 ahead,
             },
-            Denied::WouldDeadlock { blockers } => AcquireError::WouldDeadlock {
-                holders: named(blockers),
-            },
+            Denied::WouldDeadlock { mut blockers } => {
+                let is_cycle = blockers.iter().any(|blocker| blocker.has_tag(CYCLE));
+                blockers.retain(|blocker| !blocker.has_tag(CYCLE));
+
+                let mut holders = named(blockers);
+                if !is_cycle {
+                    holders.push(Holder::undecided());
+                }
+                AcquireError::WouldDeadlock { holders }
+            }
             Denied::InCircle { circle: cycle } => match &cycle.others[..] {
                 [own] if cycle.is_self_inflicted => AcquireError::SelfDeadlock {
                     resource: own.at.to_string(),

@@ -7,7 +7,7 @@ use super::plan::{Fault, Plan};
 use super::script::{Client, Step};
 use super::store::Store;
 use super::world::World;
-use crate::credit::{Classes, Credit};
+use crate::credit::{Classes, Credit, Level as _};
 use crate::resource::ResourceType;
 
 /// The credit and the classes of a lock mode.
@@ -29,7 +29,8 @@ impl World {
         victim: usize,
     ) -> Result<(), Fault> {
         let conflict = |one: ScriptedMode<'_, T::Credit>, other: ScriptedMode<'_, T::Credit>| {
-            one.0.conflicts(other.0, &plan.capital) || one.1.conflicts(other.1)
+            let rest = T::Level::of(&plan.capital.less(other.0));
+            !rest.reaches(&T::Level::of(one.0)) || one.1.conflicts(other.1)
         };
         let state = &self.clients[victim];
         let held = (store.credit(state.holds), state.classes);

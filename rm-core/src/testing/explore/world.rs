@@ -19,6 +19,7 @@ use crate::credit::{Classes, Credit, Level};
 use crate::effect::Effects;
 use crate::error::Denied;
 use crate::id::{LoanId, PeerId, Token};
+use crate::message::CYCLE;
 use crate::owner::Owner;
 use crate::resource::{Lending, ResourceType};
 use crate::testing::compatibility::kept;
@@ -344,7 +345,9 @@ impl World {
         let script = &plan.clients[index];
         let is_try = matches!(script.steps[step], Step::Acquire { try_only: true, .. });
         let is_closing = *why == Denied::ShuttingDown && self.shuts_down_above(plan, store, node);
-        if T::HAS_MODES && matches!(why, Denied::WouldDeadlock { .. }) {
+        if let Denied::WouldDeadlock { blockers } = why
+            && (T::HAS_MODES || blockers.iter().any(|blocker| blocker.has_tag(CYCLE)))
+        {
             self.check_cycle(plan, store, index)?;
         }
         let client = &mut self.clients[index];

@@ -165,8 +165,9 @@ impl<T: ResourceType> World<'_, T> {
     /// Returns `true` if the client's request is a conversion that can pass others or be passed.
     fn may_change_position(&self, client: usize) -> bool {
         let state = &self.clients[client];
+        let held = T::Level::of(&state.holds);
         state.order.class == Class::Convert
-            && Owner::<T>::has_exact_blockers(&state.asked, &self.plan.capital)
+            && Owner::<T>::increase(&held, &state.asked, &self.plan.capital).is_some()
     }
 
     fn check_due(&mut self, client: usize, since: u64) -> Result<(), Fault> {
