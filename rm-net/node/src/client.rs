@@ -22,6 +22,7 @@ use crate::upstream::supervisor::ClientPhase;
 mod builder;
 mod exit;
 mod model;
+mod readiness;
 mod shutdown;
 #[cfg(feature = "txn")]
 mod transactions;

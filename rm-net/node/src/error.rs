@@ -285,6 +285,29 @@ pub enum ConnectError {
 }
 
 impl ConnectError {
+    /// Returns `true` if another attempt may succeed without any change to the program or its
+    /// settings. That is so if no server answers, or if a server is stopping or has reached a limit.
+    #[must_use]
+    pub const fn is_temporary(&self) -> bool {
+        match self {
+            Self::NotResumed { .. } | Self::Unreachable { .. } => true,
+            Self::Refused { code, .. } => matches!(code, RefuseCode::Limit | RefuseCode::Stopping),
+            Self::BadName(_)
+            | Self::BadEndpoint(_)
+            | Self::BadLease { .. }
+            | Self::StateFile { .. }
+            | Self::Insecure { .. }
+            | Self::Tls { .. }
+            | Self::SocketDenied { .. }
+            | Self::NetworkDenied { .. }
+            | Self::SeveralClusters { .. }
+            | Self::OtherService { .. }
+            | Self::LowerEpoch { .. }
+            | Self::NoThread { .. }
+            | Self::Closed => false,
+        }
+    }
+
     /// Returns `true` if the error has a more specific cause than an unreachable server.
     pub(crate) const fn is_refusal(&self) -> bool {
         !matches!(self, Self::Unreachable { .. })

@@ -14,6 +14,7 @@ mod idle_clients;
 mod operators;
 mod other_services;
 mod semaphore_limits;
+mod services;
 mod sessions;
 mod shutdown;
 mod trees;

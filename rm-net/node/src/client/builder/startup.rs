@@ -114,6 +114,9 @@ impl ClientBuilder {
         let client = self.create(None, fresh_ticket()).await?;
         let sessions = client.sessions("connect");
         let (executor, mut phase) = (sessions.context.executor.clone(), sessions.phase.clone());
+        if startup == ClientStartup::FromEnvironment {
+            sessions.name_endpoints_in_errors();
+        }
         executor.spawn(Arc::clone(&sessions.cluster).run());
         let ready = phase.wait_for(ClientPhase::is_decided);
         let outcome = match executor.within(timeout, ready).await {

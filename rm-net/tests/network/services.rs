@@ -1,0 +1,124 @@
+//! Tests of what a service needs around its locks: readiness, clear errors and a handover.
+
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+use rm_net::{AcquireError, Client, ConnectError, Node};
+use rm_test_support::net::{Cluster, within};
+
+const LEASE: Duration = Duration::from_secs(600);
+
+/// Returns a directory, and an address in it at which no server listens yet.
+fn unused_address() -> (tempfile::TempDir, String) {
+    let dir = tempfile::tempdir().expect("a directory");
+    let address = format!("unix:{}", dir.path().join("socket").display());
+    (dir, address)
+}
+
+#[tokio::test]
+async fn connected_completes_when_a_server_starts() {
+    let (dir, address) = unused_address();
+    let client = Client::from_env().endpoint(&address).await.expect("valid");
+    assert!(client.connected().now_or_never().is_none());
+
+    let server = Node::builder()
+        .listen(&address)
+        .data_dir(dir.path().join("data"));
+    let _server = server.start().await.expect("started");
+    assert_eq!(within("the connection", client.connected()).await, Ok(()));
+    assert!(client.is_connected());
+}
+
+#[tokio::test]
+async fn connected_fails_when_the_client_is_closed() {
+    let (_dir, address) = unused_address();
+    let client = Client::from_env().endpoint(&address).await.expect("valid");
+    let (outcome, ()) = tokio::join!(within("the end", client.connected()), client.close());
+    assert_eq!(outcome, Err(ConnectError::Closed));
+}
+
+#[tokio::test]
+async fn unavailable_names_the_addresses_until_the_client_is_closed() {
+    let (_dir, address) = unused_address();
+    let client = Client::from_env().endpoint(&address).await.expect("valid");
+    let request = client.rw_lock("x").write_owned();
+    let error = request
+        .timeout(Duration::from_millis(10))
+        .await
+        .expect_err("no server");
+    assert_eq!(error, AcquireError::Unavailable);
+    assert!(error.to_string().contains(&address), "{error}");
+
+    client.close().await;
+    assert!(!error.to_string().contains(&address), "{error}");
+}
+
+#[tokio::test]
+async fn missing_server_is_temporary_and_a_bad_address_is_not() {
+    let (_dir, address) = unused_address();
+    for (endpoint, is_temporary) in [(&*address, true), ("no port", false)] {
+        let builder = Client::builder().endpoint(endpoint);
+        let error = builder
+            .connect_timeout(Duration::from_millis(50))
+            .await
+            .expect_err("no server");
+        assert_eq!(error.is_temporary(), is_temporary, "{error}");
+    }
+}
+
+#[tokio::test]
+async fn denied_conversion_claims_a_cycle_only_with_proof() {
+    use rm_types::{ByteRangeType, RangeCredit};
+
+    let lock = Node::in_process().resource::<ByteRangeType>("x");
+    let (read, write) = (
+        ByteRangeType::read(..1),
+        ByteRangeType::default().write(..1),
+    );
+    let mut older = lock.acquire(read.clone()).await.expect("free");
+    let mut younger = lock.acquire(read).await.expect("free");
+    let mut upgrade = Box::pin(older.convert(write.clone()).into_future());
+    assert!(upgrade.as_mut().now_or_never().is_none());
+
+    let more_units = RangeCredit::new(..1, 2);
+    for (target, start) in [
+        (write, "deadlock: another"),
+        (more_units, "possible deadlock: an older"),
+    ] {
+        let error = younger.convert(target).await.expect_err("denied");
+        assert!(matches!(error, AcquireError::WouldDeadlock { .. }));
+        assert!(error.to_string().starts_with(start), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn leader_of_the_recipe_steps_down_in_a_graceful_shutdown() {
+    const STEP_DOWN: &str =
+        "while leader.wanted().await.is_ok_and(|waiter| !waiter.is_shutdown) {}";
+    assert!(include_str!("../../../docs/guides/recipes.md").contains(STEP_DOWN));
+
+    let cluster = Cluster::new(LEASE).await;
+    let (client, other) = (cluster.client("a").await, cluster.client("b").await);
+    let leader = client.rw_lock("leader").write_owned().await.expect("free");
+    let follower = tokio::spawn(other.rw_lock("leader").write_owned().into_future());
+    within("the follower waits", leader.wanted())
+        .await
+        .expect("held");
+
+    let campaign = async move {
+        while leader
+            .wanted()
+            .await
+            .is_ok_and(|waiter| !waiter.is_shutdown)
+        {}
+    };
+    let shutdown = within("the shutdown", client.shut_down_gracefully(LEASE));
+    let ((), report) = tokio::join!(biased; campaign, shutdown);
+    assert!(report.is_complete);
+    assert!(
+        within("the handover", follower)
+            .await
+            .expect("no panic")
+            .is_ok()
+    );
+}
