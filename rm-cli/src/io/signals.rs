@@ -77,8 +77,7 @@ fn ignored_mask() -> u64 {
     parse_ignored(&status).unwrap_or(0)
 }
 
-/// Parses that mask from the contents of a process's `status` file.
-pub(crate) fn parse_ignored(status: &str) -> Option<u64> {
+fn parse_ignored(status: &str) -> Option<u64> {
     let mask = status
         .lines()
         .find_map(|line| line.strip_prefix("SigIgn:"))?;

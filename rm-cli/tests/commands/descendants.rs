@@ -7,7 +7,7 @@ use rm_test_support::cli::{Daemon, RMCTL};
 use rm_test_support::process::{Running, code, program};
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::killed::{is_granted, local_server, proc_file, wait_until};
+use crate::killed::{is_granted, local_server, proc_file, suspend_past_the_keeper, wait_until};
 
 /// Work that prints its process ID and ignores SIGTERM.
 pub(crate) const STUBBORN: &str = "trap '' TERM; echo $$; exec sleep 100";
@@ -104,8 +104,7 @@ fn work_of_a_nested_call_whose_processes_are_killed_is_dead_before_the_next_gran
     let (holder, work) = start(&server, &["lock", "x"], &script, STUBBORN);
     let keeper = parent_of(&parent_of(&parent_of(&work)));
     let front = parent_of(&keeper);
-    signal(&front, Signal::STOP);
-    wait_until(|| is_stopped(&front));
+    let _lifeline = suspend_past_the_keeper(&front);
     signal(&keeper, Signal::KILL);
 
     holder.signal(Signal::KILL);

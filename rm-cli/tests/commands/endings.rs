@@ -23,13 +23,21 @@ const PLAIN: &str = r#"echo "$0 $$" >&2; exec sleep 100"#;
 const DEAF: &str = r#"trap '' INT; echo "$0 $$" >&2; exec sleep 100"#;
 
 /// The shell scripts whose job must be dead before the next grant.
-const JOBS: [(&str, &str); 10] = [
+const JOBS: [(&str, &str); 12] = [
     ("child", r#"sh -c "$PLAIN" $0; true"#),
     ("group", r#"timeout 100 sh -c "$PLAIN" $0; true"#),
     ("orphan", r#"(timeout 100 sh -c "$PLAIN" $0 &); sleep 100"#),
     ("awaited", r#"setsid -fw sh -c "$PLAIN" $0; true"#),
     ("wait", r#"setsid sh -c "$PLAIN" $0 & wait"#),
     ("wait-all", r#"sleep 100 & setsid sh -c "$PLAIN" $0 & wait"#),
+    (
+        "wait-handler",
+        r#"setsid sh -c "$PLAIN" $0 & timeout 100 sleep 100 & wait"#,
+    ),
+    (
+        "wait-logged",
+        r#"exec > >(cat); setsid sh -c "$PLAIN" $0 & wait"#,
+    ),
     ("pipeline", r#"setsid sh -c "$DEAF" $0 </dev/null | cat"#),
     ("captured", r#"text=$(setsid sh -c "$DEAF" $0); true"#),
     (

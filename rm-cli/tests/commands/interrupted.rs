@@ -5,7 +5,7 @@ use rm_test_support::process::Running;
 use rustix::process::Signal;
 
 use crate::descendants::{STUBBORN, is_alive, parent_of, revoke, signal, start};
-use crate::killed::{is_granted, wait_until};
+use crate::killed::{is_granted, suspend_past_the_keeper, wait_until};
 
 const BACKGROUND: &str = r#"sh -c "$WORK" & wait"#;
 
@@ -71,12 +71,12 @@ fn a_file_stays_locked_until_the_work_of_a_killed_keeper_is_dead() {
             .success()
     };
 
-    holder.signal(Signal::STOP);
+    let lifeline = suspend_past_the_keeper(&holder.child.id().to_string());
     signal(&keeper, Signal::KILL);
     wait_until(|| !is_alive(&keeper));
     assert!(!is_free("0"));
 
-    holder.signal(Signal::CONT);
+    drop(lifeline);
     assert!(is_free("20"));
     assert!(!is_alive(&work));
 }

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use rm_test_support::cli::Daemon;
 use rm_test_support::cli::agent::Agent;
 use rm_test_support::process::{Running, TIMEOUT, code, stderr, stdout};
+use rustix::fs::OFlags;
 use rustix::process::Signal;
 
 use crate::descendants::{is_stopped, signal};
@@ -50,6 +51,23 @@ fn keeper_of(rmctl: &Running) -> String {
     let entries = fs::read_dir("/proc").expect("Linux").flatten();
     let mut ids = entries.filter_map(|entry| entry.file_name().into_string().ok());
     ids.find(is_child).expect("a keeper")
+}
+
+/// Suspends `front`. The death of its keeper does not resume it until the result is dropped.
+pub(crate) fn suspend_past_the_keeper(front: &str) -> fs::File {
+    signal(front, Signal::STOP);
+    wait_until(|| is_stopped(front));
+
+    // The pipe whose closing resumes the front is the one that it has opened with `O_ASYNC`.
+    let is_async = |number: &u32| {
+        let info = proc_file(front, &format!("fdinfo/{number}"));
+        let flags = info.lines().find_map(|line| line.strip_prefix("flags:\t"));
+        let flags = flags.and_then(|flags| u32::from_str_radix(flags, 8).ok());
+        flags.is_some_and(|flags| flags & OFlags::ASYNC.bits() != 0)
+    };
+    let number = (3..1024).find(is_async).expect("a pipe");
+    let pipe = format!("/proc/{front}/fd/{number}");
+    fs::File::options().write(true).open(pipe).expect("opened")
 }
 
 pub(crate) fn is_granted(server: &Daemon, wait: &str, flags: &[&str]) -> bool {
@@ -108,15 +126,22 @@ fn locks_are_not_reclaimed_if_both_processes_are_killed() {
     let (server, _dir) = local_server();
     let mut holder = server.hold(&["x"], "echo $PPID; read line");
     let keeper = holder.lines.next().expect("an ID");
-
-    // The stopped front cannot react to the keeper's death.
-    holder.signal(Signal::STOP);
+    let _lifeline = suspend_past_the_keeper(&holder.child.id().to_string());
     signal(&keeper, Signal::KILL);
     holder.signal(Signal::KILL);
 
     // The output ends because the parent-death signal has killed the command.
     holder.end();
     assert!(!is_granted(&server, "0.3", &[]));
+}
+
+#[test]
+fn suspended_rmctl_kills_the_command_of_a_killed_keeper() {
+    let (server, _dir) = local_server();
+    let (holder, keeper) = start(&server, &["lock", "x"]);
+    holder.signal(Signal::STOP);
+    signal(&keeper, Signal::KILL);
+    assert!(is_granted(&server, "20", &[]));
 }
 
 #[test]

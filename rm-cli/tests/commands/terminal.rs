@@ -9,7 +9,11 @@ use std::io::Write as _;
 
 use rm_test_support::cli::{Daemon, RMCTL};
 use rm_test_support::process::{ChildGuard, Lines, program};
+use rustix::process::Signal;
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
+
+use crate::descendants::{is_alive, signal};
+use crate::killed::is_granted;
 
 /// A simulated user at a terminal that runs `rmctl lock x -- sh -c script`.
 struct TerminalUser {
@@ -114,4 +118,30 @@ fn ctrl_z_stops_the_job_until_the_shell_resumes_it() {
     person.types(b"resume\nAda\n");
     assert!(person.sees("hello Ada"));
     assert_eq!(person.code(), Some(0));
+}
+
+/// Like `su`, the command handles Ctrl-C, which kills the parent of its job, and exits later.
+#[test]
+fn ctrl_c_stops_the_job_of_a_command_that_handles_it() {
+    let daemon = Daemon::start();
+    let script = "trap 'sleep 1; exit 1' INT; setsid -fw sh -c 'echo job $$; exec sleep 100'";
+    let mut person = TerminalUser::starts(&daemon, script);
+    let line = person.screen.find("job ").expect("the job starts");
+    person.types(CTRL_C);
+    assert!(is_granted(&daemon, "20", &[]));
+    assert!(!is_alive(line.trim_start_matches("job ").trim()));
+}
+
+#[test]
+fn command_that_succeeds_after_ctrl_c_leaves_its_background_jobs() {
+    let daemon = Daemon::start();
+    let script = "trap : INT; sleep 100 <&- >&- 2>&- & echo job $!; read line; exit 0";
+    let mut person = TerminalUser::starts(&daemon, &format!("trap '' HUP; {script}"));
+    let line = person.screen.find("job ").expect("the job starts");
+    person.types(b"\x03\n");
+    assert_eq!(person.code(), Some(0));
+
+    let job = line.trim_start_matches("job ").trim();
+    assert!(is_alive(job));
+    signal(job, Signal::KILL);
 }

@@ -133,17 +133,14 @@ fn classify_child_of_shell(table: &ProcessTable, leader: i32, shell: i32) -> Opt
     }
 
     // Bash blocks in the same call for `wait` and for a foreground command. Only the latter gives
-    // it a child that does not ignore SIGINT.
+    // it a foreground child, which is younger than the job.
     let before = ProcessStatus::read(shell)?;
     let channel = wait_channel(shell)?;
-    let children = table.children(shell)?;
-    let is_foreground = |child: i32| {
-        session_of(child) == session_of(shell)
-            && ProcessStatus::read(child).and_then(|status| status.ignores_sigint()) == Some(false)
-    };
+    let children = table.children(shell)?.into_iter();
+    let mut younger = children.skip_while(|child| *child != leader);
     let calls = ["do_wait", "wait4", "sigsuspend"];
     let waits_for_children = calls.iter().any(|call| channel.contains(call));
-    let is_in_wait = waits_for_children && !children.into_iter().any(is_foreground);
+    let is_in_wait = waits_for_children && !younger.any(|child| is_foreground(child, shell));
 
     // These observations belong together only if the shell has slept through all of them.
     if before.sleep_count()? != ProcessStatus::read(shell)?.sleep_count()? {
@@ -159,6 +156,16 @@ fn classify_child_of_shell(table: &ProcessTable, leader: i32, shell: i32) -> Opt
         && !before.ignores_sigint()?
         && pipes_of(leader)?.is_subset(&pipes_of(shell)?);
     is_background.then_some(Evidence::Detached)
+}
+
+/// Returns `true` if it is evident that `shell` has started `child` without `&`.
+fn is_foreground(child: i32, shell: i32) -> bool {
+    // `&` makes a child ignore SIGINT and SIGQUIT. A program such as `timeout` replaces both actions,
+    // which leaves no evidence.
+    let has_evidence = ProcessStatus::read(child).is_some_and(|status| {
+        status.ignores_sigint() == Some(false) && !status.handles_sigint_and_sigquit()
+    });
+    has_evidence && session_of(child) == session_of(shell)
 }
 
 fn cpu_time() -> Duration {

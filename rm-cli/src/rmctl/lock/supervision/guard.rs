@@ -13,6 +13,7 @@ use rustix::process::{Pid, Signal, WaitOptions, wait};
 
 use super::daemons::DaemonSearch;
 use super::link::Report;
+use super::witness::Witness;
 use super::work::{EXIT_GRACE, Work, sweep_pause};
 use super::{ECHO, FORWARDED, Keeper, exec, is_stop_request, keeper, refused};
 use crate::host::lease_watch::{LeaseWatch, SUSPENDED_NOTICE, WatchAction};
@@ -67,6 +68,9 @@ pub(super) struct ChildGuard<'a> {
     group_signals: Vec<Signal>,
     /// The latest signal that asked `rmctl` to end.
     request_to_end: Option<Signal>,
+    witness: Option<Witness>,
+    /// The signal that the terminal has sent to the command.
+    terminal_signal: Option<Signal>,
     output: Output,
     notices: Vec<JoinHandle<()>>,
 }
@@ -107,6 +111,8 @@ impl<'a> ChildGuard<'a> {
             // The terminal sends these signals directly to the command's group.
             group_signals: vec![Signal::INT, Signal::QUIT],
             request_to_end: None,
+            witness: Witness::start(command),
+            terminal_signal: None,
             output,
             notices: Vec::new(),
         };
@@ -135,11 +141,7 @@ impl<'a> ChildGuard<'a> {
 
     /// Reaps children, sends the signals that are due, and reports the result to the front.
     fn check(&mut self) {
-        while let Ok(Some((id, status))) = wait(WaitOptions::NOHANG) {
-            if id == self.command && self.status.is_none() {
-                self.status = Some(ExitStatus::from_raw(status.as_raw()));
-            }
-        }
+        self.reap();
 
         if self.keeper.link.receive_intervention()
             && let Some(action) = self.watch.on_intervention()
@@ -161,6 +163,16 @@ impl<'a> ChildGuard<'a> {
         self.send_report();
     }
 
+    fn reap(&mut self) {
+        while let Ok(Some((id, status))) = wait(WaitOptions::NOHANG) {
+            if id == self.command && self.status.is_none() {
+                self.status = Some(ExitStatus::from_raw(status.as_raw()));
+            } else if self.witness.take_if(|witness| witness.id == id).is_some() {
+                self.terminal_signal = Witness::signal_in(status);
+            }
+        }
+    }
+
     fn send_report(&mut self) {
         // After a failure, the next check tries again. Until then, the front has earlier deadlines.
         let report = report(&self.work, &self.watch, self.taken);
@@ -171,7 +183,8 @@ impl<'a> ChildGuard<'a> {
     pub(super) fn search_for_daemons(&mut self) {
         let command = self.command.as_raw_pid();
         let found = self.daemon_search.run(command, &mut self.work.daemons);
-        if found.is_empty() || self.stage != StopStage::Running || self.status.is_some() {
+        let may_be_ending = self.stage != StopStage::Running || self.terminal_signal.is_some();
+        if found.is_empty() || may_be_ending || self.status.is_some() {
             return;
         }
 
@@ -223,14 +236,23 @@ impl<'a> ChildGuard<'a> {
     /// Ends the supervision of a command that has exited with `status`. Stops the remaining work,
     /// unless the command has ended by itself. Does not return if the front has died.
     pub(super) async fn finish(mut self, status: ExitStatus) -> EndCause {
+        if let Some(witness) = self.witness.take() {
+            self.terminal_signal = witness.finish();
+        }
         let fatal = status.signal().and_then(Signal::from_named_raw);
         if self.stage == StopStage::Running && self.work.remains() {
             self.collect_late_signals(fatal).await;
         }
 
-        // A command that traps the signal and then exits has not ended by itself either.
+        // A command that traps the signal and then exits has not ended by itself either. However, an
+        // interactive program continues after Ctrl-C, and its success shows that.
         let fatal = fatal.filter(|signal| self.group_signals.contains(signal));
-        let interruption = fatal.or(self.request_to_end);
+        let trapped = if status.success() {
+            None
+        } else {
+            self.terminal_signal
+        };
+        let interruption = fatal.or(self.request_to_end).or(trapped);
         let is_forced = self.watch.has_signaled() || self.has_killed();
         if let (Some(signal), false) = (interruption, is_forced) {
             self.work.signal_other_groups(signal);

@@ -8,10 +8,11 @@
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
-use std::os::fd::{BorrowedFd, OwnedFd};
+use std::os::fd::{AsRawFd as _, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixDatagram;
 use std::sync::Arc;
 
+use nix::libc;
 use rustix::io::Errno;
 use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, ReturnFlags, SendAncillaryBuffer,
@@ -42,6 +43,8 @@ pub(super) struct Report {
 pub(super) struct Link {
     /// Carries reports to the front. Carries locked files, and then interventions, to the keeper.
     pub(super) socket: UnixDatagram,
+    /// One end of a pipe that carries no data, and that closes when the keeper exits.
+    lifeline: OwnedFd,
     pub(super) proof: Option<Arc<OwnedFd>>,
     /// The latest report that was sent or received. `None` if no command is running.
     pub(super) report: Option<Report>,
@@ -51,17 +54,36 @@ impl Link {
     /// Creates both ends. An exit can be proved only if the processes adopt orphans.
     pub(super) fn pair(adopts_orphans: bool) -> io::Result<(Self, Self)> {
         let proof = adopts_orphans.then(open_event).flatten().map(Arc::new);
-        let end = |socket: UnixDatagram| {
+        let end = |socket: UnixDatagram, lifeline: OwnedFd| {
             socket.set_nonblocking(true)?;
             io::Result::Ok(Self {
                 socket,
+                lifeline,
                 proof: proof.clone(),
                 report: None,
             })
         };
 
         let (front, keeper) = UnixDatagram::pair()?;
-        Ok((end(front)?, end(keeper)?))
+        let (reader, writer) = io::pipe()?;
+        Ok((end(front, reader.into())?, end(keeper, writer.into())?))
+    }
+
+    /// Makes the kernel send SIGCONT to the front when the keeper exits, so that even a suspended
+    /// front kills the work. Only Linux supports this.
+    #[expect(unsafe_code, reason = "no safe wrapper has these `fcntl` commands")]
+    pub(super) fn resume_when_closed(&self) {
+        const F_SETSIG: libc::c_int = 10;
+        let pipe = self.lifeline.as_raw_fd();
+
+        // SAFETY: These commands take integers, and access no memory. `O_ASYNC` is set last, because
+        // the default signal would end the process.
+        let _ = cfg!(target_os = "linux")
+            && unsafe {
+                libc::fcntl(pipe, F_SETSIG, libc::SIGCONT) == 0
+                    && libc::fcntl(pipe, libc::F_SETOWN, libc::getpid()) == 0
+                    && libc::fcntl(pipe, libc::F_SETFL, libc::O_ASYNC) == 0
+            };
     }
 
     /// Sends `report` to the front, unless the front already has it.

@@ -25,6 +25,7 @@
 //! daemons        recognizes the sessions that are not work
 //! exec           starts the command so that it dies with the keeper
 //! terminal       hands the terminal to the command, so that it receives Ctrl-C and Ctrl-Z
+//! witness        observes Ctrl-C in the command's process group
 //! process_table  reads processes from /proc
 //! ```
 
@@ -51,6 +52,7 @@ mod keeper;
 mod link;
 mod process_table;
 mod terminal;
+mod witness;
 mod work;
 
 /// The signals that are forwarded to the command.
@@ -126,6 +128,7 @@ pub(super) fn run_in_both(
         ForkResult::Parent { child } => {
             let keeper = Pid::from_raw(child.as_raw()).expect("a child has a process ID");
             drop(keeper_link);
+            front_link.resume_when_closed();
             one_thread()?.block_on(async {
                 lead(Front::new(
                     keeper,

@@ -12,10 +12,11 @@ use nix::unistd::{self, getpgid, getsid};
 use rustix::io::Errno;
 use rustix::process::{Pid, test_kill_process_group};
 
-use crate::io::signals::parse_ignored;
-
 /// The process name of a keeper.
 const KEEPER_NAME: &str = "rm-keeper";
+/// The bits of two signals in a mask.
+const SIGINT_BIT: u64 = 0b10;
+const SIGQUIT_BIT: u64 = 0b100;
 /// The file names of common shells.
 const SHELLS: [&str; 8] = ["sh", "ash", "bash", "busybox", "dash", "ksh", "mksh", "zsh"];
 
@@ -108,8 +109,17 @@ impl ProcessStatus {
     }
 
     pub(super) fn ignores_sigint(&self) -> Option<bool> {
-        const SIGINT_BIT: u64 = 2;
-        parse_ignored(&self.0).map(|mask| mask & SIGINT_BIT != 0)
+        Some(self.signal_mask("SigIgn:")? & SIGINT_BIT != 0)
+    }
+
+    pub(super) fn handles_sigint_and_sigquit(&self) -> bool {
+        let both = SIGINT_BIT | SIGQUIT_BIT;
+        self.signal_mask("SigCgt:")
+            .is_none_or(|mask| mask & both == both)
+    }
+
+    fn signal_mask(&self, name: &str) -> Option<u64> {
+        u64::from_str_radix(self.field(name)?, 16).ok()
     }
 
     /// Returns how often the process has gone to sleep, or `None` if it is not asleep now.
