@@ -10,7 +10,7 @@ use rm_test_support::process::{Running, TIMEOUT, code, stderr, stdout};
 use rustix::fs::OFlags;
 use rustix::process::Signal;
 
-use crate::descendants::{is_stopped, signal};
+use super::descendants::{is_stopped, signal};
 
 /// A command with a child process. It prints the ID of its keeper.
 const JOB: [&str; 4] = ["--", "sh", "-c", "sleep 1000 & echo $PPID; wait"];

@@ -4,8 +4,8 @@ use rm_test_support::cli::Daemon;
 use rm_test_support::process::Running;
 use rustix::process::Signal;
 
-use crate::descendants::{STUBBORN, is_alive, parent_of, revoke, signal, start};
-use crate::killed::{is_granted, suspend_past_the_keeper, wait_until};
+use super::descendants::{STUBBORN, is_alive, parent_of, revoke, signal, start};
+use super::killed::{is_granted, suspend_past_the_keeper, wait_until};
 
 const BACKGROUND: &str = r#"sh -c "$WORK" & wait"#;
 

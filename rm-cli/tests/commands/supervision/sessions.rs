@@ -6,8 +6,8 @@ use rm_test_support::cli::{Daemon, RMCTL};
 use rm_test_support::process::{Running, program};
 use rustix::process::Signal;
 
-use crate::descendants::{PLAIN, STUBBORN, is_alive, revoke, start};
-use crate::killed::{is_granted, local_server, wait_until};
+use super::descendants::{PLAIN, STUBBORN, is_alive, revoke, start};
+use super::killed::{is_granted, local_server, wait_until};
 
 /// A script that waits for a job in a new session, like `su` but without privileges.
 const AWAITED: &str = r#"setsid -fw sh -c "$WORK"; true"#;

@@ -7,7 +7,7 @@ use rm_test_support::cli::{Daemon, RMCTL};
 use rm_test_support::process::{Running, code, program};
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::killed::{is_granted, local_server, proc_file, suspend_past_the_keeper, wait_until};
+use super::killed::{is_granted, local_server, proc_file, suspend_past_the_keeper, wait_until};
 
 /// Work that prints its process ID and ignores SIGTERM.
 pub(crate) const STUBBORN: &str = "trap '' TERM; echo $$; exec sleep 100";

@@ -12,8 +12,8 @@ use rm_test_support::process::{ChildGuard, Lines, program};
 use rustix::process::Signal;
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 
-use crate::descendants::{is_alive, signal};
-use crate::killed::is_granted;
+use super::descendants::{is_alive, signal};
+use super::killed::is_granted;
 
 /// A simulated user at a terminal that runs `rmctl lock x -- sh -c script`.
 struct TerminalUser {

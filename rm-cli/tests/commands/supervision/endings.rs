@@ -13,9 +13,9 @@ use rm_test_support::cli::{Daemon, RMCTL};
 use rm_test_support::process::{ChildGuard, Lines, program};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
-use crate::descendants::{is_alive, revoke, signal};
-use crate::killed::{is_granted, local_server};
-use crate::terminal::open_terminal;
+use super::descendants::{is_alive, revoke, signal};
+use super::killed::{is_granted, local_server};
+use super::terminal::open_terminal;
 
 /// A program that prints `$0` and its process ID.
 const PLAIN: &str = r#"echo "$0 $$" >&2; exec sleep 100"#;

@@ -1,0 +1,8 @@
+//! Tests of how `rmctl lock` and `rmctl op run` stop the work of their command.
+
+mod descendants;
+mod endings;
+mod interrupted;
+mod killed;
+mod sessions;
+mod terminal;
