@@ -12,11 +12,13 @@ check!(fn f(a: &rm_loom::app::Model, b: impl Fn(&rm_loom::app::World) + 'static)
 check!(fn f(a: &rm_loom::app::Model, b: impl Fn(&rm_loom::app::World) + 'static) { let _: Result<rm_loom::app::Report, rm_loom::app::Failure> = <rm_loom::app::Model>::explore(a, b); });
 check!(fn f(a: &rm_loom::app::Model, b: impl Fn(&rm_loom::app::World) + 'static) { let _: Result<u64, rm_loom::app::Failure> = <rm_loom::app::Model>::try_check(a, b); });
 check!(fn f(a: &rm_loom::app::Node) { let _: &rm_core::runtime::Domain = <rm_loom::app::Node>::domain(a); });
+check!(fn f(a: &rm_loom::app::Node) { let _: &rm_net::Client = <rm_loom::app::Node>::client(a); });
 check!(fn f(a: &rm_loom::app::Node) { let _: rm_core::runtime::LockTransaction = <rm_loom::app::Node>::lock_transaction(a); });
 check!(fn f(a: &rm_loom::app::Node, b: impl AsRef<[u8]>) { let _: rm_rwlock::RwLock = <rm_loom::app::Node>::rw_lock(a, b); });
 check!(fn f(a: &rm_loom::app::Node, b: impl AsRef<[u8]>) { let _: rm_types::ByteRange = <rm_loom::app::Node>::byte_range(a, b); });
 check!(fn f(a: &rm_loom::app::Node, b: impl AsRef<[u8]>) { let _: rm_types::PathLock = <rm_loom::app::Node>::path_lock(a, b); });
 check!(fn f(a: &rm_loom::app::Node, b: impl AsRef<[u8]>, c: u64) { let _: rm_types::Semaphore = <rm_loom::app::Node>::semaphore(a, b, c); });
+check!(fn f(a: &rm_loom::app::Node, b: impl IntoIterator<Item = rm_rwlock::LockSpec>) { let _: rm_rwlock::all::LockAll = <rm_loom::app::Node>::lock_all(a, b); });
 check!(fn f(a: &rm_loom::app::Node, b: impl IntoIterator<Item = rm_rwlock::Named>) { let _: rm_rwlock::all::LockAll = <rm_loom::app::Node>::lock_all(a, b); });
 check!(fn f(a: &rm_loom::app::Node, b: impl std::ops::AsyncFnOnce(rm_loom::app::Node) -> Result<(), Box<dyn std::error::Error>> + 'static) { <rm_loom::app::Node>::spawn(a, b); });
 check!(fn f(a: &rm_loom::app::Node, b: impl std::ops::AsyncFnOnce(rm_loom::app::Node) -> Result<(), Box<dyn std::error::Error>> + 'static) { <rm_loom::app::Node>::spawn_background(a, b); });
@@ -34,6 +36,7 @@ check!(fn f(a: Box<rm_loom::app::Node>) -> Box<impl ?Sized + Clone + Send + Sync
 check!(fn f(a: Box<rm_loom::app::Report>) -> Box<impl ?Sized + Clone + Eq + PartialEq + Send + Sync + Unpin + std::fmt::Debug + std::fmt::Display + std::panic::RefUnwindSafe + std::panic::UnwindSafe> { a });
 check!(fn f(a: Box<rm_loom::app::World>) -> Box<impl ?Sized + Unpin + std::fmt::Debug> { a });
 check!(fn f(a: rm_loom::app::Model) { let _: rm_loom::app::Model = <rm_loom::app::Model>::cancellation(a); });
+check!(fn f(a: rm_loom::app::Model) { let _: rm_loom::app::Model = <rm_loom::app::Model>::crashes(a); });
 check!(fn f(a: rm_loom::app::Model) { let _: rm_loom::app::Model = <rm_loom::app::Model>::exhaustive(a); });
 check!(fn f(a: rm_loom::app::Model) { let _: rm_loom::app::Model = <rm_loom::app::Model>::failed_requests(a); });
 check!(fn f(a: rm_loom::app::Model) { let _: rm_loom::app::Model = <rm_loom::app::Model>::forbid_wait_cycles(a); });
@@ -45,6 +48,7 @@ check!(fn f(a: rm_loom::app::Model, b: u8) { let _: rm_loom::app::Model = <rm_lo
 check!(fn f(a: rm_loom::app::Model, b: u8) { let _: rm_loom::app::Model = <rm_loom::app::Model>::preemptions(a, b); });
 check!(fn f<T: rm_core::resource::ResourceType>(a: &rm_loom::app::Node, b: impl AsRef<[u8]>) { let _: rm_types::Lock<T> = <rm_loom::app::Node>::resource::<T>(a, b); });
 check!(fn f<T: rm_core::resource::ResourceType>(a: rm_loom::app::Model, b: T) { let _: rm_loom::app::Model = <rm_loom::app::Model>::register::<T>(a, b); });
+check!(fn f<T: std::fmt::Debug, R: 'static, F>(a: &rm_loom::app::Shared<T>, b: F) where T: 'static, F: FnOnce(&mut T) -> R + 'static { let _: _ = <rm_loom::app::Shared<T>>::send_update::<R, F>(a, b); });
 check!(fn f<T: std::fmt::Debug, R>(a: &rm_loom::app::Shared<T>, b: impl FnOnce(&T) -> R) { let _: R = <rm_loom::app::Shared<T>>::read::<R>(a, b); });
 check!(fn f<T: std::fmt::Debug, R>(a: &rm_loom::app::Shared<T>, b: impl FnOnce(&T) -> R) { let _: _ = <rm_loom::app::Shared<T>>::read_async::<R>(a, b); });
 check!(fn f<T: std::fmt::Debug, R>(a: &rm_loom::app::Shared<T>, b: impl FnOnce(&mut T) -> R) { let _: R = <rm_loom::app::Shared<T>>::update::<R>(a, b); });

@@ -127,6 +127,7 @@ check!(fn f(a: Box<rm_types::Units>) -> Box<impl ?Sized + Clone + Copy + Default
 check!(fn f(a: Box<rm_types::byte_range::BadRange>) -> Box<impl ?Sized + Clone + Copy + Eq + PartialEq + Send + Sync + Unpin + std::error::Error + std::fmt::Debug + std::fmt::Display + std::panic::RefUnwindSafe + std::panic::UnwindSafe> { a });
 check!(fn f(a: Box<rm_types::byte_range::Mode>) -> Box<impl ?Sized + Clone + Copy + Eq + PartialEq + Send + Sync + Unpin + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe> { a });
 check!(fn f(a: Box<rm_types::id_range::Count>) -> Box<impl ?Sized + Clone + Copy + Default + Eq + Ord + PartialEq + PartialOrd + Send + Sync + Unpin + rm_core::credit::Level<rm_types::Ids> + std::fmt::Debug + std::hash::Hash + std::panic::RefUnwindSafe + std::panic::UnwindSafe> { a });
+check!(fn f(a: Box<rm_types::id_range::Count>) -> Box<impl ?Sized + Clone + Copy + Default + Eq + Ord + PartialEq + PartialOrd + Send + Sync + Unpin + std::fmt::Debug + std::hash::Hash + std::panic::RefUnwindSafe + std::panic::UnwindSafe> { a });
 check!(fn f(a: Box<rm_types::id_range::Count>) -> Box<impl ?Sized + rm_core::credit::Level<rm_types::Ids>> { a });
 check!(fn f(a: Box<rm_types::path::PathMode>) -> Box<impl ?Sized + Clone + Copy + Eq + PartialEq + Send + Sync + Unpin + rm_core::modes::ModeOf<rm_types::PathType> + std::fmt::Debug + std::hash::Hash + std::panic::RefUnwindSafe + std::panic::UnwindSafe> { a });
 check!(fn f(a: Box<rm_types::path::PathMode>) -> Box<impl ?Sized + rm_core::modes::ModeOf<rm_types::PathType>> { a });
