@@ -6,7 +6,7 @@
 //! are built without it.
 
 use core::time::Duration;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::AtomicUsize;
 
 use crate::deadlock::Probe;
@@ -136,6 +136,9 @@ struct Mail<N> {
     parties: BTreeMap<PeerId, Incarnation>,
     /// The messages in flight. Empty queues are removed.
     in_flight: BTreeMap<PeerId, VecDeque<Item>>,
+    /// Both ends of each session that has no connection. Its messages wait, and its probes are
+    /// lost.
+    disconnected: BTreeSet<PeerId>,
     looks: VecDeque<(PeerId, Probe)>,
     sent: MailCounts,
 }
@@ -175,7 +178,21 @@ impl<N: Copy> FakeNetwork<N> {
             mail.addresses.remove(&peer);
             mail.parties.remove(&peer);
             mail.in_flight.remove(&peer);
+            mail.disconnected.remove(&peer);
         }
+    }
+
+    /// Holds back the messages of a session until it is reconnected.
+    #[cfg(feature = "testing")]
+    pub(crate) fn disconnect(&self, up: PeerId, down: PeerId) {
+        self.mail.lock().disconnected.extend([up, down]);
+    }
+
+    /// Lets the messages of a disconnected session flow again.
+    #[cfg(feature = "testing")]
+    pub(crate) fn reconnect(&self, up: PeerId, down: PeerId) {
+        let mut mail = self.mail.lock();
+        mail.disconnected.retain(|peer| ![up, down].contains(peer));
     }
 
     /// Returns the node that `peer` refers to and that node's ID for the other end. Returns `None`
@@ -184,9 +201,13 @@ impl<N: Copy> FakeNetwork<N> {
         self.mail.lock().addresses.get(&peer).copied()
     }
 
-    /// Returns the peers that have undelivered messages, ordered by ID.
+    /// Returns the connected peers that have undelivered messages, ordered by ID.
     pub fn busy(&self) -> Vec<PeerId> {
-        self.mail.lock().in_flight.keys().copied().collect()
+        let mail = self.mail.lock();
+        let peers = mail.in_flight.keys().copied();
+        peers
+            .filter(|peer| !mail.disconnected.contains(peer))
+            .collect()
     }
 
     /// Takes the oldest message to a peer, with its [address](Self::address).
@@ -243,7 +264,16 @@ impl<N: Send + 'static> Host for FakeNetwork<N> {
     fn look(&self, to: PeerId, probe: Probe) {
         let mut mail = self.mail.lock();
         mail.sent.looks += 1;
-        mail.looks.push_back((to, probe));
+        if !mail.disconnected.contains(&to) {
+            mail.looks.push_back((to, probe));
+        }
+    }
+
+    fn silence_of(&self, creditor: PeerId) -> Duration {
+        match self.mail.lock().disconnected.contains(&creditor) {
+            true => Duration::MAX,
+            false => Duration::ZERO,
+        }
     }
 
     fn party(&self, peer: PeerId) -> Option<Incarnation> {

@@ -61,6 +61,12 @@ pub trait Monitor {
         None
     }
 
+    /// Returns `true` if the node `name` can reach its server.
+    fn is_connected(&self, name: &str) -> bool {
+        let _ = name;
+        true
+    }
+
     /// Disconnects the node `name`. The monitor may run other tasks before it returns.
     fn close(&self, name: &str) {
         let _ = name;

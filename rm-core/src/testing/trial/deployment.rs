@@ -3,8 +3,9 @@
 use core::task::Waker;
 use core::time::Duration;
 
-use super::world::World;
+use super::world::{Choice, World};
 use super::{Fault, Trial};
+use crate::id::{ResourceKey, TypeId};
 use crate::runtime::Domain;
 use crate::time::Time;
 
@@ -53,9 +54,59 @@ impl Deployment {
 
     /// Delivers messages until none is in flight.
     pub fn settle(&mut self) {
+        self.settle_or_disconnect(|_| false);
+    }
+
+    /// Like [`settle`](Self::settle), but calls `fails` before each message from or to a client. If
+    /// `fails` returns `true`, that client is [disconnected](Self::disconnect) instead.
+    #[doc(hidden)]
+    pub fn settle_or_disconnect(&mut self, mut fails: impl FnMut(usize) -> bool) {
         while let Some(&choice) = self.0.choices().first() {
-            self.0.act(choice);
+            if let Choice::Deliver(peer) = choice
+                && let Some(client) = self.0.node_of(peer)
+                && fails(client)
+            {
+                self.0.disconnect(client);
+            } else {
+                self.0.act(choice);
+            }
         }
+    }
+
+    /// Starts an outage of a client, in which its messages wait and its lease is not renewed.
+    #[doc(hidden)]
+    pub fn disconnect(&mut self, client: usize) {
+        self.0.disconnect(client);
+    }
+
+    /// Like [`disconnect`](Self::disconnect), but also stops the client permanently.
+    #[doc(hidden)]
+    pub fn kill(&mut self, client: usize) {
+        self.0.kill(client);
+    }
+
+    /// Ends a client's outage. If the client has stopped, time passes until its lease has expired.
+    #[doc(hidden)]
+    pub fn reconnect(&mut self, client: usize) {
+        // `tick` may have moved the clock past the end of the lease.
+        self.pass_until(self.now());
+        self.0.reconnect(client);
+        self.settle();
+    }
+
+    /// Returns `true` if a client can reach the server.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_connected(&self, client: usize) -> bool {
+        self.0.is_connected(client)
+    }
+
+    /// Returns the clients to which the server has lent credit of a resource.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn debtors(&self, type_id: TypeId, key: &ResourceKey) -> Vec<usize> {
+        let peers = self.0.server.debtors(type_id, key).into_iter();
+        peers.filter_map(|peer| self.0.node_of(peer)).collect()
     }
 
     /// Returns `true` if any timer is set.

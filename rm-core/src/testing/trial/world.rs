@@ -10,6 +10,9 @@
 //! end of its lease. After that, the server reclaims the credit ([`Choice::TakeBack`]) and the node
 //! detects the loss ([`Choice::Notice`]), in either order. A guard compares the clock with the
 //! lease, so it reports the loss before either step.
+//!
+//! **Outages.** [`World::disconnect`] takes no time. The session's messages wait, and its lease is
+//! not renewed. The session resumes at [`World::reconnect`], unless its lease has expired by then.
 
 use core::fmt;
 use core::future::Future;
@@ -75,6 +78,34 @@ struct Session {
     is_cut: bool,
     /// Whether the server has reclaimed the credit lent over this session.
     is_taken_back: bool,
+    link: Link,
+}
+
+/// The connection of a session.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Link {
+    Up,
+    /// The connection has failed, and the session is cut when its lease expires.
+    Down {
+        expiry: Time,
+    },
+    /// The previous session has expired in an outage that still lasts.
+    Unopened,
+}
+
+impl Session {
+    fn renew(&self, now: Time) {
+        let is_good = self.lease.extend(now.after(LEASE));
+        assert!(is_good, "a healthy session is renewed before it expires");
+    }
+
+    /// Returns the time at which an outage will end this session.
+    const fn expiry(&self) -> Option<Time> {
+        match self.link {
+            Link::Down { expiry } if !self.is_cut => Some(expiry),
+            Link::Up | Link::Down { .. } | Link::Unopened => None,
+        }
+    }
 }
 
 struct Running {
@@ -252,12 +283,61 @@ impl World {
         &self.nodes[node].domain
     }
 
-    /// Ends a node's session on both sides. The server reclaims the credit without waiting.
+    /// Closes a node's connection. Both sides notice that immediately.
+    pub(super) fn disconnect(&mut self, node: usize) {
+        let now = self.now();
+        let session = &mut self.nodes[node].session;
+        if session.link != Link::Up || session.is_cut {
+            return;
+        }
+
+        session.renew(now);
+        session.link = Link::Down {
+            expiry: now.after(LEASE),
+        };
+        self.post.disconnect(session.up, session.down);
+        self.server.on_debtor_unresponsive(session.down);
+    }
+
+    /// Ends a node's outage. If the node has stopped, its lease expires instead.
+    pub(super) fn reconnect(&mut self, node: usize) {
+        if self.nodes[node].state == State::Dead {
+            return self.fail(Fault::Crash, node);
+        }
+
+        let now = self.now();
+        let session = &mut self.nodes[node].session;
+        session.renew(now);
+        session.link = Link::Up;
+        self.post.reconnect(session.up, session.down);
+        self.server.on_debtor_heard(session.down);
+    }
+
+    /// Stops a node permanently. Its session lasts until its lease expires.
+    pub(super) fn kill(&mut self, node: usize) {
+        self.disconnect(node);
+        self.nodes[node].state = State::Dead;
+    }
+
+    pub(super) fn is_connected(&self, node: usize) -> bool {
+        let session = &self.nodes[node].session;
+        session.link == Link::Up && !session.is_cut
+    }
+
+    /// Returns the node whose current session has `peer` as one of its ends.
+    pub(super) fn node_of(&self, peer: PeerId) -> Option<usize> {
+        let mut sessions = self.nodes.iter().map(|process| &process.session);
+        sessions.position(|session| session.up == peer || session.down == peer)
+    }
+
+    /// Ends a node's session. The server reclaims the credit without waiting, if it is reachable.
     pub(super) fn close(&mut self, node: usize) {
         let process = &mut self.nodes[node];
-        process.session.is_cut = true;
         process.state = State::Dead;
-        self.post.cut(process.session.up, process.session.down);
+        if process.session.link == Link::Up {
+            process.session.is_cut = true;
+            self.post.cut(process.session.up, process.session.down);
+        }
         process
             .domain
             .on_creditor_down(process.session.up, LostReason::SessionEnded);
@@ -268,8 +348,9 @@ impl World {
     pub(super) fn next_time(&self) -> Option<Time> {
         let domains = self.nodes.iter().filter(|it| it.state == State::Runs);
         let domains = domains.map(|process| &process.domain).chain([&self.server]);
-        // Ignore leases, because a trial renews them whenever time advances.
-        let deadlines = domains.filter_map(Domain::next_timer);
+        // Ignore the leases of connected sessions, which are renewed whenever time advances.
+        let expiries = self.nodes.iter().filter_map(|it| it.session.expiry());
+        let deadlines = domains.filter_map(Domain::next_timer).chain(expiries);
         let timers = self.timers.keys().next().map(|(time, _)| *time);
         let next = deadlines.chain(timers).min()?;
         // A timer entry may be earlier than the real deadline, so always advance by at least one
@@ -280,10 +361,14 @@ impl World {
     /// Advances the clock to `time`, renews healthy sessions, and fires expired deadlines and
     /// timers.
     pub(super) fn pass_until(&mut self, time: Time) {
-        for process in &self.nodes {
-            if !process.session.is_cut {
-                let is_good = process.session.lease.extend(time.after(LEASE));
-                assert!(is_good, "a healthy session is renewed before it expires");
+        for Process { session, .. } in &mut self.nodes {
+            match session.expiry() {
+                Some(expiry) if expiry <= time => {
+                    session.is_cut = true;
+                    self.post.cut(session.up, session.down);
+                }
+                None if !session.is_cut => session.renew(time),
+                Some(_) | None => {}
             }
         }
         self.post.clock.set(time);
@@ -403,7 +488,13 @@ impl World {
             self.nodes[node].name
         );
         self.note(&line);
-        self.nodes[node].session = self.open_session(node, &self.nodes[node].name, &domain);
+
+        let mut session = self.open_session(node, &self.nodes[node].name, &domain);
+        if self.nodes[node].session.link != Link::Up {
+            session.link = Link::Unopened;
+            self.post.disconnect(session.up, session.down);
+        }
+        self.nodes[node].session = session;
     }
 
     fn open_session(&self, node: usize, name: &str, domain: &Domain) -> Session {
@@ -415,6 +506,7 @@ impl World {
             lease: Arc::new(LeaseDeadline::until(self.now().after(LEASE))),
             is_cut: false,
             is_taken_back: false,
+            link: Link::Up,
         };
         domain.on_creditor_up(session.up, Arc::clone(&session.lease));
         session

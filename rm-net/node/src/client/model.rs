@@ -19,7 +19,9 @@ pub(super) struct ModelClient {
 
 impl ModelClient {
     pub(super) fn lease(&self) -> Option<Duration> {
-        (!self.is_closed.load(Ordering::Relaxed)).then_some(self.lease)
+        let is_connected = !self.is_closed.load(Ordering::Relaxed)
+            && rm_core::monitor::current().is_none_or(|monitor| monitor.is_connected(&self.name));
+        is_connected.then_some(self.lease)
     }
 
     pub(super) fn close(&self) {
