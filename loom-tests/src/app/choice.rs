@@ -17,11 +17,13 @@ use super::ids::{NodeId, TaskId};
 /// A fault that the search can inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Fault {
-    /// The running tasks are delayed until a blocked task's timer fires.
-    EarlyTimer,
-    /// This node's lease expires.
+    /// The running tasks and the messages in flight are slow, while other tasks' timers fire.
+    Slow,
+    /// All tasks pause until this node's lease has expired.
     LeaseLoss(NodeId),
-    /// The current request fails with `Unavailable`.
+    /// This node cannot reach the server, while all tasks keep running.
+    Outage(NodeId),
+    /// The current request fails. A lock request fails with `Unavailable`.
     Unavailable,
     /// The current request fails with `Timeout`.
     Timeout,
@@ -34,8 +36,9 @@ pub(super) enum Fault {
 /// A fault that a model enables separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum FaultKind {
-    EarlyTimer,
+    Slow,
     LeaseLoss,
+    Outage,
     FailedRequest,
     Cancellation,
     Crash,
@@ -44,7 +47,8 @@ pub(super) enum FaultKind {
 impl Fault {
     const fn kind(self) -> FaultKind {
         match self {
-            Self::EarlyTimer => FaultKind::EarlyTimer,
+            Self::Slow => FaultKind::Slow,
+            Self::Outage(_) => FaultKind::Outage,
             Self::LeaseLoss(_) => FaultKind::LeaseLoss,
             Self::Unavailable | Self::Timeout => FaultKind::FailedRequest,
             Self::Cancel(_) => FaultKind::Cancellation,
@@ -58,8 +62,10 @@ impl Fault {
 pub(super) enum FaultClass {
     Faultless,
     One(FaultKind),
-    /// This many faults of any kinds. [`CLASS_FAULTS_MAX`] also stands for more.
+    /// This many faults, none of which is an outage. [`CLASS_FAULTS_MAX`] also stands for more.
     Several(u8),
+    /// An outage and other faults. Such plans are so many that they would displace the others.
+    SeveralWithOutage,
 }
 
 /// The highest number of faults that has a class of its own.
@@ -73,6 +79,8 @@ impl FaultClass {
         };
         match self {
             Self::Faultless => Self::One(fault.kind()),
+            Self::One(FaultKind::Outage) | Self::SeveralWithOutage => Self::SeveralWithOutage,
+            _ if fault.kind() == FaultKind::Outage => Self::SeveralWithOutage,
             Self::One(_) => Self::Several(2),
             Self::Several(count) => Self::Several(CLASS_FAULTS_MAX.min(count + 1)),
         }
@@ -89,6 +97,10 @@ pub(super) enum Choice {
     Delay,
     /// Loses a request to a store, whose future has been dropped.
     Lose,
+    /// Ends the disruption that has this index among the current ones.
+    End(u8),
+    /// Lets the other tasks run before the lease of a crashed node expires.
+    Linger,
     /// Seeds the choices of `select!`. This can only be the first deviation.
     Reseed(u8),
     Inject(Fault),
@@ -127,7 +139,7 @@ pub(super) struct Alternative {
     pub(super) deviation: Deviation,
     /// The fingerprint of the execution up to the deviation.
     pub(super) fingerprint: u64,
-    /// Whether the deviation chooses the first task that runs after a fault.
+    /// Whether the deviation ends a fault, or chooses the first task that runs after one.
     pub(super) follows_fault: bool,
 }
 
@@ -148,6 +160,8 @@ pub(super) struct Chooser {
     hasher: DefaultHasher,
     /// Whether no task has been chosen since the last fault.
     is_after_fault: bool,
+    /// Whether later points add to `alternatives`.
+    is_collecting: bool,
     /// The seed for the choices of `select!`.
     pub(super) seed: u8,
     /// The number of points so far.
@@ -187,8 +201,10 @@ impl Chooser {
             _ => (points / (2 * (1 + random.below(4)))).max(2),
         };
         let seed = random.next_u64() as u8;
+        let points_per_end = random.pick(&[2, 4, 64]);
         let sampler = Sampler {
             random,
+            points_per_end,
             priorities: Vec::new(),
             steps_per_demotion,
             points_per_fault: (points / (2 * faults)).max(2),
@@ -206,12 +222,18 @@ impl Chooser {
             budget,
             hasher: DefaultHasher::new(),
             is_after_fault: false,
+            is_collecting: true,
             seed,
             points: 0,
             made: Plan(reseeding.into_iter().collect()),
             prefix: 0,
             alternatives: Vec::new(),
         }
+    }
+
+    /// Ignores the alternatives in the rest of the execution.
+    pub(super) const fn stop_collecting(&mut self) {
+        self.is_collecting = false;
     }
 
     /// Adds an event to the fingerprint, which reveals hidden randomness when a plan is repeated.
@@ -275,6 +297,27 @@ impl Chooser {
         self.deviates_by(Choice::Lose)
     }
 
+    /// Returns `true` if the other tasks are to run before a crashed node's lease expires.
+    pub(super) fn linger(&mut self) -> bool {
+        self.deviates_by(Choice::Linger)
+    }
+
+    /// Returns the index of the disruption that is to end now, if any.
+    pub(super) fn end(&mut self, indices: &[u8]) -> Option<usize> {
+        let options: Vec<_> = indices.iter().copied().map(Choice::End).collect();
+        let random = match &mut self.source {
+            ChoiceSource::Sample(sampler) if !options.is_empty() => {
+                let is_ending = sampler.random.one_in(sampler.points_per_end);
+                is_ending.then(|| sampler.random.pick(&options))
+            }
+            ChoiceSource::Sample(_) | ChoiceSource::Plan(_) => None,
+        };
+        match self.choose(&options, random) {
+            Some(Choice::End(index)) => Some(index.into()),
+            _ => None,
+        }
+    }
+
     fn deviates_by(&mut self, choice: Choice) -> bool {
         let option = self.can_afford(choice).then_some(choice);
         let random = match &mut self.source {
@@ -301,14 +344,16 @@ impl Chooser {
         self.points += 1;
         let wanted = match &mut self.source {
             ChoiceSource::Sample(_) => random,
-            ChoiceSource::Plan(plan) if plan.is_empty() => {
+            ChoiceSource::Plan(plan) if plan.is_empty() && self.is_collecting => {
                 let (fingerprint, is_after_fault) = (self.hasher.finish(), self.is_after_fault);
                 self.alternatives
                     .extend(options.iter().map(|&choice| Alternative {
                         deviation: Deviation { point, choice },
                         fingerprint,
-                        follows_fault: is_after_fault
-                            && matches!(choice, Choice::Switch(_) | Choice::Preempt(_)),
+                        follows_fault: match choice {
+                            Choice::Switch(_) | Choice::Preempt(_) => is_after_fault,
+                            _ => matches!(choice, Choice::End(_)),
+                        },
                     }));
                 None
             }
@@ -318,7 +363,8 @@ impl Chooser {
         };
         let choice = wanted.filter(|choice| options.contains(choice))?;
         match choice {
-            Choice::Switch(_) | Choice::Lose | Choice::Reseed(_) => {}
+            Choice::Switch(_) | Choice::Lose | Choice::Linger | Choice::Reseed(_) => {}
+            Choice::End(_) => self.is_after_fault = true,
             Choice::Preempt(_) | Choice::Delay => self.budget.preemptions -= 1,
             Choice::Inject(_) => {
                 self.budget.faults -= 1;
@@ -341,6 +387,7 @@ struct Sampler {
     priorities: Vec<TaskId>,
     steps_per_demotion: u64,
     points_per_fault: u64,
+    points_per_end: u64,
 }
 
 impl Sampler {
@@ -372,9 +419,12 @@ impl Choice {
             Self::Preempt(TaskId(task)) => ('p', task),
             Self::Delay => ('d', 0),
             Self::Lose => ('x', 0),
+            Self::End(index) => ('n', index),
+            Self::Linger => ('g', 0),
             Self::Reseed(seed) => ('r', seed),
             Self::Inject(Fault::Crash(NodeId(node))) => ('k', node),
-            Self::Inject(Fault::EarlyTimer) => ('e', 0),
+            Self::Inject(Fault::Slow) => ('e', 0),
+            Self::Inject(Fault::Outage(NodeId(node))) => ('o', node),
             Self::Inject(Fault::LeaseLoss(NodeId(node))) => ('l', node),
             Self::Inject(Fault::Unavailable) => ('u', 0),
             Self::Inject(Fault::Timeout) => ('t', 0),
@@ -384,7 +434,8 @@ impl Choice {
 
     fn from_code(letter: char, number: u8) -> Option<Self> {
         let faults = [
-            Fault::EarlyTimer,
+            Fault::Slow,
+            Fault::Outage(NodeId(number)),
             Fault::LeaseLoss(NodeId(number)),
             Fault::Unavailable,
             Fault::Timeout,
@@ -396,6 +447,8 @@ impl Choice {
             Self::Preempt(TaskId(number)),
             Self::Delay,
             Self::Lose,
+            Self::End(number),
+            Self::Linger,
             Self::Reseed(number),
         ];
         let mut all = faults.map(Self::Inject).into_iter().chain(others);

@@ -5,9 +5,8 @@
 use core::pin::pin;
 use core::task::{Context, Poll, Waker};
 use core::time::Duration;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::mpsc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::task::Wake;
 
 use tokio::runtime::{Builder, Handle, Runtime};
@@ -29,6 +28,50 @@ pub(super) struct Clock {
     any_wakeup: Arc<Notify>,
     /// How many more timers may fire. A spawned task can sleep in a loop without a step.
     timers_left: Arc<AtomicUsize>,
+    watch: Arc<TimerWatch>,
+}
+
+/// A detector of timers that wake a spawned task, which tokio does not report.
+///
+/// Each park of a paused runtime advances its clock, unless a task was woken since the previous
+/// park. Two parks at the same instant therefore reveal a wakeup.
+#[derive(Default)]
+struct TimerWatch(Mutex<WatchState>);
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum WatchState {
+    #[default]
+    Off,
+    /// The runtime has not parked in the current call of [`Clock::advance`].
+    Armed,
+    Parked {
+        first: Instant,
+        last: Instant,
+    },
+    Fired,
+}
+
+impl TimerWatch {
+    fn state(&self) -> MutexGuard<'_, WatchState> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records a park. Returns `true` if a timer has woken a spawned task.
+    fn on_park(&self) -> bool {
+        let mut state = self.state();
+        *state = match (*state, Instant::now()) {
+            (WatchState::Off | WatchState::Fired, _) => *state,
+            (WatchState::Armed, now) => WatchState::Parked {
+                first: now,
+                last: now,
+            },
+            (WatchState::Parked { first, last }, now) if now == last && now > first => {
+                WatchState::Fired
+            }
+            (WatchState::Parked { first, .. }, now) => WatchState::Parked { first, last: now },
+        };
+        *state == WatchState::Fired
+    }
 }
 
 /// The waker of one task.
@@ -79,9 +122,11 @@ impl Clock {
         // The runtime parks once for each timer.
         let (any_wakeup, timers_left) = (Arc::<Notify>::default(), Arc::<AtomicUsize>::default());
         let (wakeup, left) = (Arc::clone(&any_wakeup), Arc::clone(&timers_left));
+        let watch = Arc::<TimerWatch>::default();
+        let own_watch = Arc::clone(&watch);
         builder.on_thread_park(move || match left.load(Ordering::Relaxed).checked_sub(1) {
-            Some(fewer) => left.store(fewer, Ordering::Relaxed),
-            None => wakeup.notify_waiters(),
+            Some(fewer) if !own_watch.on_park() => left.store(fewer, Ordering::Relaxed),
+            Some(_) | None => wakeup.notify_waiters(),
         });
 
         let runtime = builder.build();
@@ -91,6 +136,7 @@ impl Clock {
             has_started_thread,
             any_wakeup,
             timers_left,
+            watch,
         }
     }
 
@@ -149,6 +195,19 @@ impl Clock {
         self.timers_left.load(Ordering::Relaxed) > 0
     }
 
+    /// Runs `code`, in which [`advance`](Self::advance) also stops at the timers of spawned tasks.
+    pub(super) fn watch_spawned_timers<R>(&self, code: impl FnOnce() -> R) -> R {
+        *self.watch.state() = WatchState::Armed;
+        let output = code();
+        *self.watch.state() = WatchState::Off;
+        output
+    }
+
+    /// Returns `true` if a [watched](Self::watch_spawned_timers) timer has fired.
+    pub(super) fn has_woken_spawned_task(&self) -> bool {
+        *self.watch.state() == WatchState::Fired
+    }
+
     /// Runs `code` as one poll of a tokio task, so that a loop of ready operations still yields.
     pub(super) fn run(&self, code: impl FnOnce()) {
         if self.is_nested {
@@ -173,18 +232,32 @@ impl Clock {
 
     /// Advances the clock by `limit`, or until a timer wakes a task. Returns the elapsed time.
     pub(super) fn advance(&self, limit: Duration) -> Duration {
-        let (runtime, any_wakeup) = (self.runtime(), &self.any_wakeup);
-        let advance = || {
-            runtime.block_on(async {
-                let start = Instant::now();
-                let _ = tokio::time::timeout(limit, any_wakeup.notified()).await;
-                start.elapsed()
-            })
-        };
+        let mut watch = self.watch.state();
+        if let WatchState::Parked { .. } = *watch {
+            *watch = WatchState::Armed;
+        }
+        drop(watch);
+
+        let any_wakeup = &self.any_wakeup;
+        self.block_on(async {
+            let start = Instant::now();
+            let _ = tokio::time::timeout(limit, any_wakeup.notified()).await;
+            start.elapsed()
+        })
+    }
+
+    /// Advances the clock by `duration` in one step. All timers that are then due fire together.
+    pub(super) fn jump(&self, duration: Duration) {
+        self.block_on(tokio::time::advance(duration));
+    }
+
+    fn block_on<R: Send>(&self, timer: impl Future<Output = R> + Send) -> R {
+        let runtime = self.runtime();
+        let run = || runtime.block_on(timer);
         if self.is_nested {
-            std::thread::scope(|scope| scope.spawn(advance).join()).expect("timers do not panic")
+            std::thread::scope(|scope| scope.spawn(run).join()).expect("timers do not panic")
         } else {
-            advance()
+            run()
         }
     }
 }

@@ -41,6 +41,10 @@ impl Scheduler for Coroutines {
         #[expect(deprecated, reason = "the scoped API cannot yield from a nested call")]
         generator::yield_with(());
     }
+
+    fn can_delay_polls(&self) -> bool {
+        true
+    }
 }
 
 impl Coroutines {
@@ -94,7 +98,8 @@ impl Driver<'_> {
             execution.inject_faults();
             execution.delay_requests();
             self.start_new_tasks();
-            if !execution.must_continue() && background_steps.next().is_none() {
+            let is_ending = !execution.must_continue() && !execution.is_disrupted();
+            if is_ending && background_steps.next().is_none() {
                 execution.finish(Activity::Ongoing);
             }
             if execution.has_stopped() {
@@ -128,21 +133,24 @@ impl Driver<'_> {
         let tasks = self.execution.tasks.borrow();
         let is_node_open = |node| {
             let mut same_node = tasks.iter().filter(|task| task.node == node);
-            same_node.all(|task| task.status != TaskStatus::Ready(Pause::Exclusive))
+            same_node.all(|task| task.pause() != Some(Pause::Exclusive))
         };
         let can_run = |task: &TaskId| match tasks[task.index()].status {
             TaskStatus::Ready(Pause::Exclusive) => true,
             TaskStatus::Ready(_) => is_node_open(tasks[task.index()].node),
-            TaskStatus::Blocked | TaskStatus::Crashed | TaskStatus::Done => false,
+            TaskStatus::Slow(_) | TaskStatus::Blocked | TaskStatus::Crashed | TaskStatus::Done => {
+                false
+            }
         };
 
         // The later of two unfinished polls must end first.
         let is_within_poll = |task: &&TaskId| {
-            let status = tasks[task.index()].status;
-            matches!(status, TaskStatus::Ready(pause) if pause.is_within_poll())
+            tasks[task.index()]
+                .pause()
+                .is_some_and(Pause::is_within_poll)
         };
         if let Some(&later) = self.queue.iter().filter(is_within_poll).nth(1) {
-            return vec![later];
+            return Vec::from_iter(tasks[later.index()].is_ready().then_some(later));
         }
         self.queue.iter().copied().filter(can_run).collect()
     }
@@ -152,6 +160,10 @@ impl Driver<'_> {
         if ready.is_empty() {
             return None;
         }
+
+        // Leaving a task that has become slow is no preemption.
+        self.slice
+            .take_if(|(task, _)| !self.execution.with_task(*task, |task| task.is_ready()));
         let switch = match self.slice {
             None => Choice::Switch,
             Some((_, steps)) if steps < SLICE => {
@@ -187,6 +199,10 @@ impl Driver<'_> {
             Some(_) | None => 0,
         };
         self.slice = matches!(status(), TaskStatus::Ready(_)).then_some((task, earlier + steps));
+        if self.slice.is_some() {
+            execution.count_busy_steps(steps);
+        }
+
         // New tasks go before the current one.
         let known = self.queue.len();
         self.start_new_tasks();

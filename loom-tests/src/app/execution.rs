@@ -9,8 +9,12 @@
 //! application code runs.
 
 mod cycles;
+mod delays;
+mod disruptions;
 mod faults;
 mod operations;
+mod origins;
+mod outages;
 mod round_trip;
 mod spawned;
 mod stalls;
@@ -38,6 +42,8 @@ use rm_node::Client;
 use rm_node::internal::client_in_model;
 
 use self::cycles::TimedOutRequest;
+use self::disruptions::Disruptions;
+use self::origins::Origins;
 use self::round_trip::Traffic;
 pub(super) use self::round_trip::{Leg, SentUpdate, Transit};
 use self::spawned::SpawnedTasks;
@@ -66,6 +72,9 @@ const STOPPING_STEPS_MAX: usize = 1_000;
 /// The stack size of a task, in machine words. It equals that of a test's thread.
 pub(super) const STACK_WORDS: usize = 1 << 18;
 
+/// The server's epoch. A real server counts the minutes since 2020, so its tokens exceed 2^53.
+const EPOCH: u32 = 5_000_000;
+
 thread_local! {
     static CURRENT: RefCell<Option<Rc<Execution>>> = const { RefCell::new(None) };
 }
@@ -77,6 +86,9 @@ pub(super) trait Scheduler {
 
     /// Runs other tasks until it is the turn of the current task, which has set its status.
     fn switch(&self, execution: &Execution, task: TaskId);
+
+    /// Returns `true` if a task can stay suspended within a poll while all other tasks are blocked.
+    fn can_delay_polls(&self) -> bool;
 }
 
 /// The parts of a model that all its executions share.
@@ -104,6 +116,11 @@ pub(super) struct Execution {
     nodes: RefCell<Vec<Client>>,
     crashed_nodes: RefCell<BTreeSet<NodeId>>,
     spawned: SpawnedTasks,
+    origins: RefCell<Origins>,
+    disruptions: RefCell<Disruptions>,
+    outages_started: Cell<usize>,
+    /// The number of messages to and from stores so far.
+    messages_sent: Cell<u64>,
     waits: RefCell<Waits>,
     /// The requests that have timed out since time last passed.
     timed_out: RefCell<Vec<TimedOutRequest>>,
@@ -153,6 +170,9 @@ impl Execution {
         setup.counters.executions.fetch_add(1, Ordering::Relaxed);
         setup.counters.steps.fetch_add(1, Ordering::Relaxed);
 
+        let deployment = Deployment::new(&setup.model.types);
+        deployment.server().on_epoch(EPOCH);
+
         let execution = Rc::new(Self {
             setup: Rc::clone(setup),
             clock: Rc::clone(clock),
@@ -165,10 +185,14 @@ impl Execution {
             blind_spots: RefCell::default(),
             has_used_store: Cell::new(false),
             scheduler,
-            deployment: RefCell::new(Deployment::new(&setup.model.types)),
+            deployment: RefCell::new(deployment),
             nodes: RefCell::default(),
             crashed_nodes: RefCell::default(),
             spawned: SpawnedTasks::default(),
+            origins: RefCell::new(Origins::new()),
+            disruptions: RefCell::default(),
+            outages_started: Cell::new(0),
+            messages_sent: Cell::new(0),
             waits: RefCell::default(),
             timed_out: RefCell::default(),
             local_locks: Cell::new(0),
@@ -257,6 +281,8 @@ impl Execution {
             traffic: Traffic::default(),
             turn: Turn::default(),
             calls: 0,
+            is_node_guessed: false,
+            is_in_poll: false,
             ungranted: None,
             sites: BTreeMap::new(),
         });
@@ -296,6 +322,7 @@ impl Execution {
     pub(super) fn run_scenario(self: &Rc<Self>) {
         let world = World::new(Rc::clone(self));
         self.catch("the scenario", || (self.setup.scenario)(&world));
+        self.on_scenario_end();
 
         if !self.has_foreground_task() {
             self.fail("the scenario has no tasks; add them with `Node::spawn`".into());
@@ -339,7 +366,11 @@ impl Execution {
         while !self.must_end(task) {
             flag.clear();
             let poll = || future.as_mut().poll(&mut Context::from_waker(&waker));
-            match self.catch(&name, poll) {
+            self.with_task(task, |task| task.is_in_poll = true);
+            let outcome = self.catch(&name, poll);
+            self.with_task(task, |task| task.is_in_poll = false);
+
+            match outcome {
                 Some(Poll::Pending) if !self.must_end(task) => self.wait(task, &flag),
                 Some(Poll::Ready(result)) => {
                     self.catch(&name, || self.on_return(task, result));
@@ -384,7 +415,7 @@ impl Execution {
     fn wait(&self, task: TaskId, flag: &Arc<WakeFlag>) {
         let has_yielded = flag.is_set();
         self.wait_for_blocking_closures();
-        self.deployment.borrow_mut().settle();
+        self.deliver_messages();
         if flag.is_set() && !has_yielded {
             // The server answered immediately, which belongs to the step of the request.
             return;
@@ -446,6 +477,9 @@ impl Execution {
 
     /// Lets other tasks run after a step, if the current task's node has any. Those tasks may share
     /// memory with the current task, whose accesses the model cannot see.
+    ///
+    /// While a spawned task exists, this also replaces the pause before a guard is checked or
+    /// dropped.
     pub(super) fn step_within_node(&self, pause: Pause) {
         let Some(task) = self.current_task() else {
             return;
@@ -453,7 +487,8 @@ impl Execution {
 
         let node = self.with_task(task, |task| task.node);
         let is_neighbor = |other: &ModelTask| other.node == node && !other.has_ended();
-        if self.count(is_neighbor) > 1 && !self.has_stopped() && self.can_suspend(task, pause) {
+        let is_needed = self.count(is_neighbor) > 1 || self.clock.alive_tasks() > 0;
+        if is_needed && !self.has_stopped() && self.can_suspend(task, pause) {
             self.with_task(task, |task| task.status = TaskStatus::Ready(pause));
             self.scheduler.switch(self, task);
         }
@@ -477,22 +512,31 @@ impl Execution {
 
     /// Delivers all messages, and unblocks the tasks that were woken.
     pub(super) fn settle(&self) {
-        self.deployment.borrow_mut().settle();
+        self.deliver_messages();
         self.run_spawned_tasks();
         self.check_woken_holders();
 
         let has_stopped = self.has_stopped();
         for task in self.tasks.borrow_mut().iter_mut() {
             let is_woken = task.wake_flag.is_set() || has_stopped;
-            if task.is_blocked() && is_woken && task.lifetime != Lifetime::Spawned {
-                task.status = TaskStatus::Ready(Pause::Open);
-            }
+            task.status = match task.status {
+                _ if task.lifetime == Lifetime::Spawned || !is_woken => continue,
+                TaskStatus::Blocked => TaskStatus::Ready(Pause::Open),
+                TaskStatus::Slow(pause) if has_stopped || pause == Pause::Interruptible => {
+                    TaskStatus::Ready(pause)
+                }
+                status => status,
+            };
         }
     }
 
     /// Returns `true` if a task that must end has not ended yet.
     fn has_foreground_task(&self) -> bool {
         self.count(|task| task.lifetime == Lifetime::Foreground && !task.has_ended()) > 0
+    }
+
+    fn is_ready(&self, task: TaskId) -> bool {
+        self.with_task(task, |task| task.is_ready())
     }
 
     pub(super) fn count(&self, is_counted: impl Fn(&ModelTask) -> bool) -> usize {
@@ -532,6 +576,7 @@ impl Execution {
     pub(super) fn record(&self, identity: impl Hash, action: String, site: Option<CallSite>) {
         self.trace_task(|trace, name| {
             let position = site.map(|site| (site.line(), site.column()));
+            self.note_round_event((&name, &identity, position));
             self.chooser.borrow_mut().observe((identity, position));
             trace.push(name, action, site.into());
         });

@@ -87,6 +87,14 @@ impl Scheduler for LoomThreads {
         execution.settle();
         execution.inject_faults();
         self.update(execution);
+
+        while execution.with_task(task, |task| matches!(task.status, TaskStatus::Slow(_))) {
+            self.park(Parked::Task(task));
+        }
+    }
+
+    fn can_delay_polls(&self) -> bool {
+        false
     }
 }
 
@@ -157,7 +165,7 @@ impl LoomThreads {
         }
 
         execution.settle();
-        if execution.count(ModelTask::is_ready) == 0 && !execution.has_stopped() {
+        while execution.count(ModelTask::is_ready) == 0 && !execution.has_stopped() {
             // A fault may wake a task, and then no time has to pass.
             execution.inject_faults();
             if execution.count(ModelTask::is_ready) == 0 {

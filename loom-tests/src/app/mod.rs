@@ -3,9 +3,10 @@
 //! A [`Model`] runs your tasks on clients of a simulated server. The locks are the production
 //! implementation. The model explores the orders of the tasks' *steps*: their lock operations,
 //! their accesses to [`Shared`] data, and the points at which they wait. It can also inject
-//! *faults*: early timers, lease loss, failed requests, cancellation and crashes.
+//! *faults*: slow tasks, lease loss, outages, failed requests, cancellation and crashes.
 //!
-//! A model runs in an ordinary `cargo test`. See docs/tutorial/model-checking.md for a guide.
+//! A model runs in an ordinary `cargo test`. See docs/tutorial/model-checking.md for a guide, and
+//! docs/reference/models.md for the details.
 //!
 //! # Examples
 //!
@@ -108,8 +109,8 @@ enum ModelStrategy {
 }
 
 impl Model {
-    /// Creates a model whose nodes have the built-in resource types. Its only fault is a timer that
-    /// fires early.
+    /// Creates a model whose nodes have the built-in resource types. Its only fault is that tasks
+    /// or store requests are slow, while any number of timers fire.
     pub fn new() -> Self {
         Self {
             types: Trial::new(RwLockType::default()),
@@ -140,15 +141,16 @@ impl Model {
         self
     }
 
-    /// Adds a fault: a node's lease expires while the node holds a lock. This takes 15 s of
-    /// simulated time.
+    /// Adds two faults. In a *pause*, no task runs until the lease of a node that holds a lock has
+    /// expired, which takes 15 s. In an *outage*, a node cannot reach the server for up to 30 s
+    /// while all tasks keep running. An outage may end before the lease does.
     pub const fn lease_loss(mut self) -> Self {
         self.loses_leases = true;
         self
     }
 
     /// Adds a fault: a request fails with `Unavailable`, or with `Timeout` if it has a timeout, even
-    /// though the lock is free.
+    /// though the lock is free. `RwLock::writer` and [`Shared::try_send_update`] can fail too.
     pub const fn failed_requests(mut self) -> Self {
         self.fails_requests = true;
         self
@@ -170,15 +172,16 @@ impl Model {
         self
     }
 
-    /// Removes the default fault, in which running tasks are delayed until another task's timer
-    /// fires. Use this if your scenario orders its tasks by sleeping.
+    /// Removes the default fault, in which running tasks are slow while other tasks' timers fire.
+    /// Use this if your scenario orders its tasks by sleeping.
     pub const fn without_early_timers(mut self) -> Self {
         self.fires_timers_early = false;
         self
     }
 
-    /// Fails the model if a timeout ends a cycle of tasks that wait for each other's locks. Without
-    /// this option, the [`Report`] only mentions the cycle.
+    /// Fails the model if a timeout ends a cycle of tasks that wait for each other's locks, or if
+    /// a task that need not end waits for a lock that it holds itself. Without this option, the
+    /// [`Report`] only mentions the cycle.
     pub const fn forbid_wait_cycles(mut self) -> Self {
         self.forbids_wait_cycles = true;
         self
@@ -259,11 +262,16 @@ impl Model {
         Search::new(model, Box::new(scenario)).run()
     }
 
+    const fn has_slow_tasks(&self) -> bool {
+        self.fires_timers_early && self.faults > 0
+    }
+
     /// Returns the faults that an execution can have.
     fn fault_kinds(&self) -> Vec<FaultKind> {
         let kinds = [
-            (FaultKind::EarlyTimer, self.fires_timers_early),
+            (FaultKind::Slow, self.fires_timers_early),
             (FaultKind::LeaseLoss, self.loses_leases),
+            (FaultKind::Outage, self.loses_leases),
             (FaultKind::FailedRequest, self.fails_requests),
             (FaultKind::Cancellation, self.cancels_tasks),
             (FaultKind::Crash, self.crashes_nodes),

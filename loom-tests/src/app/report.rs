@@ -12,7 +12,7 @@ pub struct Report {
     pub coverage: Coverage,
     /// The number of executions.
     pub executions: u64,
-    /// A cycle of waits that a timeout ended. See
+    /// A cycle of waits that a timeout or the end of an execution ended. See
     /// [`Model::forbid_wait_cycles`](super::Model::forbid_wait_cycles).
     pub wait_cycle: Option<String>,
     pub(super) faults: Vec<FaultKind>,
@@ -31,6 +31,9 @@ pub(super) enum BlindSpot {
     RetryLoop,
     EndlessSpawnedTask,
     UnfinishedRequest,
+    UnknownNode,
+    LongDisruption,
+    ShortDelay,
 }
 
 impl BlindSpot {
@@ -57,8 +60,20 @@ impl BlindSpot {
                  unless it is a standby, it may be deadlocked"
             }
             Self::RetryLoop => {
-                "a task retried a lock while simulated time passed, and a time limit on a clock of \
-                 `std` would not have expired; use `tokio::time::Instant` for such a limit"
+                "a task retried a lock without giving up, and a time limit on a clock of `std` \
+                 would not have expired; use `tokio::time::Instant` for such a limit"
+            }
+            Self::UnknownNode => {
+                "the node of a task of `tokio::spawn` is unknown, so the task may have survived a \
+                 crash; spawn it from a task of its node"
+            }
+            Self::LongDisruption => {
+                "a loop kept running during a slow task or an outage, and the search reached its \
+                 bound; it tried all orders only for the first 3 repetitions, and ran at most 64"
+            }
+            Self::ShortDelay => {
+                "under loom, a task that is not at an `.await` can be slow for only one timer; use \
+                 `read_async` and `send_update`"
             }
         }
     }
@@ -67,7 +82,8 @@ impl BlindSpot {
 impl FaultKind {
     const fn name(self) -> &'static str {
         match self {
-            Self::EarlyTimer => "early timers",
+            Self::Slow => "slow tasks",
+            Self::Outage => "outages",
             Self::LeaseLoss => "lease loss",
             Self::FailedRequest => "failed requests",
             Self::Cancellation => "cancellation",
@@ -113,13 +129,17 @@ impl fmt::Display for Report {
             )?,
             false => write!(f, "the model passed in {executions} executions")?,
         }
+        let quality = match self.is_exhaustive() && self.wait_cycle.is_none() {
+            true => "exhaustive",
+            false => "with warnings",
+        };
         match self.coverage {
             Coverage::Exhaustive {
                 preemptions,
                 faults,
             } => write!(
                 f,
-                " (exhaustive; preemptions: {preemptions}, faults: {faults})"
+                " ({quality}; preemptions: {preemptions}, faults: {faults})"
             )?,
             Coverage::Sampled { reason } => write!(f, " (sampled, because {reason})")?,
         }

@@ -4,6 +4,7 @@ use core::fmt::{self, Debug, Write as _};
 use core::future::poll_fn;
 use core::panic::Location;
 use core::task::{Context, Poll};
+use std::io;
 use std::sync::{Arc, Mutex, TryLockError};
 
 use super::execution::{Execution, Leg, Pause, SentUpdate, Transit};
@@ -91,7 +92,7 @@ impl<T: Debug> Shared<T> {
     pub fn read_async<R>(&self, read: impl FnOnce(&T) -> R) -> impl Future<Output = R> {
         let site = Location::caller();
         let access = move || self.apply("reads", site, |value| read(value));
-        round_trip(access, site, None)
+        infallible(round_trip(access, site, None, Reliability::Reliable))
     }
 
     /// Like [`update`](Self::update), but the request travels to the store, and the reply travels
@@ -101,6 +102,38 @@ impl<T: Debug> Shared<T> {
     /// the request is either lost or applied at any later step.
     #[track_caller]
     pub fn send_update<R: 'static, F>(&self, change: F) -> impl Future<Output = R> + use<T, R, F>
+    where
+        T: 'static,
+        F: FnOnce(&mut T) -> R + 'static,
+    {
+        infallible(self.send(change, Reliability::Reliable))
+    }
+
+    /// Like [`send_update`](Self::send_update), but the request can fail.
+    ///
+    /// # Errors
+    ///
+    /// Fails only if [`Model::failed_requests`](super::Model::failed_requests) injects an error.
+    /// The outcome is then unknown: the update has been applied, is lost, or arrives at any later
+    /// step.
+    #[track_caller]
+    pub fn try_send_update<R: 'static, F>(
+        &self,
+        change: F,
+    ) -> impl Future<Output = io::Result<R>> + use<T, R, F>
+    where
+        T: 'static,
+        F: FnOnce(&mut T) -> R + 'static,
+    {
+        self.send(change, Reliability::Fallible)
+    }
+
+    #[track_caller]
+    fn send<R: 'static, F>(
+        &self,
+        change: F,
+        reliability: Reliability,
+    ) -> impl Future<Output = io::Result<R>> + use<T, R, F>
     where
         T: 'static,
         F: FnOnce(&mut T) -> R + 'static,
@@ -117,8 +150,9 @@ impl<T: Debug> Shared<T> {
                 access,
                 site,
                 Some(|execution, access| execution.deliver_later(move || drop(access()))),
+                reliability,
             );
-            reply.await.expect("only a crash takes the update away")
+            Ok(reply.await?.expect("only a crash takes the update away"))
         }
     }
 
@@ -130,14 +164,15 @@ impl<T: Debug> Shared<T> {
     pub fn update_async<R>(&self, change: impl FnOnce(&mut T) -> R) -> impl Future<Output = R> {
         let site = Location::caller();
         let access = move || self.apply("updates", site, change);
-        round_trip(
+        infallible(round_trip(
             access,
             site,
             Some(|execution, access| {
                 execution.note_blind_spot(BlindSpot::AbandonedUpdate);
                 access();
             }),
-        )
+            Reliability::Reliable,
+        ))
     }
 
     fn access<R>(&self, verb: &str, site: CallSite, f: impl FnOnce(&mut T) -> R) -> R {
@@ -219,12 +254,39 @@ impl<F> Drop for StoreRequest<F> {
     }
 }
 
+/// Whether the search can make a request fail.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reliability {
+    Reliable,
+    Fallible,
+}
+
+impl Reliability {
+    /// Returns the error that the search injects at this point, if any.
+    fn check(self, site: CallSite) -> io::Result<()> {
+        let fails = self == Self::Fallible
+            && Execution::current().is_some_and(|execution| execution.store_request_fails(site));
+        match fails {
+            true => Err(io::Error::new(
+                io::ErrorKind::ConnectionReset,
+                "the connection to the store failed (injected)",
+            )),
+            false => Ok(()),
+        }
+    }
+}
+
+async fn infallible<R>(request: impl Future<Output = io::Result<R>>) -> R {
+    request.await.expect("a reliable request does not fail")
+}
+
 /// Runs `access` between the two awaits of a request to a real store.
 async fn round_trip<R, F: FnOnce() -> R>(
     access: F,
     site: CallSite,
     apply_late: Option<fn(&Execution, F)>,
-) -> R {
+    reliability: Reliability,
+) -> io::Result<R> {
     let mut request = StoreRequest {
         access: Some(access),
         transit: Transit::Unsent,
@@ -233,6 +295,8 @@ async fn round_trip<R, F: FnOnce() -> R>(
     };
     let transit = &mut request.transit;
     poll_fn(|cx| poll_message(cx, Leg::Request, transit)).await;
+    // An error drops the request, which may still arrive.
+    reliability.check(site)?;
 
     if let Some(execution) = Execution::current() {
         execution.step_unless_rested();
@@ -241,7 +305,8 @@ async fn round_trip<R, F: FnOnce() -> R>(
 
     let mut reply = Transit::Unsent;
     poll_fn(|cx| poll_message(cx, Leg::Reply, &mut reply)).await;
-    output
+    reliability.check(site)?;
+    Ok(output)
 }
 
 fn poll_message(cx: &Context<'_>, leg: Leg, transit: &mut Transit) -> Poll<()> {

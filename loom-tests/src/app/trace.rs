@@ -106,9 +106,10 @@ impl StepTrace {
         }
     }
 
-    /// Records an outcome. It is appended to the line of its operation if nothing has happened since.
+    /// Records an outcome. It is appended to the line of its operation if only faults follow it.
     pub(super) fn outcome(&mut self, actor: Rc<str>, lock: &ResourceKey, outcome: &str) {
-        if let Some(last) = self.lines.back_mut()
+        let mut latest_first = self.lines.iter_mut().rev();
+        if let Some(last) = latest_first.find(|line| !matches!(line.site, Site::Fault))
             && last.actor == actor
             && last.open_for.take().as_ref() == Some(lock)
         {

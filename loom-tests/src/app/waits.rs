@@ -35,6 +35,16 @@ struct SuspectedCycle {
     message: String,
     /// The holds that have not been released yet.
     holds: Vec<TaskLock>,
+    evidence: Evidence,
+}
+
+/// What it takes for a suspected cycle to be reported at the end of an execution.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Evidence {
+    /// No other task has released one of the cycle's guards.
+    Unrefuted,
+    /// The tasks that acquired the guards have released them all.
+    Confirmed,
 }
 
 #[derive(Debug)]
@@ -84,11 +94,15 @@ impl Waits {
         });
     }
 
-    /// Records a cycle of `waits` that a timeout has ended.
-    pub(super) fn suspect(&mut self, waits: &[TaskLock], message: String) {
+    /// Records a cycle of `waits` that a timeout or the end of the execution has ended.
+    pub(super) fn suspect(&mut self, waits: &[TaskLock], message: String, evidence: Evidence) {
         let is_awaited = |hold: &&TaskLock| waits.iter().any(|wait| wait.lock == hold.lock);
         let holds = self.holds.iter().filter(is_awaited).cloned().collect();
-        self.suspects.push(SuspectedCycle { message, holds });
+        self.suspects.push(SuspectedCycle {
+            message,
+            holds,
+            evidence,
+        });
     }
 
     /// Returns a suspected cycle whose holds were all released by the tasks that acquired them.
@@ -100,9 +114,12 @@ impl Waits {
         confirmed.map(|suspect| suspect.message.clone())
     }
 
-    /// Returns a suspected cycle that no release has refuted.
+    /// Returns a suspected cycle that has the evidence that it needs.
     pub(super) fn unrefuted_cycle(&self) -> Option<String> {
-        self.suspects.first().map(|suspect| suspect.message.clone())
+        let mut suspects = self.suspects.iter();
+        let unrefuted = suspects
+            .find(|suspect| suspect.evidence == Evidence::Unrefuted || suspect.holds.is_empty());
+        unrefuted.map(|suspect| suspect.message.clone())
     }
 
     /// Follows the waits that start with a request. Returns them, and the holders at their ends,

@@ -33,6 +33,7 @@ impl World {
     #[track_caller]
     pub fn node(&self, name: &str) -> Node {
         let (id, client) = self.0.node(name);
+        self.0.on_node_named(id);
         Node { id, client }
     }
 
@@ -90,6 +91,7 @@ impl Node {
     ) {
         let node = self.clone();
         let future = Box::pin(async { task(node).await });
+        execution().on_task_added();
         execution().add_task(self.id, lifetime, Some(future));
     }
 

@@ -2,10 +2,13 @@
 
 mod model_client;
 mod model_faults;
+mod model_outages;
 mod model_search;
+mod model_slow;
 mod model_spawn;
 mod model_store;
 mod model_tokio;
 mod model_tutorial;
 mod model_verdicts;
 mod models;
+pub(crate) mod tickers;

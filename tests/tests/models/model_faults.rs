@@ -5,6 +5,8 @@ use std::time::Duration;
 use rm_loom::app::{Failure, Model, Report, Shared, World};
 use rm_net::AcquireError;
 
+use super::tickers::Verdict as _;
+
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy)]
@@ -14,7 +16,7 @@ enum Timer {
 }
 
 fn transfers(model: Model, second: [&'static str; 2], timer: Timer) -> Result<Report, Failure> {
-    model.explore(move |world| {
+    model.verdict(move |world| {
         for (name, order) in [("web-1", ["ann", "ben"]), ("web-2", second)] {
             world.node(name).spawn(async move |node| {
                 let mut guards = Vec::new();
@@ -91,13 +93,13 @@ fn ignore_errors(world: &World) {
 #[test]
 fn ignored_error_is_found_only_with_failed_requests() {
     Model::new().check(ignore_errors);
-    let failure = Model::new().failed_requests().explore(ignore_errors);
+    let failure = Model::new().failed_requests().verdict(ignore_errors);
     assert!(failure.unwrap_err().trace.contains("fails (injected)"));
 }
 
 #[test]
 fn upgrade_times_out_without_a_rival() {
-    let failure = Model::new().failed_requests().explore(|world| {
+    let failure = Model::new().failed_requests().verdict(|world| {
         world.node("web").spawn(async |node| {
             let reader = node.rw_lock("x").upgradable_read_owned().await?;
             let outcome = reader.upgrade().timeout(TIMEOUT).or_release().await;
@@ -129,7 +131,7 @@ fn bug_that_needs_three_faults_is_found_with_three() {
         .faults(2)
         .check(three_attempts);
     let model = Model::new().failed_requests().faults(3);
-    assert!(model.explore(three_attempts).is_err());
+    assert!(model.verdict(three_attempts).is_err());
 }
 
 trait Store: Send + Sync {
@@ -158,7 +160,7 @@ async fn move_everything(store: &impl Store) {
 }
 
 fn one_transfer(is_detached: bool) -> Result<Report, Failure> {
-    Model::new().cancellation().explore(move |world| {
+    Model::new().cancellation().verdict(move |world| {
         let balances = world.shared("balances", [5, 0]);
         let store = balances.clone();
         let transfer = async move |_| {
@@ -204,7 +206,7 @@ fn trace_shows_a_read_at_the_line_that_calls_the_trait() {
 
 #[test]
 fn task_is_canceled_while_it_sleeps() {
-    let failure = Model::new().cancellation().explore(|world| {
+    let failure = Model::new().cancellation().verdict(|world| {
         let is_busy = world.shared("is_busy", false);
         let flag = is_busy.clone();
         world.node("web").spawn(async move |_| {

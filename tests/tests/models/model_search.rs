@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use rm_loom::app::{Coverage, Model, World};
 
+use super::tickers::Verdict as _;
+
 const SHORT: Duration = Duration::from_millis(300);
 
 /// Runs `tasks` increments, of which the last one takes no lock if `has_bug`.
@@ -73,7 +75,7 @@ fn search_that_must_be_exhaustive_fails_as_incomplete() {
 #[test]
 fn failure_among_eight_tasks_is_replayed() {
     let model = Model::new().time_limit(Duration::from_secs(60));
-    let failure = model.explore(increments(8, true)).unwrap_err();
+    let failure = model.verdict(increments(8, true)).unwrap_err();
     let replayed = model.replay(failure.replay.as_deref().unwrap());
     assert_eq!(replayed.explore(increments(8, true)), Err(failure));
 }

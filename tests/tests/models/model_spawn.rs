@@ -1,13 +1,17 @@
 //! Tasks that the code under test starts itself, and task-local values.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use rm_loom::app::{Model, Shared, World};
 use rm_net::{AcquireError, Client};
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::models::assert_fails;
+use super::models::assert_fails;
+use super::tickers::Verdict as _;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -32,7 +36,7 @@ fn one_transfer(world: &World, handler: impl AsyncFnOnce(Client, Shared<[i32; 2]
 
 #[test]
 fn spawned_task_outlives_its_canceled_parent() {
-    let report = Model::strict().explore(|world| {
+    let report = Model::strict().verdict(|world| {
         one_transfer(world, async |client, store| {
             drop(tokio::spawn(transfer(client, store)).await)
         });
@@ -42,7 +46,7 @@ fn spawned_task_outlives_its_canceled_parent() {
 
 #[test]
 fn join_set_aborts_its_tasks_when_the_parent_is_canceled() {
-    let failure = Model::new().cancellation().explore(|world| {
+    let failure = Model::new().cancellation().verdict(|world| {
         one_transfer(world, async |client, store| {
             drop(
                 JoinSet::from_iter([transfer(client, store)])
@@ -56,7 +60,7 @@ fn join_set_aborts_its_tasks_when_the_parent_is_canceled() {
 
 #[test]
 fn spawned_task_crashes_with_its_node() {
-    let failure = Model::new().crashes().explore(|world| {
+    let failure = Model::new().crashes().verdict(|world| {
         one_transfer(world, async |client, store| {
             drop(tokio::spawn(transfer(client, store)))
         });
@@ -66,7 +70,7 @@ fn spawned_task_crashes_with_its_node() {
 
 #[test]
 fn race_between_spawned_tasks_is_found() {
-    let failure = Model::new().explore(|world| {
+    let failure = Model::new().verdict(|world| {
         let count = world.shared("count", 0);
         for (name, count) in [("a", count.clone()), ("b", count)] {
             world.node(name).spawn(async move |_| {
@@ -113,12 +117,9 @@ fn deadlock_between_spawned_tasks_is_found() {
 
 #[test]
 fn cycle_through_a_mutex_of_spawned_tasks_is_found() {
-    let failure = Model::new().forbid_wait_cycles().explore(|world| {
+    let failure = Model::new().forbid_wait_cycles().verdict(|world| {
         world.node("web").spawn(async |node| {
-            let (mutex, lock) = (
-                std::sync::Arc::new(tokio::sync::Mutex::new(())),
-                node.rw_lock("x"),
-            );
+            let (mutex, lock) = (Arc::new(tokio::sync::Mutex::new(())), node.rw_lock("x"));
             let (other_mutex, other_lock) = (mutex.clone(), lock.clone());
             tokio::spawn(async move {
                 let _connection = mutex.lock().await;
@@ -136,7 +137,7 @@ fn cycle_through_a_mutex_of_spawned_tasks_is_found() {
 
 #[test]
 fn spawned_task_that_waits_for_its_own_lock_qualifies_the_pass() {
-    let report = Model::new().explore(|world| {
+    let report = Model::new().verdict(|world| {
         world.node("web").spawn(async |node| {
             let lock = node.rw_lock("x");
             tokio::spawn(async move { drop((lock.write().await, lock.write().await)) });
@@ -162,7 +163,7 @@ fn spawned_heartbeat_need_not_end() {
 
 #[test]
 fn pass_with_a_blocking_closure_carries_a_warning() {
-    let report = Model::new().explore(|world| {
+    let report = Model::new().verdict(|world| {
         let answer = world.shared("answer", 0);
         world.node("web").spawn(async move |_| {
             answer.set(tokio::task::spawn_blocking(|| 6 * 7).await?);
@@ -204,5 +205,89 @@ fn each_task_sees_its_own_task_local_value() {
                 TENANT.scope(tenant, handler).await
             });
         }
+    });
+}
+
+/// Starts a worker that logs each entry a second after it has received the entry.
+fn start_logger(_: &Client, logged: Shared<u32>) -> mpsc::UnboundedSender<()> {
+    let (entries, mut received) = mpsc::unbounded_channel();
+    tokio::spawn(async move {
+        while received.recv().await.is_some() {
+            sleep(SECOND).await;
+            logged.send_update(|logged| *logged += 1).await;
+        }
+    });
+    entries
+}
+
+/// Builds a service in the scenario, after the scenario has named the nodes `earlier`.
+fn log_in_background(earlier: &'static [&str]) -> impl Fn(&World) {
+    move |world| {
+        let (logged, granted) = (world.shared("logged", 0), world.shared("granted", 0));
+        earlier.iter().for_each(|name| drop(world.node(name)));
+        let node = world.node("web");
+        let entries = start_logger(node.client(), logged.clone());
+        let store = granted.clone();
+        node.spawn(async move |_| {
+            entries.send(())?;
+            store.send_update(|granted| *granted += 1).await;
+            Ok(())
+        });
+        drop(world.node("other"));
+        world.finally(move || assert!(logged.get() >= granted.get(), "not logged"));
+    }
+}
+
+#[test]
+fn worker_of_a_constructor_crashes_with_its_node() {
+    let failure = Model::new().crashes().verdict(log_in_background(&[]));
+    assert!(failure.unwrap_err().message.contains("not logged"));
+}
+
+#[test]
+fn worker_of_an_unknown_node_qualifies_the_pass() {
+    let model = Model::new().crashes().without_early_timers();
+    let report = model.verdict(log_in_background(&["other"])).unwrap();
+    assert!(report.to_string().contains("may have survived a crash"));
+}
+
+#[test]
+fn sleeping_task_belongs_to_the_node_that_spawned_it() {
+    let failure = Model::new().verdict(|world| {
+        let row = world.shared("row", "");
+        for (name, row) in [("a", row.clone()), ("b", row)] {
+            world.node(name).spawn(async move |_| {
+                tokio::spawn(async move {
+                    sleep(SECOND).await;
+                    row.send_update(move |row| assert!(std::mem::replace(row, name).is_empty()))
+                        .await;
+                });
+                Ok(())
+            });
+        }
+    });
+    let trace = failure.unwrap_err().trace;
+    let update = trace.lines().find(|line| line.contains(r#"row = "a""#));
+    assert!(update.unwrap().contains("a#2"), "{trace}");
+}
+
+#[test]
+fn timer_of_a_task_that_only_changes_memory_fires_early() {
+    assert_fails("expired", |world| {
+        let row = world.shared("row", 0);
+        world.node("web").spawn(async move |_| {
+            // The entry is missing only between two timers.
+            let is_cached = Arc::new(AtomicBool::new(true));
+            let entry = Arc::clone(&is_cached);
+            tokio::spawn(async move {
+                for is_cached in [false, true] {
+                    sleep(SECOND).await;
+                    entry.store(is_cached, Ordering::Relaxed);
+                }
+            });
+            row.read_async(|_| ()).await;
+            assert!(is_cached.load(Ordering::Relaxed), "expired");
+            Ok(())
+        });
     });
 }

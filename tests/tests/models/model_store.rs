@@ -1,12 +1,16 @@
 //! `select!`, `timeout` and `join!` around asynchronous accesses to shared data.
 
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::rc::Rc;
 use std::time::Duration;
 
 use rm_loom::app::{Model, Shared, World};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use crate::models::assert_fails;
+use super::models::assert_fails;
+use super::tickers::Verdict as _;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -96,4 +100,40 @@ fn either_branch_of_a_join_can_finish_first() {
     for result in [2, 11, 20] {
         assert_fails("forbidden", counting(result, task));
     }
+}
+
+#[test]
+fn failed_update_is_applied_lost_or_late() {
+    let seen = Rc::new(RefCell::new(BTreeSet::new()));
+    let all = Rc::clone(&seen);
+    Model::new().failed_requests().check(move |world| {
+        let (row, seen) = (world.shared("row", false), Rc::clone(&seen));
+        let at_error = Rc::new(Cell::new(None));
+        let (store, observed) = (row.clone(), Rc::clone(&at_error));
+        world.node("web").spawn(async move |_| {
+            if store.try_send_update(|row| *row = true).await.is_err() {
+                observed.set(Some(store.get()));
+            }
+            Ok(())
+        });
+        world.finally(move || _ = seen.borrow_mut().insert((at_error.get(), row.get())));
+    });
+
+    let (success, applied) = ((None, true), (Some(true), true));
+    let (lost, late) = ((Some(false), false), (Some(false), true));
+    assert_eq!(all.take(), BTreeSet::from([success, applied, lost, late]));
+}
+
+#[test]
+fn retry_after_a_failed_update_is_found_only_with_failed_requests() {
+    let task = async |count: &Shared<u32>| {
+        while count.try_send_update(|count| *count += 1).await.is_err() {}
+    };
+    Model::new().check(counting(2, task));
+    assert!(
+        Model::new()
+            .failed_requests()
+            .verdict(counting(2, task))
+            .is_err()
+    );
 }

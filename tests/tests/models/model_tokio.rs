@@ -8,7 +8,8 @@ use rm_loom::app::{Model, World};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::models::assert_fails;
+use super::models::assert_fails;
+use super::tickers::Verdict as _;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -41,7 +42,7 @@ fn lock_in_hash_order(world: &World) {
 fn order_of_a_hash_set_makes_the_search_sampled() {
     let report = Model::new()
         .time_limit(SECOND / 4)
-        .explore(lock_in_hash_order);
+        .verdict(lock_in_hash_order);
     let report = report.unwrap().to_string();
     assert!(
         report.contains("sampled") && report.contains("random"),
@@ -51,7 +52,7 @@ fn order_of_a_hash_set_makes_the_search_sampled() {
 
 #[test]
 fn random_code_fails_a_search_that_must_be_exhaustive() {
-    let failure = Model::new().exhaustive().explore(lock_in_hash_order);
+    let failure = Model::new().exhaustive().verdict(lock_in_hash_order);
     assert!(failure.unwrap_err().message.contains("biased;"));
 }
 

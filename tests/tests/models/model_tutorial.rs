@@ -102,6 +102,33 @@ async fn transfer_with_retry(node: Node, from: &str, to: &str) -> Outcome {
     }
 }
 
+#[test]
+fn tickers_hide_no_lost_update() {
+    for ticker in super::tickers::Ticker::ALL {
+        let increments = |model: Model, is_locked| {
+            model.explore(move |world| {
+                let row = world.shared("row", Row::default());
+                let done = world.shared("done", 0);
+                for name in ["web-1", "web-2"] {
+                    let (row, done) = (row.clone(), done.clone());
+                    world.node(name).spawn(async move |node| {
+                        match is_locked {
+                            true => increment_locked(node, row).await?,
+                            false => increment(node, row).await?,
+                        }
+                        done.update(|done| *done += 1);
+                        Ok(())
+                    });
+                }
+                world.finally(move || assert_eq!(row.get().count, done.get()));
+                ticker.add_to(world);
+            })
+        };
+        assert!(increments(Model::new(), false).is_err());
+        assert!(increments(Model::new().lease_loss(), true).is_err());
+    }
+}
+
 const TUTORIAL: &str = include_str!("../../../docs/tutorial/model-checking.md");
 
 /// Asserts that the tutorial shows the failure, apart from its source locations.

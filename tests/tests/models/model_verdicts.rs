@@ -6,6 +6,8 @@ use std::time::Duration;
 use rm_loom::app::{Failure, Model, Report, Shared, World};
 use tokio::time::{sleep, timeout};
 
+use super::tickers::Verdict as _;
+
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Runs the basic pattern of the manual in `tasks` tasks, on a store that ignores fencing tokens.
@@ -42,7 +44,7 @@ fn unfenced(tasks: usize) -> impl Fn(&World) + Copy {
 #[test]
 fn unfenced_write_is_found_and_replayed_with_the_default_budget() {
     for tasks in [2, 8] {
-        let failure = Model::strict().explore(unfenced(tasks)).unwrap_err();
+        let failure = Model::strict().verdict(unfenced(tasks)).unwrap_err();
         assert!(failure.message.contains("lost"), "{failure}");
         let replay = Model::strict().replay(failure.replay.as_deref().expect("a schedule"));
         assert_eq!(
@@ -56,7 +58,7 @@ fn unfenced_write_is_found_and_replayed_with_the_default_budget() {
 fn undo_after_timeout(
     save: impl AsyncFn(&Shared<bool>, bool) + Copy + 'static,
 ) -> Result<Report, Failure> {
-    Model::new().explore(move |world| {
+    Model::new().verdict(move |world| {
         let (flag, is_saved) = (world.shared("flag", false), world.shared("is_saved", true));
         let (store, answer) = (flag.clone(), is_saved.clone());
         world.node("web").spawn(async move |_| {
@@ -89,7 +91,7 @@ fn dropped_request_that_borrows_qualifies_the_pass() {
 #[test]
 fn write_of_a_canceled_or_crashed_task_can_arrive_late() {
     for model in [Model::new().cancellation(), Model::new().crashes()] {
-        let failure = model.explore(|world| {
+        let failure = model.verdict(|world| {
             let highest = world.shared("highest", 0);
             for (name, highest) in [("a", highest.clone()), ("b", highest)] {
                 world.node(name).spawn(async move |node| {
@@ -124,7 +126,7 @@ fn lock_in_opposite_orders(world: &World, is_background: bool) {
 
 #[test]
 fn deadlock_of_background_tasks_fails() {
-    let failure = Model::new().explore(|world| {
+    let failure = Model::new().verdict(|world| {
         lock_in_opposite_orders(world, true);
         world.node("web").spawn(async |_| Ok(()));
     });
@@ -138,7 +140,7 @@ fn deadlock_of_background_tasks_fails() {
 
 #[test]
 fn heartbeat_does_not_hide_a_deadlock() {
-    let failure = Model::new().explore(|world| {
+    let failure = Model::new().verdict(|world| {
         lock_in_opposite_orders(world, false);
         let beats = world.shared("beats", 0);
         world.node("a").spawn_background(async move |_| {
@@ -158,7 +160,7 @@ fn heartbeat_does_not_hide_a_deadlock() {
 
 #[test]
 fn timeout_that_ends_a_cycle_through_a_mutex_fails() {
-    let failure = Model::new().forbid_wait_cycles().explore(|world| {
+    let failure = Model::new().forbid_wait_cycles().verdict(|world| {
         let (node, mutex) = (world.node("web"), Arc::new(tokio::sync::Mutex::new(())));
         let other = Arc::clone(&mutex);
         node.spawn(async move |node| {
@@ -199,7 +201,7 @@ fn guard_that_moves_to_a_worker_is_no_cycle() {
 
 #[test]
 fn success_after_a_fault_does_not_excuse_a_task() {
-    let failure = Model::strict().explore(|world| {
+    let failure = Model::strict().verdict(|world| {
         world
             .node("cron")
             .spawn(async |node| match node.rw_lock("x").try_write().await {
@@ -235,7 +237,7 @@ fn only_a_crash_skips_a_destructor() {
     assert!(
         Model::new()
             .crashes()
-            .explore(scenario)
+            .verdict(scenario)
             .unwrap_err()
             .trace
             .contains("web crashes")
@@ -244,14 +246,52 @@ fn only_a_crash_skips_a_destructor() {
 
 #[test]
 fn pass_without_shared_data_carries_a_warning() {
-    let report = Model::new().explore(|world| world.node("web").spawn(async |_| Ok(())));
+    let report = Model::new().verdict(|world| world.node("web").spawn(async |_| Ok(())));
     let report = report.unwrap();
     assert!(!report.is_exhaustive() && report.to_string().contains("no task used `Shared`"));
+    assert!(!report.to_string().contains("exhaustive"), "{report}");
+}
+
+#[test]
+fn background_task_that_waits_for_its_own_lock_fails() {
+    let failure = Model::strict().verdict(|world| {
+        world.node("worker").spawn_background(async |node| {
+            let lock = node.rw_lock("x");
+            let _reader = lock.read().await?;
+            Ok(lock.write().await.map(drop)?)
+        });
+        world.node("web").spawn(async |node| {
+            node.sleep(SECOND).await;
+            Ok(())
+        });
+    });
+    assert!(
+        failure
+            .unwrap_err()
+            .message
+            .contains("which it holds itself")
+    );
+}
+
+#[test]
+fn background_task_that_passed_its_guard_on_is_no_deadlock() {
+    Model::new().forbid_wait_cycles().check(|world| {
+        world.node("web").spawn(async |_| Ok(()));
+        world.node("worker").spawn_background(async |node| {
+            let lock = node.rw_lock("x");
+            let guard = lock.write_owned().await?;
+            node.spawn_background(async move |_| {
+                let _guard = guard;
+                std::future::pending().await
+            });
+            Ok(lock.write().await.map(drop)?)
+        });
+    });
 }
 
 #[test]
 fn pass_with_a_retry_loop_warns_about_the_clocks_of_std() {
-    let report = Model::new().preemptions(0).explore(|world| {
+    let report = Model::new().preemptions(0).verdict(|world| {
         for name in ["a", "b"] {
             world.node(name).spawn(async |node| {
                 loop {
@@ -275,7 +315,7 @@ fn pass_with_a_retry_loop_warns_about_the_clocks_of_std() {
 #[test]
 fn rare_hidden_choice_is_not_called_exhaustive() {
     let executions = std::cell::Cell::new(0);
-    let report = Model::new().explore(move |world| {
+    let report = Model::new().verdict(move |world| {
         executions.update(|count| count + 1);
         let (row, is_rare) = (world.shared("row", 0), executions.get() % 199 == 0);
         world.node("web").spawn(async move |_| {

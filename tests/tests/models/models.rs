@@ -9,10 +9,12 @@ use rm_loom::app::sync::{Arc, Mutex};
 use rm_loom::app::{Model, Report, TASKS_MAX, World};
 use rm_net::{Guarded, RwLock};
 
+use super::tickers::{Ticker, Verdict as _};
+
 const SECOND: Duration = Duration::from_secs(1);
 
 pub(crate) fn assert_fails(expected: &str, scenario: impl Fn(&World) + 'static) {
-    let failure = Model::new().try_check(scenario).expect_err(expected);
+    let failure = Model::new().verdict(scenario).expect_err(expected);
     assert!(failure.message.contains(expected), "{failure}");
     assert!(failure.trace.lines().count() < 70, "{failure}");
 }
@@ -130,7 +132,8 @@ fn task_limit_is_reported() {
 
 #[test]
 fn missing_release_ordering_is_found_by_loom() {
-    assert_fails("stale", |world| {
+    // Loom cannot explore a scenario that has a task of `tokio::spawn`.
+    let failure = Model::new().verdict_with(&[Ticker::Heartbeat], |world| {
         let cells = Rc::new([AtomicU32::new(0), AtomicU32::new(0)]);
         let published = Rc::clone(&cells);
         world.node("web").spawn(async move |_| {
@@ -145,11 +148,12 @@ fn missing_release_ordering_is_found_by_loom() {
             Ok(())
         });
     });
+    assert!(failure.unwrap_err().message.contains("stale"));
 }
 
 /// Counts under a write lock in a loom atomic, and returns the report.
 fn count_with_loom(tasks: u32, is_random: bool) -> Report {
-    let report = Model::new().time_limit(SECOND / 2).explore(move |world| {
+    let report = Model::new().time_limit(SECOND / 2).verdict(move |world| {
         let count = Arc::new(AtomicU32::new(0));
         for count in vec![count.clone(); tasks as usize] {
             world.node("web").spawn(async move |node| {

@@ -9,7 +9,7 @@ use rm_core::runtime::AcquireError;
 
 use super::{Cancellation, Execution, Lifetime};
 use crate::app::ids::TaskId;
-use crate::app::waits::TaskLock;
+use crate::app::waits::{Evidence, TaskLock};
 
 /// A request that has timed out while its holders were waiting for something other than a lock. All
 /// tasks were blocked, so if those holders now wake before time passes, they formed a cycle with it.
@@ -104,7 +104,9 @@ impl Execution {
         };
         let all: Vec<_> = waits.iter().map(describe).chain(other_waits).collect();
         let message = format!("a timeout ends a deadlock: {}", all.join(", and "));
-        self.waits.borrow_mut().suspect(waits, message);
+        self.waits
+            .borrow_mut()
+            .suspect(waits, message, Evidence::Unrefuted);
     }
 
     /// Reports a cycle as a failure or as a warning.

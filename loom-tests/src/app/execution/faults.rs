@@ -9,15 +9,16 @@ use std::sync::{Arc, Weak};
 use std::task::Wake as _;
 
 use rm_core::testing::trial::Deployment;
+use rm_core::time::Time;
 
-use super::{Cancellation, Execution, ModelTask, Stop, TaskStatus};
+use super::{Cancellation, Execution, ModelTask, TaskStatus};
 use crate::app::choice::Fault;
 use crate::app::ids::{NodeId, TaskId};
 use crate::app::trace::Site;
 
-/// Maximum delay until a timer that fires early, and maximum number of lock timers within it.
-const DELAY_MAX: Duration = Duration::from_secs(24 * 3_600);
-const DELAY_TIMERS_MAX: usize = 80;
+/// Maximum wait for one timer during a delay, and maximum number of lock timers within that wait.
+pub(super) const DELAY_MAX: Duration = Duration::from_secs(24 * 3_600);
+pub(super) const DELAY_TIMERS_MAX: usize = 80;
 
 /// How many of tokio's timers may fire for each lock timer that may.
 const TOKIO_TIMERS_PER_TIMER: usize = 100;
@@ -34,8 +35,8 @@ impl Execution {
         while !self.has_stopped() {
             let fault = self.chooser.borrow_mut().fault(|| self.possible_faults());
             match fault {
-                Some(Fault::EarlyTimer) if self.advance_clock(DELAY_MAX, DELAY_TIMERS_MAX) => {}
-                Some(Fault::EarlyTimer) => self.stop(Stop::Redundant),
+                Some(Fault::Slow) => self.start_delay(),
+                Some(Fault::Outage(node)) => self.start_outage(node),
                 Some(Fault::LeaseLoss(node)) => self.expire_lease(node),
                 Some(Fault::Cancel(task)) => self.cancel(task),
                 Some(Fault::Crash(node)) => self.crash(node),
@@ -45,21 +46,7 @@ impl Execution {
         }
     }
 
-    /// Lets the search delay the requests in flight until a timer fires, if nothing else can run.
-    pub(in crate::app) fn delay_requests(&self) {
-        let is_ready_request = |task: &ModelTask| task.is_ready() && task.node == NodeId::STORE;
-        let requests = self.count(is_ready_request);
-        if requests > 0
-            && requests == self.count(ModelTask::is_ready)
-            && self.may_have_timer()
-            && self.chooser.borrow_mut().delay()
-            && !self.advance_clock(DELAY_MAX, DELAY_TIMERS_MAX)
-        {
-            self.stop(Stop::Redundant);
-        }
-    }
-
-    fn may_have_timer(&self) -> bool {
+    pub(super) fn may_have_timer(&self) -> bool {
         self.count(ModelTask::can_be_woken) + self.clock.alive_tasks() > 0
     }
 
@@ -67,7 +54,7 @@ impl Execution {
         let (model, mut faults) = (&self.setup.model, Vec::new());
         let is_stalled = self.count(ModelTask::is_ready) == 0;
         if model.fires_timers_early && !is_stalled && self.may_have_timer() {
-            faults.push(Fault::EarlyTimer);
+            faults.push(Fault::Slow);
         }
         for (node, client) in NodeId::in_order().zip(self.nodes.borrow().iter()) {
             if self.crashed_nodes.borrow().contains(&node) {
@@ -75,6 +62,9 @@ impl Execution {
             }
             if model.loses_leases && client.totals().holds > 0 {
                 faults.push(Fault::LeaseLoss(node));
+                if is_stalled && self.can_reach_server(node) {
+                    faults.push(Fault::Outage(node));
+                }
             }
             if model.crashes_nodes && self.count(|task| task.node == node && !task.has_ended()) > 0
             {
@@ -121,8 +111,12 @@ impl Execution {
     }
 
     fn expire_lease(&self, node: NodeId) {
-        self.trace_fault(format!("the lease of {} expires", self.node_name(node)));
+        self.trace_expiry(node);
         self.end_session(node, Deployment::expire_lease);
+    }
+
+    pub(super) fn trace_expiry(&self, node: NodeId) {
+        self.trace_fault(format!("the lease of {} expires", self.node_name(node)));
     }
 
     fn crash(&self, node: NodeId) {
@@ -142,15 +136,30 @@ impl Execution {
                 self.deliver_later(move || update.apply());
             }
         }
-        self.end_session(node, Deployment::crash);
+
+        if self.chooser.borrow_mut().linger() {
+            self.end_session(node, Deployment::kill);
+            self.start_outage(node);
+        } else {
+            self.end_session(node, Deployment::crash);
+        }
     }
 
-    /// Ends the holds of `node` with `end`, and advances tokio's clock by the time that this takes.
+    /// Ends the holds of `node` with `end`.
     pub(super) fn end_session(&self, node: NodeId, end: fn(&mut Deployment, usize)) {
+        self.forget_holds(node);
+        self.change_deployment(node, end);
+    }
+
+    pub(super) fn forget_holds(&self, node: NodeId) {
         (self.waits.borrow_mut()).lose(|task| self.with_task(task, |task| task.node == node));
+    }
+
+    /// Applies `change` to `node`, and advances tokio's clock by the time that this takes.
+    pub(super) fn change_deployment(&self, node: NodeId, change: fn(&mut Deployment, usize)) {
         let mut deployment = self.deployment.borrow_mut();
         let start = deployment.now();
-        end(&mut deployment, node.index());
+        change(&mut deployment, node.index());
         let mut remaining = deployment.now().since(start);
         drop(deployment);
 
@@ -162,7 +171,11 @@ impl Execution {
         }
     }
 
-    fn trace_fault(&self, action: String) {
+    pub(super) fn now(&self) -> Time {
+        self.deployment.borrow().now()
+    }
+
+    pub(super) fn trace_fault(&self, action: String) {
         self.trace
             .borrow_mut()
             .push("*".into(), action, Site::Fault);
@@ -186,11 +199,13 @@ impl Execution {
             self.spawned.calls.get(),
         );
         self.advance_clock_until(limit, timers_max, || {
-            self.count(ModelTask::can_be_woken) < blocked || self.spawned.calls.get() > calls
+            self.count(ModelTask::can_be_woken) < blocked
+                || self.spawned.calls.get() > calls
+                || self.clock.has_woken_spawned_task()
         })
     }
 
-    /// Like `advance_clock`, but stops when `is_done` returns `true`.
+    /// Like `advance_clock`, but stops when `is_done` returns `true` or an outage starts.
     pub(super) fn advance_clock_until(
         &self,
         limit: Duration,
@@ -198,9 +213,17 @@ impl Execution {
         is_done: impl Fn() -> bool,
     ) -> bool {
         self.time_passed_at.set(self.steps.get());
-        self.was_stalled.set(self.count(ModelTask::is_ready) == 0);
-        (self.waits.borrow_mut()).find_cycle(|task| self.with_task(task, |task| task.is_blocked()));
         self.clock.allow_timers(TOKIO_TIMERS_PER_TIMER * timers_max);
+
+        // During a disruption, a blocked task may be waiting for the end of that disruption.
+        let is_undisturbed = !self.is_disrupted();
+        self.was_stalled
+            .set(is_undisturbed && self.count(ModelTask::is_ready) == 0);
+        let is_blocked = |task| is_undisturbed && self.with_task(task, |task| task.is_blocked());
+        self.waits.borrow_mut().find_cycle(is_blocked);
+
+        let outages = self.outages_started.get();
+        let is_done = || is_done() || self.outages_started.get() > outages;
 
         let mut elapsed = Duration::ZERO;
         for timers in 0.. {
@@ -224,12 +247,29 @@ impl Execution {
         }
 
         let has_woken = is_done();
-        if has_woken && !self.has_stopped() {
+        if has_woken {
+            self.trace_time(elapsed);
+        }
+        has_woken
+    }
+
+    /// Advances both clocks by `duration`, without running a task in between.
+    pub(super) fn jump_clock(&self, duration: Duration) {
+        self.trace_time(duration);
+        self.clock.jump(duration);
+        self.check_spawned_panic();
+
+        let end = self.now().after(duration);
+        self.deployment.borrow_mut().pass_until(end);
+        self.settle();
+    }
+
+    fn trace_time(&self, elapsed: Duration) {
+        if !self.has_stopped() {
             let action = format!("{:.3} s pass", elapsed.as_secs_f64());
             self.trace
                 .borrow_mut()
                 .push("*".into(), action, Site::Unknown);
         }
-        has_woken
     }
 }

@@ -11,6 +11,8 @@ use rm_core::monitor::{Monitor, Operation, RequestEnd};
 use rm_core::runtime::{AcquireError, Domain, Observation, ObserveAt, WaitMode};
 use rm_core::testing::trial::Deployment;
 
+use super::disruptions::ROUNDS_MAX;
+use super::task::Attempt;
 use super::{Execution, Pause};
 use crate::app::choice::Fault;
 use crate::app::ids::{NodeId, TaskId};
@@ -25,6 +27,9 @@ const OBSERVATION_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Minimum time between two attempts of a loop that may have a time limit.
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(1);
+
+/// Number of retries after which a loop counts as endless. A delay lasts through at least as many.
+const RETRIES_MAX: usize = ROUNDS_MAX / 2;
 
 impl Execution {
     fn record_operation(&self, task: TaskId, lock: &ResourceKey, operation: Operation<'_>) {
@@ -70,22 +75,70 @@ impl Execution {
         })
     }
 
-    /// Records the start of a request, and whether it repeats one that failed some time ago.
+    /// Records the start of a request, and warns about a loop that may be waiting for a real clock.
     fn note_attempt(&self, task: TaskId, lock: &ResourceKey) {
-        let now = self.deployment.borrow().now();
-        let earlier = self.with_task(task, |task| task.ungranted.replace((lock.clone(), now)));
-        if earlier.is_some_and(|(failed, at)| failed == *lock && now.since(at) >= RETRY_PAUSE_MIN) {
+        let start = self.now();
+        let retries = match self.with_task(task, |task| task.ungranted.take()) {
+            Some(earlier) if earlier.lock == *lock => {
+                earlier.retries + usize::from(start.since(earlier.start) >= RETRY_PAUSE_MIN)
+            }
+            Some(_) | None => 0,
+        };
+        let lock = lock.clone();
+        self.with_task(task, |task| {
+            task.ungranted = Some(Attempt {
+                lock,
+                start,
+                retries,
+            })
+        });
+
+        // Only a slow holder shows that a loop gives up without such a clock.
+        if retries >= RETRIES_MAX || retries > 0 && !self.setup.model.has_slow_tasks() {
             self.note_blind_spot(BlindSpot::RetryLoop);
         }
     }
 
-    /// Returns the holds of a lock on all running nodes.
-    fn show_holds(&self, type_id: TypeId, lock: &ResourceKey) -> Option<ResourceView> {
+    /// Answers the current task's query for the holds of a lock.
+    fn query_holds(
+        &self,
+        type_id: TypeId,
+        lock: &ResourceKey,
+    ) -> Result<Option<ResourceView>, AcquireError> {
         self.record("observe", format!("looks up the holders of `{lock}`"), None);
-        let (nodes, crashed) = (self.nodes.borrow(), self.crashed_nodes.borrow());
+        self.trace_task(|trace, _| trace.expect_outcome(lock));
+        if let Some(error) = self.injected_error(lock, WaitMode::Forever) {
+            self.after(lock, format_args!("fails (injected): {error}"));
+            return Err(error);
+        }
+
+        let caller = self.current_task().and_then(|task| self.known_node(task));
+        let debtors = self.deployment.borrow().debtors(type_id, lock);
+        let debtors: Vec<_> = debtors
+            .into_iter()
+            .map(|client| NodeId(client as u8))
+            .collect();
+        self.may_start_outage(debtors.iter().copied().chain(caller).collect());
+
+        // An unreachable debtor may be a writer, unless another node holds the lock.
+        let view = self.show_holds(type_id, lock);
+        let has_holder = view.as_ref().is_some_and(|view| !view.entries.is_empty());
+        let is_unreachable = |node| !self.can_reach_server(node);
+        if caller.is_some_and(is_unreachable)
+            || !has_holder && debtors.into_iter().any(is_unreachable)
+        {
+            self.after(lock, format_args!("no answer"));
+            return Err(AcquireError::Unavailable);
+        }
+        Ok(view)
+    }
+
+    /// Returns the holds of a lock on all connected nodes.
+    fn show_holds(&self, type_id: TypeId, lock: &ResourceKey) -> Option<ResourceView> {
+        let nodes = self.nodes.borrow();
         let running = NodeId::in_order()
             .zip(nodes.iter())
-            .filter(|(node, _)| !crashed.contains(node));
+            .filter(|&(node, _)| self.can_reach_server(node));
         let no_names = |_| (String::new(), rm_core::id::NodeId::default());
         let views =
             running.filter_map(|(_, client)| client.domain().show(type_id, lock, &no_names));
@@ -202,8 +255,18 @@ impl Monitor for Execution {
             })
             .await;
             let execution = Self::current().ok_or(AcquireError::ShuttingDown)?;
-            Ok(execution.show_holds(type_id, &lock))
+            execution.query_holds(type_id, &lock)
         }))
+    }
+
+    fn is_connected(&self, name: &str) -> bool {
+        let Some(node) = self.find_node(name) else {
+            return true;
+        };
+        if self.current_task().is_some() {
+            self.may_start_outage(vec![node]);
+        }
+        self.can_reach_server(node)
     }
 
     fn close(&self, name: &str) {

@@ -7,6 +7,7 @@ use core::task::{Context, Poll, ready};
 use std::sync::{Arc, Weak};
 
 use super::{Execution, Lifetime, Pause, TASKS_MAX, TaskStatus, TurnState};
+use crate::app::choice::Fault;
 use crate::app::clock::WakeFlag;
 use crate::app::ids::{NodeId, TaskId};
 use crate::app::trace::CallSite;
@@ -25,9 +26,15 @@ pub(in crate::app) enum Leg {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::app) enum Transit {
     Unsent,
-    Sent,
-    /// The task's other messages overtake this one, for at most this many more polls.
-    Slow(usize),
+    /// The execution's messages are numbered in the order in which they are sent.
+    Sent {
+        number: u64,
+    },
+    /// The task's other messages overtake this one, for at most `polls` more polls.
+    Overtaken {
+        number: u64,
+        polls: usize,
+    },
 }
 
 /// The messages of one task.
@@ -68,6 +75,9 @@ impl Execution {
         let Some(task) = self.current_task() else {
             return Poll::Ready(());
         };
+        if let Transit::Sent { number } | Transit::Overtaken { number, .. } = *transit {
+            ready!(self.poll_delay(cx, number));
+        }
         if self.is_spawned(task) {
             return self.poll_spawned_message(task, cx, transit);
         }
@@ -81,19 +91,28 @@ impl Execution {
             Transit::Unsent => {
                 ready!(self.poll_await(cx));
                 self.with_task(task, |task| task.traffic.sent += 1);
-                Transit::Sent
+                self.send_message()
             }
-            Transit::Sent if may_be_slow && self.chooser.borrow_mut().delay() => {
-                Transit::Slow(DELAY_POLLS_MAX)
+            Transit::Sent { number } if may_be_slow && self.chooser.borrow_mut().delay() => {
+                let polls = DELAY_POLLS_MAX;
+                Transit::Overtaken { number, polls }
             }
-            Transit::Slow(polls @ 1..) if arriving > 0 => Transit::Slow(polls - 1),
-            Transit::Sent | Transit::Slow(_) => return Poll::Ready(()),
+            Transit::Overtaken { number, polls } if polls > 0 && arriving > 0 => {
+                let polls = polls - 1;
+                Transit::Overtaken { number, polls }
+            }
+            Transit::Sent { .. } | Transit::Overtaken { .. } => return Poll::Ready(()),
         };
         self.with_task(task, |task| {
             task.traffic.pending = task.traffic.pending.max(Some(leg));
         });
         cx.waker().wake_by_ref();
         Poll::Pending
+    }
+
+    fn send_message(&self) -> Transit {
+        let number = self.messages_sent.replace(self.messages_sent.get() + 1);
+        Transit::Sent { number }
     }
 
     /// Delivers a message of a spawned task in one of the task's later turns.
@@ -103,15 +122,49 @@ impl Execution {
         cx: &Context<'_>,
         transit: &mut Transit,
     ) -> Poll<()> {
-        let is_new = core::mem::replace(transit, Transit::Sent) == Transit::Unsent;
+        let is_new = *transit == Transit::Unsent;
+        if is_new {
+            *transit = self.send_message();
+        }
+
         let has_rival = self.with_task(task, |task| {
             task.turn.is_contended && task.turn.state == TurnState::Granted
         });
-        if is_new || has_rival && self.chooser.borrow_mut().delay() {
+        let arrival = if is_new || has_rival && self.chooser.borrow_mut().delay() {
             self.request_turn(task, cx);
-            return Poll::Pending;
+            Poll::Pending
+        } else {
+            self.poll_turn(cx)
+        };
+        self.with_task(task, |task| {
+            task.turn.is_for_message |= arrival.is_pending()
+        });
+        arrival
+    }
+
+    /// Returns `true` if the search makes the current task's store request fail at this point.
+    pub(in crate::app) fn store_request_fails(&self, site: CallSite) -> bool {
+        if self.has_stopped() || self.current_task().is_none() {
+            return false;
         }
-        self.poll_turn(cx)
+
+        let possible = || {
+            Vec::from_iter(
+                self.setup
+                    .model
+                    .fails_requests
+                    .then_some(Fault::Unavailable),
+            )
+        };
+        let fails = self.chooser.borrow_mut().fault(possible).is_some();
+        if fails {
+            self.record(
+                "store error",
+                "gets an error from the store (injected)".into(),
+                Some(site),
+            );
+        }
+        fails
     }
 
     /// Decides whether a request still reaches the store, although its future has been dropped.
@@ -155,7 +208,8 @@ impl Execution {
             apply();
             Ok(())
         });
-        self.add_task(NodeId::STORE, Lifetime::Foreground, Some(delivery));
+        let task = self.add_task(NodeId::STORE, Lifetime::Foreground, Some(delivery));
+        self.add_to_delay(task);
     }
 
     /// Lets other tasks run before a request reaches the store, unless they just have.

@@ -4,8 +4,8 @@
 //! request, and at each leg of an asynchronous access to a store. A woken task runs up to the next
 //! such point, and waits there for its [turn](super::turns).
 //!
-//! Tokio does not report a spawn. A task is added at its first call of the model, to the node whose
-//! turn has started it. Its lock requests correct that guess.
+//! A task is added at its first call of the model, to its [origin](super::origins). If that is
+//! unknown, the model guesses, and the task's lock requests correct the guess.
 
 use core::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -25,8 +25,6 @@ const BLOCKING: &str = "a closure of `spawn_blocking` does not end; it cannot wa
 #[derive(Debug, Default)]
 pub(super) struct SpawnedTasks {
     ids: RefCell<HashMap<tokio::task::Id, TaskId>>,
-    /// The node of the task whose turn it is.
-    running_node: Cell<Option<NodeId>>,
     /// The node whose turn last increased the number of tasks.
     spawning_node: Cell<Option<NodeId>>,
     /// The number of times that these tasks have called the model.
@@ -46,18 +44,32 @@ impl Execution {
         self.clock.interrupt();
 
         let known = self.spawned.ids.borrow().get(&id).copied();
-        let task = known.unwrap_or_else(|| {
-            let parent = self
-                .spawned
-                .running_node
-                .get()
-                .or(self.spawned.spawning_node.get());
-            let task = self.add_task(parent.unwrap_or(NodeId::UNKNOWN), Lifetime::Spawned, None);
-            self.spawned.ids.borrow_mut().insert(id, task);
-            task
-        });
+        let task = known.unwrap_or_else(|| self.add_spawned_task(id));
         self.with_task(task, |task| task.calls += 1);
+
+        // A turn can wake the task of another node, which may spawn tasks too.
+        if self.running_node().is_some() {
+            self.set_running_node(self.known_node(task));
+        }
         Some(task)
+    }
+
+    fn add_spawned_task(&self, id: tokio::task::Id) -> TaskId {
+        let origin = self.origin_of(id);
+        let guess = self.running_node().or(self.spawned.spawning_node.get());
+        let node = origin.or(guess).unwrap_or(NodeId::UNKNOWN);
+
+        let task = self.add_task(node, Lifetime::Spawned, None);
+        self.with_task(task, |task| task.is_node_guessed = origin.is_none());
+        self.spawned.ids.borrow_mut().insert(id, task);
+        task
+    }
+
+    /// Returns the client on which `task` certainly runs, if any.
+    pub(super) fn known_node(&self, task: TaskId) -> Option<NodeId> {
+        self.with_task(task, |task| {
+            (!task.is_node_guessed && task.node != NodeId::STORE).then_some(task.node)
+        })
     }
 
     pub(in crate::app) fn is_spawned(&self, task: TaskId) -> bool {
@@ -66,21 +78,21 @@ impl Execution {
 
     /// Runs `turn`, and attributes the tasks that it spawns to the node of `task`.
     pub(in crate::app) fn on_behalf_of(&self, task: TaskId, turn: impl FnOnce()) {
-        let (node, alive) = (
-            self.with_task(task, |task| task.node),
-            self.clock.alive_tasks(),
-        );
-        self.spawned.running_node.set(Some(node));
+        let node = self.known_node(task);
+        let alive = self.clock.alive_tasks();
+        self.set_running_node(node);
         turn();
-        self.spawned.running_node.set(None);
+        self.set_running_node(None);
+
         if self.clock.alive_tasks() > alive {
-            self.spawned.spawning_node.set(Some(node));
+            self.spawned.spawning_node.set(node);
         }
     }
 
     /// Moves a spawned task to the node whose client it uses.
     pub(super) fn correct_node(&self, task: TaskId, node: NodeId) {
-        if self.is_spawned(task) && self.with_task(task, |task| task.node != node) {
+        self.with_task(task, |task| task.is_node_guessed = false);
+        if self.with_task(task, |task| task.node != node) {
             let name = self.next_task_name(node);
             self.with_task(task, |task| (task.node, task.name) = (node, name));
         }
@@ -97,7 +109,7 @@ impl Execution {
             self.wait_for_blocking_closures();
             self.clock.run_woken_tasks();
             self.check_spawned_panic();
-            self.deployment.borrow_mut().settle();
+            self.deliver_messages();
             if self.spawned.calls.get() == calls {
                 break;
             }

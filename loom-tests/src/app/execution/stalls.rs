@@ -6,7 +6,7 @@ use super::{Execution, Lifetime, ModelTask, STEPS_MAX, Stop};
 use crate::app::ids::TaskId;
 use crate::app::report::BlindSpot;
 use crate::app::trace::Site;
-use crate::app::waits::TaskLock;
+use crate::app::waits::{Evidence, TaskLock};
 
 /// How much time may pass before blocked tasks count as deadlocked.
 const STALL_MAX: Duration = Duration::from_secs(366 * 24 * 3_600);
@@ -44,7 +44,9 @@ impl Execution {
 
     /// Handles a state in which no task is ready: advances the clock, or stops the execution.
     pub(in crate::app) fn on_stall(&self) {
-        if !self.must_continue() {
+        if self.is_disrupted() {
+            self.on_disrupted_stall();
+        } else if !self.must_continue() {
             self.wait_for_spawned_tasks();
         } else if !self.wait_for_timer() {
             self.fail(format!("deadlock: {}", self.describe_waits()));
@@ -83,6 +85,18 @@ impl Execution {
         };
         if activity == Activity::Idle && self.task_ids().any(is_waiting) {
             self.note_blind_spot(BlindSpot::UnfinishedRequest);
+        }
+
+        // Dropping the tasks shows whether a task that waits for itself still has its guard.
+        let stuck = self.stuck_requests();
+        if let Some(TaskLock { task, lock }) = stuck.first() {
+            let name = self.task_name(*task);
+            let message = format!("deadlock: {name} waits for `{lock}`, which it holds itself");
+            let evidence = match activity {
+                Activity::Idle => Evidence::Unrefuted,
+                Activity::Ongoing => Evidence::Confirmed,
+            };
+            self.waits.borrow_mut().suspect(&stuck, message, evidence);
         }
         self.stop(Stop::Finished);
     }

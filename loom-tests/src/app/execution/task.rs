@@ -32,10 +32,22 @@ pub(in crate::app) struct ModelTask {
     pub(super) turn: Turn,
     /// How often a spawned task has called the model.
     pub(super) calls: u64,
-    /// The lock and the start of the latest request, unless it was granted.
-    pub(super) ungranted: Option<(ResourceKey, Time)>,
+    /// Whether `node` is only a guess, which can be the case for a spawned task.
+    pub(super) is_node_guessed: bool,
+    /// Whether a poll of the future has started and not returned.
+    pub(super) is_in_poll: bool,
+    /// The latest request, unless it was granted.
+    pub(super) ungranted: Option<Attempt>,
     /// The call site of the next operation on each lock. The key `None` applies to all locks.
     pub(super) sites: BTreeMap<Option<ResourceKey>, CallSite>,
+}
+
+/// A request that may be part of a retry loop.
+pub(super) struct Attempt {
+    pub(super) lock: ResourceKey,
+    pub(super) start: Time,
+    /// Number of earlier requests for the lock that failed, and after which time passed.
+    pub(super) retries: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +69,8 @@ pub(super) enum Cancellation {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::app) enum TaskStatus {
     Ready(Pause),
+    /// The task could take a step, but a [delay](super::delays) prevents that.
+    Slow(Pause),
     /// The future is pending. A spawned task also has this status after it has ended.
     Blocked,
     /// The task's node has crashed. The future is dropped only after the final checks.
@@ -96,13 +110,21 @@ impl ModelTask {
         matches!(self.status, TaskStatus::Ready(_))
     }
 
+    /// Returns the pause of a task that is about to take a step, even if the task is slow.
+    pub(in crate::app) const fn pause(&self) -> Option<Pause> {
+        match self.status {
+            TaskStatus::Ready(pause) | TaskStatus::Slow(pause) => Some(pause),
+            TaskStatus::Blocked | TaskStatus::Crashed | TaskStatus::Done => None,
+        }
+    }
+
     pub(super) const fn has_ended(&self) -> bool {
         matches!(self.status, TaskStatus::Crashed | TaskStatus::Done)
     }
 
     /// Returns `true` if a timer may wake the task.
     pub(super) fn can_be_woken(&self) -> bool {
-        let awaits_store = self.status == TaskStatus::Ready(Pause::Interruptible);
+        let awaits_store = self.pause() == Some(Pause::Interruptible);
         let is_waiting = self.is_blocked() || awaits_store && !self.wake_flag.is_set();
         is_waiting && self.lifetime != Lifetime::Spawned
     }

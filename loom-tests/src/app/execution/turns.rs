@@ -7,6 +7,7 @@ use core::task::{Context, Poll, Waker};
 
 use super::{Execution, Pause, TaskStatus};
 use crate::app::ids::TaskId;
+use crate::app::report::BlindSpot;
 
 /// The permission of one task to take a step.
 #[derive(Debug, Default)]
@@ -16,6 +17,8 @@ pub(super) struct Turn {
     wakers: Vec<Waker>,
     /// Whether several futures were waiting when the turn was granted.
     pub(super) is_contended: bool,
+    /// Whether a message to or from a store waits for the turn.
+    pub(super) is_for_message: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -56,10 +59,16 @@ impl Execution {
             return cx.waker().wake_by_ref();
         }
 
+        if self.setup.model.crashes_nodes && self.known_node(task).is_none() {
+            self.note_blind_spot(BlindSpot::UnknownNode);
+        }
+
         if !self.has_crashed(task) {
             self.count_step_of(task);
             self.with_task(task, |task| {
-                task.status = TaskStatus::Ready(Pause::Open);
+                if task.status != TaskStatus::Slow(Pause::Open) {
+                    task.status = TaskStatus::Ready(Pause::Open);
+                }
                 task.turn.wakers.push(cx.waker().clone());
             });
         }
@@ -70,6 +79,7 @@ impl Execution {
         let wakers = self.with_task(task, |task| {
             task.status = TaskStatus::Blocked;
             task.turn.state = TurnState::Granted;
+            task.turn.is_for_message = false;
             task.turn.is_contended = task.turn.wakers.len() > 1;
             core::mem::take(&mut task.turn.wakers)
         });

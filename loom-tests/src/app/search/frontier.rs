@@ -1,8 +1,8 @@
 //! The plans that the systematic search has yet to run.
 //!
 //! Each *class* of faults has its own queue and its own budget. Enabling another fault therefore adds
-//! executions, and takes none away. Within a class, plans with fewer deviations run first. A switch
-//! directly after a fault is free, because most bugs need just that pair.
+//! executions, and takes none away. Within a class, plans with fewer deviations run first. The end
+//! of a fault and a switch directly after a fault are free, because most bugs need just those.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
