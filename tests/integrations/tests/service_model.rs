@@ -1,5 +1,8 @@
 //! A complete axum service and its model, as the tutorial on model checking shows them.
 
+#[path = "../../tests/models/tickers.rs"]
+mod tickers;
+
 use std::error::Error;
 use std::time::Duration;
 
@@ -9,6 +12,8 @@ use axum::{Router, body::Body, routing::post};
 use rm_loom::app::{Model, Shared};
 use rm_net::Client;
 use tower::ServiceExt as _;
+
+use self::tickers::Verdict as _;
 
 type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
@@ -103,7 +108,7 @@ impl Store for Unfenced {
 
 #[test]
 fn update_is_lost_without_fencing() {
-    let failure = Model::strict().explore(|world| {
+    let failure = Model::strict().verdict(|world| {
         let store = Unfenced(world.shared("row", Row::default()));
         for node in ["web-1", "web-2"].map(|name| world.node(name)) {
             let state = State((node.client().clone(), store.clone()));

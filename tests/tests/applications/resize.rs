@@ -7,6 +7,8 @@ use rm_loom::app::{Model, Shared};
 use rm_net::Client;
 use rm_net::rwlock::fencing::{HighWaterMark, Refused};
 
+use crate::models::tickers::Verdict as _;
+
 /// The storage of the service tutorial. It fails the model if a stale write takes effect.
 struct Volume {
     stored: Shared<(u64, HighWaterMark)>,
@@ -45,7 +47,7 @@ fn resize_of_the_service_tutorial_is_correct_only_with_fencing() {
     assert!(include_str!("../../../docs/tutorial/rust-service.md").contains(function));
 
     for is_fenced in [true, false] {
-        let verdict = Model::strict().explore(move |world| {
+        let verdict = Model::strict().verdict(move |world| {
             let stored = world.shared("volume", (10, HighWaterMark::NONE));
             for (name, size) in [("first", 20), ("second", 30)] {
                 let stored = stored.clone();

@@ -9,6 +9,7 @@ use rm_loom::app::{Model, Node, Shared, World};
 use super::ledger::{Ledger, OPENING_BALANCE};
 use super::service::{self, ACCOUNTS, DAILY_INTEREST, Key, PAID_UNTIL, Result, Store};
 use super::service::{Transfer, Write};
+use crate::models::tickers::Verdict as _;
 
 pub(crate) type Bank = service::Bank<Shared<Ledger>>;
 
@@ -36,7 +37,7 @@ impl Store for Shared<Ledger> {
 #[track_caller]
 pub(crate) fn fails(model: Model, expected: &str, scenario: impl Fn(&Cluster<'_>) + 'static) {
     let model = model.time_limit(Duration::from_secs(120));
-    match model.explore(move |world| set_up(world, &scenario)) {
+    match model.verdict(move |world| set_up(world, &scenario)) {
         Ok(report) => panic!("the model missed the bug: {report}"),
         Err(failure) => assert!(
             failure.message.contains(expected),
