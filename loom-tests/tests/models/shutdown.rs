@@ -1,5 +1,7 @@
 //! Models that race graceful shutdown against requests, compaction and releases. Once shutdown
 //! completes, nothing is held and nothing more is granted.
+//!
+//! A client's exit hook and `return_idle` race against requests here too.
 
 use core::task::Poll;
 use core::time::Duration;
@@ -7,11 +9,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use rm_core::runtime::{GracefulShutdown, Scope};
+use rm_core::sync::thread_number;
 use rm_loom::by_hand::ByHand;
-use rm_loom::check::{Bound, check};
+use rm_loom::check::{Bound, check, check_each};
 use rm_loom::engine::{block_on, join, thread};
-use rm_loom::rw::RwMode::Write;
-use rm_loom::rw::{RwNode, RwPair};
+use rm_loom::pair::{DEBTOR, Pair, ROOT};
+use rm_loom::rw::RwMode::{self, Read, Write};
+use rm_loom::rw::{FastPathRw, RwNode, RwPair};
 use rm_rwlock::AcquireError;
 
 fn shut_down_gracefully(node: &RwNode) -> GracefulShutdown {
@@ -135,6 +139,112 @@ fn graceful_shutdown_races_its_deadline() {
             assert!(report.is_complete || report.in_the_way.len() <= 1);
             join(thread);
             assert_eq!(node.domain().next_deadline(), None, "no timer is left");
+        },
+    );
+}
+
+type Nodes = Pair<FastPathRw>;
+
+/// Returns a pair whose debtor can acquire `mode` without a message.
+fn with_cached_credit(mode: RwMode) -> Nodes {
+    let pair = Nodes::default();
+    drop(pair.debtor_holds(mode));
+    drop(pair.debtor_holds(mode));
+    pair
+}
+
+/// Refuses new requests on the debtor, and ends its session unless a guard remains. The exit hook
+/// of `rm-node`, which loom cannot run, makes the same calls.
+fn exit(pair: &Nodes) {
+    let domain = pair.debtor.domain();
+    let shutdown = domain.shut_down_at_exit(thread_number(), Duration::from_secs(1));
+    assert!(shutdown.refuses_all_requests(), "one batch should suffice");
+
+    let has_guard = domain.is_held_over(ROOT);
+    if !has_guard {
+        domain.end_leases();
+    }
+
+    pair.carry_up();
+    if !has_guard {
+        pair.root.domain().on_debtor_down(DEBTOR);
+    }
+}
+
+/// Returns `true` if the root can take the write lock without a message.
+fn is_free_at_root(pair: &Nodes) -> bool {
+    matches!(pair.root.ask(Write).poll(), Poll::Ready(Ok(_)))
+}
+
+/// Another thread either keeps its lock, or sees no failure until the delay has ended.
+fn requests_during_exit(pair: &Nodes, mode: RwMode) {
+    let other = pair.clone();
+    let thread = thread::spawn(move || {
+        let mut request = other.debtor_asks(mode);
+        (request.poll(), request)
+    });
+    exit(pair);
+
+    match join(thread) {
+        (Poll::Ready(Ok(held)), _) => {
+            assert_eq!(held.why_lost(), None, "the exit ended a guard's session");
+            assert!(!is_free_at_root(pair), "the exit returned a guard's credit");
+        }
+        (Poll::Ready(Err(error)), _) => panic!("the exit failed a request early: {error}"),
+        (Poll::Pending, request) => {
+            assert!(is_free_at_root(pair), "the exit kept idle credit");
+            pair.debtor.domain().end_exit_delay();
+            assert_eq!(
+                request.expect_woken().err(),
+                Some(AcquireError::ShuttingDown)
+            );
+        }
+    }
+}
+
+#[test]
+fn exit_races_cached_request() {
+    check_each(
+        "shutdown::exit_races_cached_request",
+        Bound::Given,
+        &[Read, Write],
+        |mode| {
+            requests_during_exit(&with_cached_credit(mode), mode);
+        },
+    );
+}
+
+#[test]
+fn exit_races_first_request() {
+    check("shutdown::exit_races_first_request", Bound::Given, || {
+        requests_during_exit(&Nodes::default(), Write);
+    });
+}
+
+#[test]
+fn return_idle_races_cached_request() {
+    check_each(
+        "shutdown::return_idle_races_cached_request",
+        Bound::Given,
+        &[Read, Write],
+        |mode| {
+            let pair = with_cached_credit(mode);
+            let other = pair.clone();
+            let thread = thread::spawn(move || {
+                let mut request = other.debtor_asks(mode);
+                (request.poll(), request)
+            });
+            assert!(pair.debtor.domain().return_idle());
+            let (outcome, request) = join(thread);
+
+            // A request that lost the race borrows the credit again.
+            pair.settle();
+            let held = match outcome {
+                Poll::Ready(held) => held,
+                Poll::Pending => request.expect_woken(),
+            };
+            assert_eq!(held.as_ref().map(|held| held.why_lost()), Ok(None));
+            assert!(!is_free_at_root(&pair), "a guard's credit was returned");
         },
     );
 }
