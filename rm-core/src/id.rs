@@ -56,6 +56,12 @@ pub use self::Incarnation as Party;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Stamp(pub u64);
 
+impl Stamp {
+    /// The timestamp of every prefetch. As the newest request, a prefetch neither overtakes nor
+    /// delays a waiter, whatever the clocks say.
+    pub(crate) const PREFETCH: Self = Self(u64::MAX / 2);
+}
+
 /// The priority class of a request. Requests are ordered by class first and then by age.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[expect(

@@ -7,6 +7,11 @@
 //! **Fairness.** The locks are requested one at a time, each after the previous one is held. Each
 //! request waits in its lock's queue like any other request.
 //!
+//! **Prefetching.** When a request has to wait, the credit of all later locks is fetched
+//! concurrently, so free locks cost about as many round trips as one lock. A prefetch cannot cause
+//! a deadlock: it waits for no holder, and its credit can be recalled until the lock's turn. A
+//! client that does not cache fetches each lock in its turn.
+//!
 //! **Cancellation.** Dropping the future releases the locks acquired so far and withdraws the
 //! pending request.
 
@@ -151,6 +156,8 @@ pub struct LockAll {
     state: LockAllState,
     /// When the request first had to wait.
     waiting_since: Option<Instant>,
+    /// The number of locks for which the request has had to wait.
+    waits: usize,
 }
 
 /// An alias for [`LockAll`], which is its own future.
@@ -168,6 +175,7 @@ enum LockAllState {
 struct PendingLock {
     name: Vec<u8>,
     request: AnyRequest,
+    has_waited: bool,
 }
 
 impl LockAll {
@@ -196,6 +204,7 @@ impl LockAll {
             remaining: names.into_iter(),
             state: LockAllState::New,
             waiting_since: None,
+            waits: 0,
         }
     }
 
@@ -263,6 +272,7 @@ impl LockAll {
         PendingLock {
             name: spec.name,
             request,
+            has_waited: false,
         }
     }
 
@@ -295,7 +305,9 @@ impl LockAll {
             };
 
             let Poll::Ready(outcome) = pending.request.poll(cx) else {
-                self.waiting_since.get_or_insert_with(Instant::now);
+                if !core::mem::replace(&mut pending.has_waited, true) {
+                    self.on_wait();
+                }
                 return Poll::Pending;
             };
 
@@ -306,6 +318,25 @@ impl LockAll {
                     let why = why.waited_in_all(self.total_wait());
                     return Poll::Ready(Err(LockAllError::Lock { name, why }));
                 }
+            }
+        }
+    }
+
+    /// Records that one more lock has to wait, and starts to fetch the credit of the later locks.
+    fn on_wait(&mut self) {
+        self.waiting_since.get_or_insert_with(Instant::now);
+        self.waits += 1;
+
+        // Prefetched credit can expire or be recalled during a wait. Fetching it again at every
+        // wait would take a quadratic number of messages if all locks are contended.
+        if !self.waits.is_power_of_two() {
+            return;
+        }
+
+        for spec in self.remaining.as_slice() {
+            // An invalid name is reported in its turn.
+            if let Ok(resource) = RwLock::new(&self.domain, &spec.name).owned() {
+                resource.prefetch(spec.mode().ask(resource.capital()));
             }
         }
     }

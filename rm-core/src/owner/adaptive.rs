@@ -88,8 +88,9 @@ pub(super) struct UsagePattern {
 /// A debtor's strategy for unused credit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum CachingStrategy {
-    /// Keep the credit cached. It was requested once and has never been recalled.
-    FirstUse,
+    /// Keep the credit cached. It was requested once and has never been recalled. With
+    /// `is_prefetched`, that request is still to come.
+    FirstUse { is_prefetched: bool },
     /// Keep the credit cached. See [`SCORE_START`].
     Cache { score: u8 },
     /// Return the credit when the last hold is released. `times` counts how often this has happened
@@ -140,7 +141,7 @@ impl UsagePattern {
                 CachingStrategy::Return { times: times + 1 }
             }
             CachingStrategy::Cache { .. }
-            | CachingStrategy::FirstUse
+            | CachingStrategy::FirstUse { .. }
             | CachingStrategy::Return { .. } => CachingStrategy::Cache { score: 1 },
         };
         self.returns_with_release()
@@ -156,7 +157,9 @@ impl UsagePattern {
                 CachingStrategy::Cache { score: score - 1 }
             }
             CachingStrategy::Cache { .. } => CachingStrategy::Return { times: 0 },
-            strategy @ (CachingStrategy::FirstUse | CachingStrategy::Return { .. }) => strategy,
+            strategy @ (CachingStrategy::FirstUse { .. } | CachingStrategy::Return { .. }) => {
+                strategy
+            }
         };
     }
 }
@@ -173,13 +176,36 @@ impl<T: ResourceType> Owner<T> {
 
     /// Starts tracking whether the credit for the next request is used a second time.
     pub(crate) const fn begin_first_use(&mut self) {
-        self.lending.learned.strategy = CachingStrategy::FirstUse;
+        self.lending.learned.strategy = CachingStrategy::FirstUse {
+            is_prefetched: false,
+        };
+    }
+
+    /// Records that a prefetch has begun that tracking, so that the next request is the first use.
+    pub(crate) const fn note_prefetched(&mut self) {
+        self.lending.learned.strategy = CachingStrategy::FirstUse {
+            is_prefetched: true,
+        };
+    }
+
+    /// Returns `true` if no request has followed the prefetch that began that tracking.
+    #[inline]
+    pub(crate) const fn is_prefetched(&self) -> bool {
+        matches!(
+            self.lending.learned.strategy,
+            CachingStrategy::FirstUse {
+                is_prefetched: true
+            }
+        )
     }
 
     /// Stops that tracking. Returns `true` if it was active.
     #[inline]
-    pub(crate) fn end_first_use(&mut self) -> bool {
-        let is_active = self.lending.learned.strategy == CachingStrategy::FirstUse;
+    pub(crate) const fn end_first_use(&mut self) -> bool {
+        let is_active = matches!(
+            self.lending.learned.strategy,
+            CachingStrategy::FirstUse { .. }
+        );
         if is_active {
             self.lending.learned.strategy = CachingStrategy::Cache { score: SCORE_START };
         }

@@ -12,7 +12,7 @@ use super::{CreditorHealth, Owner, Request, Requester, Spare, Waiting};
 use crate::credit::{Credit, Level};
 use crate::effect::{Effect, Effects};
 use crate::error::Denied;
-use crate::id::{Note, Token};
+use crate::id::{Note, Order, Token};
 use crate::message::Refusal;
 use crate::resource::{Lending, ResourceType};
 use crate::time::Time;
@@ -141,6 +141,41 @@ impl<T: ResourceType> Owner<T> {
             return self.decide_nothing(now);
         }
 
+        self.balance_soon(now, fx);
+    }
+
+    /// Returns `true` if a prefetch would help a later request for `level`: the credit must come
+    /// from the creditor, the resource is not in use here, and this owner would keep the credit.
+    pub(crate) fn gains_from_prefetch(&self, level: &T::Level) -> bool {
+        !self.is_root()
+            && !T::Level::of(&self.credit.cached).reaches(level)
+            && self.why_impossible(level).is_none()
+            && self.holds.is_empty()
+            && self.is_settled()
+            && self.caches()
+            && !self.shutdown.is_closing()
+    }
+
+    /// Borrows `level` into the cache. Call this only if
+    /// [`gains_from_prefetch`](Self::gains_from_prefetch) returns `true`.
+    ///
+    /// A prefetch is a `try` request that leaves the queue without a hold. It waits for no holder,
+    /// notifies no holder and uses no fencing token. The creditor can recall its credit.
+    pub(crate) fn prefetch(
+        &mut self,
+        now: Time,
+        order: Order,
+        level: T::Level,
+        note: Arc<Note>,
+        fx: &mut Effects<T>,
+    ) {
+        let try_limit = Some(self.try_limit());
+        let request = Box::new(Waiting {
+            note: Some(note),
+            ..Waiting::new(now, order, Requester::Prefetch, level, try_limit)
+        });
+
+        self.insert(request, fx);
         self.balance_soon(now, fx);
     }
 

@@ -42,6 +42,10 @@ impl<T: ResourceType> Owner<T> {
         upstream: Undecided,
         fx: &mut Effects<T>,
     ) {
+        // No caller waits for a prefetch, so its failure is neither reported nor counted.
+        if request.requester == Requester::Prefetch {
+            return;
+        }
         let mut known = request.blockers.clone();
 
         // A busy lock and an outage need different reactions, so report which one this was.
@@ -87,6 +91,7 @@ impl<T: ResourceType> Owner<T> {
                 return;
             }
             Requester::Convert(token) | Requester::Local(token) => token,
+            Requester::Prefetch => return,
         };
 
         let ahead = self.waiting.ahead_of(request.order);

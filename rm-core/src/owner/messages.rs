@@ -364,7 +364,7 @@ impl<T: ResourceType> Owner<T> {
         }
 
         let obtained = match oldest.requester {
-            Requester::Convert(_) | Requester::Local(_) => {
+            Requester::Convert(_) | Requester::Local(_) | Requester::Prefetch => {
                 T::Level::of(&self.held_already(oldest.requester, oldest.group))
             }
             Requester::Debtor(peer, _) => {

@@ -179,13 +179,15 @@ pub(super) enum Requester {
     Debtor(PeerId, Version),
     /// A local request.
     Local(Token),
+    /// A [prefetch](super::Owner::prefetch), which has no caller and receives no outcome.
+    Prefetch,
 }
 
 impl Requester {
     pub(super) const fn debtor(self) -> Option<PeerId> {
         match self {
             Self::Debtor(peer, _) => Some(peer),
-            Self::Convert(_) | Self::Local(_) => None,
+            Self::Convert(_) | Self::Local(_) | Self::Prefetch => None,
         }
     }
 
@@ -193,14 +195,14 @@ impl Requester {
     pub(super) const fn converted_hold(self) -> Option<Token> {
         match self {
             Self::Convert(token) => Some(token),
-            Self::Debtor(..) | Self::Local(_) => None,
+            Self::Debtor(..) | Self::Local(_) | Self::Prefetch => None,
         }
     }
 
     pub(super) const fn token(self) -> Option<Token> {
         match self {
             Self::Convert(token) | Self::Local(token) => Some(token),
-            Self::Debtor(..) => None,
+            Self::Debtor(..) | Self::Prefetch => None,
         }
     }
 }

@@ -217,3 +217,66 @@ fn polling_a_failed_request_again_panics() {
     assert!(locking.ready().is_err());
     let _ = locking.poll();
 }
+
+#[test]
+fn all_locks_are_fetched_before_the_first_is_granted() {
+    let mut world = World::debtor();
+    world.begin_session();
+    let mut locking = step(lock_all(
+        &world.domain,
+        ["a", "b", "c"].map(LockSpec::write),
+    ));
+    assert!(locking.is_pending());
+    assert_eq!(world.domain.totals().waiting, 3);
+
+    world.grant_all("c");
+    world.grant_all("b");
+    assert!(locking.is_pending());
+    let totals = world.domain.totals();
+    assert_eq!((totals.waiting, totals.holds), (1, 0));
+
+    world.grant_all("a");
+    assert_eq!(locking.ready().expect("granted").len(), 3);
+}
+
+#[test]
+fn prefetched_lock_counts_as_one_uncached_use() {
+    let mut world = World::debtor();
+    world.begin_session();
+    let mut locking = step(lock_all(&world.domain, ["a", "b"].map(LockSpec::write)));
+    assert!(locking.is_pending());
+    world.grant_all("b");
+    world.grant_all("a");
+
+    let guards = locking.ready().expect("granted");
+    let fence = |name| guards.get(name).expect("held").fence();
+    assert_eq!(fence("b"), fence("a"), "a prefetch uses no token");
+    let totals = world.domain.totals();
+    assert_eq!((totals.asked_acquires, totals.cached_acquires), (2, 0));
+}
+
+#[test]
+fn unanswered_prefetch_is_withdrawn() {
+    let world = World::debtor();
+    let mut locking = step(lock_all(&world.domain, ["a", "b"].map(LockSpec::write)));
+    assert!(locking.is_pending());
+    assert_eq!(world.domain.totals().waiting, 2);
+    world.sleep(3_000_000_000);
+    assert_eq!(world.domain.totals().waiting, 1);
+}
+
+#[test]
+fn later_locks_are_fetched_again_after_a_long_wait() {
+    let mut world = World::debtor();
+    let mut locking = step(lock_all(
+        &world.domain,
+        ["a", "b", "c"].map(LockSpec::write),
+    ));
+    assert!(locking.is_pending());
+    world.sleep(3_000_000_000);
+
+    world.begin_session();
+    world.grant_all("a");
+    assert!(locking.is_pending());
+    assert_eq!(world.domain.totals().waiting, 2);
+}

@@ -193,6 +193,7 @@ impl<T: ResourceType> Owner<T> {
                         "a waiting request must not have a hold"
                     );
                 }
+                Requester::Prefetch => assert!(request.try_only, "a prefetch must not wait"),
             }
         }
 

@@ -114,7 +114,7 @@ impl<T: ResourceType> Owner<T> {
             .iter()
             .filter_map(|waiting| match waiting.requester {
                 Requester::Debtor(peer, version) => Some((peer, waiting.order, version)),
-                Requester::Convert(_) | Requester::Local(_) => None,
+                Requester::Convert(_) | Requester::Local(_) | Requester::Prefetch => None,
             })
     }
 
@@ -334,6 +334,7 @@ fn hash_waiting<L: Hash, H: Hasher>(
             (2_u8, peer).hash(state);
         }
         Requester::Local(token) => (3_u8, token).hash(state),
+        Requester::Prefetch => 4_u8.hash(state),
     }
     (
         level,

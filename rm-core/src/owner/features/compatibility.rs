@@ -173,7 +173,10 @@ impl<T: ResourceType> Owner<T> {
             Requester::Convert(_) | Requester::Local(_) if self.group_of(request).is_none() => {
                 switches
             }
-            Requester::Convert(_) | Requester::Debtor(..) | Requester::Local(_) => 0,
+            Requester::Convert(_)
+            | Requester::Debtor(..)
+            | Requester::Local(_)
+            | Requester::Prefetch => 0,
         }
     }
 

@@ -177,7 +177,10 @@ impl<T: ResourceType> Owner<T> {
     fn needs_inquiry(&self, request: &Waiting<T::Level>) -> bool {
         // A local conversion may overtake older requests, and an inquiry would replace a want.
         !self.settings.answer_limit.is_zero()
-            && !matches!(request.requester, Requester::Convert(_))
+            && !matches!(
+                request.requester,
+                Requester::Convert(_) | Requester::Prefetch
+            )
             && request.overtime.is_none()
             && self.why_undecided(request, self.source_for(request)) == Some(Undecided::Unasked)
             && !self.has_want(request.order)

@@ -97,6 +97,7 @@ impl Index {
                 let place = wants.partition_point(|order| *order < request.order);
                 wants.insert(place, request.order);
             }
+            Requester::Prefetch => {}
         }
 
         self.due.extend(request.due().map(|at| (at, request.order)));
@@ -126,6 +127,7 @@ impl Index {
                     self.done.push(peer);
                 }
             }
+            Requester::Prefetch => {}
         }
 
         if let Some(at) = request.due() {
@@ -419,7 +421,7 @@ impl<L: Clone + Eq + Hash> WaitQueue<L> {
             Some(index) => self.len() - index.debtors.values().map(SmallVec::len).sum::<usize>(),
             None => self
                 .iter()
-                .filter_map(|request| request.requester.token())
+                .filter(|request| request.requester.debtor().is_none())
                 .count(),
         }
     }

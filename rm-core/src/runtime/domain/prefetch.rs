@@ -43,9 +43,7 @@ impl Prefetch {
             return None;
         }
 
-        // The service time is unknown before the handshake. As the youngest request, a prefetch
-        // overtakes no waiter, whatever this host's wall clock says.
-        let order = domain.context().order_at(Class::New, Stamp(u64::MAX / 2));
+        let order = domain.context().order_at(Class::New, Stamp::PREFETCH);
         let want = Want {
             order,
             version: Version(1),

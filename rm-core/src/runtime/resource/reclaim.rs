@@ -60,14 +60,21 @@ impl<T: ResourceType> Resource<T> {
         f(occupancy, age, owner)
     }
 
-    /// Decides whether the credit for a new local request is cached or returned on release.
-    pub(super) fn plan_caching(&self, inner: &mut ResourceState<T>) {
-        self.note_request(inner);
+    /// Decides whether the credit for a new local request is cached or returned on release. Returns
+    /// `true` if the request is the first one after a prefetch.
+    pub(super) fn plan_caching(&self, inner: &mut ResourceState<T>) -> bool {
+        let is_prefetched = inner.owner.is_prefetched();
+        if is_prefetched {
+            inner.owner.end_first_use();
+        } else {
+            self.note_request(inner);
+        }
         inner.age.end_first_use();
 
-        let is_first = (inner.asked_acquires, inner.cached_acquires) == (0, 0);
+        let is_first = inner.has_no_acquires();
+        let is_undecided = is_first || self.returns_on_release();
         let mut returns = false;
-        if (is_first || self.returns_on_release()) && inner.owner.may_learn_from_first_use() {
+        if is_prefetched || (is_undecided && inner.owner.may_learn_from_first_use()) {
             match self.context.reuse.on_request(self.kind_id(), &self.key) {
                 FirstUse::Cache if is_first => self.begin_first_use(inner),
                 FirstUse::Return => returns = is_first,
@@ -77,10 +84,11 @@ impl<T: ResourceType> Resource<T> {
 
         // Relaxed: returning idle credit is always allowed, and never required.
         self.returns_on_release.store(returns, Ordering::Relaxed);
+        is_prefetched
     }
 
     /// Starts tracking whether the resource is used a second time.
-    fn begin_first_use(&self, inner: &mut ResourceState<T>) {
+    pub(super) fn begin_first_use(&self, inner: &mut ResourceState<T>) {
         inner.owner.begin_first_use();
 
         if self.context.budget.first_use_time.is_some() {
@@ -169,5 +177,12 @@ impl<T: ResourceType> Resource<T> {
         // Relaxed: see `visit`. Returning credit does not count as a use.
         self.used.store(false, Ordering::Relaxed);
         self.leave(transition);
+    }
+}
+
+impl<T: ResourceType> ResourceState<T> {
+    /// Returns `true` if no local request has used the resource yet.
+    pub(super) const fn has_no_acquires(&self) -> bool {
+        self.asked_acquires == 0 && self.cached_acquires == 0
     }
 }

@@ -11,7 +11,7 @@ use super::transition::{ClockPrecision, Transition};
 use super::{LastNote, Resource, ResourceState};
 use crate::effect::Effect;
 use crate::error::Denied;
-use crate::id::{Class, Note, Token};
+use crate::id::{Class, Note, Stamp, Token};
 use crate::owner::Request;
 use crate::resource::ResourceType;
 use crate::runtime::context::transaction::LockTransaction;
@@ -121,7 +121,7 @@ impl<T: ResourceType> Resource<T> {
             return Started::Cached(hold_key, fence);
         }
 
-        self.plan_caching(inner);
+        let is_prefetched = self.plan_caching(inner);
 
         // Store the waker before unlocking, because another thread may decide the request right
         // afterward.
@@ -147,8 +147,8 @@ impl<T: ResourceType> Resource<T> {
         };
         inner.owner.acquire(now, request, &mut inner.fx);
 
-        // The request was a cache hit if its grant is the only effect.
-        let is_cached = matches!(inner.fx.as_slice(), [Effect::Grant { .. }]);
+        // The request was a cache hit if its grant is the only effect, and no prefetch preceded it.
+        let is_cached = matches!(inner.fx.as_slice(), [Effect::Grant { .. }]) && !is_prefetched;
         inner.cached_acquires += u64::from(is_cached);
         inner.asked_acquires += u64::from(!is_cached);
 
@@ -171,6 +171,31 @@ impl<T: ResourceType> Resource<T> {
 
         self.leave(transition);
         started
+    }
+
+    /// Starts to borrow `level` for a request that will follow soon, unless the credit is cached.
+    /// The prefetch holds nothing, and ends by itself with the creditor's answer.
+    #[doc(hidden)]
+    pub fn prefetch(&self, level: T::Level) {
+        if self.is_inherited() {
+            return;
+        }
+
+        let mut transition = self.enter_to_ask();
+        let now = transition.now;
+        let inner = &mut *transition.inner;
+        if inner.owner.gains_from_prefetch(&level) {
+            // If no request follows, the credit expires like that of any first use.
+            if inner.has_no_acquires() && inner.owner.may_learn_from_first_use() {
+                self.begin_first_use(inner);
+                inner.owner.note_prefetched();
+            }
+
+            let order = self.context.order_at(Class::New, Stamp::PREFETCH);
+            let note = self.note(&level, "", None);
+            inner.owner.prefetch(now, order, level, note, &mut inner.fx);
+        }
+        self.leave(transition);
     }
 
     /// Grants a request immediately if that affects no other request. This is the short path for
@@ -270,6 +295,10 @@ impl<T: ResourceType> ResourceState<T> {
         path: Option<FastPath>,
         note: Option<Arc<Note>>,
     ) -> Option<(HoldKey, u64)> {
+        // The request that follows a prefetch is a first use, which only `start_in` can plan.
+        if self.owner.is_prefetched() {
+            return None;
+        }
         resource.note_request(self);
 
         if let Some(path) = path
