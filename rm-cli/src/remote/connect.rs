@@ -32,6 +32,10 @@ const CONNECT_TIMEOUT_MAX: Duration = Duration::from_secs(5);
 /// Timeout for each attempt to disconnect after a failure or a signal.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// How long the credit of later locks stays cached while the command waits for an earlier lock.
+/// That credit would delay other clients if the process were stopped or killed.
+const PREFETCH_IDLE_MAX: Duration = Duration::from_secs(2);
+
 /// How long to wait for a session before querying the servers for the cause of the delay.
 const DIAGNOSE_AFTER: Duration = Duration::from_secs(1);
 /// Timeout for the query that asks the servers why connecting is slow.
@@ -64,8 +68,8 @@ pub(crate) struct SessionOptions {
     pub(crate) has_thread: bool,
     /// A custom type to register.
     pub(crate) declared: Option<DeclaredType>,
-    /// A read-write lock whose credit is requested while connecting, which saves a round trip.
-    pub(crate) prefetch: Option<(ResourceKey, LockMode)>,
+    /// All read-write locks of the command. Their credit is requested while connecting.
+    pub(crate) prefetch: Option<(Vec<ResourceKey>, LockMode)>,
 }
 
 impl SessionOptions {
@@ -109,8 +113,7 @@ impl SessionOptions {
             let timeout = timeout.clamp(CONNECT_TIMEOUT_MIN, CONNECT_TIMEOUT_MAX);
             let builder = self.apply(builder(&known)?).connect_timeout(timeout);
             let builder = match prefetch.take() {
-                Some((name, LockMode::Read)) => builder.prefetch_read(name.as_bytes()),
-                Some((name, _)) => builder.prefetch_write(name.as_bytes()),
+                Some((names, mode)) => with_prefetches(builder, names, *mode),
                 None => builder,
             };
             match connect(builder, &known, progress).await {
@@ -158,6 +161,25 @@ impl SessionOptions {
             Reclaim::AfterLease => builder.reclaim_on_exit(false),
         }
     }
+}
+
+/// Makes the client prefetch the read-write locks `names`.
+fn with_prefetches(
+    mut builder: ClientBuilder,
+    names: &[ResourceKey],
+    mode: LockMode,
+) -> ClientBuilder {
+    for name in names {
+        builder = match mode {
+            LockMode::Read => builder.prefetch_read(name.as_bytes()),
+            LockMode::Upgradable | LockMode::Write => builder.prefetch_write(name.as_bytes()),
+        };
+    }
+
+    if names.len() > 1 {
+        builder = builder.cache_for(PREFETCH_IDLE_MAX);
+    }
+    builder
 }
 
 /// Explains why the server did not grant the requested lease, or returns `None` if it did.

@@ -60,6 +60,7 @@ use crate::sys::process_identity::fresh_ticket;
 use crate::sys::suspend::Suspendable;
 #[cfg(feature = "metrics")]
 use crate::telemetry::{NodePart, Telemetry};
+use crate::transport::early::EarlyConnections;
 
 /// Placeholder shown for a debtor whose name was lost when the server restarted.
 pub const BEFORE_RESTART: &str = "(before the restart)";
@@ -120,6 +121,7 @@ pub(crate) struct NodeContext {
     /// The access rules.
     pub(crate) rules: Arc<AccessRules>,
     pub(crate) self_connections: Arc<SelfConnections>,
+    pub(crate) early_connections: EarlyConnections,
     /// The node's object server, if it stores objects.
     #[cfg(feature = "objects")]
     pub(crate) objects: Arc<OnceLock<Arc<dyn ObjectService>>>,
@@ -203,6 +205,7 @@ impl NodeContext {
             operators: Arc::default(),
             rules: Arc::default(),
             self_connections: Arc::default(),
+            early_connections: EarlyConnections::default(),
             #[cfg(feature = "objects")]
             objects: Arc::default(),
             limit_warnings: LimitWarnings::default(),

@@ -1,11 +1,14 @@
 //! Tests of the renewal and the requests that a client sends with its hello.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use rm_core::id::ResourceKey;
 use rm_core::message::Message;
 use rm_core::session::packet::{Body, Hello};
+use rm_core::view::{Member, MemberState, View};
 use rm_net::{Client, ClientBuilder, Node};
-use rm_test_support::net::{Cluster, Raw, all, grant, hello, item, until, welcome, within};
+use rm_test_support::net::{Cluster, RW, Raw, all, grant, hello, item, until, welcome, within};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
@@ -77,6 +80,50 @@ async fn server_that_ignores_early_data_receives_it_again() {
     server.items(1, vec![item(b"x", granted)]).await;
     let lock = client.await.expect("no panic").rw_lock("x");
     until("the credit is cached", || lock.try_write_cached().is_some()).await;
+}
+
+/// Starts a client of two members, which prefetches a lock of the second member. Returns `true` if
+/// the prefetch arrives on a connection that the client opened before it had a view.
+async fn prefetches_at_root_over_early_connection() -> bool {
+    let root = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let first = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let member = |name: &[u8], reg, listener: &TcpListener| Member {
+        name: name.to_vec(),
+        reg,
+        address: listener.local_addr().expect("bound").to_string(),
+        state: MemberState::Full,
+        weight: 1,
+    };
+    let members = vec![member(b"false", 1, &first), member(b"root", 2, &root)];
+    let addresses = members.iter().map(|member| &member.address);
+    let builder = addresses.fold(Client::builder(), ClientBuilder::endpoint);
+
+    let view = View::new(1, LEASE, members).expect("a valid view");
+    let mut keys = (1..=u8::MAX).map(|byte| ResourceKey::new(&[byte]).expect("a name"));
+    let key = keys.find(|key| view.root(RW, key).is_some_and(|member| member.reg == 2));
+    let key = key.expect("the second member is the root of some lock");
+    let client = tokio::spawn(builder.prefetch_write(key.as_bytes()).connect());
+
+    let mut early = Raw::over(root.accept().await.expect("accepted").0);
+    let mut server = Raw::over(first.accept().await.expect("accepted").0);
+    server.hear().await.expect("a hello");
+    server.say(welcome(LEASE)).await;
+    server.say(Body::View(Arc::new(view))).await;
+
+    let heard = early.hear().await;
+    client.abort();
+    let Some(Body::Hello(hello)) = heard else {
+        return false;
+    };
+    let early_data = hello.options.early;
+    early_data.is_some_and(|data| data.items.iter().any(|item| item.key == key))
+}
+
+#[tokio::test]
+async fn prefetch_reaches_its_root_over_an_early_connection() {
+    // On a busy machine, an early connection may expire before it is used.
+    let attempts = async { while !prefetches_at_root_over_early_connection().await {} };
+    within("the root receives the prefetch", attempts).await;
 }
 
 #[tokio::test]

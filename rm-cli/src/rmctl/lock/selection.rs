@@ -77,13 +77,12 @@ impl Selection {
         }
     }
 
-    /// Returns the lock to prefetch, given the sorted names. Only the first lock qualifies, because
-    /// the credit of later ones would delay other clients if this process were stopped while it waits.
-    pub(crate) fn prefetch(self, names: &[ResourceKey]) -> Option<(ResourceKey, LockMode)> {
+    /// Returns the locks to prefetch, given the sorted names.
+    pub(crate) fn prefetch(self, names: &[ResourceKey]) -> Option<(Vec<ResourceKey>, LockMode)> {
         let AnyMode::ReadWrite(mode) = self.0 else {
             return None;
         };
-        Some((names.first()?.clone(), mode))
+        Some((names.to_vec(), mode))
     }
 
     /// Returns `true` if the mode conflicts with no mode, so that its token cannot protect a write.

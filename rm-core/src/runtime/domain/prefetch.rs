@@ -9,6 +9,7 @@ use crate::id::{Class, ResourceKey, Stamp, TypeId, Version};
 use crate::message::{CREDIT_BYTES_MAX, Message, Want};
 use crate::resource::{FIRST_CUSTOM_ID, ResourceType};
 use crate::session::packet::{Item, StatedCapital};
+use crate::view::{RootId, View};
 
 /// Credit to request while connecting.
 #[derive(Clone, Debug)]
@@ -27,6 +28,13 @@ impl Prefetch {
             key,
             level: Opaque::of_level::<T::Credit, _>(level),
         }
+    }
+
+    /// Returns the member that lends the resource in `view`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn root_in(&self, view: &View) -> Option<RootId> {
+        view.root_id(self.type_id, &self.key)
     }
 
     /// Returns the request and its withdrawal, or `None` if `domain` lacks the resource type or the

@@ -17,7 +17,7 @@ use crate::session::packet::Body;
 #[doc(hidden)]
 impl DebtorSession {
     /// Returns `true` if the session may need a withdrawal. The driver must then leave the next
-    /// session number unused, and must have no session with a lower number.
+    /// session number unused at this creditor, and must have no session there with a lower number.
     #[must_use]
     pub const fn may_withdraw(&self) -> bool {
         self.withdrawal.is_some()

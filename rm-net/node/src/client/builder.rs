@@ -14,11 +14,11 @@ use std::time::Duration;
 use rm_core::id::ResourceKey;
 use rm_core::resource::ResourceType;
 use rm_core::runtime::Prefetch;
-use rm_core::session::packet::EARLY_ITEMS_MAX;
 use rm_rwlock::{RwCredit, RwLockType};
 
 use super::Client;
 use crate::address::mask_password;
+use crate::context::client_options::Prefetches;
 use crate::context::types::TypeList;
 use crate::error::ConnectError;
 use crate::sys::executor::Threads;
@@ -104,7 +104,7 @@ pub struct ClientBuilder {
     exit_proof: Option<ExitProof>,
     state_file: Option<PathBuf>,
     reads_on_runtime: bool,
-    prefetches: Vec<Prefetch>,
+    prefetches: Prefetches,
     startup: ClientStartup,
     /// Whether the library returns the client's idle credit when the process exits.
     has_exit_handler: bool,
@@ -134,7 +134,7 @@ impl ClientBuilder {
             exit_proof: Some(ExitProof::OwnProcess),
             state_file: None,
             reads_on_runtime: false,
-            prefetches: Vec::new(),
+            prefetches: Prefetches::new(),
             startup: ClientStartup::Connected,
             has_exit_handler: true,
         }
@@ -354,8 +354,9 @@ impl ClientBuilder {
     /// acquiring it take one round trip in total.
     ///
     /// A prefetch only fills the cache: it acquires nothing and waits for no holder. The client
-    /// ignores an invalid name, any prefetch after the eighth, and all prefetches if it does not
-    /// cache. In a cluster, a prefetch succeeds only if the first endpoint serves that lock.
+    /// sends at most eight prefetches to each server. It ignores an invalid name, and all
+    /// prefetches if it does not cache. In a cluster, the prefetch saves a round trip at whichever
+    /// member serves the lock.
     #[must_use]
     pub fn prefetch_write(self, name: impl AsRef<[u8]>) -> Self {
         self.prefetch::<RwLockType>(name, &RwLockType::default().write())
@@ -371,9 +372,9 @@ impl ClientBuilder {
     #[must_use]
     pub fn prefetch<T: ResourceType>(mut self, name: impl AsRef<[u8]>, level: &T::Level) -> Self {
         let key = ResourceKey::new(name.as_ref());
-        self.prefetches
-            .extend(key.map(|key| Prefetch::new::<T>(key, level)));
-        self.prefetches.truncate(EARLY_ITEMS_MAX);
+        if let Ok(key) = key {
+            self.prefetches.add(Prefetch::new::<T>(key, level));
+        }
         self
     }
 

@@ -4,8 +4,10 @@ use std::sync::{Arc, Mutex};
 
 use rm_core::runtime::{Domain, Prefetch};
 use rm_core::session::DebtorSession;
-use rm_core::session::packet::HelloOptions;
+use rm_core::session::packet::{EARLY_ITEMS_MAX, HelloOptions};
+use rm_core::view::{RootId, View};
 use rm_process::Unpoisoned as _;
+use rm_rwlock::all::LOCKS_MAX;
 
 use super::NodeContext;
 use super::peer_table::PeerTable;
@@ -21,9 +23,48 @@ pub(crate) struct ClientOptions {
     pub(crate) caches: bool,
     pub(crate) exit_proof: OfferedProof,
     pub(crate) state_file: Mutex<Option<ClientStateFile>>,
-    /// The credit to request with the hello of the first session.
-    pub(crate) prefetches: Mutex<Vec<Prefetch>>,
+    pub(crate) prefetches: Mutex<Prefetches>,
     pub(crate) proxy: Option<Arc<Proxy>>,
+}
+
+/// The credit that a client requests with the hellos of its first sessions.
+///
+/// The first hello precedes the view, so its server may not be the root of the resources. Each
+/// prefetch is therefore repeated in the hello to its root, if that is another member.
+#[derive(Clone, Debug)]
+pub(crate) struct Prefetches {
+    for_first_server: Vec<Prefetch>,
+    for_roots: Vec<Prefetch>,
+}
+
+impl Prefetches {
+    pub(crate) const fn new() -> Self {
+        Self {
+            for_first_server: Vec::new(),
+            for_roots: Vec::new(),
+        }
+    }
+
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.for_first_server.is_empty()
+    }
+
+    /// Adds a prefetch, unless there are [`LOCKS_MAX`] already.
+    pub(crate) fn add(&mut self, prefetch: Prefetch) {
+        if self.for_roots.len() < LOCKS_MAX {
+            self.for_first_server.push(prefetch.clone());
+            self.for_roots.push(prefetch);
+        }
+    }
+
+    /// Removes the prefetches for a new session with `root`, or with the first server.
+    fn take(&mut self, root: Option<RootId>, view: Option<&View>) -> Vec<Prefetch> {
+        let Some((root, view)) = root.zip(view) else {
+            return std::mem::take(&mut self.for_first_server);
+        };
+        let is_of_root = |prefetch: &mut Prefetch| prefetch.root_in(view) == Some(root);
+        self.for_roots.extract_if(.., is_of_root).collect()
+    }
 }
 
 impl NodeContext {
@@ -34,13 +75,30 @@ impl NodeContext {
 }
 
 impl ClientOptions {
-    /// Applies the options to a new session.
-    pub(crate) fn prepare(&self, session: DebtorSession, domain: Option<Domain>) -> DebtorSession {
+    /// Drops the prefetches that have not been sent to their roots.
+    pub(crate) fn end_prefetching(&self) {
+        self.prefetches.lock().unpoisoned().for_roots = Vec::new();
+    }
+
+    /// Applies the options to a new session. `root` is its member, if that is known.
+    pub(crate) fn prepare(
+        &self,
+        session: DebtorSession,
+        root: Option<RootId>,
+        domain: Option<Domain>,
+    ) -> DebtorSession {
         if self.proxy.is_some() {
             return session.with_options(self.hello.clone()).for_relay();
         }
-        let prefetches = std::mem::take(&mut *self.prefetches.lock().unpoisoned());
-        let messages = prefetches.into_iter().filter(|_| self.caches);
+
+        let view = domain.as_ref().and_then(Domain::view);
+        let prefetches = self
+            .prefetches
+            .lock()
+            .unpoisoned()
+            .take(root, view.as_deref());
+        let count = if self.caches { EARLY_ITEMS_MAX } else { 0 };
+        let messages = prefetches.into_iter().take(count);
         let messages = messages.filter_map(|it| it.into_messages(domain.as_ref()?));
         let (requests, withdrawals): (Vec<_>, Vec<_>) = messages.unzip();
         let queue = |mut session: DebtorSession, items: Vec<_>| {

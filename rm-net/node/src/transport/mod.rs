@@ -40,6 +40,7 @@ use crate::error::{ConnectError, INHERITED};
 use crate::sys::executor::Executor;
 
 pub(crate) mod agent;
+pub(crate) mod early;
 pub(crate) mod exit_proof;
 mod listener;
 mod resolve;

@@ -194,6 +194,9 @@ impl Supervisor {
             self.pause_after(outcome, &mut backoff).await;
         }
         let (mut turn, mut is_first) = (0, self.member.is_none());
+        if is_first {
+            self.cluster.begin_startup();
+        }
         // The most significant refusal in the current pass over the endpoints.
         let mut refused = None;
         let mut unreachable_since = Some(self.context.now());
@@ -394,13 +397,15 @@ impl Supervisor {
             patience: ATTEMPT,
         };
         let session = DebtorSession::connect(context.now(), config);
+        let root = self.member.as_ref().map(|member| member.root);
         let session = match context.client.get() {
-            Some(client) => client.prepare(session, context.domain()),
+            Some(client) => client.prepare(session, root, context.domain()),
             None if self.server.is_some() => session.for_relay(),
             None => session,
         };
         if session.may_withdraw() {
-            // Only a client's first session has prefetches, so no other session takes this number.
+            // Reserve a number for the withdrawal. A concurrent session with another member may
+            // have the same number, which is harmless because each member sees only its own.
             context.last_session.fetch_add(1, Ordering::Relaxed);
         }
 
