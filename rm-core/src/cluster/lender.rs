@@ -42,7 +42,7 @@ pub use self::succession::{MissingValues, SavedLedgers};
 use self::waiting::ClaimWait;
 use super::closed::ClosedLog;
 use super::detours::Detours;
-use super::history::History;
+use super::history::{History, roots};
 use super::lists::ListCopies;
 use super::own_list::OwnList;
 use super::pseudo_debtors::PseudoDebtors;
@@ -466,6 +466,12 @@ impl Lender {
         !self.is_over && now < self.good_until && self.history.has_recovered(now)
     }
 
+    /// Returns `true` if this lender is running, and is the resource's root in the current view.
+    #[must_use]
+    pub fn is_root_of(&self, type_id: TypeId, key: &ResourceKey) -> bool {
+        !self.is_over && self.history.is_mine(type_id, key)
+    }
+
     /// Returns the members that have not yet reported for the current view.
     pub fn missing(&self) -> impl Iterator<Item = RootId> + '_ {
         self.reporting.missing()
@@ -476,6 +482,16 @@ impl Lender {
     #[must_use]
     pub fn is_handed_over(&self) -> bool {
         self.is_active() && self.copies.is_empty() && self.reporting.is_acknowledged()
+    }
+
+    /// Returns `true` if this member stores a valid loan that no member serves. Either this member
+    /// does not know the resource's type, or the view has no root.
+    #[must_use]
+    pub fn stores_loans(&self, now: Time) -> bool {
+        let has_root = self.view().is_some_and(|view| roots(view).next().is_some());
+        let rootless = self.copies.values().take_while(|_| !has_root).flatten();
+        let mut stored = self.unserved.values().chain(rootless);
+        stored.any(|copy| copy.until.iter().any(|&until| now < until))
     }
 
     /// Returns how long loans unknown to this lender may remain valid. Zero means that the lender

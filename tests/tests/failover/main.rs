@@ -24,6 +24,7 @@
 //! * The lease duration changes between restarts, and send windows are small.
 //! * Another lock service answers at the address of a stopped member.
 //! * One member ignores the summaries in borrower lists, as earlier releases do.
+//! * Members start without the resource type.
 //! * Operators release locks by force.
 //!
 //! # Invariants
@@ -206,6 +207,27 @@ fn summaries_are_safe_beside_a_member_that_ignores_them() {
     let extras = [Extra::RepeatedFailovers, Extra::ReleasedMember];
     let sum = run_all_with(Kind::Moves, &extras, 15, "summaries_are_safe");
     assert!(sum.settled > 5 && sum.lost > 0);
+}
+
+#[test]
+fn lists_are_safe_if_members_lack_the_resource_type() {
+    for (kind, extras) in [
+        (
+            Kind::Moves,
+            &[Extra::MixedTypes, Extra::RepeatedFailovers][..],
+        ),
+        (Kind::Everything, &[Extra::MixedTypes]),
+    ] {
+        let sum = run_all_with(kind, extras, 8, "members_lack");
+        assert!(sum.granted > 50 && sum.denied > 10);
+    }
+}
+
+#[test]
+fn no_client_leaves_a_cluster_that_is_down_to_one_member() {
+    let extras = [Extra::ReusedAddresses, Extra::CleanStops];
+    let sum = run_all_with(Kind::Moves, &extras, 6, "down_to_one");
+    assert!(sum.faults["all stopped"] > 2 && sum.faults["other service"] > 20);
 }
 
 #[test]

@@ -23,9 +23,32 @@ impl Lender {
         // The borrower list is sent over sessions between members. Until such a session exists,
         // grants must not be made to wait for another member to acknowledge the list.
         let mut keepers = self.reporting.keepers();
-        if is_all && keepers.any(|id| self.reporting.has_all(id)) {
+        if is_all && keepers.any(|id| self.reporting.has_all(id)) && !self.may_omit_loans() {
             self.own_list.lock().begin(self.reporting.keepers());
         }
+    }
+
+    /// Returns `true` if a new list could omit loans of a stored ledger, because a list has only the
+    /// loans of sessions. Without a list, successors withhold everything.
+    ///
+    /// A ledger on its way to another root does not count. Successors use a list only if all other
+    /// members were active in its view, and that root then had the ledger.
+    fn may_omit_loans(&self) -> bool {
+        // Visit the ledgers only if necessary, because this check follows every acknowledgment.
+        let is_announced = self.own_list.lock().log().is_some();
+        let stores_loans = |domain: Domain| self.stores_loans(domain.host().now());
+        !is_announced && self.domain.upgrade().is_none_or(stores_loans)
+    }
+
+    /// Asserts that an announced list covers every loan for which this member is responsible.
+    #[cfg(feature = "testing")]
+    pub(crate) fn check(&self, now: Time) {
+        let is_announced = self.own_list.lock().log().is_some();
+        assert!(
+            !(is_announced && self.stores_loans(now)),
+            "{} announces a borrower list without the loans that it stores",
+            self.me
+        );
     }
 
     /// Records that member `from` has received all changes to this member's borrower list with

@@ -206,7 +206,7 @@ impl<T: ResourceType> Caller<T> {
                     AcquireError::Timeout { .. }
                     | AcquireError::Busy { .. }
                     | AcquireError::Unavailable => asking.is_bounded,
-                    _ => false,
+                    _ => stage.plan.expects_refusals,
                 };
                 *self = rest(stage);
                 if is_expected {

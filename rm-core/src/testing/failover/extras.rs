@@ -30,6 +30,8 @@ pub enum Extra {
     RepeatedFailovers,
     /// One member runs a release whose borrower lists have no summaries.
     ReleasedMember,
+    /// Until the faults end, members often start without the resource type.
+    MixedTypes,
 }
 
 /// The release that a simulated member runs.

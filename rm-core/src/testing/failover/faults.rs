@@ -490,6 +490,7 @@ impl Faults {
 
     /// Ends all faults and restarts all stopped processes.
     pub(super) fn heal<T: ResourceType>(&mut self, world: &mut World<T>) -> Result<(), Fault> {
+        world.plan.mixes_types = false;
         for (_, cure) in core::mem::take(&mut self.follow_ups) {
             run_follow_up(world, cure)?;
         }
@@ -499,7 +500,7 @@ impl Faults {
             process.paused_until = process.paused_until.min(world.now);
             // Treat a process that is shutting down gracefully as stopped, and restart it.
             let goes = process.live.as_ref().is_some_and(|live| live.is_draining);
-            if goes {
+            if goes || process.lacks_type {
                 world.kill(index, true);
             }
             if world.processes[index].live.is_none() {

@@ -199,6 +199,8 @@ impl<T: ResourceType> Schedule<'_, T> {
             closes_clients: extras.contains(&Extra::ClosingClients),
             reuses_addresses: extras.contains(&Extra::ReusedAddresses),
             has_released_member: extras.contains(&Extra::ReleasedMember),
+            mixes_types: extras.contains(&Extra::MixedTypes),
+            expects_refusals: extras.contains(&Extra::MixedTypes),
             ..plan
         };
         let plan = match extras.contains(&Extra::RepeatedFailovers) {

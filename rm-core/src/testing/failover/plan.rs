@@ -76,6 +76,10 @@ pub(super) struct Plan<T: ResourceType> {
     pub(super) repeats_failovers: bool,
     /// Whether one member ignores the summaries in borrower lists.
     pub(super) has_released_member: bool,
+    /// Whether members may start without the resource type.
+    pub(super) mixes_types: bool,
+    /// Whether requests may be refused, even shortly after the faults have ended.
+    pub(super) expects_refusals: bool,
 }
 
 const MS: Duration = Duration::from_millis(1);
@@ -156,6 +160,8 @@ impl<T: ResourceType> Plan<T> {
             reuses_addresses: false,
             repeats_failovers: false,
             has_released_member: false,
+            mixes_types: false,
+            expects_refusals: false,
             changes_lease: kind == Kind::Standalone && random.percent(50),
             // Draw the batch size from a clone of the generator, so that later random values are
             // unaffected.

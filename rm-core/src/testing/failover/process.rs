@@ -61,6 +61,8 @@ pub(super) struct Process<T: ResourceType> {
     /// The loan records that the process saved before an earlier shutdown. They are never cleared,
     /// so later restarts are also tested with stale records.
     pub(super) saved: Option<SavedLedgers>,
+    /// Whether the process lends without knowing the resource type.
+    pub(super) lacks_type: bool,
 }
 
 /// A process's pending requests to the coordinator.
@@ -87,7 +89,12 @@ impl<T: ResourceType> Process<T> {
         settings.idle_time = Some(LEASE);
         settings.batch = plan.batch;
         let host: Arc<dyn Host> = Arc::<DriftingHost>::clone(fake_host);
-        Domain::new(settings, role, host).with_type(plan.resource_type.clone())
+        let is_untyped = self.lacks_type && matches!(role, Role::Root { .. });
+        let domain = Domain::new(settings, role, host);
+        if is_untyped {
+            return domain;
+        }
+        domain.with_type(plan.resource_type.clone())
     }
 
     /// Starts or restarts the process with fresh in-memory state.
@@ -290,6 +297,9 @@ impl<T: ResourceType> Process<T> {
             }
             // Persist the list of borrowers before sending any packet about lent credit.
             self.disk.borrowers = lending.borrowers.list();
+        }
+        if let Some(lending) = &live.lending {
+            lending.lender.check(local);
         }
         live.listen(stage.out)?;
         live.transmit(local, stage.out)

@@ -98,6 +98,7 @@ impl<T: ResourceType> World<T> {
                 },
                 last_reg: None,
                 saved: None,
+                lacks_type: false,
             }
         };
         let processes = (0..count).map(&mut process).collect();
@@ -155,6 +156,7 @@ impl<T: ResourceType> World<T> {
     pub(super) fn start(&mut self, index: usize) -> Result<(), Fault> {
         let (boot, run) = (self.random.next_u64(), self.random.next_u64());
         let process = &mut self.processes[index];
+        process.lacks_type = self.plan.mixes_types && index < self.plan.members && run % 3 == 0;
         let is_alone = matches!(self.plan.kind, Kind::Standalone | Kind::Restarts);
         let seat = if index >= self.plan.members {
             RegistrationSource::Client

@@ -53,7 +53,12 @@ fn move_to(root: usize, lenders: &mut [(Lender, Domain)]) {
         state: state(index),
         ..member(index)
     });
-    let view = View::new(root as u32 + 1, LEASE, members.collect()).expect("a view");
+    adopt(root as u32 + 1, members.collect(), lenders);
+}
+
+/// Makes the `lenders` adopt a view of `members`, and exchange their messages.
+fn adopt(epoch: u32, members: Vec<Member>, lenders: &mut [(Lender, Domain)]) {
+    let view = View::new(epoch, LEASE, members).expect("a view");
     let view = Arc::new(view.founded_in(1));
     let frozen = Frozen {
         party: Incarnation::default(),
@@ -69,7 +74,7 @@ fn move_to(root: usize, lenders: &mut [(Lender, Domain)]) {
         lenders[from].0.on_tick(NOW);
         lenders[from].1.on_deadline(NOW);
         for to in 0..lenders.len() {
-            let (sender, receiver) = (member(from).id(), member(to).id());
+            let (sender, receiver) = (lenders[from].0.id(), lenders[to].0.id());
             while let Some(body) = lenders[from].0.say(NOW, receiver) {
                 let ack = lenders[to].0.on_message(NOW, sender, Route::Direct, body);
                 let ack = ack.expect("every request is answered");
@@ -81,9 +86,9 @@ fn move_to(root: usize, lenders: &mut [(Lender, Domain)]) {
     }
 }
 
-/// Lends a whole pool of two units at the first member, and moves it through the others. Returns
-/// whether the last member grants a unit of that pool, and of an unused one.
-fn is_free_after_moves(pools: &[Option<Pool>]) -> [bool; 2] {
+/// Starts one member for each pool type. The first member lends the whole pool of two units that has
+/// the first of the returned names.
+fn with_loan(pools: &[Option<Pool>]) -> (Vec<(Lender, Domain)>, [ResourceKey; 2]) {
     let start = |(index, pool): (usize, &Option<Pool>)| {
         let (domain, _) = single_node::domain(single_node::ROOT);
         let domain = pool.iter().cloned().fold(domain, Domain::with_type);
@@ -112,14 +117,43 @@ fn is_free_after_moves(pools: &[Option<Pool>]) -> [bool; 2] {
         .1
         .deliver(PeerId(1), Item { type_id, ..want })
         .expect("a valid want");
+    (lenders, keys)
+}
+
+fn is_free(root: &Domain, key: &ResourceKey) -> bool {
+    let pool = root.resource::<Pool>(key).expect("room");
+    Held::try_cached(pool, &Units(1), None, None).is_some()
+}
+
+/// Moves a lent pool through all members. Returns whether the last member grants a unit of that
+/// pool, and of an unused one.
+fn is_free_after_moves(pools: &[Option<Pool>]) -> [bool; 2] {
+    let (mut lenders, keys) = with_loan(pools);
     (1..pools.len()).for_each(|root| move_to(root, &mut lenders));
-    keys.map(|key| {
-        let pool = lenders[pools.len() - 1]
-            .1
-            .resource::<Pool>(&key)
-            .expect("room");
-        Held::try_cached(pool, &Units(1), None, None).is_some()
-    })
+    keys.map(|key| is_free(&lenders[pools.len() - 1].1, &key))
+}
+
+#[test]
+fn held_lock_stays_held_after_the_crash_of_a_member_without_its_type() {
+    let (mut lenders, [held, _]) = with_loan(&[Some(Pool(2)), None]);
+    move_to(1, &mut lenders);
+    adopt(3, vec![member(0)], &mut lenders[..1]);
+    assert!(!is_free(&lenders[0].1, &held));
+}
+
+#[test]
+fn held_lock_stays_held_after_the_crash_of_its_root_in_a_view_without_roots() {
+    let (mut lenders, [held, _]) = with_loan(&[Some(Pool(2)), Some(Pool(2))]);
+    let leaving = [0, 1].map(|index| Member {
+        state: MemberState::Leaving,
+        ..member(index)
+    });
+
+    // The review of an unresponsive debtor finds no loan, because the ledger has left the domain.
+    lenders[0].1.on_debtor_unresponsive(PeerId(1));
+    adopt(2, leaving.to_vec(), &mut lenders);
+    adopt(3, vec![member(1)], &mut lenders[1..]);
+    assert!(!is_free(&lenders[1].1, &held));
 }
 
 #[test]
