@@ -24,8 +24,10 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::id::{BadName, NodeId, ResourceKey, TypeId};
 use crate::session::lease::{BadLease, LeaseTerms};
 
+mod ancestors;
 mod services;
 
+pub use self::ancestors::{ANCESTORS_MAX, Ancestors};
 pub use self::services::{Silence, SurveyVerdict};
 
 /// Maximum number of members in a view.
@@ -114,6 +116,7 @@ pub struct View {
     /// The first epoch of the cluster.
     founded: u32,
     origin: Option<Origin>,
+    ancestors: Option<Ancestors>,
     has_promises: bool,
     lease: LeaseTerms,
     members: Vec<Member>,
@@ -215,6 +218,7 @@ impl View {
             epoch,
             founded: 0,
             origin: None,
+            ancestors: None,
             has_promises: false,
             lease,
             members,
@@ -247,6 +251,20 @@ impl View {
     #[must_use]
     pub const fn origin(&self) -> Option<Origin> {
         self.origin
+    }
+
+    /// Sets or removes the list of services that this view's service has replaced.
+    #[must_use]
+    pub const fn with_ancestors(mut self, ancestors: Option<Ancestors>) -> Self {
+        self.ancestors = ancestors;
+        self
+    }
+
+    /// Returns the services that this view's service has replaced. Returns `None` if a release
+    /// before 0.1.3 has written or forwarded the view.
+    #[must_use]
+    pub const fn ancestors(&self) -> Option<Ancestors> {
+        self.ancestors
     }
 
     /// Sets whether the members of this view exchange membership promises.

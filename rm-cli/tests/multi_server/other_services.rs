@@ -103,12 +103,16 @@ impl Pair {
     }
 
     fn until_reported_by(&self, address: &str) {
-        until("the other service is reported", || {
-            let state = state_of(&self.runtime, address).unwrap_or_default();
-            let warnings = state.coordinator.warnings;
-            warnings.iter().any(|warning| warning.contains(REPORT))
-        });
+        until_reported(&self.runtime, address);
     }
+}
+
+fn until_reported(runtime: &Runtime, address: &str) {
+    until("the other service is reported", || {
+        let state = state_of(runtime, address).unwrap_or_default();
+        let warnings = state.coordinator.warnings;
+        warnings.iter().any(|warning| warning.contains(REPORT))
+    });
 }
 
 fn state_of(runtime: &Runtime, address: &str) -> Option<MembersView> {
@@ -197,6 +201,51 @@ fn an_agent_stays_with_its_cluster_while_only_another_service_answers() {
     pair.b.child.signal(Signal::CONT);
     let rival = agent.run(&["lock", "-w", "2", &lock, "--", "true"]);
     assert_ne!(code(&rival), Some(0), "two clients held the lock");
+}
+
+/// Starts a cluster of one member, and an agent that reaches the member through a proxy.
+fn agent_of_one_member(etcd: &Etcd, runtime: &Runtime) -> (Daemon, Proxy, Agent) {
+    let mut server = member(etcd, "a", LONG, &[]);
+    until("a is active", || is_active(runtime, &server, 1));
+    until("a has recorded the cluster", || {
+        server.dir.path().join("data/cluster.json").exists()
+    });
+
+    let proxy = runtime.block_on(Proxy::to(&server.address));
+    let address = std::mem::replace(&mut server.address, proxy.endpoint.clone());
+    let agent = Agent::of(&server, LONG);
+    server.address = address;
+    assert_eq!(code(&agent.run(&["lock", "x", "--", "true"])), Some(0));
+    (server, proxy, agent)
+}
+
+#[test]
+fn an_agent_stays_with_a_cluster_whose_only_member_is_silent() {
+    let Some(etcd) = Etcd::start() else { return };
+    let runtime = Runtime::new().expect("a runtime");
+    let (mut server, proxy, agent) = agent_of_one_member(&etcd, &runtime);
+
+    let other = standalone_named_a();
+    proxy.lead_to(&other.address);
+    server.child.kill_and_wait();
+    until_reported(&runtime, &agent.address);
+
+    let output = agent.run(&["lock", "-w", "1", "y", "--", "true"]);
+    assert_ne!(code(&output), Some(0), "the agent has left its cluster");
+}
+
+#[test]
+fn an_agent_follows_the_only_member_when_it_restarts_standalone() {
+    let Some(etcd) = Etcd::start() else { return };
+    let runtime = Runtime::new().expect("a runtime");
+    let (mut server, proxy, agent) = agent_of_one_member(&etcd, &runtime);
+
+    server.kill_and_start_again(LONG);
+    proxy.lead_to(&server.address);
+    until("the agent follows", || {
+        let view = state_of(&runtime, &agent.address).and_then(|state| state.view);
+        view.is_some_and(|view| view.is_standalone())
+    });
 }
 
 #[test]

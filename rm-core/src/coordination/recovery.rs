@@ -12,6 +12,7 @@
 //! * Its [`Origin`] states the longest lease of the replaced clusters. No node proposes the next
 //!   view until the old members have stopped renewing leases, and until at most one current lease
 //!   remains of the leases that they renewed.
+//! * Its [`Ancestors`] name the replaced clusters, so that their clients follow it.
 //!
 //! After a cluster reset, the required waiting time is stored at the cluster coordinator. It
 //! therefore also applies to nodes that remember no cluster and to nodes that restart during the
@@ -26,7 +27,7 @@ use core::time::Duration;
 
 use crate::session::lease::LeaseTerms;
 use crate::time::Time;
-use crate::view::{Origin, View};
+use crate::view::{Ancestors, Origin, View};
 
 use super::store::{Change, Compare, Key, Snapshot, Transaction};
 use super::{Command, Coordination, MembershipPhase};
@@ -48,6 +49,8 @@ pub struct SeenView {
     pub founded: u32,
     /// Identifies the first view of the unbroken sequence that this view belongs to, if known.
     pub origin: Option<Origin>,
+    /// The services that the cluster has replaced.
+    pub ancestors: Ancestors,
     /// The longest lease duration that may apply to a client's lock during this view.
     pub lease: Duration,
 }
@@ -58,6 +61,7 @@ impl SeenView {
             epoch: view.epoch(),
             founded: view.founded(),
             origin: view.origin(),
+            ancestors: view.ancestors().unwrap_or_default(),
             lease: (view.lease().length()).max(former_lease(view).unwrap_or_default()),
         }
     }
@@ -109,6 +113,27 @@ impl Remembered {
             Self::View(seen) => seen.lease,
             Self::Registration { lease, .. } => *lease,
         }
+    }
+
+    /// Returns the ancestors of a service that replaces the remembered cluster, and also the cluster
+    /// of the `stored` view.
+    #[must_use]
+    pub fn ancestors_of_successor(&self, stored: Option<&View>) -> Ancestors {
+        let remembered = match *self {
+            Self::View(seen) => Some(seen),
+            Self::Registration { .. } => None,
+        };
+        let replaced = [remembered, stored.map(SeenView::of)];
+
+        let parents = replaced
+            .iter()
+            .flatten()
+            .filter_map(|seen| Some(seen.origin?.run));
+        let earlier = replaced
+            .iter()
+            .flatten()
+            .flat_map(|seen| seen.ancestors.runs());
+        parents.chain(earlier.copied()).collect()
     }
 
     /// Returns an epoch higher than any that the node's previous cluster used, assuming that `self`
@@ -292,6 +317,7 @@ impl Coordination {
             former_lease: remembered.lease().max(replaced),
         };
         let view = View::new(epoch, lease, Vec::new()).ok()?;
+        let view = view.with_ancestors(Some(remembered.ancestors_of_successor(stored)));
         let members = stored.map_or(&[][..], View::members).iter();
         let records = members.filter_map(|member| self.liveness.entry(member.reg));
         let deletions = records.map(|entry| Change::Delete(entry.key.clone()));

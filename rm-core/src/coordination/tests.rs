@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::*;
 use crate::session::lease::LEASE_DEFAULT;
+use crate::view::ANCESTORS_MAX;
 use crate::view::{MemberState, View};
 
 const M: Duration = Duration::from_secs(4);
@@ -442,6 +443,23 @@ fn a_node_that_returns_after_a_reset_causes_another_only_if_its_lease_was_longer
         let remembered = Remembered::View(SeenView { lease, ..seen });
         assert_eq!(resets(room, remembered), is_reset, "{lease:?}");
     }
+}
+
+#[test]
+fn a_cluster_names_its_most_recent_ancestors_after_resets_in_a_row() {
+    let mut seen = Room::of(&["a"]).nodes[0].seen_view().unwrap();
+    let mut replaced = Vec::new();
+    for run in 100..=100 + ANCESTORS_MAX as u64 {
+        replaced.insert(0, seen.origin.unwrap().run);
+        let mut room = Room::empty(&[]);
+        room.step = M / 20;
+        room.nodes
+            .push(node(room.now, "a", run).remembering(Remembered::View(seen)));
+        room.pass(3 * M);
+        assert!(room.is_good(0));
+        seen = room.nodes[0].seen_view().unwrap();
+    }
+    assert_eq!(seen.ancestors.runs(), &replaced[..ANCESTORS_MAX]);
 }
 
 #[test]

@@ -8,8 +8,8 @@
 //!   ([`member_accepts`](View::member_accepts)).
 //! * A client or relay changes its origin only after a survey of its configured endpoints and of
 //!   the members that it knows ([`client_accepts`](View::client_accepts),
-//!   [`judge_survey`](View::judge_survey)). One address does not replace a cluster whose other
-//!   members are briefly silent.
+//!   [`judge_survey`](View::judge_survey)). One address does not replace a cluster that is briefly
+//!   silent, unless the server there names that cluster among its [ancestors](View::ancestors).
 //! * A node does not replace the cluster in its data directory while a member of that cluster
 //!   answers ([`SeenView::is_of_same_service`](crate::coordination::SeenView::is_of_same_service)).
 //!
@@ -35,7 +35,7 @@ pub enum SurveyVerdict {
     Conflict,
 }
 
-/// How long and how widely a client's own service has failed to answer its surveys.
+/// How long and at how many endpoints a client's own service has failed to answer its surveys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[expect(
     clippy::exhaustive_structs,
@@ -44,9 +44,7 @@ pub enum SurveyVerdict {
 pub struct Silence {
     /// The time since the first survey that the service did not answer.
     pub duration: Duration,
-    /// The number of configured endpoints at which no server answered.
-    pub silent_endpoints: usize,
-    /// The number of configured endpoints.
+    /// The number of distinct configured endpoints.
     pub endpoints: usize,
 }
 
@@ -113,8 +111,16 @@ impl View {
     #[must_use]
     pub fn client_accepts(&self, heard: &Self) -> bool {
         // A standalone server of an older version has a new registration after each restart.
-        let may_have_restarted = self.members.len() <= 1 && !self.has_other_origin(heard);
+        let may_have_restarted = self.members.len() <= 1 && self.may_have_lost_origin(heard);
         self.member_accepts(heard) || may_have_restarted
+    }
+
+    /// Returns `true` if `other` may belong to this service for lack of an origin to compare. A
+    /// cluster that lists its ancestors is recent, so an old server is a stray to its clients.
+    fn may_have_lost_origin(&self, other: &Self) -> bool {
+        let is_recent_cluster =
+            self.origin.is_some() && self.ancestors.is_some() && !self.is_standalone();
+        !self.has_other_origin(other) && !is_recent_cluster
     }
 
     /// Returns `true` if the service of `successor` may confirm the loans from this view's service,
@@ -126,8 +132,8 @@ impl View {
     }
 
     /// Decides what a client or relay with this view does about the view `met`, which it did not
-    /// accept. `at_endpoints` has the answers of its configured endpoints, and `at_members` has the
-    /// answers from the addresses in this view.
+    /// accept. `at_endpoints` has the answers of its configured endpoints, at most one for each
+    /// endpoint and service. `at_members` has one answer for each distinct address in this view.
     #[must_use]
     pub fn judge_survey(
         &self,
@@ -143,13 +149,13 @@ impl View {
         }
 
         // Without origins, a cluster whose members have all restarted looks like another service.
-        if !self.has_other_origin(met) {
+        if self.may_have_lost_origin(met) {
             return SurveyVerdict::Follow(Arc::clone(met));
         }
 
         // A stray server at one endpoint is neither a successor nor a rival of the successor.
         let may_be_successor =
-            |view: &&Arc<Self>| self.may_be_replaced_by(view, at_members, silence);
+            |view: &&Arc<Self>| self.may_be_replaced_by(view, at_endpoints, at_members, silence);
         let candidates: Vec<_> = at_endpoints.iter().filter(may_be_successor).collect();
 
         let Some(&newest) = candidates.iter().max_by_key(|view| view.epoch) else {
@@ -172,35 +178,52 @@ impl View {
     ///
     /// The silence of a cluster is no such evidence. The cluster may be running behind a broken
     /// link, and a client that left it would lock the same names in two services.
-    fn may_be_replaced_by(&self, other: &Self, at_members: &[Arc<Self>], silence: Silence) -> bool {
-        if self.members.len() <= 1 {
-            return true;
-        }
+    fn may_be_replaced_by(
+        &self,
+        other: &Self,
+        at_endpoints: &[Arc<Self>],
+        at_members: &[Arc<Self>],
+        silence: Silence,
+    ) -> bool {
+        let count = |answers: &[Arc<Self>]| {
+            let is_other = |view: &&Arc<Self>| !view.is_of_other_service(other);
+            answers.iter().filter(is_other).count()
+        };
 
-        // A member that resets its cluster, or restarts standalone, continues the cluster's epochs
-        // and waits for its leases.
-        let is_known = |name: &[u8]| self.members.iter().any(|member| member.name == name);
-        let is_continuation = self.loans_survive_in(other)
-            && other.origin.is_some_and(|origin| origin.epoch > self.epoch)
-            && other.members.iter().any(|member| is_known(&member.name));
-
-        // The cluster was set up again on the same machines.
-        let is_other = |view: &&Arc<Self>| !view.is_of_other_service(other);
-        let has_most_addresses =
-            2 * at_members.iter().filter(is_other).count() > self.members.len();
+        // The cluster was set up again on the same machines. One reused address is an accident.
+        let addresses = count(at_members);
+        let has_most_addresses = addresses >= 2 && 2 * addresses > self.members.len();
 
         // The endpoints were moved, and the client has no loan left to lose.
-        let is_abandoned = silence.duration >= self.lease().length()
-            && 2 * silence.silent_endpoints < silence.endpoints;
+        let has_most_endpoints = 2 * count(at_endpoints) > silence.endpoints;
+        let is_abandoned = has_most_endpoints && silence.duration >= self.lease().length();
 
-        is_continuation || has_most_addresses || is_abandoned
+        self.is_standalone() || self.is_continued_by(other) || has_most_addresses || is_abandoned
+    }
+
+    /// Returns `true` if `other` descends from this view. A member that resets its cluster, or
+    /// restarts standalone, continues the cluster's epochs and waits for its leases.
+    fn is_continued_by(&self, other: &Self) -> bool {
+        let Some((own, origin)) = self.origin.zip(other.origin) else {
+            return false;
+        };
+
+        // The members of an older cluster name no ancestors, so a known name has to suffice.
+        let is_known = |name: &[u8]| self.members.iter().any(|member| member.name == name);
+        let is_descendant = match (self.ancestors, other.ancestors) {
+            (_, Some(ancestors)) if ancestors.runs().contains(&own.run) => true,
+            (Some(_), _) => false,
+            (None, _) => other.members.iter().any(|member| is_known(&member.name)),
+        };
+
+        is_descendant && origin.epoch > self.epoch && self.loans_survive_in(other)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::view::{Member, MemberState};
+    use crate::view::{Ancestors, Member, MemberState};
 
     const OWN: u64 = 1 << 60;
     const OTHER: u64 = 2 << 60;
@@ -208,8 +231,13 @@ mod tests {
     /// One lease without an answer, for a client whose only endpoint answers.
     const LONG_SILENCE: Silence = Silence {
         duration: Duration::from_secs(15),
-        silent_endpoints: 0,
         endpoints: 1,
+    };
+
+    /// The first survey of a client with two endpoints.
+    const NO_SILENCE: Silence = Silence {
+        duration: Duration::ZERO,
+        endpoints: 2,
     };
 
     fn origin(run: u64) -> Origin {
@@ -230,7 +258,27 @@ mod tests {
         };
         let members = regs.iter().enumerate().map(member).collect();
         let view = View::new(epoch, Duration::from_secs(15), members).unwrap();
-        Arc::new(view.with_origin(run.map(origin)))
+        let ancestors = run.map(|_| Ancestors::default());
+        Arc::new(view.with_origin(run.map(origin)).with_ancestors(ancestors))
+    }
+
+    /// Returns the first view after a reset in `epoch`. Its member has a known name.
+    fn reset(epoch: u32, ancestors: Option<&[u64]>) -> Arc<View> {
+        let origin = Origin {
+            run: 3 << 60,
+            epoch,
+            former_lease: Duration::from_secs(15),
+        };
+        let ancestors = ancestors.map(|runs| runs.iter().copied().collect());
+        let view = View::clone(&view(None, epoch, &[4])).with_origin(Some(origin));
+        Arc::new(view.with_ancestors(ancestors))
+    }
+
+    /// Returns `true` if a client follows `other` as soon as it answers at one endpoint.
+    fn follows_immediately(known: &View, other: &Arc<View>) -> bool {
+        let answers = [Arc::clone(other)];
+        known.client_accepts(other)
+            || known.judge_survey(other, &answers, &answers, NO_SILENCE) != SurveyVerdict::Stay
     }
 
     fn cluster(run: u64, epoch: u32) -> Arc<View> {
@@ -298,10 +346,9 @@ mod tests {
 
     #[test]
     fn a_service_at_a_minority_of_the_endpoints_is_never_followed() {
-        let met = [standalone(OTHER, 9)];
+        let met = [standalone(OTHER, 9), standalone(3 << 60, 9)];
         let silence = Silence {
             duration: Duration::MAX,
-            silent_endpoints: 1,
             endpoints: 2,
         };
         let verdict = cluster(OWN, 5).judge_survey(&met[0], &met, &met, silence);
@@ -311,21 +358,51 @@ mod tests {
     #[test]
     fn a_service_at_most_addresses_of_the_members_is_followed_immediately() {
         let met = [cluster(OTHER, 9), cluster(OTHER, 9)];
-        let verdict = cluster(OWN, 5).judge_survey(&met[0], &met, &met, Silence::default());
+        let verdict = cluster(OWN, 5).judge_survey(&met[0], &met, &met, NO_SILENCE);
         assert_eq!(verdict, SurveyVerdict::Follow(cluster(OTHER, 9)));
     }
 
     #[test]
     fn a_reset_cluster_is_followed_immediately_despite_a_stray_server() {
-        let origin = Origin {
-            run: 3 << 60,
-            epoch: 7,
-            former_lease: Duration::from_secs(15),
-        };
-        let reset = Arc::new(View::clone(&view(None, 7, &[4])).with_origin(Some(origin)));
+        let reset = reset(7, Some(&[OTHER, OWN]));
         let met = [standalone(OTHER, 9), Arc::clone(&reset)];
-        let verdict = cluster(OWN, 5).judge_survey(&met[0], &met, &met, Silence::default());
+        let verdict = cluster(OWN, 5).judge_survey(&met[0], &met, &met, NO_SILENCE);
         assert_eq!(verdict, SurveyVerdict::Follow(reset));
+    }
+
+    #[test]
+    fn a_cluster_with_one_member_is_not_replaced_at_its_address() {
+        for stray in [standalone(OTHER, 9), cluster(OTHER, 9), view(None, 9, &[9])] {
+            assert!(!follows_immediately(&view(Some(OWN), 5, &[2]), &stray));
+        }
+    }
+
+    #[test]
+    fn a_known_name_and_a_higher_epoch_prove_no_descent() {
+        for ancestors in [None, Some(&[][..]), Some(&[OTHER])] {
+            assert!(!follows_immediately(&cluster(OWN, 5), &reset(7, ancestors)));
+        }
+    }
+
+    #[test]
+    fn a_client_of_an_older_cluster_follows_a_reset_without_ancestors() {
+        let known = View::clone(&cluster(OWN, 5)).with_ancestors(None);
+        assert!(follows_immediately(&known, &reset(7, None)));
+    }
+
+    #[test]
+    fn a_descendant_of_an_earlier_view_is_not_followed() {
+        assert!(!follows_immediately(
+            &cluster(OWN, 7),
+            &reset(7, Some(&[OWN]))
+        ));
+    }
+
+    #[test]
+    fn a_descendant_is_not_followed_while_its_ancestor_answers() {
+        let met = [reset(7, Some(&[OWN]))];
+        let verdict = cluster(OWN, 5).judge_survey(&met[0], &met, &[cluster(OWN, 5)], NO_SILENCE);
+        assert_eq!(verdict, SurveyVerdict::Stay);
     }
 
     #[test]

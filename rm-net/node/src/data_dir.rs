@@ -12,6 +12,7 @@
 //!   locks since, so the server trusts neither `lent` nor the list of borrowers.
 //! * `origin` identifies the lock service to its clients. An empty or copied directory gets a new
 //!   origin.
+//! * `ancestors` has the origins of the clusters that the server continues, if there are any.
 //! * `lists_counters` is set while the list of [`counters`] is complete.
 //! * `is_waiting` is set until a server has finished the wait for a directory that may have been
 //!   lost. A server that starts with it set repeats that wait.
@@ -40,7 +41,7 @@ use std::{fs, io};
 use rm_core::cluster::SavedLedgers;
 use rm_core::id::{Incarnation, ResourceKey};
 use rm_core::session::lease::{LEASE_MAX, LEASE_MIN};
-use rm_core::view::Origin;
+use rm_core::view::{Ancestors, Origin};
 use rm_process::FixedPath;
 use serde::{Deserialize, Serialize};
 
@@ -113,6 +114,9 @@ struct StateFile {
     /// Older versions do not write this field.
     origin: Option<OriginValue>,
     /// Older versions do not write this field.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    ancestors: Vec<u64>,
+    /// Older versions do not write this field.
     #[serde(default)]
     lists_counters: bool,
     /// Older versions do not write this field.
@@ -160,6 +164,7 @@ impl Store {
             lent: former.trusted.is_some(),
             lock: Some(dir.identity.clone()),
             origin: Some(origin.into()),
+            ancestors: former.ancestors,
             lists_counters: counters.is_some(),
             is_waiting: former.past.until_next_minute().is_some(),
         };
@@ -249,6 +254,11 @@ impl Store {
     /// Returns the identity of the lock service.
     pub(crate) fn origin(&self) -> Option<Origin> {
         self.state.origin.map(Origin::from)
+    }
+
+    /// Returns the clusters that this server continues.
+    pub(crate) fn ancestors(&self) -> Ancestors {
+        self.state.ancestors.iter().copied().collect()
     }
 
     /// Returns the process incarnations that may still hold loans from the previous process, or

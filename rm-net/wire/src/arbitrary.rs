@@ -153,10 +153,13 @@ fn members() -> impl Strategy<Value = Arc<View>> {
             });
         members.collect::<Vec<_>>()
     });
-    (any::<(u32, u32)>(), 1_u64..3_600, members).prop_map(|((epoch, founded), seconds, members)| {
+    let ancestors = proptest::option::of(vec(any::<u64>(), 0..3));
+    let parts = (any::<(u32, u32)>(), 1_u64..3_600, members, ancestors);
+    parts.prop_map(|((epoch, founded), seconds, members, ancestors)| {
         let view = View::new(epoch, Duration::from_secs(seconds), members);
         Arc::new(
             view.expect("the view is within the limits")
+                .with_ancestors(ancestors.map(FromIterator::from_iter))
                 .founded_in(founded),
         )
     })

@@ -37,6 +37,10 @@ pub(super) fn view_out(view: &View) -> pb::View {
             epoch: origin.epoch,
             former_lease_nanos: message_out::nanos(origin.former_lease),
         }),
+        ancestors: view.ancestors().map(|ancestors| {
+            let runs = ancestors.runs().iter();
+            runs.flat_map(|run| run.to_le_bytes()).collect()
+        }),
     }
 }
 
@@ -63,6 +67,11 @@ pub(super) fn view_in(view: pb::View) -> Result<Arc<View>, WireError> {
         epoch: origin.epoch,
         former_lease: Duration::from_nanos(origin.former_lease_nanos),
     });
+    let ancestors = view.ancestors.map(|bytes| {
+        let (runs, _) = bytes.as_chunks();
+        runs.iter().copied().map(u64::from_le_bytes).collect()
+    });
+    let made = made.with_ancestors(ancestors);
     Ok(Arc::new(made.founded_in(view.founded).with_origin(origin)))
 }
 

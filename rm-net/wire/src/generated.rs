@@ -173,6 +173,10 @@ pub struct View {
     /// The identity of the lock service. Absent if it is unknown.
     #[prost(message, optional, tag = "5")]
     pub origin: ::core::option::Option<Origin>,
+    /// The `run` of each origin that this service has replaced, newest first, as 8 little-endian bytes
+    /// each. Only the first 16 count. Absent if a release before 0.1.3 wrote or forwarded the view.
+    #[prost(bytes = "bytes", optional, tag = "6")]
+    pub ancestors: ::core::option::Option<::prost::bytes::Bytes>,
 }
 /// The first view of a cluster, or the first start of a standalone server on its data directory.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

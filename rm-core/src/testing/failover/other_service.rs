@@ -1,7 +1,8 @@
 //! Another lock service, which answers at the addresses of crashed members.
 //!
-//! Its view always has a higher epoch than the cluster's. A node that adopts that view never gets
-//! a session again, so the simulation fails.
+//! Each address has its own service, which imitates a reset of the cluster. Its view has a higher
+//! epoch and the member's name, and comes from the current release or from an older one. A node that
+//! adopts that view never gets a session again, so the simulation fails.
 
 use core::time::Duration;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use super::network::Arrival;
 use super::plan::LEASE;
 use super::world::World;
 use crate::resource::ResourceType;
-use crate::view::{Member, MemberState, Origin, Silence, SurveyVerdict, View};
+use crate::view::{Ancestors, Member, MemberState, Origin, Silence, SurveyVerdict, View};
 
 impl<T: ResourceType> World<T> {
     /// Lets the other service answer process `from`, if it has the address of member `to`.
@@ -35,9 +36,9 @@ impl<T: ResourceType> World<T> {
 
         let epoch = self.last_view.as_ref()?.epoch() + 100;
         let origin = Origin {
-            run: u64::MAX,
+            run: u64::MAX - index as u64,
             epoch,
-            former_lease: Duration::ZERO,
+            former_lease: LEASE,
         };
         let member = Member {
             name: process.name.clone(),
@@ -47,7 +48,12 @@ impl<T: ResourceType> World<T> {
             weight: 1,
         };
         let view = View::new(epoch, LEASE, vec![member]).ok()?;
-        Some(Arc::new(view.with_origin(Some(origin))))
+        let (origin, ancestors) = match (index as u32 + process.incarnation) % 3 {
+            0 => (Some(origin), Some(Ancestors::from_iter([0]))),
+            1 => (Some(origin), None),
+            _ => (None, None),
+        };
+        Some(Arc::new(view.with_origin(origin).with_ancestors(ancestors)))
     }
 
     /// Returns the view of member `index`, if its membership is valid.
@@ -58,8 +64,8 @@ impl<T: ResourceType> World<T> {
         lending.view().filter(|_| is_valid).cloned()
     }
 
-    /// Runs the survey of client `index`, if the client has met another service. The client's only
-    /// endpoint is the address of one member.
+    /// Runs the survey of client `index`, if the client has met another service. One client has the
+    /// address of one member as its endpoint, and the other client has all addresses.
     pub(super) fn survey(&mut self, index: usize) -> Result<(), Fault> {
         let live = self.processes[index].live.as_mut();
         let met = live.and_then(|live| live.met.take().zip(live.borrower.domain.view()));
@@ -72,25 +78,22 @@ impl<T: ResourceType> World<T> {
             known.members().iter().any(|listed| listed.name == *name)
         };
         let members = (0..self.plan.members).filter(is_known);
-        let at_members: Vec<_> = members.filter_map(|to| self.own_view_at(to)).collect();
+        let view_at = |to| self.own_view_at(to).or_else(|| self.other_view_at(to));
+        let at_members: Vec<_> = members.filter_map(view_at).collect();
 
-        // If its only member is silent, a client is right to follow its endpoint. The simulation
-        // has no second service to follow, so the endpoint is then silent too.
-        let endpoint = index % self.plan.members;
-        let must_stay = !at_members.is_empty() || known.members().len() > 1;
-        let other = if must_stay {
-            self.other_view_at(endpoint)
-        } else {
-            None
+        // After a long silence, a client is right to follow its only endpoint. The simulation has
+        // no second service to follow, so only the client with all addresses waits that long.
+        let (endpoints, duration) = match index - self.plan.members {
+            0 => (0..1, Duration::ZERO),
+            _ => (0..self.plan.members, Duration::MAX),
         };
-        let at_endpoint = self.own_view_at(endpoint).or(other);
+        let at_endpoints: Vec<_> = endpoints.clone().filter_map(view_at).collect();
+        let silence = Silence {
+            duration,
+            endpoints: endpoints.len(),
+        };
 
-        let verdict = known.judge_survey(
-            &met,
-            at_endpoint.as_slice(),
-            &at_members,
-            Silence::default(),
-        );
+        let verdict = known.judge_survey(&met, &at_endpoints, &at_members, silence);
         let process = &mut self.processes[index];
         match (verdict, &mut process.live) {
             (SurveyVerdict::Stay, _) | (_, None) => Ok(()),

@@ -9,6 +9,7 @@
 //! * The node's view is not marked as newly founded, and has no member from before the data loss.
 //! * No member of the lost cluster still considers itself a member.
 //! * Any lease that those old members could have renewed expires within one current lease period.
+//! * A client of the lost cluster follows the new cluster as soon as one member answers.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use std::time::Duration;
 
 use rm_core::coordination::Coordination;
 use rm_core::time::Time;
-use rm_core::view::{RootId, View};
+use rm_core::view::{RootId, Silence, SurveyVerdict, View};
 
 use super::{Fault, HEALED_AFTER, LEASE, M, World, address};
 
@@ -39,6 +40,17 @@ pub(super) struct LostCluster {
     witnesses: Vec<usize>,
     /// The members of the cluster that a new node founded after the data loss.
     founders: BTreeSet<RootId>,
+}
+
+/// Returns `true` if a client with the view `known` follows `view` at one of several endpoints.
+fn is_followed(known: &View, view: &View) -> bool {
+    let answers = [Arc::new(view.clone())];
+    let silence = Silence {
+        duration: Duration::ZERO,
+        endpoints: 3,
+    };
+    let verdict = known.judge_survey(&answers[0], &answers, &[], silence);
+    known.client_accepts(view) || matches!(verdict, SurveyVerdict::Follow(_))
 }
 
 impl World {
@@ -182,6 +194,8 @@ impl World {
                 "its members grant locks without waiting"
             } else if self.now.after(self.lease) < lost.believed_until.after(LEASE) {
                 "the old leases outlast the wait of its members"
+            } else if !is_followed(&lost.last_view, view) {
+                "the clients of the lost cluster do not follow it"
             } else {
                 continue;
             };

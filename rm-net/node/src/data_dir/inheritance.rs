@@ -37,6 +37,8 @@ pub(super) struct Inheritance {
     pub(super) counters: Option<BTreeSet<ResourceKey>>,
     /// The identity of the lock service, if this server continues one.
     pub(super) origin: Option<Origin>,
+    /// The origins of the clusters that the lock service continues.
+    pub(super) ancestors: Vec<u64>,
     pub(super) past: DirectoryPast,
 }
 
@@ -87,6 +89,7 @@ impl Inheritance {
             borrowers: Some(BTreeSet::new()),
             counters: Some(BTreeSet::new()),
             origin: None,
+            ancestors: Vec::new(),
             past: DirectoryPast::Recorded,
         };
         if let Some(former) = read(&dir.file(STATE))? {
@@ -94,6 +97,7 @@ impl Inheritance {
             let lock = former.lock.as_ref();
             inherited.epoch = Some(former.epoch);
             inherited.origin = former.origin.map(Origin::from);
+            inherited.ancestors = former.ancestors;
             let counters = former.lists_counters.then(|| CounterList::read(dir.path()));
             inherited.counters = counters.flatten();
             // A backup that is restored in place keeps the lock file, but not a valid list.
@@ -123,6 +127,7 @@ impl Inheritance {
             let membership = LeaseTerms::new(lease).map_or(lease, |it| it.member_length());
             let trusted = (lease + membership).min(LEASE_MAX);
             inherited.add_unknown(cluster.epoch_bound(first_epoch()), trusted);
+            inherited.ancestors = cluster.ancestors_of_successor(None).runs().to_vec();
         }
         inherited.own_epoch = inherited.epoch;
         match (inherited.epoch, if_empty) {

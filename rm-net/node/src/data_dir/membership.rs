@@ -40,6 +40,9 @@ struct ClusterFile {
     founded: u32,
     lease_ms: u64,
     origin: Option<OriginValue>,
+    /// The origins of the replaced clusters. Older versions do not write this field.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    ancestors: Vec<u64>,
     /// The advertised addresses of the members. Older versions do not write this field.
     #[serde(default)]
     addresses: Vec<String>,
@@ -116,6 +119,7 @@ pub(crate) fn recorded_cluster(
         epoch: file.epoch,
         founded: file.founded,
         origin: file.origin.map(Origin::from),
+        ancestors: file.ancestors.into_iter().collect(),
         lease: check_lease(&path, file.lease_ms)?,
     };
     let addresses = file.addresses;
@@ -282,6 +286,7 @@ impl MemberDir {
             founded: seen.founded,
             lease_ms: millis(seen.lease),
             origin: seen.origin.map(OriginValue::from),
+            ancestors: seen.ancestors.runs().to_vec(),
             addresses,
         };
         self.write(CLUSTER, &file)

@@ -142,17 +142,39 @@ fn open_member(dir: &Path) -> MemberDir {
     MemberDir::open(FixedPath::new(dir), LEASE).expect("usable")
 }
 
-const SEEN: SeenView = SeenView {
-    epoch: 900_000_000,
-    founded: 7,
-    origin: None,
-    lease: Duration::from_secs(60),
-};
+fn seen() -> SeenView {
+    SeenView {
+        epoch: 900_000_000,
+        founded: 7,
+        origin: None,
+        ancestors: [3].into_iter().collect(),
+        lease: Duration::from_secs(60),
+    }
+}
 
-const RECORDED: RecordedCluster = RecordedCluster {
-    seen: SEEN,
-    addresses: Vec::new(),
-};
+fn recorded() -> RecordedCluster {
+    RecordedCluster {
+        seen: seen(),
+        addresses: Vec::new(),
+    }
+}
+
+#[test]
+fn a_standalone_server_names_the_cluster_of_its_directory_after_each_restart() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut cluster = recorded();
+    cluster.seen.origin = Some(Origin {
+        run: 4,
+        epoch: 7,
+        former_lease: Duration::ZERO,
+    });
+    open_member(dir.path())
+        .record_view(cluster)
+        .expect("written");
+    for _ in 0..2 {
+        assert_eq!(open(dir.path(), LEASE).0.ancestors().runs(), [4, 3]);
+    }
+}
 
 #[test]
 fn a_copy_trusts_neither_the_clean_flag_nor_the_list_of_borrowers() {
@@ -183,11 +205,11 @@ fn a_state_without_a_lock_identity_opens_as_before() {
 fn a_standalone_server_waits_out_the_cluster_that_its_directory_belonged_to() {
     let dir = tempfile::tempdir().expect("a directory");
     open_member(dir.path())
-        .record_view(RECORDED)
+        .record_view(recorded())
         .expect("written");
     for _restart_during_the_wait in 0..2 {
         let (store, trusted) = open(dir.path(), LEASE);
-        assert!(trusted > Some(SEEN.lease) && store.epoch() > SEEN.epoch);
+        assert!(trusted > Some(seen().lease) && store.epoch() > seen().epoch);
         assert_eq!(store.former_borrowers(), None);
     }
     open(dir.path(), LEASE).0.set_all_back().expect("written");
@@ -219,7 +241,7 @@ fn registration_from_older_version_identifies_cluster_but_does_not_prove_death()
         remembered,
         Some(Remembered::Registration { reg: 5, .. })
     ));
-    assert!(!member.proves_death_of(5, &SEEN));
+    assert!(!member.proves_death_of(5, &seen()));
 }
 
 #[cfg(target_os = "linux")]
@@ -227,18 +249,18 @@ fn registration_from_older_version_identifies_cluster_but_does_not_prove_death()
 fn only_the_original_directory_proves_a_death_and_only_in_the_same_cluster() {
     let dir = tempfile::tempdir().expect("a directory");
     let first = open_member(dir.path());
-    first.record_view(RECORDED).expect("written");
+    first.record_view(recorded()).expect("written");
     first.record_registration(5).expect("written");
-    assert!(!open_member(copy_of(dir.path()).path()).proves_death_of(5, &SEEN));
+    assert!(!open_member(copy_of(dir.path()).path()).proves_death_of(5, &seen()));
     drop(first);
     let second = open_member(dir.path());
-    assert!(second.proves_death_of(5, &SEEN));
+    assert!(second.proves_death_of(5, &seen()));
     let origin = Some(Origin {
         run: 1,
-        epoch: SEEN.epoch + 1,
-        former_lease: SEEN.lease,
+        epoch: seen().epoch + 1,
+        former_lease: seen().lease,
     });
-    assert!(!second.proves_death_of(5, &SeenView { origin, ..SEEN }));
+    assert!(!second.proves_death_of(5, &SeenView { origin, ..seen() }));
 }
 
 fn open_waiting(dir: &Path) -> (Store, Option<Duration>) {

@@ -18,13 +18,15 @@
 //! * `lease_ms` is the cluster's lease in milliseconds of real time.
 //! * A view may have an `origin`, such as `{"run":81985,"epoch":3620158,"former_lease_ms":0}`. It
 //!   identifies the view that founded or reset the cluster ([`rm_core::view::Origin`]).
+//! * `ancestors` lists the `run` of each origin that the cluster has replaced. Releases before 0.1.3
+//!   omit the field.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use rm_core::coordination::{Record, RecordState};
 use rm_core::session::lease::LeaseTerms;
-use rm_core::view::{Member, MemberState, View};
+use rm_core::view::{Ancestors, Member, MemberState, View};
 use serde::{Deserialize, Serialize};
 
 use super::keys::{escape, unescape};
@@ -49,6 +51,8 @@ struct ViewValue {
     founded: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
     origin: Option<OriginValue>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ancestors: Option<Vec<u64>>,
     lease_ms: u64,
     members: Vec<MemberValue>,
 }
@@ -113,6 +117,7 @@ pub fn of_view(view: &View) -> Vec<u8> {
         epoch: view.epoch(),
         founded: view.founded(),
         origin: view.origin().map(Into::into),
+        ancestors: view.ancestors().map(|ancestors| ancestors.runs().to_vec()),
         lease_ms: millis(view.lease()),
         members: members.collect(),
     })
@@ -143,6 +148,7 @@ pub fn to_view(value: &[u8]) -> Result<View, String> {
     let lease = Duration::from_millis(value.lease_ms);
     let view = View::new(value.epoch, lease, members).map_err(|error| error.to_string())?;
     let view = view.with_promises(value.format == PROMISES_FORMAT);
+    let view = view.with_ancestors(value.ancestors.map(Ancestors::from_iter));
     let origin = value.origin.map(Into::into);
     Ok(view.founded_in(value.founded).with_origin(origin))
 }
@@ -250,7 +256,10 @@ mod tests {
 
     #[test]
     fn view_round_trips() {
-        assert_eq!(to_view(&of_view(&view())), Ok(view()));
+        for runs in [None, Some(vec![]), Some(vec![u64::MAX, 7])] {
+            let view = view().with_ancestors(runs.map(Ancestors::from_iter));
+            assert_eq!(to_view(&of_view(&view)), Ok(view));
+        }
     }
 
     #[test]

@@ -70,7 +70,7 @@ impl Server {
             let (lease, members) = (view.lease().length(), view.members().to_vec());
             let next = View::new(epoch, lease, members).ok()?;
             let next = next.founded_in(view.founded()).with_origin(view.origin());
-            Some(Arc::new(next))
+            Some(Arc::new(next.with_ancestors(view.ancestors())))
         });
         if let Some(next) = next {
             self.context.node_state.set_epoch(epoch);

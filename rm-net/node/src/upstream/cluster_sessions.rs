@@ -17,7 +17,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
 
 use rm_core::id::PeerId;
@@ -84,6 +84,8 @@ pub(crate) struct ClusterSessions {
     /// Set while a task is keeping the domain alive so that the client can finish reporting the
     /// credit that it holds.
     stays: AtomicBool,
+    /// The time at which the node began to close its sessions.
+    closing_since: OnceLock<Instant>,
 }
 
 impl ClusterSessions {
@@ -111,6 +113,7 @@ impl ClusterSessions {
             below,
             lender: Mutex::new(None),
             stays: AtomicBool::new(false),
+            closing_since: OnceLock::new(),
         };
         (Arc::new(cluster), receiver)
     }
@@ -152,6 +155,9 @@ impl ClusterSessions {
         // `left` is canceled before the session is removed, so this check prevents reinserting it.
         if left.is_cancelled() {
             return;
+        }
+        if let ClientPhase::Connected { .. } = phase {
+            self.others.end_silence();
         }
         sessions.insert(root, phase);
         let phase = overall(&sessions);
@@ -250,6 +256,12 @@ impl ClusterSessions {
                 return;
             }
         }
+    }
+
+    /// Records that the node is closing, and returns the time of the first call. All waits for a
+    /// broken connection count from that time, so that they do not add up.
+    pub(crate) fn begin_close(&self) -> Instant {
+        *self.closing_since.get_or_init(Instant::now)
     }
 
     /// Waits until every creditor has received this node's claims (reports of the credit that it

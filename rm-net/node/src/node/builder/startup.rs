@@ -437,6 +437,7 @@ fn only_member(
     };
     let me = member.id();
     let view = View::new(epoch, terms.length(), vec![member]).map_err(std::io::Error::other)?;
+    let view = view.with_ancestors(Some(store.ancestors()));
     let founded = if is_first { epoch } else { 0 };
     Ok((Arc::new(view.founded_in(founded).with_origin(origin)), me))
 }

@@ -8,7 +8,7 @@
 //! client of the oldest service behind a single endpoint. That client only reports the error, so
 //! that a replica that is added by mistake does not stop all new clients.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -51,6 +51,13 @@ pub(super) struct OtherServices {
     conflict: Mutex<Option<ConnectError>>,
 }
 
+impl OtherServices {
+    /// Records that the own service has answered.
+    pub(super) fn end_silence(&self) {
+        *self.silent_since.lock().unpoisoned() = None;
+    }
+}
+
 /// The reason why a borrower does not follow another service.
 #[derive(Clone, Copy, Debug)]
 enum Rejection {
@@ -83,7 +90,7 @@ impl ClusterSessions {
         view: Arc<View>,
     ) -> ViewSource {
         if self.accepts(&view) {
-            *self.others.silent_since.lock().unpoisoned() = None;
+            self.others.end_silence();
             self.accept_view(view);
             return ViewSource::OwnService;
         }
@@ -197,6 +204,8 @@ impl ClusterSessions {
         if !known.is_standalone() {
             addresses.extend(known.members().iter().map(|member| member.address.clone()));
         }
+        addresses.sort_unstable();
+        addresses.dedup();
 
         let started = self.context.now();
         self.others
@@ -208,29 +217,30 @@ impl ClusterSessions {
             self.survey(SURVEY_CONNECTIONS, THOROUGH_TIMEOUT),
             self.views_at(&addresses, THOROUGH_TIMEOUT),
         );
-        let at_endpoints = survey.0.iter().map(|answer| Arc::clone(&answer.view));
-        let at_endpoints: Vec<_> = at_endpoints.collect();
+        let at_endpoints = survey.newest_views();
 
         // A newer view of the own service may no longer list the address that was reused.
         for view in at_endpoints.iter().chain(&at_members) {
             if known.member_accepts(view) {
-                *self.others.silent_since.lock().unpoisoned() = None;
+                self.others.end_silence();
                 self.accept_view(Arc::clone(view));
             }
         }
 
-        let verdict = known.judge_survey(met, &at_endpoints, &at_members, self.silence(&survey));
+        let verdict = known.judge_survey(met, &at_endpoints, &at_members, self.silence());
         (verdict, survey)
     }
 
-    fn silence(&self, survey: &Survey) -> Silence {
+    fn silence(&self) -> Silence {
+        // An open connection may lead to the cluster although its address no longer does.
+        if let ClientPhase::Connected { .. } = *self.phase.borrow() {
+            self.others.end_silence();
+        }
+
         let since = *self.others.silent_since.lock().unpoisoned();
-        let answering: BTreeSet<_> = survey.0.iter().map(|answer| &answer.endpoint).collect();
-        let is_silent = |endpoint: &&String| !answering.contains(endpoint);
         Silence {
             duration: since.map_or(Duration::ZERO, |since| self.context.now().since(since)),
-            silent_endpoints: self.endpoints.iter().filter(is_silent).count(),
-            endpoints: self.endpoints.len(),
+            endpoints: BTreeSet::from_iter(&self.endpoints).len(),
         }
     }
 
@@ -369,6 +379,19 @@ struct SurveyAnswer {
 }
 
 impl Survey {
+    /// Returns the newest view of each service at each endpoint.
+    fn newest_views(&self) -> Vec<Arc<View>> {
+        let mut newest = BTreeMap::new();
+        for SurveyAnswer { endpoint, view, .. } in &self.0 {
+            let service = view.origin().map(|origin| origin.run);
+            let known = newest.entry((endpoint, service)).or_insert(view);
+            if view.epoch() > known.epoch() {
+                *known = view;
+            }
+        }
+        newest.into_values().cloned().collect()
+    }
+
     /// Returns an error if the answers come from more than one lock service.
     fn conflict(&self) -> Option<ConnectError> {
         let one = self.0.first()?;
