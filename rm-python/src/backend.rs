@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::{Either, select};
 use rm_core::modes::DeclaredType;
-use rm_core::runtime::{AcquireError, Domain};
+use rm_core::runtime::{AcquireError, Domain, Scope};
 use rm_node::{Client, ConnectError};
 
 use crate::local::LocalSession;
@@ -73,7 +73,12 @@ impl Backend {
     /// A local session has no timer, so the caller's deadline has to end the wait.
     pub(crate) async fn shut_down_gracefully(&self, within: Duration) -> bool {
         match self {
-            Self::Remote(client) => client.shut_down_gracefully(within).await.is_complete,
+            // An unreachable server must not keep the caller from closing the client.
+            Self::Remote(client) => {
+                let domain = client.domain();
+                let shutdown = domain.shut_down_gracefully(Scope::Everything, within);
+                shutdown.await.is_complete
+            }
             Self::Local(session) => {
                 session.close().await;
                 true

@@ -1,12 +1,13 @@
 //! Tests of graceful shutdown over real sockets. A client returns all credit without waiting for
 //! its lease, and a server recalls all credit before it stops.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rm_core::runtime::ShutdownBlockerKind;
-use rm_net::Node;
+use rm_net::{Client, Node};
 use rm_rwlock::AcquireError;
-use rm_test_support::net::{Cluster, within};
+use rm_test_support::net::{Cluster, connect, until, within};
+use rm_test_support::proxy::{Cable, Proxy};
 
 /// A lease that outlasts these tests, because none of them may wait for its expiry.
 const LONG: Duration = Duration::from_secs(600);
@@ -109,4 +110,51 @@ async fn stop_is_not_clean_after_graceful_shutdown_times_out() {
     assert!(!cluster.server.shut_down_gracefully(BRIEF).await.is_complete);
     let stopped = cluster.server.stop().await;
     assert_eq!((stopped.is_clean, stopped.loans), (false, 1));
+}
+
+/// Returns a client that has cached a lock and has then lost its connection.
+async fn cut_off_client(cluster: &Cluster) -> (Client, Proxy) {
+    let proxy = Proxy::to(&cluster.endpoint).await;
+    let client = connect(&proxy.endpoint, "b").await;
+    drop(client.rw_lock("x").write().await.expect("free"));
+
+    proxy.set(Cable::Cut);
+    until("the connection breaks", || !client.is_connected()).await;
+    (client, proxy)
+}
+
+#[tokio::test]
+async fn graceful_client_shutdown_is_complete_only_when_the_server_has_the_credit() {
+    let cluster = Cluster::new(LONG).await;
+    let (client, proxy) = cut_off_client(&cluster).await;
+    assert!(!client.shut_down_gracefully(BRIEF).await.is_complete);
+
+    proxy.set(Cable::Good);
+    assert!(client.shut_down_gracefully(AMPLE).await.is_complete);
+    assert_eq!(cluster.server.totals().loans, 0);
+}
+
+#[tokio::test]
+async fn credit_of_an_ended_session_does_not_count_as_returned() {
+    let cluster = Cluster::new(Duration::from_secs(1)).await;
+    let proxy = Proxy::to(&cluster.endpoint).await;
+    let client = connect(&proxy.endpoint, "b").await;
+    let guard = client.rw_lock("x").write_owned().await.expect("free");
+
+    proxy.set(Cable::Cut);
+    within("the lease expires", guard.lost()).await;
+    drop(guard);
+    assert!(!client.return_idle_credit(BRIEF).await);
+}
+
+#[tokio::test]
+async fn close_waits_only_once_for_a_broken_connection() {
+    let cluster = Cluster::new(Duration::from_secs(12)).await;
+    let (client, _proxy) = cut_off_client(&cluster).await;
+    client.return_idle_credit(Duration::ZERO).await;
+
+    // The wait takes half a lease. A second wait would add 5 s.
+    let started = Instant::now();
+    client.close().await;
+    assert!(started.elapsed() < Duration::from_secs(10));
 }

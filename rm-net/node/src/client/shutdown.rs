@@ -2,7 +2,6 @@
 
 use std::time::{Duration, Instant};
 
-use rm_core::inspect::Query;
 use rm_core::runtime::{Scope, ShutdownReport};
 
 use super::{Client, ClientBackend};
@@ -32,26 +31,25 @@ impl Client {
     /// [closed](Self::close) or dropped.
     ///
     /// The client rejects new requests, waits for local holders to release their locks, and returns
-    /// all credit. The future completes when the server has received all credit, or when `within`
-    /// elapses, in which case the report lists the blockers. After a complete shutdown, the server
-    /// does not have to wait for the lease to expire, even if the client crashes.
+    /// all credit. The shutdown is complete when the servers have acknowledged all credit. They
+    /// then do not have to wait for the lease to expire, even if the client crashes.
+    ///
+    /// If `within` elapses first, the report is incomplete and lists the blockers. An incomplete
+    /// report without blockers means that a server has not acknowledged the credit.
     ///
     /// The shutdown cannot be undone. This method is cancel safe: the shutdown continues if the
     /// future is dropped.
     pub async fn shut_down_gracefully(&self, within: Duration) -> ShutdownReport {
         let started = Instant::now();
-        let report = self
+        let mut report = self
             .domain
             .shut_down_gracefully(Scope::Everything, within)
             .await;
-        if report.is_complete
-            && let ClientBackend::Network(sessions) = &self.backend
-        {
-            // The query is sent after the returned credit, so its response confirms that all of the
-            // credit has arrived. Without a connection, only lease expiry can reclaim the credit.
+
+        // The domain is complete as soon as it has queued its returns.
+        if report.is_complete && matches!(self.backend, ClientBackend::Network(_)) {
             let left = within.saturating_sub(started.elapsed());
-            let answered = self.inspect(Query::Status);
-            drop(sessions.context.executor.within(left, answered).await);
+            report.is_complete = self.return_idle_credit(left).await;
         }
         report
     }
@@ -79,6 +77,7 @@ impl Client {
         let closed = async {
             // The guard stops the client even if this future is dropped.
             let stop = sessions.context.stopping.clone().drop_guard();
+            sessions.cluster.begin_close();
             #[cfg(feature = "txn")]
             sessions.pending_begins.settle(self).await;
             sessions.cluster.settle().await;

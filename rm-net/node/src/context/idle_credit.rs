@@ -1,8 +1,10 @@
 //! The return of a node's idle credit on request.
 
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use rm_core::session::DebtorSession;
+use rm_core::id::PeerId;
 
 use super::NodeContext;
 
@@ -14,34 +16,43 @@ impl NodeContext {
     /// within `within`. Cancel safe.
     pub(crate) async fn return_idle_credit(&self, within: Duration) -> bool {
         let started = Instant::now();
-        let may_wait = || started.elapsed() < within && !self.ended.is_cancelled();
-        while self.domain().is_some_and(|domain| !domain.return_idle()) {
-            if !may_wait() {
+        let mut awaited = BTreeMap::new();
+        let mut is_queued = false;
+        loop {
+            is_queued = is_queued || self.domain().is_none_or(|domain| domain.return_idle());
+            if is_queued && self.has_all_sessions() && self.is_acknowledged(&mut awaited) {
+                return true;
+            }
+
+            if started.elapsed() >= within || self.ended.is_cancelled() {
                 return false;
             }
             self.executor.pause(POLL_INTERVAL).await;
         }
+    }
+
+    /// Returns `true` if this node has a session with every creditor, or has never reached one.
+    ///
+    /// A session that ends discards its queue. The creditor then keeps the loans until the next
+    /// session has sent its claims.
+    fn has_all_sessions(&self) -> bool {
+        // Relaxed: a session is numbered long before it borrows.
+        let has_never_connected = self.last_session.load(Ordering::Relaxed) == 0;
+        let is_claiming = self.domain().is_some_and(|domain| domain.is_claiming());
+        has_never_connected || (self.has_session() && !is_claiming)
+    }
+
+    /// Returns `true` if each creditor has acknowledged its `awaited` message. For a session that is
+    /// not in `awaited` yet, that is the last message that is queued now.
+    fn is_acknowledged(&self, awaited: &mut BTreeMap<PeerId, u64>) -> bool {
+        let mut has_all = true;
         for peer in self.peers.all() {
-            let Some((_, returned)) = peer.as_debtor(|session| session.progress()) else {
-                continue;
-            };
-            // The number of queued messages shrinks when superseded ones are dropped.
-            let has_arrived = |session: &mut DebtorSession| {
-                let (acknowledged, queued) = session.progress();
-                acknowledged >= returned.min(queued)
-            };
-            while peer.as_debtor(has_arrived) == Some(false) {
-                // A member that has left the view acknowledges nothing.
-                if !may_wait() || self.peers.get(peer.id).is_none() {
-                    return false;
-                }
-                self.executor.pause(POLL_INTERVAL).await;
-            }
-            // A session that has ended discards its queue.
-            if peer.lease().is_some() && !peer.can_resume() {
-                return false;
+            if let Some((acknowledged, queued)) = peer.as_debtor(|session| session.progress()) {
+                // The number of queued messages shrinks when superseded ones are dropped.
+                let last = queued.min(*awaited.entry(peer.id).or_insert(queued));
+                has_all &= acknowledged >= last && peer.can_resume();
             }
         }
-        true
+        has_all
     }
 }

@@ -37,7 +37,7 @@ impl Supervisor {
         loop {
             let is_ending = told.is_some() || departure.is_some() || has_stopped_lending;
             tokio::select! {
-                () = self.context.stopping.cancelled(), if told.is_none() => told = Some(Instant::now()),
+                () = self.context.stopping.cancelled(), if told.is_none() => told = Some(self.cluster.begin_close()),
                 () = recheck(&mut seen, is_ending) => {}
             }
             let (connectivity, is_member) = (*seen.borrow(), left.borrow().is_some());
