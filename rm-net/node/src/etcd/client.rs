@@ -35,6 +35,8 @@ use crate::error::tls_text::in_plain_words;
 
 mod timeouts;
 
+pub(super) use self::timeouts::stall_limit;
+
 const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
 const COMPACT: &str = "/etcdserverpb.KV/Compact";
 const LEASE_GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";

@@ -9,16 +9,19 @@
 //! there. It adopts a cluster only if all addresses that answer belong to that cluster.
 
 use std::fs;
+use std::future::ready;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use futures_util::StreamExt as _;
 use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
 use rm_core::coordination::Snapshot;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 
-use super::client::{EtcdConnection, reach_error, unreachable};
+use super::client::{EtcdConnection, reach_error, stall_limit, unreachable};
 use super::config::EtcdConfig;
 use super::position::EtcdPosition;
 use crate::error::etcd::CoordinatorError;
@@ -32,7 +35,7 @@ const FIRST_SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A client that connects to the configured endpoints, and to their addresses, in round-robin
 /// order.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct EtcdClient {
     config: EtcdConfig,
     /// The timeout for connecting and for each request.
@@ -80,7 +83,16 @@ impl EtcdClient {
         let (address, by_name) = (address_of(attempt.endpoint), attempt.by_name(self.timeout));
         let transport = Transport::default();
         let outcome = transport.or_last_address(address, by_name, by_address);
-        let connection = match outcome.await {
+        let overtaking = async {
+            sleep(stall_limit(self.timeout)).await;
+            self.first_to_answer(|connection| ready(Some(connection)))
+                .await
+        };
+        let outcome = tokio::select! {
+            outcome = outcome => outcome,
+            Some(connection) = overtaking => Ok(connection),
+        };
+        let connection = match outcome {
             Ok(first) if self.known.is_none() => self.check_first(first).await?,
             Err(error @ CoordinatorError::OtherCluster { .. }) => {
                 self.choose_cluster(outage_began).await.ok_or(error)?
@@ -91,8 +103,25 @@ impl EtcdClient {
         Ok(connection)
     }
 
-    /// Records the last state that the previous connection has delivered.
-    pub(super) fn on_disconnected(&mut self, last: &Snapshot) {
+    /// Runs `request` over a new connection to each address of the known etcd cluster. Returns the
+    /// first result, or `None` if all fail.
+    pub(super) async fn first_to_answer<T, F: Future<Output = Option<T>>>(
+        &self,
+        request: impl Fn(EtcdConnection) -> F,
+    ) -> Option<T> {
+        let (known, request) = (self.known?, &request);
+        let at_endpoint = |endpoint| async move {
+            let attempt = &self.attempt(endpoint, Some(known));
+            let routes = Transport::default().routes_to(address_of(endpoint)).await;
+            let over = |(_, route)| async move { request(attempt.over(route).await.ok()?).await };
+            first_some(routes.into_iter().map(over).collect()).await
+        };
+        let endpoints = self.config.endpoints.iter().map(String::as_str);
+        first_some(endpoints.map(at_endpoint).collect()).await
+    }
+
+    /// Records the last state that a connection has delivered.
+    pub(super) fn on_snapshot(&mut self, last: &Snapshot) {
         if let Some(known) = &mut self.known {
             known.revision = known.revision.max(last.revision);
             known.has_keys = last.view.is_some();
@@ -160,6 +189,16 @@ impl EtcdClient {
         };
         let endpoints = self.config.endpoints.iter().map(String::as_str);
         join_all(endpoints.map(of_endpoint)).await.concat()
+    }
+}
+
+async fn first_some<T>(
+    mut attempts: FuturesUnordered<impl Future<Output = Option<T>>>,
+) -> Option<T> {
+    loop {
+        if let Some(result) = attempts.next().await? {
+            return Some(result);
+        }
     }
 }
 

@@ -3,7 +3,8 @@
 //!
 //! The driver is a single task that has one *session* with one endpoint at a time. A session
 //! connects, reads all keys, and then watches for changes from that revision. A failure of the
-//! endpoint ends the session, and the driver tries the next endpoint.
+//! endpoint ends the session, and the driver tries the next endpoint. If a heartbeat succeeds over a
+//! new connection while the session's own writes are stalled, the next session uses that connection.
 //!
 //! # Invariants
 //!
@@ -164,6 +165,7 @@ impl EtcdCoordinator {
             pause_max: (member / 4).min(PAUSE_MAX),
             clean_up: CLEAN_UP_MIN.max(4 * member),
             lease: None,
+            replacement: None,
         };
         spawn_urgent(driver.run());
         let handle = EtcdHandle {
@@ -410,13 +412,20 @@ struct EtcdDriver {
     clean_up: Duration,
     /// The ID of the etcd lease to which this node's record is attached.
     lease: Option<i64>,
+    /// The connection that has overtaken the previous session.
+    replacement: Option<EtcdConnection>,
 }
 
 impl EtcdDriver {
     async fn run(mut self) {
         let mut failures = 0;
         loop {
-            let connecting = open(&mut self.client, self.lease, self.clean_up);
+            let connecting = open(
+                &mut self.client,
+                self.replacement.take(),
+                self.lease,
+                self.clean_up,
+            );
             let Some(opened) = attend(&mut self.core, &mut self.inbox, connecting).await else {
                 break;
             };
@@ -480,6 +489,10 @@ impl EtcdDriver {
             sent_before_answer: 0,
             keep_alive_at: Instant::now() + self.clean_up / 3,
             echo: None,
+            client: self.client.clone(),
+            unanswered_since: None,
+            hedge: TaskSet::default(),
+            replacement: None,
         };
         let outcome = session
             .go_on(
@@ -489,7 +502,8 @@ impl EtcdDriver {
                 self.clean_up / 3,
             )
             .await;
-        self.client.on_disconnected(session.mirror.snapshot());
+        self.client.on_snapshot(session.mirror.snapshot());
+        self.replacement = session.replacement;
         // Transactions that are still in flight may or may not have been executed.
         for ticket in session.tickets.into_values() {
             self.core.on_answer(ticket, Answer::Unknown);

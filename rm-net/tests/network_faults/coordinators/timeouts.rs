@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use rm_core::session::lease::LeaseTerms;
 use rm_net::testing::Etcd;
 use rm_test_support::proxy::{Cable, Proxy};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::tcp::OwnedReadHalf;
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
@@ -24,6 +24,8 @@ struct SlowDisk {
     /// A delay that replaces `delay` for the next write.
     next_delay: Mutex<Option<Duration>>,
     connections: AtomicU64,
+    /// Whether health checks report `NOT_SERVING`.
+    is_not_serving: AtomicBool,
 }
 
 impl SlowDisk {
@@ -44,8 +46,8 @@ impl SlowDisk {
     }
 
     async fn serve(self: Arc<Self>, client: TcpStream, target: String) -> io::Result<()> {
-        let (mut responses, mut to_etcd) = TcpStream::connect(target).await?.into_split();
-        let (requests, mut to_client) = client.into_split();
+        let (responses, mut to_etcd) = TcpStream::connect(target).await?.into_split();
+        let (requests, to_client) = client.into_split();
         let (queue, mut due) = mpsc::unbounded_channel::<Vec<u8>>();
 
         let forward = async {
@@ -57,8 +59,29 @@ impl SlowDisk {
         tokio::select! {
             ended = self.read_frames(requests, queue) => ended,
             ended = forward => ended,
-            ended = tokio::io::copy(&mut responses, &mut to_client) => ended.map(drop),
+            ended = self.copy_responses(responses, to_client) => ended,
         }
+    }
+
+    async fn copy_responses(
+        &self,
+        mut from: OwnedReadHalf,
+        mut to: OwnedWriteHalf,
+    ) -> io::Result<()> {
+        /// A gRPC message whose only field has the value `SERVING`.
+        const SERVING: [u8; 7] = [0, 0, 0, 0, 2, 8, 1];
+
+        let mut buffer = vec![0; 1 << 16];
+        while let count @ 1.. = from.read(&mut buffer).await? {
+            let bytes = &mut buffer[..count];
+            if self.is_not_serving.load(Ordering::Relaxed)
+                && let Some(start) = bytes.windows(SERVING.len()).position(|it| it == SERVING)
+            {
+                bytes[start + SERVING.len() - 1] = 2;
+            }
+            to.write_all(bytes).await?;
+        }
+        Ok(())
     }
 
     /// Passes the client's HTTP/2 frames to `queue`, and holds back the data of each write.
@@ -136,6 +159,42 @@ async fn one_lost_write_does_not_end_the_session() {
     let later = Some(now().after(terms.member_length() * 9 / 4));
     a.until("a renewal", |state| state.good_until > later).await;
     assert_eq!(disk.connections.load(Ordering::Relaxed), connections);
+}
+
+#[tokio::test]
+async fn membership_stays_valid_if_one_endpoint_is_healthy_but_answers_no_write() {
+    let Some(etcd) = Etcd::start() else { return };
+    let (disk, endpoint) = SlowDisk::before(&etcd).await;
+    let endpoints = format!("{endpoint},{}", etcd.endpoint());
+    let mut a = Node::start_with(config(&endpoints), "a", LeaseTerms::default().length());
+    a.until_members("a").await;
+
+    *disk.delay.lock().expect("not poisoned") = Duration::from_secs(600);
+    let later = Some(now().after(LeaseTerms::default().member_length()));
+    let mut good_until = a.state().good_until;
+    while good_until <= later {
+        let renewed = a
+            .until("a renewal", |state| state.good_until > good_until)
+            .await;
+        assert!(Some(now()) < good_until, "the membership was suspended");
+        good_until = renewed.good_until;
+    }
+}
+
+#[tokio::test]
+async fn endpoint_that_is_not_serving_is_abandoned() {
+    let Some(etcd) = Etcd::start() else { return };
+    let (disk, endpoint) = SlowDisk::before(&etcd).await;
+    let mut a = Node::start(config(&endpoint), "a");
+    a.until_members("a").await;
+
+    disk.is_not_serving.store(true, Ordering::Relaxed);
+    *disk.delay.lock().expect("not poisoned") = Duration::from_secs(600);
+    a.until("the reason", |state| {
+        let problem = state.problem.as_ref();
+        problem.is_some_and(|problem| problem.to_string().contains("not serving"))
+    })
+    .await;
 }
 
 #[tokio::test]

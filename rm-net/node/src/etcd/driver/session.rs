@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use rm_core::coordination::{Answer, Command, Transaction};
+use rm_core::coordination::{Answer, Beat, Command, Transaction};
 use rm_core::time::Time;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -12,7 +12,7 @@ use tonic::Streaming;
 use super::{Core, DriverRequest, LOG_TARGET, RequestTag};
 use crate::data_dir::first_epoch;
 use crate::error::etcd::CoordinatorError;
-use crate::etcd::client::EtcdConnection;
+use crate::etcd::client::{EtcdConnection, stall_limit};
 use crate::etcd::dialer::EtcdClient;
 use crate::etcd::generated::WatchResponse;
 use crate::etcd::mirror::Mirror;
@@ -29,6 +29,13 @@ pub(super) enum TaskOutcome {
     DetourWritten(Result<(), CoordinatorError>),
 }
 
+/// A heartbeat that has succeeded over a new connection.
+pub(super) struct HedgedBeat {
+    beat: Beat,
+    answer: Answer,
+    connection: EtcdConnection,
+}
+
 /// A session that is connected and has established its watch.
 pub(super) struct OpenedSession {
     pub(super) connection: EtcdConnection,
@@ -39,10 +46,14 @@ pub(super) struct OpenedSession {
 
 pub(super) async fn open(
     client: &mut EtcdClient,
+    connection: Option<EtcdConnection>,
     lease: Option<i64>,
     clean_up: Duration,
 ) -> Result<OpenedSession, CoordinatorError> {
-    let connection = client.connect().await?;
+    let connection = match connection {
+        Some(connection) => connection,
+        None => client.connect().await?,
+    };
     let lease = match lease {
         Some(lease) if connection.keep_alive(lease).await? => lease,
         Some(_) | None => connection.grant(clean_up).await?,
@@ -72,6 +83,13 @@ pub(super) struct EtcdSession {
     pub(super) keep_alive_at: Instant,
     /// A revision that the watch must deliver, and the deadline for delivering it.
     pub(super) echo: Option<(u64, Time)>,
+    pub(super) client: EtcdClient,
+    /// The time of the first heartbeat since etcd last answered a write.
+    pub(super) unanswered_since: Option<Time>,
+    /// The task that repeats a heartbeat over new connections, while this one is stalled.
+    pub(super) hedge: TaskSet<Option<HedgedBeat>>,
+    /// The connection for the next session, if one has answered sooner than this session's.
+    pub(super) replacement: Option<EtcdConnection>,
 }
 
 impl EtcdSession {
@@ -115,6 +133,14 @@ impl EtcdSession {
                     let outcome = task.map_err(|error| self.connection.broken(error.to_string()))?;
                     self.on_outcome(core, outcome)?;
                 }
+                Some(hedged) = self.hedge.join_next() => {
+                    if let Ok(Some(HedgedBeat { beat, answer, connection })) = hedged {
+                        core.on_answer(RequestTag::Heartbeat(beat), answer);
+                        self.replacement = Some(connection);
+                        let what = "it answers no writes, although another connection does";
+                        return Err(self.connection.broken(what));
+                    }
+                }
                 news = watch.message() => self.on_watch_response(core, news)?,
                 () = sleep(tick.min(keep_alive_every)) => {}
                 () = sleep_until(self.keep_alive_at) => {
@@ -142,6 +168,9 @@ impl EtcdSession {
             } else {
                 self.lease
             };
+            if let RequestTag::Heartbeat(beat) = ticket {
+                self.hedge_if_stalled(core, beat, &transaction, lease);
+            }
             self.send(ticket, transaction, lease);
         }
         core.request_promises();
@@ -152,6 +181,34 @@ impl EtcdSession {
                 TaskOutcome::DetourWritten(connection.write(vec![(key, batch, lease)]).await)
             });
         }
+    }
+
+    /// Also sends the heartbeat over new connections, if this connection has stopped answering.
+    ///
+    /// A heartbeat may be executed any number of times. If all of etcd is slow, an earlier write is
+    /// answered first, and the session continues.
+    fn hedge_if_stalled(&mut self, core: &Core, beat: Beat, transaction: &Transaction, lease: i64) {
+        let now = core.clock.now();
+        let silence = now.since(*self.unanswered_since.get_or_insert(now));
+        if silence < stall_limit(core.timeout) || self.hedge.count() > 0 {
+            return;
+        }
+
+        // Another etcd cluster, or a restored copy, must not extend the membership.
+        self.client.on_snapshot(self.mirror.snapshot());
+        let (client, transaction) = (self.client.clone(), transaction.clone());
+        self.hedge.spawn(async move {
+            let transaction = &transaction;
+            let write = |connection: EtcdConnection| async move {
+                let answer = connection.transact(transaction, lease).await.ok()?;
+                Some(HedgedBeat {
+                    beat,
+                    answer,
+                    connection,
+                })
+            };
+            client.first_to_answer(write).await
+        });
     }
 
     /// Starts compacting etcd's history if a compaction is due and this member is responsible for
@@ -193,6 +250,8 @@ impl EtcdSession {
             TaskOutcome::Answer(id, answer) => {
                 let answer = answer?;
                 self.sent_before_answer = self.counter;
+                self.unanswered_since = None;
+                self.hedge = TaskSet::default();
                 let Some(ticket) = self.tickets.remove(&id) else {
                     return Ok(());
                 };
