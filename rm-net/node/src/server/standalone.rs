@@ -3,7 +3,10 @@
 //!
 //! A client names its server's registration in every `Hello`, and the packet carries the client's
 //! epoch. A different registration is normal after a restart. It reveals another service if the
-//! data directory was empty, or if the client's epoch is not older than the server's.
+//! data directory was empty, or if the client's epoch is newer than the server's.
+//!
+//! An equal epoch is weaker evidence. A client that is just adopting this server's view can send
+//! the new epoch together with the old registration.
 
 use std::io;
 use std::sync::Arc;
@@ -113,16 +116,20 @@ impl Server {
         reg: u64,
         epoch: u32,
     ) -> io::Result<()> {
-        let is_ahead = epoch >= self.context.node_state.epoch();
-        let is_foreign = |past: &DirectoryPast| match past {
-            DirectoryPast::Recorded => is_ahead,
-            // The upper half of a registration identifies the data directory.
-            DirectoryPast::WaitInterrupted(_) => is_ahead || reg >> 32 != self.config.reg >> 32,
-            DirectoryPast::MaybeLost(_) | DirectoryPast::None => true,
-        };
-        let Some(past) = self.past.filter(is_foreign) else {
+        let own = (self.config.reg, self.context.node_state.epoch());
+        let is_ahead = epoch >= own.1;
+        let Some(past) = self.past else {
             return Ok(());
         };
+        if !is_foreign(past, own, (reg, epoch)) {
+            // The epoch may still come from a clone of this directory, so tokens must exceed it.
+            if is_ahead {
+                self.blocking(move |server| server.raise_epoch(epoch))
+                    .await?;
+            }
+            return Ok(());
+        }
+
         let is_waiting = !self.context.owns_epoch();
         if let Some(suppressed) = self.foreign.note(self.context.now()) {
             let client = String::from_utf8_lossy(name);
@@ -167,6 +174,24 @@ impl Server {
     }
 }
 
+/// Returns `true` if a client's registration and epoch prove that the client has used another lock
+/// service. The first pair is the server's own.
+const fn is_foreign(
+    past: DirectoryPast,
+    (own_reg, own_epoch): (u64, u32),
+    (reg, epoch): (u64, u32),
+) -> bool {
+    // The upper half of a registration identifies the data directory, and is 0 for a cluster member.
+    // The lower half is the epoch in which the server started.
+    let is_earlier_run = reg >> 32 == own_reg >> 32 && reg < own_reg;
+    let may_be_predecessor = is_earlier_run || reg >> 32 == 0;
+    match past {
+        DirectoryPast::Recorded => epoch > own_epoch || (epoch == own_epoch && !may_be_predecessor),
+        DirectoryPast::WaitInterrupted(_) => epoch > own_epoch || !is_earlier_run,
+        DirectoryPast::MaybeLost(_) | DirectoryPast::None => true,
+    }
+}
+
 /// Explains how a client of another lock service can have reached this server.
 const fn diagnosis(past: DirectoryPast, is_waiting: bool) -> &'static str {
     match past {
@@ -186,6 +211,34 @@ const fn diagnosis(past: DirectoryPast, is_waiting: bool) -> &'static str {
         | DirectoryPast::Recorded => {
             "a client of another lock service connected, so a lock may have had two holders: run \
              only one standalone server at this address, and always on the same data directory"
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DIRECTORY: u64 = 5 << 32;
+    const OWN: (u64, u32) = (DIRECTORY | 8, 8);
+
+    #[test]
+    fn client_that_is_adopting_the_view_after_a_restart_is_not_foreign() {
+        for past in [
+            DirectoryPast::Recorded,
+            DirectoryPast::WaitInterrupted(Duration::ZERO),
+        ] {
+            assert!(!is_foreign(past, OWN, (DIRECTORY | 7, 8)), "{past:?}");
+        }
+    }
+
+    #[test]
+    fn client_with_a_newer_epoch_or_from_a_concurrent_directory_is_foreign() {
+        for client in [(DIRECTORY | 7, 9), (6 << 32 | 8, 8)] {
+            assert!(
+                is_foreign(DirectoryPast::Recorded, OWN, client),
+                "{client:?}"
+            );
         }
     }
 }
