@@ -44,6 +44,8 @@ pub(crate) enum Possession {
 /// A node that holds the resource, or whose credit blocks a request.
 #[derive(Clone, Debug)]
 pub(crate) struct GraphHolder {
+    /// The holder's index in the entries of the server's view.
+    pub(crate) entry: usize,
     pub(crate) has: Possession,
     pub(crate) node: String,
     pub(crate) boot: Option<Boot>,
@@ -64,6 +66,8 @@ pub(crate) struct GraphHolder {
 /// A waiting request.
 #[derive(Clone, Debug)]
 pub(crate) struct GraphWait {
+    /// The request's index in the entries of the server's view.
+    pub(crate) entry: usize,
     pub(crate) node: String,
     pub(crate) boot: Option<Boot>,
     pub(crate) via: String,
@@ -94,8 +98,15 @@ impl GraphHolder {
         NodeRef::new(&self.node, self.boot)
     }
 
-    fn of(entry: &Entry, has: Possession, wanted_by: Vec<usize>, asked: Option<Duration>) -> Self {
+    fn of(
+        position: usize,
+        entry: &Entry,
+        has: Possession,
+        wanted_by: Vec<usize>,
+        asked: Option<Duration>,
+    ) -> Self {
         Self {
+            entry: position,
             has,
             node: entry.node.clone(),
             boot: entry.boot(),
@@ -114,15 +125,16 @@ impl GraphHolder {
 
 impl Graph {
     pub(crate) fn new(view: ResourceView) -> Self {
-        let mut waits: Vec<&Entry> = of_kind(&view, EntryKind::Waits).collect();
-        waits.sort_by_key(|entry| entry.order);
-        waits.dedup_by_key(|entry| entry.order);
-        let orders: Vec<Option<Order>> = waits.iter().map(|entry| entry.order).collect();
-        let place = |order: &Order| orders.iter().position(|of| of.as_ref() == Some(order));
-        let age = |wait: &usize| waits[*wait].age;
+        let is_queued = |entry: &Entry| entry.kind == EntryKind::Waits && entry.order.is_some();
+        let entries = view.entries.iter().enumerate();
+        let mut waits: Vec<_> = entries.clone().filter(|(_, it)| is_queued(it)).collect();
+        waits.sort_by_key(|(_, entry)| entry.order);
+        waits.dedup_by_key(|(_, entry)| entry.order);
+        let place = |order: &Order| waits.iter().position(|(_, it)| it.order == Some(*order));
+        let age = |wait: &usize| waits[*wait].1.age;
         let mut holders: Vec<GraphHolder> = Vec::new();
         let mut caches = 0;
-        for entry in &view.entries {
+        for (position, entry) in entries {
             let has = match entry.kind {
                 EntryKind::Holds => Possession::Held,
                 EntryKind::Silent => Possession::Unknown,
@@ -149,25 +161,29 @@ impl Graph {
                 Possession::Held => asked.min(entry.age),
                 Possession::Cached | Possession::Unknown => asked,
             });
-            holders.push(GraphHolder::of(entry, has, wanted_by, asked));
+            holders.push(GraphHolder::of(position, entry, has, wanted_by, asked));
         }
-        let waits = waits.iter().enumerate().filter_map(|(index, entry)| {
-            let behind = entry.behind.iter().filter_map(place);
-            let wants = |holder: &(usize, &GraphHolder)| holder.1.wanted_by.contains(&index);
-            let blocking = holders.iter().enumerate().filter(wants);
-            Some(GraphWait {
-                node: entry.node.clone(),
-                boot: entry.boot(),
-                via: entry.via.clone(),
-                mode: entry.mode.clone(),
-                label: entry.label.clone(),
-                age: entry.age,
-                order: entry.order?,
-                // Keep only older requests, so that a faulty report cannot create a cycle.
-                behind: behind.filter(|&older| older < index).collect(),
-                holders: blocking.map(|(holder, _)| holder).collect(),
-            })
-        });
+        let waits = waits
+            .iter()
+            .enumerate()
+            .filter_map(|(index, &(position, entry))| {
+                let behind = entry.behind.iter().filter_map(place);
+                let wants = |holder: &(usize, &GraphHolder)| holder.1.wanted_by.contains(&index);
+                let blocking = holders.iter().enumerate().filter(wants);
+                Some(GraphWait {
+                    entry: position,
+                    node: entry.node.clone(),
+                    boot: entry.boot(),
+                    via: entry.via.clone(),
+                    mode: entry.mode.clone(),
+                    label: entry.label.clone(),
+                    age: entry.age,
+                    order: entry.order?,
+                    // Keep only older requests, so that a faulty report cannot create a cycle.
+                    behind: behind.filter(|&older| older < index).collect(),
+                    holders: blocking.map(|(holder, _)| holder).collect(),
+                })
+            });
         let waits = waits.collect();
         Self {
             type_id: view.type_id,
@@ -306,7 +322,7 @@ fn recalled_through<'a>(view: &'a ResourceView, holder: &Entry) -> &'a [Order] {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use rm_core::id::{Incarnation, NodeId, Stamp};
 
     use super::*;

@@ -385,7 +385,7 @@ pub(super) async fn resource(state: &Arc<HttpState>, query: Option<&str>) -> Htt
     let shown = ResourceResponse {
         resource: ShowLine::from(&view),
         type_id: view.type_id.0,
-        fronts: blockers::of(&view.entries),
+        fronts: blockers::of(view),
     };
     HttpReply::json(StatusCode::OK, &shown)
 }
