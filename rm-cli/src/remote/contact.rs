@@ -100,30 +100,26 @@ pub(super) async fn open_creditor(
 }
 
 /// Sends a command to the first server that responds, and follows redirects to other servers.
-/// Returns the outcome and the address of the server that executed the command.
+/// Returns the outcome and the connection to the server that executed the command.
 pub(crate) async fn order(
     addresses: &[String],
     action: Action,
     reason: &str,
-) -> Result<(Outcome, String), Failure> {
+) -> Result<(Outcome, Operator), Failure> {
     let command = Command {
         action,
         reason: reason.into(),
         by: me(),
     };
-    let (mut address, mut operator) = open_first(addresses).await?;
+    let (_, mut operator) = open_first(addresses).await?;
     for _ in 0..HOPS_MAX {
-        let outcome = operator.order(command.clone()).await;
-        let view = match outcome {
-            Ok(Outcome::Elsewhere { .. }) => view_of(&mut operator).await,
-            _ => None,
-        };
-        operator.close().await;
-        match outcome? {
+        match operator.order(command.clone()).await? {
             Outcome::Elsewhere {
                 node,
                 address: next,
             } => {
+                let view = view_of(&mut operator).await;
+                operator.close().await;
                 operator = open_member(&next, view.as_deref())
                     .await
                     .map_err(|failure| {
@@ -132,7 +128,6 @@ pub(crate) async fn order(
                             "the command must be sent to {node} at {next}, which is not responding"
                         ))
                     })?;
-                address = next;
             }
             Outcome::Refused { text } => {
                 return Err(Failure::new(Exit::UNAVAILABLE, escape_text(&text)));
@@ -141,7 +136,7 @@ pub(crate) async fn order(
             // error.
             Outcome::Unknown | Outcome::NotAllowed { .. } => return Err(not_understood()),
             outcome @ (Outcome::Draining | Outcome::Released { .. }) => {
-                return Ok((outcome, address));
+                return Ok((outcome, operator));
             }
         }
     }

@@ -58,9 +58,10 @@ pub(crate) async fn run(
             Err(Failure::new(Exit::signaled(signal.as_raw()), error))
         }
     };
-    if args.is_change() {
-        // If the flush fails, the value is still returned to the server on disconnect.
-        let _ = counter.timeout(FLUSH_MAX).flush().await;
+    // If the flush fails, the disconnect tries again to return the value.
+    if args.is_change() && counter.timeout(FLUSH_MAX).flush().await.is_err() && counted.is_ok() {
+        let text = "the server has not confirmed the new value, so the counter may be in doubt";
+        output.notice("rmctl", text);
     }
     disconnect(&client, counted.is_err()).await;
     let number = counted?;

@@ -5,6 +5,9 @@
 //! exits when the server is gone. A standalone server is gone when it no longer responds. A cluster
 //! member must also have left the other members' view.
 //!
+//! A server also disappears if it is killed. The drain therefore counts as clean only if the server
+//! has confirmed it, over the connection that carried the request.
+//!
 //! A draining server does not hand its stored objects over to another server, so the command first
 //! reports which objects will become unreachable.
 //!
@@ -13,8 +16,9 @@
 use std::time::{Duration, Instant};
 
 use rm_core::command::{Action, Outcome};
-use rm_core::inspect::{Answer, MembersView, NodeRole, Query};
-use rm_node::internal::KEEPS_OBJECTS;
+use rm_core::inspect::{Answer, MembersView, NodeRole, NodeState, Query, StatusView};
+use rm_node::internal::task::TaskSet;
+use rm_node::internal::{KEEPS_OBJECTS, OperatorExt as _};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -35,6 +39,9 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of unreachable objects to list.
 const NAMES_SHOWN: u32 = 10;
 
+/// The releases that do not confirm a drain.
+const SILENT_RELEASES: [&str; 3] = ["0.1.0", "0.1.1", "0.1.2"];
+
 /// An event printed by `drain`.
 #[derive(JsonSchema, Serialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
@@ -52,12 +59,15 @@ pub(crate) enum DrainEvent {
     },
     /// The drain is in progress. This event is printed again whenever the progress changes.
     Draining(LocksLeft),
-    /// The server has stopped.
+    /// The server has stopped, or no longer responds.
     Drained {
         /// The server name.
         node: String,
-        /// Whether all locks were returned before the server stopped.
+        /// Whether all locks are known to have been returned or handed over.
         clean: bool,
+        /// The server's last report, if any.
+        #[serde(skip)]
+        last: Option<LocksLeft>,
     },
     /// The timeout expired, and the server is still running.
     NotDrained(LocksLeft),
@@ -82,7 +92,12 @@ pub(crate) struct LocksLeft {
 
 /// The observed state of a draining server.
 enum DrainStatus {
-    There(LocksLeft),
+    There(StatusView),
+    /// The server does not respond, but is still in the other members' view.
+    Listed,
+    /// Another member, whose state is included, no longer lists the server.
+    Left(Box<MembersView>),
+    /// Neither the server nor any other member responds.
     Gone,
 }
 
@@ -96,58 +111,84 @@ pub(crate) async fn run(
         node: args.node.clone(),
         within: args.timeout,
     };
-    // Query the objects before sending the command, because a server without locks stops
+
+    // Query the server before sending the command, because a server without locks stops
     // immediately.
-    let unreachable = unreachable_objects(endpoints, &args.node).await;
+    let mut status = None;
+    let mut unreachable = None;
+    if let Some(address) = address_of(endpoints, &args.node).await {
+        status = ask(&address, &args.node).await.map(|(status, _)| status);
+        unreachable = unreachable_objects(address, status.as_ref(), &args.node).await;
+    }
+
     let began = Instant::now();
-    let (outcome, address) = contact::order(&addresses, action, &args.reason).await?;
+    let (outcome, mut operator) = contact::order(&addresses, action, &args.reason).await?;
     let Outcome::Draining = outcome else {
         return Err(contact::not_understood());
     };
+    let address = operator.address().to_owned();
+    let mut confirmation = TaskSet::default();
+    confirmation.spawn(async move { operator.drain_confirmed().await });
     if let Some(event) = unreachable {
         output.print(&event, || event.describe())?;
     }
+
     let mut others = addresses;
     others.retain(|other| *other != address);
-    let mut last: Option<LocksLeft> = None;
+    let (mut printed, mut is_confirmed) = (None, None);
     while began.elapsed() < args.timeout + EXIT_TIMEOUT {
-        match drain_status(&address, &mut others, &args.node).await {
-            DrainStatus::Gone => {
-                // On an agent, `holds` counts the locks held by its libdlm programs.
-                let had_locks = last.is_some_and(|last| last.loans > 0 || last.holds > 0);
-                let clean = began.elapsed() < args.timeout || !had_locks;
-                let node = args.node.clone();
-                let event = DrainEvent::Drained { node, clean };
+        let observed = drain_status(&address, &mut others, &args.node).await;
+        is_confirmed = is_confirmed.or_else(|| confirmation.try_join_next()?.ok());
+        let progress = match (observed, is_confirmed) {
+            (DrainStatus::There(now), _) => Some(LocksLeft::of(status.insert(now))),
+            (DrainStatus::Listed, _) => Some(LocksLeft::of_stopped(&args.node)),
+            // The server is still running, because its session is open.
+            (DrainStatus::Left(_) | DrainStatus::Gone, None) => None,
+            (end, Some(is_confirmed)) => {
+                let clean = is_confirmed || status.as_ref().is_some_and(|it| looks_clean(it, &end));
+                let (node, last) = (args.node.clone(), status.as_ref().map(LocksLeft::of));
+                let event = DrainEvent::Drained { node, clean, last };
                 output.print(&event, || event.describe())?;
                 return Ok(if clean { Exit::OK } else { Exit::NOT_DONE });
             }
-            DrainStatus::There(progress) if last.as_ref() != Some(&progress) => {
-                let event = DrainEvent::Draining(progress.clone());
-                output.print(&event, || event.describe())?;
-                last = Some(progress);
-            }
-            DrainStatus::There(_) => {}
+        };
+
+        if let Some(progress) = progress.filter(|progress| printed.as_ref() != Some(progress)) {
+            let event = DrainEvent::Draining(progress.clone());
+            output.print(&event, || event.describe())?;
+            printed = Some(progress);
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    if let Some(last) = last {
+
+    if let Some(last) = printed.or_else(|| status.as_ref().map(LocksLeft::of)) {
         let event = DrainEvent::NotDrained(last);
         output.print(&event, || event.describe())?;
     }
     Ok(Exit::NOT_DONE)
 }
 
+/// Returns `true` if a server that cannot confirm a drain has left no lock behind. The evidence is
+/// a remaining member that withholds nothing, or else the server's `last` status.
+fn looks_clean(last: &StatusView, end: &DrainStatus) -> bool {
+    let is_clean = match end {
+        DrainStatus::Left(other) => other.standing == NodeState::Active && other.grace.is_zero(),
+        DrainStatus::There(_) | DrainStatus::Listed | DrainStatus::Gone => {
+            let LocksLeft { loans, holds, .. } = LocksLeft::of(last);
+            loans == 0 && holds == 0 && last.grace.is_zero()
+        }
+    };
+    is_clean && SILENT_RELEASES.contains(&last.software.as_str())
+}
+
 /// Returns an event that lists the objects on the server `node`. Returns `None` if the server has
 /// no objects or cannot be queried.
-async fn unreachable_objects(endpoints: &[String], node: &str) -> Option<DrainEvent> {
-    let address = address_of(endpoints, node).await?;
-    let mut operator = contact::open(&address).await.ok()?;
-    let status = operator.ask(Query::Status).await;
-    operator.close().await;
-    let Ok(Answer::Status(status)) = status else {
-        return None;
-    };
-    let keeps_objects = status
+async fn unreachable_objects(
+    address: String,
+    status: Option<&StatusView>,
+    node: &str,
+) -> Option<DrainEvent> {
+    let keeps_objects = status?
         .counters
         .iter()
         .find(|(name, _)| name == KEEPS_OBJECTS);
@@ -191,7 +232,7 @@ async fn address_of(endpoints: &[String], node: &str) -> Option<String> {
 /// Polls the server, and adds the other members of its view to `others`. If the server does not
 /// respond, checks whether those members still have it in their view.
 async fn drain_status(address: &str, others: &mut Vec<String>, node: &str) -> DrainStatus {
-    if let Some((progress, view)) = ask(address, node).await {
+    if let Some((status, view)) = ask(address, node).await {
         let is_member = view.role == NodeRole::Member;
         let members = view.view.as_ref().filter(|_| is_member);
         for member in members.map_or(&[][..], |view| view.members()) {
@@ -199,7 +240,7 @@ async fn drain_status(address: &str, others: &mut Vec<String>, node: &str) -> Dr
                 others.push(member.address.clone());
             }
         }
-        return DrainStatus::There(progress);
+        return DrainStatus::There(status);
     }
     for other in others {
         if let Ok(mut operator) = contact::open(other).await {
@@ -208,21 +249,18 @@ async fn drain_status(address: &str, others: &mut Vec<String>, node: &str) -> Dr
             let Ok(view) = view else { continue };
             let members = view.view.as_ref().map_or(&[][..], |view| view.members());
             if members.iter().any(|member| member.name == node.as_bytes()) {
-                return DrainStatus::There(LocksLeft {
-                    node: node.into(),
-                    standing: "gone",
-                    loans: 0,
-                    holds: 0,
-                    standing_in_words: "stopped, but still in the other members' view",
-                });
+                return DrainStatus::Listed;
             }
-            return DrainStatus::Gone;
+            // An endpoint may be a relay, or another address of an unrelated server.
+            if view.role == NodeRole::Member {
+                return DrainStatus::Left(Box::new(view));
+            }
         }
     }
     DrainStatus::Gone
 }
 
-async fn ask(address: &str, node: &str) -> Option<(LocksLeft, MembersView)> {
+async fn ask(address: &str, node: &str) -> Option<(StatusView, MembersView)> {
     let mut operator = contact::open(address).await.ok()?;
     let view = contact::members(&mut operator).await;
     let status = operator.ask(Query::Status).await;
@@ -232,18 +270,7 @@ async fn ask(address: &str, node: &str) -> Option<(LocksLeft, MembersView)> {
     let Ok(Answer::Status(status)) = status else {
         return None;
     };
-    let count = |name: &str| {
-        let counter = status.counters.iter().find(|(counter, _)| counter == name);
-        counter.map_or(0, |(_, count)| *count)
-    };
-    let progress = LocksLeft {
-        node: node.into(),
-        standing: node_state(view.standing),
-        loans: count("loans"),
-        holds: count("holds"),
-        standing_in_words: describe_state(view.standing),
-    };
-    Some((progress, view))
+    Some((status, view))
 }
 
 impl DrainEvent {
@@ -266,12 +293,17 @@ impl DrainEvent {
                 ))
             }
             Self::Draining(progress) => progress.describe(),
-            Self::Drained { node, clean: true } => {
+            Self::Drained {
+                node, clean: true, ..
+            } => {
                 format!("{}: drained, all locks were returned", escape_text(node))
             }
-            Self::Drained { node, .. } => format!(
-                "{}: stopped at the timeout with locks still in use; they expire with their leases",
-                escape_text(node)
+            Self::Drained { node, last, .. } => format!(
+                "{}: stopped or became unreachable without confirming the drain (last seen: {}); \
+                 locks that are still in use expire with their leases",
+                escape_text(node),
+                last.as_ref()
+                    .map_or_else(|| "no status".into(), LocksLeft::counts)
             ),
             Self::NotDrained(progress) => format!(
                 "timed out before the server stopped: {}",
@@ -282,13 +314,38 @@ impl DrainEvent {
 }
 
 impl LocksLeft {
+    fn of(status: &StatusView) -> Self {
+        let count = |name: &str| {
+            let counter = status.counters.iter().find(|(counter, _)| counter == name);
+            counter.map_or(0, |(_, count)| *count)
+        };
+        Self {
+            node: status.name.clone(),
+            standing: node_state(status.standing),
+            loans: count("loans"),
+            // On an agent, these are the locks of its libdlm programs.
+            holds: count("holds"),
+            standing_in_words: describe_state(status.standing),
+        }
+    }
+
+    fn of_stopped(node: &str) -> Self {
+        Self {
+            node: node.into(),
+            standing: "gone",
+            loans: 0,
+            holds: 0,
+            standing_in_words: "stopped, but still in the other members' view",
+        }
+    }
+
     fn describe(&self) -> String {
-        let Self {
-            node, loans, holds, ..
-        } = self;
-        let node = escape_text(node);
-        let node_state = self.standing_in_words;
-        let loans = plural(loans, "loan", "loans");
-        format!("{node}: {node_state}; {loans} outstanding, {holds} held by the server itself")
+        let node = escape_text(&self.node);
+        format!("{node}: {}; {}", self.standing_in_words, self.counts())
+    }
+
+    fn counts(&self) -> String {
+        let (loans, holds) = (plural(self.loans, "loan", "loans"), self.holds);
+        format!("{loans} outstanding, {holds} held by the server itself")
     }
 }

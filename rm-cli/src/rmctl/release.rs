@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use rm_core::command::{Action, Force, LoanEnd, Outcome, Released};
 use rm_core::id::TypeId;
-use rm_core::inspect::Summary;
+use rm_core::inspect::{MembersView, Summary};
 use rm_core::resource::ResourceType as _;
+use rm_node::internal::OperatorExt as _;
 use rm_rwlock::RwLockType;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -65,7 +66,10 @@ pub(crate) async fn run(
         force,
     };
     let addresses = addresses(endpoints)?;
-    let (outcome, endpoint) = contact::order(&addresses, action, &args.reason).await?;
+    let (outcome, mut operator) = contact::order(&addresses, action, &args.reason).await?;
+    let endpoint = operator.address().to_owned();
+    let server = contact::members(&mut operator).await;
+    operator.close().await;
     let Outcome::Released {
         loans,
         omitted,
@@ -84,6 +88,7 @@ pub(crate) async fn run(
     }
     let is_free = others.is_empty() && own_holds == 0 && loans.iter().all(|loan| is_over(loan.end));
     if is_free && loans.is_empty() {
+        require_known_holders(server)?;
         services::require_one(endpoints).await?;
     }
     let line = ReleaseLine {
@@ -108,6 +113,23 @@ pub(crate) async fn run(
         ),
     })?;
     Ok(if is_free { Exit::OK } else { Exit::NOT_DONE })
+}
+
+/// Fails if the server may not know all holders yet, so that a lock without loans may be held.
+fn require_known_holders(server: Result<MembersView, Failure>) -> Result<(), Failure> {
+    let grace = match server {
+        Ok(server) => server.grace,
+        // An operator needs no permission to inspect servers.
+        Err(failure) if failure.exit == Exit::DENIED => return Ok(()),
+        Err(failure) => return Err(failure),
+    };
+    if grace.is_zero() {
+        return Ok(());
+    }
+
+    let error = "nothing was revoked, but the lock may be held: its server has just started or \
+                 taken over, and does not know all holders yet";
+    Err(Failure::new(Exit::UNAVAILABLE, error).hint(format!("try again in {}", duration(grace))))
 }
 
 /// Returns the ID of the type to release. The name of a custom type is looked up at the servers.

@@ -113,6 +113,17 @@ fn releasing_a_free_lock_reports_nothing_revoked() {
 }
 
 #[test]
+fn lock_of_a_holder_that_a_restarted_server_does_not_know_is_not_reported_as_free() {
+    let mut daemon = Daemon::start_with_lease("5m");
+    let holder = daemon.hold(&["x"], "read line");
+    holder.signal(Signal::STOP);
+    daemon.kill_and_start_again("5m");
+
+    let output = daemon.run(&["release", "--force", "--reason", "r", "x"]);
+    assert_eq!(code(&output), Some(75), "{}", stdout(&output));
+}
+
+#[test]
 fn release_requires_force_and_reason() {
     let daemon = Daemon::start();
     let _holder = daemon.hold(&["x"], "read line");
@@ -234,6 +245,21 @@ fn drain_waits_for_holder_and_then_stops_the_server() {
     assert_eq!(drain.end().code(), Some(0));
     let stopped = daemon.line().expect("the server reports");
     assert!(stopped.contains("\"clean\":true"), "{stopped}");
+}
+
+#[test]
+fn drain_fails_if_the_server_is_stopped_while_a_lock_is_held() {
+    for signal in [Signal::TERM, Signal::KILL] {
+        let daemon = Daemon::start_with(&["--name", "solo"]);
+        let _holder = daemon.hold(&["x"], "read line");
+        let mut drain = Running::start(daemon.rmctl(&["drain", "solo", "--timeout", "1m"]));
+        drain.lines.next().expect("the drain starts");
+
+        daemon.child.signal(signal);
+        let report = drain.lines.find("without confirming").expect("a report");
+        assert!(report.contains("1 loan outstanding"), "{report}");
+        assert_eq!(drain.end().code(), Some(1));
+    }
 }
 
 #[test]

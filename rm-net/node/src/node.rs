@@ -335,6 +335,14 @@ impl Node {
         if let Some(member) = &self.member {
             return self.stop_member(Arc::clone(member)).await;
         }
+        if let Some(server) = &self.server
+            && self.context.operators.is_draining()
+            && self.totals().holds == 0
+            && server.has_no_loans()
+        {
+            server.confirm_drain();
+        }
+
         if self.phase.is_some() {
             // Return the values first, because the domain cannot return anything after it shuts
             // down.

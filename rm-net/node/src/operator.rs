@@ -22,7 +22,7 @@ use tokio_util::codec::{Decoder as _, Encoder as _};
 
 use crate::address::mask_password;
 use crate::error::{ConnectError, InspectError};
-use crate::peer::role::OPERATOR_PREFIX;
+use crate::peer::role::{DRAIN_COMPLETE, OPERATOR_PREFIX};
 use crate::sys::clock::BootClock;
 use crate::sys::process_identity::{fresh_ticket, host_name};
 use crate::transport::{self, Stream, Transport};
@@ -76,6 +76,7 @@ enum ServerReply {
     Answer(u64, Answer),
     Outcome(u64, Outcome),
     Types(u64, Vec<TypeDescription>),
+    DrainComplete,
     Session,
 }
 
@@ -250,6 +251,16 @@ impl Operator {
         .await
     }
 
+    /// Waits until the session ends. Returns `true` if the server has confirmed a complete drain.
+    pub(crate) async fn drain_confirmed(&mut self) -> bool {
+        while let Ok(reply) = self.step().await {
+            if let ServerReply::DrainComplete = reply {
+                return true;
+            }
+        }
+        false
+    }
+
     /// Sends `question` with a new ID, and waits for the reply in which `response` finds that ID.
     async fn request<R>(
         &mut self,
@@ -345,6 +356,8 @@ impl Operator {
             Body::Types { id, types } => return ServerReply::Types(id, types),
             Body::Commanded { id, outcome } => return ServerReply::Outcome(id, outcome),
             body => {
+                let is_drained =
+                    matches!(&body, Body::Bye { reason, .. } if reason == DRAIN_COMPLETE);
                 let mut fx = SessionEffects::new();
                 self.session
                     .on_packet(BootClock::new().now(), body, &mut fx);
@@ -353,6 +366,9 @@ impl Operator {
                         self.codec.on_session();
                         self.welcome = Some(welcome);
                     }
+                }
+                if is_drained {
+                    return ServerReply::DrainComplete;
                 }
             }
         }

@@ -213,9 +213,16 @@ pub trait OperatorExt {
     fn types(
         &mut self,
     ) -> impl Future<Output = Result<Option<Vec<TypeDescription>>, InspectError>> + Send;
+
+    /// Waits until the session ends. Returns `true` if the server has confirmed a complete drain.
+    fn drain_confirmed(&mut self) -> impl Future<Output = bool> + Send;
 }
 
 impl OperatorExt for Operator {
+    async fn drain_confirmed(&mut self) -> bool {
+        Self::drain_confirmed(self).await
+    }
+
     fn address(&self) -> &str {
         Self::address(self)
     }

@@ -26,7 +26,7 @@ use rm_core::inspect::{Answer, Query};
 use rm_core::runtime::{Domain, Host as _, Role};
 use rm_core::session::{CreditorConfig, LeaseTerms, Window};
 use rm_core::time::Time;
-use rm_core::view::{RootId, View};
+use rm_core::view::{MemberState, RootId, View};
 use rm_process::Unpoisoned as _;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::watch;
@@ -381,14 +381,18 @@ impl ClusterMember {
     /// Hands over this node's resources and leaves the cluster, waiting at most `within`. Returns
     /// `true` if all resources were taken over and the node was removed from the view.
     pub(crate) async fn leave(&self, within: Duration) -> bool {
+        let lender = self.registration().map(|registration| registration.server);
+        let lender = lender.filter(|server| server.view().is_some());
         let left = async {
             self.recall_if_last(within).await;
             self.coordinator.drain().await;
-            while !self.is_handed_over() {
-                tokio::time::sleep(POLL_INTERVAL / 25).await;
-            }
+            let is_handed_over = match lender {
+                Some(lender) => self.hand_over(&lender).await,
+                None => true,
+            };
+
             self.retire_if_last();
-            self.coordinator.leave().await == Departure::Told
+            self.coordinator.leave().await == Departure::Told && is_handed_over
         };
         tokio::time::timeout(within, left).await.unwrap_or(false)
     }
@@ -400,20 +404,25 @@ impl ClusterMember {
         let _ = tokio::time::timeout(within, self.coordinator.leave()).await;
     }
 
-    /// Returns `true` if this member is no longer the root of any resource and the other members
-    /// have taken over its share.
-    fn is_handed_over(&self) -> bool {
-        let is_leaving = |view: &Arc<View>, me: RootId| {
-            let member = view.member(me);
-            member.is_some_and(|member| member.state == rm_core::view::MemberState::Leaving)
-        };
-        let Some(registration) = self.registration() else {
-            return true;
-        };
-        let view = registration.server.view();
-        let is_alone = view.as_ref().is_some_and(|view| view.members().len() == 1);
-        view.is_some_and(|view| is_leaving(&view, registration.me))
-            && (is_alone || registration.server.is_handed_over())
+    /// Waits until `lender` is no longer the root of any resource and the other members have taken
+    /// over its share. Returns `false` if the lender is evicted first.
+    async fn hand_over(&self, lender: &Arc<Server>) -> bool {
+        while let Some(RegisteredLender { me, server, .. }) = self.registration()
+            && Arc::ptr_eq(&server, lender)
+            && let Some(view) = server.view()
+        {
+            let is_leaving = view.member(me).map(|it| it.state) == Some(MemberState::Leaving);
+            let is_alone = view.members().len() == 1;
+            if is_leaving && (is_alone || server.is_handed_over()) {
+                // No member takes over the loans of the last member.
+                if !is_alone || server.has_no_loans() {
+                    server.confirm_drain();
+                }
+                return true;
+            }
+            tokio::time::sleep(POLL_INTERVAL / 25).await;
+        }
+        false
     }
 }
 

@@ -3,6 +3,9 @@
 
 /// The name prefix that identifies an operator's connection.
 pub(crate) const OPERATOR_PREFIX: &str = "operator@";
+/// The reason in the `Bye` with which a server confirms a complete drain to its operators. Releases
+/// before 0.1.3 never send it.
+pub(crate) const DRAIN_COMPLETE: &str = "the drain is complete";
 /// The name prefix that identifies a connection to an object server.
 #[cfg(feature = "txn")]
 pub(crate) const OBJECTS_PREFIX: &str = "objects@";

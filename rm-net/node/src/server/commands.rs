@@ -3,8 +3,9 @@
 //!
 //! **Bounds.** A session executes one command at a time. A command takes at most [`TIMEOUT`].
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rm_core::command::{Action, Command, Force, LoanEnd, Outcome, RELEASED_MAX, Released};
 use rm_core::id::{LoanId, PeerId, ResourceKey, TypeId};
@@ -16,6 +17,7 @@ use rm_core::view::Member;
 
 use super::Server;
 use crate::peer::Peer;
+use crate::peer::role::{DRAIN_COMPLETE, is_operator};
 
 /// How long to wait for a debtor to return revoked credit before reporting it as unresponsive.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -132,6 +134,29 @@ impl Server {
         }
     }
 
+    /// Tells the connected operators that the drain is complete, if one was requested. The
+    /// disappearance of this server proves nothing to them, because it may have been killed.
+    pub(crate) fn confirm_drain(&self) {
+        if !self.context.operators.is_draining() {
+            return;
+        }
+        for peer in self.context.peers.all() {
+            if is_operator(peer.name.as_bytes()) {
+                peer.bye(DRAIN_COMPLETE, |_| {});
+                peer.write_last();
+            }
+        }
+    }
+
+    /// Returns `true` if no client has a loan from this server, or may still claim one.
+    pub(crate) fn has_no_loans(&self) -> bool {
+        let loans = self.context.domain().map(|domain| domain.totals().loans);
+        let stores_loans = self
+            .lender()
+            .is_some_and(|it| it.stores_loans(self.context.now()));
+        loans == Some(0) && !stores_loans && self.grace().is_zero()
+    }
+
     /// Returns `None` if this node is the resource's active root and can therefore revoke its
     /// loans. Otherwise, returns the refusal or redirection to send to the operator.
     fn not_the_root_of(&self, type_id: TypeId, key: &ResourceKey) -> Option<Outcome> {
@@ -187,12 +212,15 @@ impl Server {
             .count_forced_releases(lent.loans.len());
         // Look up the names now, because the release may end a session and remove its name.
         let name = |loan: &(PeerId, _)| self.context.peer_name(loan.0);
-        let names: Vec<_> = lent.loans.iter().take(RELEASED_MAX).map(name).collect();
+        let mut named: Vec<_> = lent.loans.iter().map(|loan| (loan, name(loan))).collect();
         let still_out = match force {
-            Force::Polite => still_out(&domain, type_id, key, &lent).await,
-            Force::Now => lent.loans.clone(),
+            Force::Polite => self.still_out(&domain, type_id, key, &lent).await,
+            Force::Now => lent.loans.iter().copied().collect(),
         };
-        let told = lent.loans.iter().zip(names).map(|(loan, node)| {
+
+        // The omitted loans count as returned, so the outstanding ones must come first.
+        named.sort_by_key(|(loan, _)| !still_out.contains(loan));
+        let told = named.into_iter().take(RELEASED_MAX).map(|(loan, node)| {
             let believed_for = self.valid_for(loan.0);
             let end = match force {
                 Force::Now => LoanEnd::Closed { believed_for },
@@ -222,29 +250,33 @@ impl Server {
         let most = LeaseTerms::wait(self.config.terms.length());
         until.map_or(most, |until| until.since(now))
     }
-}
 
-/// Waits up to [`TIMEOUT`] for the loans in `lent` to be returned, and returns those that are
-/// still outstanding.
-async fn still_out(
-    domain: &Domain,
-    type_id: TypeId,
-    key: &ResourceKey,
-    lent: &Lent,
-) -> Vec<(PeerId, Option<LoanId>)> {
-    let out = || {
-        let now = domain.lent(type_id, key).loans;
-        let mut loans = lent.loans.clone();
-        loans.retain(|loan| now.contains(loan));
-        loans
-    };
-    let back = async {
-        while !out().is_empty() {
+    /// Waits up to [`TIMEOUT`] for the loans in `lent` to be returned, and returns those that are
+    /// not known to have ended.
+    async fn still_out(
+        &self,
+        domain: &Domain,
+        type_id: TypeId,
+        key: &ResourceKey,
+        lent: &Lent,
+    ) -> BTreeSet<(PeerId, Option<LoanId>)> {
+        let deadline = Instant::now() + TIMEOUT;
+        let mut out: BTreeSet<_> = lent.loans.iter().copied().collect();
+        while !out.is_empty() && Instant::now() < deadline {
             tokio::time::sleep(POLL_INTERVAL).await;
+            let loans = BTreeSet::from_iter(domain.lent(type_id, key).loans);
+
+            // Loans also leave the domain when their ledger is handed over or saved.
+            if !self
+                .lender()
+                .is_some_and(|lender| lender.is_root_of(type_id, key))
+            {
+                break;
+            }
+            out.retain(|loan| loans.contains(loan));
         }
-    };
-    let _ = tokio::time::timeout(TIMEOUT, back).await;
-    out()
+        out
+    }
 }
 
 fn elsewhere(member: &Member) -> Outcome {
