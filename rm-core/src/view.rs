@@ -116,7 +116,7 @@ pub struct View {
     /// The first epoch of the cluster.
     founded: u32,
     origin: Option<Origin>,
-    ancestors: Option<Ancestors>,
+    ancestors: Option<Box<Ancestors>>,
     has_promises: bool,
     lease: LeaseTerms,
     members: Vec<Member>,
@@ -255,16 +255,16 @@ impl View {
 
     /// Sets or removes the list of services that this view's service has replaced.
     #[must_use]
-    pub const fn with_ancestors(mut self, ancestors: Option<Ancestors>) -> Self {
-        self.ancestors = ancestors;
+    pub fn with_ancestors(mut self, ancestors: Option<Ancestors>) -> Self {
+        self.ancestors = ancestors.map(Box::new);
         self
     }
 
     /// Returns the services that this view's service has replaced. Returns `None` if a release
     /// before 0.1.3 has written or forwarded the view.
     #[must_use]
-    pub const fn ancestors(&self) -> Option<Ancestors> {
-        self.ancestors
+    pub fn ancestors(&self) -> Option<Ancestors> {
+        self.ancestors.as_deref().copied()
     }
 
     /// Sets whether the members of this view exchange membership promises.

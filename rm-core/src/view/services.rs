@@ -210,7 +210,7 @@ impl View {
 
         // The members of an older cluster name no ancestors, so a known name has to suffice.
         let is_known = |name: &[u8]| self.members.iter().any(|member| member.name == name);
-        let is_descendant = match (self.ancestors, other.ancestors) {
+        let is_descendant = match (self.ancestors(), other.ancestors()) {
             (_, Some(ancestors)) if ancestors.runs().contains(&own.run) => true,
             (Some(_), _) => false,
             (None, _) => other.members.iter().any(|member| is_known(&member.name)),

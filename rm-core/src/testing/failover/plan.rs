@@ -99,10 +99,9 @@ impl<T: ResourceType> Plan<T> {
     ) -> Self {
         let is_alone = matches!(kind, Kind::Standalone | Kind::Restarts);
         let is_calm = matches!(kind, Kind::Deaths | Kind::Heirs | Kind::Restarts);
-        let members = if is_alone {
-            1
-        } else {
-            3 + random.below(2) as usize
+        let members = match is_alone {
+            true => 1,
+            false => 3 + random.below(2) as usize,
         };
         let has_small = random.one_in(4) && !is_calm;
         let windows = Windows {
@@ -112,10 +111,9 @@ impl<T: ResourceType> Plan<T> {
                 bytes: 1 << 16,
             },
         };
-        let rare_delay = if is_calm { 100 * MS } else { 3 * SECOND };
         let delays = Delays {
             usual: MS * (1 + random.below(40) as u32),
-            rare: rare_delay,
+            rare: if is_calm { 100 * MS } else { 3 * SECOND },
             rare_percent: random.below(4) as u32,
         };
         let policies = [
