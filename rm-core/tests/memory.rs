@@ -8,29 +8,41 @@ use std::alloc::System;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 use cap::Cap;
+use rm_core::cluster::{Adopted, Frozen, Lender, Route};
 use rm_core::credit::Classes;
 use rm_core::credit::Opaque;
 use rm_core::fake::FakeHost;
 use rm_core::id::{Class, Incarnation, LoanId, Order, PeerId, ResourceKey, Stamp, Version};
-use rm_core::message::{Grant, Message, Steps, Want};
+use rm_core::message::{Claim, Grant, Message, Steps, Want};
 use rm_core::owner::Settings;
 use rm_core::resource::ResourceType;
 use rm_core::runtime::{Acquire, Ask, Domain, DomainSettings, Handle, Held, LeaseDeadline, Role};
 use rm_core::session::packet::Item;
 use rm_core::time::Time;
+use rm_core::value::Value;
+use rm_core::view::{Member, MemberState, View};
 use rm_rwlock::{RwCredit, RwLockType};
 
 #[global_allocator]
 static ALLOCATOR: Cap<System> = Cap::new(System, usize::MAX);
 
 const RESOURCES: u64 = 20_000;
+/// The number of locks in a cluster, which is smaller because each takes several inputs.
+const CLUSTER_RESOURCES: u64 = 5_000;
 const PEER: PeerId = PeerId(1);
+const NOW: Time = Time::from_nanos(1);
+const LEASE: Duration = Duration::from_secs(15);
+const ROOT: Role = Role::Root {
+    epoch: 1,
+    grace: false,
+};
 
 fn domain(role: Role) -> Domain {
     let settings = DomainSettings::new("here", Settings::default());
-    let host = Arc::new(FakeHost::discarding(Time::from_nanos(1)));
+    let host = Arc::new(FakeHost::discarding(NOW));
     Domain::new(settings, role, host).with_type(RwLockType::default())
 }
 
@@ -91,6 +103,31 @@ fn grant(number: u64) -> Item {
             classes: Classes::NONE,
         }),
     )
+}
+
+/// Builds the grant of a lock whose last writer disconnected, which makes its value unknown.
+fn grant_with_unknown_value(number: u64) -> Item {
+    let mut item = grant(number);
+    if let Message::Grant(grant) = &mut item.message {
+        grant.value = Some(Value::unknown().into());
+    }
+    item
+}
+
+/// Builds the claim, in the second view, of a read lock from the first view.
+fn claim(number: u64) -> Item {
+    let claim = Claim {
+        epoch: 2,
+        loan: LoanId {
+            epoch: 1,
+            counter: 1,
+        },
+        amount: Opaque::of(&RwCredit::READ),
+        fence: 2,
+        value: None,
+        classes: Classes::NONE,
+    };
+    item(number, Message::Claim(claim))
 }
 
 /// Creates each resource with one message. Returns the bytes per resource, measured once right
@@ -173,12 +210,77 @@ fn bytes_each_held(domain: &Domain) -> [u64; 2] {
     [granted, each()]
 }
 
+/// Lets a second member join, and returns by how many bytes per moved lock both members together
+/// have grown. The first value is the peak, and the second is measured after the move. Half of the
+/// claims arrive before their ledgers, and the others afterward. No sweep runs.
+fn bytes_each_moved() -> [usize; 2] {
+    let members = [1, 2].map(|reg| Member {
+        name: format!("n{reg}").into(),
+        reg,
+        address: format!("n{reg}:1"),
+        state: MemberState::Full,
+        weight: 1,
+    });
+    let domains = [domain(ROOT), domain(ROOT)];
+    let mut lenders = [0, 1].map(|index| Lender::new(members[index].id(), &domains[index]));
+
+    let [alone, joined] = [1, 2].map(|epoch| {
+        let view = View::new(epoch, LEASE, members[..epoch as usize].to_vec());
+        Arc::new(view.expect("a view").founded_in(1))
+    });
+    let adopt = |lender: &mut Lender, view| {
+        let frozen = Frozen {
+            party: Incarnation::default(),
+            until: NOW.after(LEASE),
+        };
+        lender.on_good_until(NOW, Time::MAX);
+        assert_eq!(lender.adopt(NOW, view, &|_| Some(frozen)), Adopted::Present);
+    };
+    let deliver = |domain: &Domain, item| domain.deliver(PEER, item).expect("a valid message");
+
+    adopt(&mut lenders[0], &alone);
+    (0..CLUSTER_RESOURCES).for_each(|number| deliver(&domains[0], want(number)));
+    let moves =
+        |&number: &u64| joined.root_id(RwLockType::ID, &key(number)) == Some(members[1].id());
+    let moved: Vec<_> = (0..CLUSTER_RESOURCES).filter(moves).collect();
+    let (early, late) = moved.split_at(moved.len() / 2);
+
+    let before = ALLOCATOR.allocated();
+    let each = || ALLOCATOR.allocated().saturating_sub(before) / moved.len();
+    lenders.iter_mut().for_each(|lender| adopt(lender, &joined));
+    early
+        .iter()
+        .for_each(|&number| deliver(&domains[1], claim(number)));
+
+    let mut peak = each();
+    while !lenders.iter().all(Lender::is_active) {
+        exchange(&mut lenders, NOW);
+        peak = peak.max(each());
+    }
+    late.iter()
+        .for_each(|&number| deliver(&domains[1], claim(number)));
+
+    // The first member drops its copies when a retransmission finds the second member active.
+    (0..3).for_each(|_| exchange(&mut lenders, NOW.after(LEASE / 8)));
+    assert!(lenders.iter().all(Lender::is_handed_over));
+    assert_eq!(domains[1].totals().loans, moved.len() as u64);
+    [peak, each()]
+}
+
+/// Runs the timed work of two members, and delivers one message from each to the other.
+fn exchange([one, other]: &mut [Lender; 2], now: Time) {
+    let send = |from: &mut Lender, to: &mut Lender| {
+        from.on_tick(now);
+        let body = from.say(now, to.id())?;
+        let ack = to.on_message(now, from.id(), Route::Direct, body)?;
+        from.on_message(now, to.id(), Route::Direct, ack)
+    };
+    assert_eq!((send(one, other), send(other, one)), (None, None));
+}
+
 #[test]
 fn a_resource_at_rest_is_small() {
-    let root = domain(Role::Root {
-        epoch: 1,
-        grace: false,
-    });
+    let root = domain(ROOT);
     let lent = bytes_each(&root, want);
     let client = domain(Role::Debtor);
     let lease = Arc::new(LeaseDeadline::until(Time::from_nanos(u64::MAX)));
@@ -200,6 +302,14 @@ fn a_resource_at_rest_is_small() {
     passer.on_creditor_up(PEER, Arc::new(LeaseDeadline::until(Time::MAX)));
     let once = bytes_each_used_once(&passer);
     println!("bytes of a lock immediately after a single use: {once}");
+    let agent = domain(Role::Debtor);
+    agent.on_creditor_up(PEER, Arc::new(LeaseDeadline::until(Time::MAX)));
+    let unknown = bytes_each(&agent, grant_with_unknown_value);
+    println!("bytes [recently used, at rest] of a cached lock with an unknown value: {unknown:?}");
+    let moved = bytes_each_moved();
+    println!("additional bytes [peak, afterward] of a lock that moves to a new member: {moved:?}");
+    assert!(unknown[1] <= cached[1], "{unknown:?}");
+    assert!(moved[0] <= 2_100 && moved[1] <= 80, "{moved:?}");
     assert!(once <= 250, "{once}");
     assert!(held.iter().all(|&bytes| bytes <= 400), "{held:?}");
     assert!(kept[1] <= 300, "{kept:?}");

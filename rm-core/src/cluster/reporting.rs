@@ -132,6 +132,9 @@ impl Reporting {
             return false;
         }
         if outgoing.next == part as usize && outgoing.said.is_some() {
+            if let Some(acknowledged) = outgoing.parts.get_mut(outgoing.next) {
+                *acknowledged = acknowledged.without_content();
+            }
             outgoing.next += 1;
             outgoing.said = None;
         }

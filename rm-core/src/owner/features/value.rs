@@ -44,6 +44,39 @@ pub(in crate::owner) struct KnownValue {
     pub(in crate::owner) is_receipt: bool,
 }
 
+/// A [`KnownValue`] without any written bytes, which fits in one byte.
+///
+/// Unknown values are common. A creditor marks the value as unknown whenever a debtor that had the
+/// write credit disconnects without returning it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::owner) enum CompactValue {
+    None,
+    Unknown,
+    /// The value is unknown, and the creditor has not been told.
+    UnsentUnknown,
+}
+
+impl KnownValue {
+    /// Returns the compact form, unless a value was written or a receipt is kept.
+    pub(in crate::owner) fn compact(&self) -> Option<CompactValue> {
+        match &self.value {
+            _ if self.is_receipt => None,
+            None => Some(CompactValue::None),
+            Some(value) if **value != Value::unknown() => None,
+            Some(_) if self.is_unsent => Some(CompactValue::UnsentUnknown),
+            Some(_) => Some(CompactValue::Unknown),
+        }
+    }
+
+    pub(in crate::owner) fn restored(compact: CompactValue) -> Self {
+        Self {
+            value: (compact != CompactValue::None).then(|| Value::unknown().into()),
+            is_unsent: compact == CompactValue::UnsentUnknown,
+            is_receipt: false,
+        }
+    }
+}
+
 impl<T: ResourceType> Owner<T> {
     /// Returns the local copy of the value, or `None` if none was written. Only a holder may rely
     /// on the result.

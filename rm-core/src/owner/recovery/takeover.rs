@@ -95,6 +95,14 @@ pub(in crate::owner) struct RecordedClaim<C> {
     pub(in crate::owner) claim: Claim<C>,
 }
 
+/// The state of a recovering root that has recorded only claims. Such a root has no loans, no value
+/// and no inherited barriers, because it has no ledger yet.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::owner) struct CompactClaims<C> {
+    since: u32,
+    pub(in crate::owner) claims: Box<[RecordedClaim<C>]>,
+}
+
 impl<C> Succession<C> {
     const fn new() -> Self {
         Self {
@@ -135,6 +143,25 @@ impl<T: ResourceType> Owner<T> {
             stage: RootStage::Recovering,
             ..RootTerm::active(epoch)
         });
+    }
+
+    /// Returns the recorded claims of a recovering root that has no other reason to stay expanded.
+    pub(in crate::owner) fn compact_claims(&self) -> Option<CompactClaims<T::Credit>> {
+        let Upstream::Root(term) = self.upstream else {
+            return None;
+        };
+        let succession = self.recovery.succession.as_ref()?;
+
+        (self.is_recovering() && !term.is_suspended).then(|| CompactClaims {
+            since: term.since,
+            claims: succession.claims.as_slice().into(),
+        })
+    }
+
+    /// Puts a new root into the state that [`compact_claims`](Self::compact_claims) described.
+    pub(in crate::owner) fn restore_claims(&mut self, compact: &CompactClaims<T::Credit>) {
+        self.gather(compact.since);
+        self.succession_mut().claims = compact.claims.to_vec();
     }
 
     /// Activates a recovering root once every member has adopted the view. The root answers the

@@ -6,7 +6,8 @@
 //! that behaves like the original.
 //!
 //! A client's ledger with a single uncontended hold also has a compact form (see
-//! [`Owner::compact_held`]).
+//! [`Owner::compact_held`]). So has a new root that only waits for its ledger or for claims,
+//! because a view change moves a large share of all resources at the same time.
 //!
 //! Compaction drops only the history that is used to choose the next fencing limit (the highest
 //! fencing token that a debtor may issue). That history records when each debtor last asked for a
@@ -18,9 +19,11 @@ use smallvec::SmallVec;
 
 use crate::credit::{Classes, Credit};
 use crate::id::{LoanId, Note, PeerId, Token};
+use crate::ledger::LoanHolder;
 use crate::owner::accounts::Accounts;
 use crate::owner::adaptive::{LendingPolicy, UsagePattern};
-use crate::owner::recovery::takeover::{RootStage, RootTerm};
+use crate::owner::features::value::{CompactValue, KnownValue};
+use crate::owner::recovery::takeover::{CompactClaims, RootStage, RootTerm};
 use crate::owner::{Debtor, LoanName, Owner, Settings, Upstream, sum};
 use crate::resource::{Lending, ResourceType};
 use crate::time::Time;
@@ -60,10 +63,13 @@ enum CompactUpstream<C> {
     Debtor {
         learned: UsagePattern,
         classes: Classes,
+        value: CompactValue,
         /// The session with the creditor.
         peer: PeerId,
         loan: LoanId,
-        limit: u64,
+        /// The distance from the fencing counter to its limit. An epoch has fewer than 2^32 tokens,
+        /// and a lower limit is always safe.
+        tokens_left: u32,
         borrowed: C,
     },
     Root {
@@ -71,14 +77,18 @@ enum CompactUpstream<C> {
         classes: Classes,
         value: Option<Arc<Value>>,
     },
-    /// A root in the most common state: it has no value and no compatibility class, and only its
-    /// most recent loan is outstanding.
+    /// A root in the most common state: it has no written value and no compatibility class, and
+    /// only its most recent loan is outstanding.
     Lent {
         learned: UsagePattern,
+        value: CompactValue,
+        name: LoanName,
         peer: PeerId,
         credit: C,
         limit: u64,
     },
+    /// A recovering root. It has lent nothing, so its lending policy has learned nothing.
+    Recovering(CompactClaims<C>),
 }
 
 /// A loan of a compact owner.
@@ -90,6 +100,8 @@ pub(in crate::owner) struct CompactLoan<C> {
     pub(in crate::owner) limit: u64,
     pub(in crate::owner) unresponsive: bool,
     pub(in crate::owner) name: LoanName,
+    /// The holder of an inherited loan that has not been claimed yet. Boxed because it is rare.
+    pub(in crate::owner) absent: Option<Box<LoanHolder>>,
 }
 
 impl<C: Credit> CompactOwner<C> {
@@ -97,18 +109,40 @@ impl<C: Credit> CompactOwner<C> {
     pub(crate) const fn creditor(&self) -> Option<PeerId> {
         match self.source {
             CompactUpstream::Debtor { peer, .. } => Some(peer),
-            CompactUpstream::Root { .. } | CompactUpstream::Lent { .. } => None,
+            CompactUpstream::Root { .. }
+            | CompactUpstream::Lent { .. }
+            | CompactUpstream::Recovering(_) => None,
         }
+    }
+
+    /// Returns the borrowed credit, or `None` for a root.
+    const fn borrowed(&self) -> Option<&C> {
+        match &self.source {
+            CompactUpstream::Debtor { borrowed, .. } => Some(borrowed),
+            CompactUpstream::Root { .. }
+            | CompactUpstream::Lent { .. }
+            | CompactUpstream::Recovering(_) => None,
+        }
+    }
+
+    /// Returns `true` if the owner is a root that has no ledger yet.
+    pub(crate) const fn is_recovering(&self) -> bool {
+        matches!(self.source, CompactUpstream::Recovering(_))
     }
 
     /// Returns each debtor with its borrowed credit.
     fn loans(&self) -> impl Iterator<Item = (PeerId, &C)> {
-        let only = match &self.source {
-            CompactUpstream::Lent { peer, credit, .. } => Some((*peer, credit)),
-            CompactUpstream::Debtor { .. } | CompactUpstream::Root { .. } => None,
-        };
         let listed = self.listed().iter().map(|loan| (loan.peer, &loan.credit));
-        only.into_iter().chain(listed)
+        self.only_loan().into_iter().chain(listed)
+    }
+
+    const fn only_loan(&self) -> Option<(PeerId, &C)> {
+        match &self.source {
+            CompactUpstream::Lent { peer, credit, .. } => Some((*peer, credit)),
+            CompactUpstream::Debtor { .. }
+            | CompactUpstream::Root { .. }
+            | CompactUpstream::Recovering(_) => None,
+        }
     }
 
     fn listed(&self) -> &[CompactLoan<C>] {
@@ -120,9 +154,21 @@ impl<C: Credit> CompactOwner<C> {
         self.loans().any(|(debtor, _)| debtor == peer)
     }
 
-    /// Returns `true` if `exceeds` reports that any debtor has more credit than it is allowed.
+    /// Returns `true` if `peer` has a loan or a recorded claim.
+    pub(crate) fn is_concerned_with(&self, peer: PeerId) -> bool {
+        if let CompactUpstream::Recovering(recovering) = &self.source {
+            return recovering.claims.iter().any(|claim| claim.peer == peer);
+        }
+        self.lends_to(peer)
+    }
+
+    /// Returns `true` if `exceeds` reports that any debtor has more credit than it is allowed. The
+    /// access rules apply to an inherited loan only when it is claimed.
     pub(crate) fn any_loan(&self, exceeds: &mut dyn FnMut(PeerId, &C) -> bool) -> bool {
-        self.loans().any(|(peer, credit)| exceeds(peer, credit))
+        let claimed = self.listed().iter().filter(|loan| loan.absent.is_none());
+        let claimed = claimed.map(|loan| (loan.peer, &loan.credit));
+        let mut loans = self.only_loan().into_iter().chain(claimed);
+        loans.any(|(peer, credit)| exceeds(peer, credit))
     }
 
     /// Returns the compatibility class, if it was known when the owner was compacted.
@@ -131,18 +177,14 @@ impl<C: Credit> CompactOwner<C> {
             CompactUpstream::Debtor { classes, .. } | CompactUpstream::Root { classes, .. } => {
                 *classes
             }
-            CompactUpstream::Lent { .. } => Classes::NONE,
+            CompactUpstream::Lent { .. } | CompactUpstream::Recovering(_) => Classes::NONE,
         }
     }
 
     /// Returns the credit of `hold`, or `None` for a root, which never has a compact hold.
     pub(crate) fn held<'a>(&'a self, hold: &'a CompactHold<C>) -> Option<&'a C> {
-        match &self.source {
-            CompactUpstream::Debtor { borrowed, .. } => {
-                Some(hold.part.as_deref().unwrap_or(borrowed))
-            }
-            CompactUpstream::Root { .. } | CompactUpstream::Lent { .. } => None,
-        }
+        let borrowed = self.borrowed()?;
+        Some(hold.part.as_deref().unwrap_or(borrowed))
     }
 
     /// Returns the number of debtors that have a loan.
@@ -152,10 +194,8 @@ impl<C: Credit> CompactOwner<C> {
 
     /// Returns `true` if this owner is a debtor and has not lent out all of its borrowed credit.
     pub(crate) fn has_spare(&self) -> bool {
-        match &self.source {
-            CompactUpstream::Debtor { borrowed, .. } => !borrowed.less(&self.lent()).is_empty(),
-            CompactUpstream::Root { .. } | CompactUpstream::Lent { .. } => false,
-        }
+        self.borrowed()
+            .is_some_and(|borrowed| !borrowed.less(&self.lent()).is_empty())
     }
 
     fn lent(&self) -> C {
@@ -196,7 +236,7 @@ impl<T: ResourceType> Owner<T> {
             && !self.is_in_transition()
     }
 
-    /// Returns `true` if a root change is in progress, which prevents compaction and eviction.
+    /// Returns `true` if a root change is in progress, which prevents eviction.
     const fn is_in_transition(&self) -> bool {
         self.recovery.is_changing_root() || self.is_inactive()
     }
@@ -285,7 +325,7 @@ impl<T: ResourceType> Owner<T> {
         let needs_tokens = fence.is_asked() || fence.is_low();
         // Consumable credit outlives its session and its loan, so its ledger has no compact form.
         let is_lasting = T::LENDING == Lending::UsedUp;
-        let is_ending = shutdown.is_closing() || recovery.is_revoked || self.is_in_transition();
+        let is_ending = shutdown.is_closing() || recovery.is_revoked;
         if is_busy
             || needs_tokens
             || is_ending
@@ -294,6 +334,15 @@ impl<T: ResourceType> Owner<T> {
             || self.is_idle()
         {
             return None;
+        }
+
+        if self.is_in_transition() {
+            return Some(CompactOwner {
+                source: CompactUpstream::Recovering(self.compact_claims()?),
+                fence: fence.now(),
+                last_loan: *last_loan,
+                loans: None,
+            });
         }
 
         let loans = debtors
@@ -310,8 +359,8 @@ impl<T: ResourceType> Owner<T> {
                 stage: RootStage::Active | RootStage::Recovering,
                 is_suspended: _,
             }) => return Some(self.compact_root(loans)),
-            // The compact form of a debtor has no space for a value.
-            Upstream::Debtor { .. } if T::PROTECTS_VALUE || known.value.is_some() => return None,
+            // The compact form of a debtor has no space for a written value or a receipt.
+            Upstream::Debtor { .. } if T::PROTECTS_VALUE => return None,
             // `dead`, the ID of the last loan that ended, is not stored, because it is smaller than
             // the current loan's ID.
             Upstream::Debtor {
@@ -324,9 +373,10 @@ impl<T: ResourceType> Owner<T> {
             } => CompactUpstream::Debtor {
                 learned: *learned,
                 classes: *classes,
+                value: known.compact()?,
                 peer: peer?,
                 loan,
-                limit: fence.limit(),
+                tokens_left: u32::try_from(fence.limit() - fence.now()).unwrap_or(u32::MAX),
                 borrowed: borrowed.clone(),
             },
         };
@@ -346,22 +396,24 @@ impl<T: ResourceType> Owner<T> {
     ) -> CompactOwner<T::Credit> {
         let learned = self.lending.learned;
         let classes = self.classes;
-        let value = self.known.value.clone();
 
         // The most common state has a form that needs no allocation.
         let is_usual = |loan: &CompactLoan<_>| {
-            loan.id == self.last_loan && !loan.unresponsive && loan.name == LoanName::Granted
+            loan.id == self.last_loan && !loan.unresponsive && loan.absent.is_none()
         };
-        let source = match &loans[..] {
-            [only] if is_usual(only) && classes.is_empty() && value.is_none() => {
+        let source = match (&loans[..], self.known.compact()) {
+            ([only], Some(value)) if is_usual(only) && classes.is_empty() => {
                 let CompactLoan {
                     peer,
                     credit,
                     limit,
+                    name,
                     ..
                 } = loans.remove(0);
                 CompactUpstream::Lent {
                     learned,
+                    value,
+                    name,
                     peer,
                     credit,
                     limit,
@@ -370,7 +422,7 @@ impl<T: ResourceType> Owner<T> {
             _ => CompactUpstream::Root {
                 learned,
                 classes,
-                value,
+                value: self.known.value.clone(),
             },
         };
 
@@ -404,20 +456,27 @@ impl<T: ResourceType> Owner<T> {
         compact: &CompactOwner<T::Credit>,
     ) -> Self {
         let room = settings.fence_room;
+        let root = |settings, capital| {
+            Self::root(settings, capital, epoch, compact.fence, compact.last_loan)
+        };
+
         let mut owner = match &compact.source {
             CompactUpstream::Lent {
                 learned,
+                value,
+                name,
                 peer,
                 credit,
                 limit,
             } => {
-                let mut owner =
-                    Self::root(settings, capital, epoch, compact.fence, compact.last_loan);
+                let mut owner = root(settings, capital);
                 owner.lending.learned = *learned;
+                owner.known = KnownValue::restored(*value);
                 let debtor = Debtor {
                     loan: credit.clone(),
                     id: Some(compact.last_loan),
                     limit: *limit,
+                    name: *name,
                     ..Debtor::new(room)
                 };
                 owner.debtors.insert(*peer, debtor);
@@ -428,24 +487,30 @@ impl<T: ResourceType> Owner<T> {
                 classes,
                 value,
             } => {
-                let mut owner =
-                    Self::root(settings, capital, epoch, compact.fence, compact.last_loan);
+                let mut owner = root(settings, capital);
                 owner.lending.learned = *learned;
                 owner.classes = *classes;
                 owner.known.value.clone_from(value);
                 owner
             }
+            CompactUpstream::Recovering(claims) => {
+                let mut owner = root(settings, capital);
+                owner.restore_claims(claims);
+                owner
+            }
             CompactUpstream::Debtor {
                 learned,
                 classes,
+                value,
                 peer,
                 loan,
-                limit,
+                tokens_left,
                 borrowed,
             } => {
                 let mut owner = Self::debtor(settings, capital, compact.fence, LoanId::default());
                 owner.lending.learned = *learned;
                 owner.classes = *classes;
+                owner.known = KnownValue::restored(*value);
                 owner.lend_above(compact.last_loan);
                 owner.upstream = Upstream::Debtor {
                     peer: Some(*peer),
@@ -453,7 +518,9 @@ impl<T: ResourceType> Owner<T> {
                     dead: LoanId::default(),
                     since: loan.epoch,
                 };
-                owner.fence.raise_limit(*limit);
+                owner
+                    .fence
+                    .raise_limit(compact.fence + u64::from(*tokens_left));
                 owner.credit.borrowed = borrowed.clone();
                 owner
             }
@@ -495,9 +562,6 @@ impl<C: Credit> Debtor<C> {
             name,
             absent,
         } = self;
-        if absent.is_some() {
-            return None;
-        }
 
         Some(CompactLoan {
             peer,
@@ -506,6 +570,7 @@ impl<C: Credit> Debtor<C> {
             limit: *limit,
             unresponsive: *unresponsive,
             name: *name,
+            absent: absent.map(Box::new),
         })
     }
 
@@ -516,6 +581,7 @@ impl<C: Credit> Debtor<C> {
         debtor.limit = loan.limit;
         debtor.unresponsive = loan.unresponsive;
         debtor.name = loan.name;
+        debtor.absent = loan.absent.as_deref().copied();
         debtor
     }
 }

@@ -74,6 +74,7 @@ impl<T: ResourceType> Owner<T> {
             limit: room.min(self.fence.limit()),
             unresponsive: false,
             name: LoanName::Granted,
+            absent: None,
         };
 
         // Only the general path can ask for a new epoch.

@@ -3,6 +3,7 @@
 mod adaptive;
 mod blockers;
 mod claim;
+mod compact;
 mod compatibility;
 mod consumable;
 mod group;

@@ -4,7 +4,6 @@
 use super::units::*;
 use crate::access::Access;
 use crate::credit::Classes;
-use crate::credit::Credit as _;
 use crate::effect::Effect;
 use crate::fence::epoch_start;
 use crate::id::{Boot, Incarnation, LoanId, NodeId, PeerId};
@@ -100,12 +99,12 @@ pub(super) fn claim(units: u64) -> Message<Units> {
     Message::Claim(claim_of(EPOCH, OLD, units))
 }
 
-fn again(epoch: u32, units: u64) -> Message<Units> {
+pub(super) fn again(epoch: u32, units: u64) -> Message<Units> {
     Message::Claim(claim_of(epoch, OLD, units))
 }
 
 /// Returns the recipient and outcome of each answer to a claim.
-fn answers(fx: &Fx) -> Vec<(PeerId, Option<Unclaimed>)> {
+pub(super) fn answers(fx: &Fx) -> Vec<(PeerId, Option<Unclaimed>)> {
     let answer = |effect: &Effect<UnitsType>| match effect {
         Effect::Send {
             to,
@@ -120,7 +119,7 @@ fn answers(fx: &Fx) -> Vec<(PeerId, Option<Unclaimed>)> {
     fx.as_slice().iter().filter_map(answer).collect()
 }
 
-fn claimed(fx: &Fx) -> Claimed {
+pub(super) fn claimed(fx: &Fx) -> Claimed {
     let claimed = |message| match message {
         Message::Claimed(claimed) => Some(claimed),
         _ => None,
@@ -549,23 +548,6 @@ fn restarted_root_confirms_claims_from_loan_to_unknown_debtors() {
     owner.on_debtor_down(NOW, UNKNOWN, &mut Fx::new());
     assert_eq!(owner.cached(), &Units(ALL - 3));
     assert!(owner.value().is_none());
-}
-
-#[test]
-fn root_can_be_compacted_once_absent_debtors_have_claimed() {
-    let mut owner = successor(3);
-    assert!(owner.compact().is_none());
-    let name = claimed(&hear(&mut owner, DEBTOR, claim(3))).loan;
-    let compact = owner.compact().expect("the owner can be compacted");
-    let woken = Owner::restore(settings(Policy::Exact), Units(ALL), EPOCH, &compact);
-    assert_eq!(woken.loan_id(DEBTOR), Some(name));
-    let mut woken = woken;
-    let fx = hear(&mut woken, DEBTOR, again(EPOCH + 2, 0));
-    assert_eq!(answers(&fx), [(DEBTOR, None)]);
-    assert!(
-        woken.lent().is_empty(),
-        "the loan should still match its old ID"
-    );
 }
 
 #[test]

@@ -18,6 +18,7 @@ use crate::credit::{Credit, Opaque};
 use crate::id::{PeerId, ResourceKey, TypeId};
 use crate::ledger::{Ledger, LedgerLoan, LoanHolder, Opening};
 use crate::message::CREDIT_BYTES_MAX;
+use crate::owner::CompactOwner;
 use crate::resource::{FIRST_CUSTOM_ID, ResourceType};
 use crate::runtime::Host;
 use crate::runtime::resource::Resource;
@@ -228,13 +229,18 @@ impl<T: ResourceType> LenderTable for Table<T> {
         let debtors: Vec<_> = opening.loans.iter().map(|loan| loan.peer).collect();
         if let Some(resource) = self.resource_ignoring_limit(key, &debtors) {
             resource.open(opening);
+            self.compact_again(self.shard(key), [resource].into());
         }
         is_readable
     }
 
     fn open_recovering(&self, now: Time, term: &History, shard: usize) -> usize {
-        let live = self.shards[shard].lock().live();
-        for resource in live.iter().filter(|resource| resource.is_recovering()) {
+        let shard = &self.shards[shard];
+        let mut resources = self.live_or_expanded(shard, &CompactOwner::is_recovering);
+        let examined = shard.lock().len();
+
+        resources.retain(|resource| resource.is_recovering());
+        for resource in &resources {
             let key = resource.key();
             if let RootStatus::Active(absent) = term.root_status(now, self.kind_id(), key) {
                 // Index the loan first, because reclaiming visits only a debtor's indexed
@@ -245,7 +251,9 @@ impl<T: ResourceType> LenderTable for Table<T> {
                 resource.open(self.opening_without_ledger(key, absent));
             }
         }
-        live.len()
+
+        self.compact_again(shard, resources.into());
+        examined
     }
 
     fn reclaim_outside(&self, shard: usize, pseudo_debtor: PeerId, kept: &NameSummary) -> usize {
@@ -255,6 +263,7 @@ impl<T: ResourceType> LenderTable for Table<T> {
         let outside = lent.iter().filter(|key| !kept.covers(key));
         for resource in outside.filter_map(|key| self.find(key)) {
             resource.on_debtor_down(pseudo_debtor);
+            self.compact_again(&self.shards[shard], [resource].into());
         }
         lent.len()
     }
@@ -363,12 +372,6 @@ impl<T: ResourceType> Resource<T> {
         encoded.capital_digest = is_custom.then(|| Opaque::of(capital).digest());
         omit_large_capital(&mut encoded);
         encoded
-    }
-
-    /// Returns `true` if the resource is still recovering its loans after a change of root. A
-    /// compacted resource is never recovering.
-    fn is_recovering(&self) -> bool {
-        self.is_awake() && self.with_owner(|owner| owner.is_recovering())
     }
 
     /// Activates the resource with the initial state `opening`, unless it is already active.

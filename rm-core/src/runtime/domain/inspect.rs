@@ -24,6 +24,16 @@ use crate::time::Time;
 use crate::wait_histogram::Waits;
 
 impl Domain {
+    /// Returns the approximate number of resources that are not stored compactly, without visiting
+    /// them.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn live_count(&self) -> u64 {
+        let mut count = 0;
+        self.each(|table| count += table.live_count());
+        count
+    }
+
     /// Returns what this node knows about whether a hold is still live, and the debtors that must
     /// also be asked.
     #[doc(hidden)]

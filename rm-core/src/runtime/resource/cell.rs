@@ -192,6 +192,16 @@ impl<T: ResourceType> Resource<T> {
         self.read_compact(|_| ()).is_none()
     }
 
+    /// Returns `true` if the resource is still recovering its loans after a change of root. This
+    /// does not expand a compacted resource.
+    pub(in crate::runtime) fn is_recovering(&self) -> bool {
+        visits::count(1);
+        match &*self.inner.lock() {
+            ResourceCell::Full(inner) => inner.owner.is_recovering(),
+            ResourceCell::Compact(compact) => compact.owner().is_recovering(),
+        }
+    }
+
     /// Returns the eviction decision for a compacted resource without expanding it, or `None` if
     /// the resource is not compacted. `is_free` is `true` if no handle to the resource remains.
     pub(in crate::runtime) fn compact_verdict(

@@ -55,7 +55,7 @@ impl<T: ResourceType> CompactLedger<T> {
     /// `relation`.
     pub(in crate::runtime) fn concerns(&self, debtor: PeerId, relation: DebtorRelation) -> bool {
         match relation {
-            DebtorRelation::Known => self.owner.lends_to(debtor),
+            DebtorRelation::Known => self.owner.is_concerned_with(debtor),
             DebtorRelation::Waits => false,
         }
     }

@@ -59,6 +59,8 @@ pub(in crate::runtime) trait AnyTable:
     fn totals(&self) -> Totals;
     /// Returns the approximate number of resources, in constant time.
     fn resource_count(&self) -> u64;
+    /// Returns the approximate number of live (allocated) resources, in constant time.
+    fn live_count(&self) -> u64;
     fn type_name(&self) -> &'static str;
     /// Returns the type's conflict table, which is empty if it has none.
     fn modes(&self) -> ModeTable;

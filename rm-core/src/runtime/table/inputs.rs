@@ -80,6 +80,7 @@ impl<T: ResourceType> AnyTable for Table<T> {
         let is_created = Cell::new(false);
         match self.find_or_create(from, &item, &is_created) {
             Ok(resource) => {
+                let is_claim = matches!(item.message, Message::Claim(_));
                 let is_waiting =
                     resource.on_message(now, from, item.message, may_have, item.let_go)?;
                 if is_waiting {
@@ -92,9 +93,9 @@ impl<T: ResourceType> AnyTable for Table<T> {
                     resource.enforce();
                 }
 
-                if is_created.get() && is_request {
-                    // Compact the new resource right away, because most resources are requested
-                    // once and then stay with that debtor.
+                if is_claim || (is_created.get() && is_request) {
+                    // Compact the resource right away. Most resources are requested once and then
+                    // stay with that debtor, and claims arrive faster than sweeps compact.
                     self.compact_again(self.shard(&item.key), SmallVec::from([resource]));
                 }
             }
@@ -233,7 +234,8 @@ impl<T: ResourceType> AnyTable for Table<T> {
     fn return_values(&self) {
         let mut bytes_left = RETURNED_VALUE_BYTES_MAX;
 
-        // On a debtor, a resource that has a value is never compacted.
+        // On a debtor, a resource that has a written value is never compacted. An unknown value
+        // need not be returned, because the creditor assumes it when the session ends.
         self.each_awake(|resource| {
             let weight = resource
                 .unreturned_bytes()
@@ -260,6 +262,11 @@ impl<T: ResourceType> AnyTable for Table<T> {
     fn resource_count(&self) -> u64 {
         // Relaxed: the count is only a hint.
         self.count.load(Ordering::Relaxed)
+    }
+
+    fn live_count(&self) -> u64 {
+        // Relaxed: the count is only a hint.
+        self.live.load(Ordering::Relaxed)
     }
 
     fn type_name(&self) -> &'static str {

@@ -112,8 +112,8 @@ impl<T: ResourceType> AnyLeases for Table<T> {
                 let waiting = match entry {
                     ShardEntry::Live(resource, _) => resource.with_owner(count_others),
                     // A compact resource has no waiters.
-                    ShardEntry::Compact(..) => {
-                        entry.concerns(debtor, DebtorRelation::Known).then_some(0)
+                    ShardEntry::Compact(compact, _) => {
+                        compact.ledger.owner.lends_to(debtor).then_some(0)
                     }
                 };
                 if let Some(waiting) = waiting {
@@ -249,7 +249,7 @@ impl<T: ResourceType> Table<T> {
 
     /// Returns the live resources of a shard, after expanding the compact ones for which
     /// `is_selected` returns `true`.
-    fn live_or_expanded(
+    pub(in crate::runtime) fn live_or_expanded(
         &self,
         shard: &Mutex<Shard<T>>,
         is_selected: &dyn Fn(&CompactOwner<T::Credit>) -> bool,

@@ -10,8 +10,8 @@
 //! must survive eviction, so each shard keeps the highest values of all its evicted resources.
 //!
 //! A resource that has been idle for a while is compacted ([`shard`]). It is compacted immediately
-//! if its first request comes from a debtor and is granted. Any later lookup or message expands the
-//! resource again.
+//! if its first request comes from a debtor and is granted, and after each step of a move to this
+//! root. Any later lookup or message expands the resource again.
 //!
 //! Node-wide events, such as the end of a session or a new epoch, are delivered to every live
 //! (allocated) resource. A compact resource is expanded for an event only if one of its loans is
@@ -373,8 +373,7 @@ impl<T: ResourceType> Table<T> {
         }
     }
 
-    /// Like `each_live`, but skips resources with a compact ledger, which have no waiters and no
-    /// value.
+    /// Like `each_live`, but skips resources with a compact ledger, which have no waiters.
     pub(super) fn each_awake(&self, mut f: impl FnMut(&Arc<Resource<T>>)) {
         self.each_live(|resource| {
             if resource.is_awake() {

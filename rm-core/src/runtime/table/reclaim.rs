@@ -318,8 +318,8 @@ impl<T: ResourceType> Table<T> {
     ) -> EvictionVerdict<T::Credit> {
         match entry {
             ShardEntry::Live(resource, _) => Self::judge_live(resource, round),
-            // At a root, a compact resource always has an outstanding loan and nothing to return,
-            // so it stays. Inspecting it would only cost a CPU cache miss.
+            // At a root, a compact resource always has a loan or a claim, and nothing to return, so
+            // it stays. Inspecting it would only cost a CPU cache miss.
             ShardEntry::Compact(..) if round.is_root => EvictionVerdict::Stay,
             ShardEntry::Compact(compact, _) => {
                 let creditor = compact.ledger.owner.creditor();
