@@ -47,10 +47,10 @@ impl Server {
         };
 
         self.end_sessions_beyond_rules(&domain);
-        self.heap
-            .lock()
-            .unpoisoned()
-            .observe(domain.resource_count());
+
+        let epoch = self.context.node_state.epoch();
+        let lease = self.config.terms.length();
+        self.heap.lock().unpoisoned().observe(&domain, epoch, lease);
 
         // Only a standalone server starts its own epochs. A cluster member gets them from the
         // cluster coordinator.
