@@ -306,7 +306,8 @@ impl<T: ResourceType> Owner<T> {
             // The caller handles the holds, and no request is waiting for them.
             holds: _,
             debtors,
-            last_loan,
+            // `compact_with` stores this field.
+            last_loan: _,
             // The next four fields are empty if no decision is pending. No want is outstanding, so
             // there is no answer to match against the last version.
             waiting: _,
@@ -337,12 +338,8 @@ impl<T: ResourceType> Owner<T> {
         }
 
         if self.is_in_transition() {
-            return Some(CompactOwner {
-                source: CompactUpstream::Recovering(self.compact_claims()?),
-                fence: fence.now(),
-                last_loan: *last_loan,
-                loans: None,
-            });
+            let source = CompactUpstream::Recovering(self.compact_claims()?);
+            return Some(self.compact_with(source, SmallVec::new()));
         }
 
         let loans = debtors
@@ -381,12 +378,7 @@ impl<T: ResourceType> Owner<T> {
             },
         };
 
-        Some(CompactOwner {
-            source,
-            fence: fence.now(),
-            last_loan: *last_loan,
-            loans: boxed(loans),
-        })
+        Some(self.compact_with(source, loans))
     }
 
     /// Returns the compact form of this root with the given loans.
@@ -426,11 +418,20 @@ impl<T: ResourceType> Owner<T> {
             },
         };
 
+        self.compact_with(source, loans)
+    }
+
+    fn compact_with(
+        &self,
+        source: CompactUpstream<T::Credit>,
+        mut loans: SmallVec<[CompactLoan<T::Credit>; 1]>,
+    ) -> CompactOwner<T::Credit> {
+        loans.shrink_to_fit();
         CompactOwner {
             source,
             fence: self.fence.now(),
             last_loan: self.last_loan,
-            loans: boxed(loans),
+            loans: (!loans.is_empty()).then(|| Box::new(loans)),
         }
     }
 
@@ -456,11 +457,34 @@ impl<T: ResourceType> Owner<T> {
         compact: &CompactOwner<T::Credit>,
     ) -> Self {
         let room = settings.fence_room;
+        let mut owner = Self::restore_source(settings, capital, epoch, compact);
+
+        for loan in compact.listed() {
+            owner
+                .debtors
+                .insert(loan.peer, Debtor::restored(loan, room));
+        }
+        owner.credit.lent = compact.lent();
+        owner.credit.cached = owner.credit.borrowed.less(&owner.credit.lent);
+
+        #[cfg(debug_assertions)]
+        owner.check();
+        owner
+    }
+
+    /// Rebuilds the part of an owner that [`CompactUpstream`] describes.
+    fn restore_source(
+        settings: Arc<Settings>,
+        capital: T::Credit,
+        epoch: u32,
+        compact: &CompactOwner<T::Credit>,
+    ) -> Self {
+        let room = settings.fence_room;
         let root = |settings, capital| {
             Self::root(settings, capital, epoch, compact.fence, compact.last_loan)
         };
 
-        let mut owner = match &compact.source {
+        match &compact.source {
             CompactUpstream::Lent {
                 learned,
                 value,
@@ -524,25 +548,8 @@ impl<T: ResourceType> Owner<T> {
                 owner.credit.borrowed = borrowed.clone();
                 owner
             }
-        };
-
-        for loan in compact.listed() {
-            owner
-                .debtors
-                .insert(loan.peer, Debtor::restored(loan, room));
         }
-        owner.credit.lent = compact.lent();
-        owner.credit.cached = owner.credit.borrowed.less(&owner.credit.lent);
-
-        #[cfg(debug_assertions)]
-        owner.check();
-        owner
     }
-}
-
-fn boxed<C>(mut loans: SmallVec<[CompactLoan<C>; 1]>) -> Loans<C> {
-    loans.shrink_to_fit();
-    (!loans.is_empty()).then(|| Box::new(loans))
 }
 
 impl<C: Credit> Debtor<C> {
