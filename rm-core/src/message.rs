@@ -9,6 +9,21 @@
 //! Messages are generic over the type of credit and the type of requested amounts. On the wire both
 //! are [`Opaque`](crate::credit::Opaque), and [`Message::try_map`] converts between the typed and
 //! encoded forms.
+//!
+//! # No direct handover between debtors
+//!
+//! Credit always returns to the creditor before it goes to the next debtor. Sending it directly
+//! would save one of four messages, but each variant is either unsafe or no faster:
+//!
+//! * The receiver could use the credit under its own lease. If the sender fails and its
+//!   notification to the creditor is lost, the creditor reclaims credit that is still in use.
+//! * The receiver could use the credit for the remainder of the sender's lease. The time that the
+//!   message spends in transit would extend that lease.
+//! * The receiver could wait until the creditor knows about the transfer. The handover then takes
+//!   four messages again.
+//!
+//! A lease between each pair of clients would allow a safe handover in three messages. However, any
+//! client could then forge credit.
 
 use core::time::Duration;
 use std::sync::Arc;

@@ -178,7 +178,8 @@ impl Peer {
         node_state: &Arc<SharedNodeState>,
         id: PeerId,
         incarnation: Incarnation,
-        (name, identity): (String, Identity),
+        name: String,
+        identity: Identity,
         session: Session,
     ) -> Arc<Self> {
         Arc::new(Self {
@@ -476,7 +477,7 @@ pub(crate) trait Handler: Send {
 
     /// Returns `true` if a `Gone` packet should be treated as out-of-band, because it may come from
     /// another server than the session's.
-    fn doubts_gone(&self) -> bool {
+    fn gone_may_be_foreign(&self) -> bool {
         false
     }
 

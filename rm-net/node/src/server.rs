@@ -284,12 +284,12 @@ impl Server {
         let session = CreditorSession::accept(self.context.now(), &self.config, &hello);
         let incarnation = session.party();
         let name = String::from_utf8_lossy(&hello.name).into_owned();
-        let known = (name, pending.identity.clone());
         let peer = Peer::new(
             &self.context.node_state,
             id,
             incarnation,
-            known,
+            name,
+            pending.identity.clone(),
             Session::Creditor(session),
         );
 
@@ -325,12 +325,12 @@ impl Server {
 
         let session =
             CreditorSession::restore(self.context.now(), &self.config, saved.session).ok()?;
-        let (state, known) = (&self.context.node_state, (saved.name, saved.identity));
         let peer = Peer::new(
-            state,
+            &self.context.node_state,
             id,
             session.party(),
-            known,
+            saved.name,
+            saved.identity,
             Session::Creditor(session),
         );
 

@@ -260,8 +260,14 @@ pub(super) fn restore_creditor(
     }
     let (welcome, deadline) = (saved.session.welcome.clone(), saved.session.deadline);
     let session = Session::Debtor(DebtorSession::restore(saved.session, WINDOW, ATTEMPT)?);
-    let (state, known) = (&context.node_state, (saved.name, saved.identity));
-    let peer = Peer::new(state, saved.id, Incarnation::default(), known, session);
+    let peer = Peer::new(
+        &context.node_state,
+        saved.id,
+        Incarnation::default(),
+        saved.name,
+        saved.identity,
+        session,
+    );
     context.peers.reserve(peer.id);
     context.peers.add(&peer);
     let root = domain.view().map(|_| RootId {

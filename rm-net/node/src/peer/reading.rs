@@ -218,7 +218,7 @@ const fn starts_session(effect: &SessionEffect) -> bool {
 /// another server does so too, because it must not end the session.
 #[inline]
 fn bypasses_session(body: &Body, handler: &dyn Handler) -> bool {
-    is_out_of_band(body) || (matches!(body, Body::Gone { .. }) && handler.doubts_gone())
+    is_out_of_band(body) || (matches!(body, Body::Gone { .. }) && handler.gone_may_be_foreign())
 }
 
 /// Returns `true` if a packet is out-of-band, which means that it is for the node and bypasses the

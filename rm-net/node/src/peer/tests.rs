@@ -108,12 +108,12 @@ fn accept() -> (Arc<NodeContext>, Hello, Arc<Peer>) {
     };
     let session = CreditorSession::accept(read_lease_clock(), &config, &hello);
     let (id, incarnation) = (context.peers.fresh_id(), session.party());
-    let known = ("debtor".to_owned(), Identity::anonymous());
     let peer = Peer::new(
         &context.node_state,
         id,
         incarnation,
-        known,
+        "debtor".to_owned(),
+        Identity::anonymous(),
         Session::Creditor(session),
     );
     (context, hello, peer)

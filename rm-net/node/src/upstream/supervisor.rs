@@ -34,6 +34,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::connectivity::Connectivity;
 use self::events::ClientHandler;
+use self::rotation::EndpointRotation;
 use crate::context::NodeContext;
 use crate::error::ConnectError;
 use crate::peer::connection::PendingConnection;
@@ -49,6 +50,7 @@ mod connectivity;
 mod ending;
 mod events;
 mod liveness;
+mod rotation;
 
 const LOG_TARGET: &str = "rm_net::supervisor";
 
@@ -109,6 +111,37 @@ enum SessionOutcome {
     NeverEstablished,
 }
 
+/// The result of a session, or of an attempt to open one.
+struct SessionEnd {
+    outcome: SessionOutcome,
+    /// The server's refusal, if any.
+    refusal: Option<ConnectError>,
+}
+
+/// The result of trying one endpoint.
+enum Attempt {
+    Ended(SessionEnd),
+    /// Another endpoint answered before this one was connected, and is tried next.
+    Overtaken,
+    /// The node is stopping or handing over.
+    Stopped,
+}
+
+/// The reason why no connection was made.
+struct DialFailure {
+    /// A human-readable description.
+    why: String,
+    /// The server's refusal, if any.
+    refusal: Option<ConnectError>,
+}
+
+/// One run of a creditor's process.
+#[derive(PartialEq, Eq)]
+struct CreditorProcess {
+    name: Vec<u8>,
+    boot: Boot,
+}
+
 /// A session with a creditor that this relay has taken over from its predecessor.
 pub(crate) struct RestoredSession {
     pub(crate) peer: Arc<Peer>,
@@ -124,8 +157,8 @@ pub(crate) struct Supervisor {
     phase: watch::Sender<ClientPhase>,
     /// The time until which loans that were claimed over the last session may remain valid.
     claims_valid_until: Time,
-    /// The name and boot ID of the last session's creditor.
-    creditor: Option<(Vec<u8>, Boot)>,
+    /// The last session's creditor.
+    creditor: Option<CreditorProcess>,
     /// For a relay, the server that lends the borrowed credit to the relay's clients and answers
     /// queries.
     server: Option<Arc<Server>>,
@@ -186,83 +219,112 @@ impl Supervisor {
     /// Runs until the client is closed or dropped, or the member has left. Continues the `restored`
     /// session before it opens one.
     pub(crate) async fn run(mut self, restored: Option<RestoredSession>) {
-        let stopping = self.context.stopping.clone();
         let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         if let Some(RestoredSession { peer, welcome, .. }) = restored {
-            let events = ClientHandler::new(&mut self, &peer, &peer.name).restored(welcome);
-            let (outcome, _) = self.session(&peer, None, events, &mut backoff).await;
-            self.pause_after(outcome, &mut backoff).await;
+            let handler = ClientHandler::new(&mut self, &peer, &peer.name).restored(welcome);
+            let end = self.run_session(&peer, None, handler, &mut backoff).await;
+            self.pause_after(end.outcome, &mut backoff).await;
         }
-        let (mut turn, mut is_first) = (0, self.member.is_none());
+
+        let mut is_first = self.member.is_none();
         if is_first {
             self.cluster.begin_startup();
         }
-        // The most significant refusal in the current pass over the endpoints.
-        let mut refused = None;
+
+        let mut rotation = EndpointRotation::default();
         let mut unreachable_since = Some(self.context.now());
-        while !stopping.is_cancelled() && !self.has_left() {
-            let endpoint = self.endpoints[turn % self.endpoints.len()].clone();
-            let mut overtaken = pin!(self.overtaken(std::mem::take(&mut is_first)));
-            turn += 1;
-            let dialed = tokio::select! {
-                dialed = self.dial(&endpoint, Purpose::NewSession) => dialed,
-                index = &mut overtaken => {
-                    turn = index;
-                    continue;
-                }
-                () = stopping.cancelled() => break,
+        while !self.context.stopping.is_cancelled() && !self.has_left() {
+            let is_first = std::mem::take(&mut is_first);
+            let end = match self.attempt(&mut rotation, is_first, &mut backoff).await {
+                Attempt::Ended(end) => end,
+                Attempt::Overtaken => continue,
+                Attempt::Stopped => break,
             };
-            let (outcome, refusal) = match dialed {
-                Ok(_) if self.context.node_state.is_handing_over() => break,
-                Ok(stream) => {
-                    let (peer, first) = (self.next_peer(&endpoint), self.pending(stream));
-                    self.context.peers.add(&peer);
-                    // A dropped client disconnects only the peers that were in the table.
-                    if stopping.is_cancelled() {
-                        self.context.peers.remove(peer.id);
-                        break;
-                    }
-                    let events = ClientHandler::new(&mut self, &peer, &endpoint);
-                    let mut session = pin!(self.session(&peer, Some(first), events, &mut backoff));
-                    tokio::select! {
-                        ended = &mut session => ended,
-                        index = overtaken => {
-                            if peer.lease().is_none() {
-                                turn = index;
-                                peer.bye("another server answered first", |_| {});
-                                peer.hang_up();
-                            }
-                            session.await
-                        }
-                    }
+
+            // Each outage causes at most one warning, and starts with a short pause.
+            if end.outcome == SessionOutcome::NeverEstablished {
+                unreachable_since.take_if(|since| self.warn_if_cut_off(*since));
+                if let Some(refusal) = end.refusal {
+                    rotation.on_refusal(refusal);
                 }
-                Err((why, refusal)) => {
-                    self.note(why);
-                    (SessionOutcome::NeverEstablished, refusal)
-                }
-            };
-            if outcome == SessionOutcome::NeverEstablished {
-                refused = more_significant(refused, refusal);
-                unreachable_since = unreachable_since.filter(|&since| !self.warn_if_cut_off(since));
             } else {
                 unreachable_since = Some(self.context.now());
-                refused = None;
+                rotation.on_established();
                 backoff.reset();
             }
-            // Report a refusal only after trying all endpoints, because another one may accept.
-            if turn % self.endpoints.len() == 0
-                && let Some(refused) = refused.take()
-            {
-                let (last, refused) = (refused.to_string(), Some(refused));
-                self.set(ClientPhase::Connecting { last, refused });
+
+            if let Some(refusal) = rotation.take_refusal(&self.endpoints) {
+                let last = refusal.to_string();
+                let refused = Some(refusal);
+                self.publish_phase(ClientPhase::Connecting { last, refused });
             }
-            self.pause_after(outcome, &mut backoff).await;
+            self.pause_after(end.outcome, &mut backoff).await;
         }
         self.finish().await;
     }
 
+    /// Connects to the next endpoint, and runs one session there.
+    async fn attempt(
+        &mut self,
+        rotation: &mut EndpointRotation,
+        is_first: bool,
+        backoff: &mut Backoff,
+    ) -> Attempt {
+        let endpoint = rotation.advance(&self.endpoints);
+        let mut overtaken = pin!(self.overtaken(is_first));
+        let dialed = tokio::select! {
+            dialed = self.dial(&endpoint, Purpose::NewSession) => dialed,
+            index = &mut overtaken => {
+                rotation.skip_to(index);
+                return Attempt::Overtaken;
+            }
+            () = self.context.stopping.cancelled() => return Attempt::Stopped,
+        };
+        let stream = match dialed {
+            // A new session would end the one that the relay's successor is to continue.
+            Ok(_) if self.context.node_state.is_handing_over() => return Attempt::Stopped,
+            Ok(stream) => stream,
+            Err(DialFailure { why, refusal }) => {
+                self.report_failure(why);
+                let outcome = SessionOutcome::NeverEstablished;
+                return Attempt::Ended(SessionEnd { outcome, refusal });
+            }
+        };
+
+        // Check for a stop after adding the peer, because a dropped client disconnects only the
+        // peers that were in the table.
+        let peer = self.next_peer(&endpoint);
+        let first = self.pending(stream);
+        self.context.peers.add(&peer);
+        if self.context.stopping.is_cancelled() {
+            self.context.peers.remove(peer.id);
+            return Attempt::Stopped;
+        }
+
+        // A hung server still accepts connections. Another endpoint can therefore overtake this one
+        // until the session has a lease.
+        let handler = ClientHandler::new(self, &peer, &endpoint);
+        let mut session = pin!(self.run_session(&peer, Some(first), handler, backoff));
+        Attempt::Ended(tokio::select! {
+            end = &mut session => end,
+            index = overtaken => {
+                if peer.lease().is_none() {
+                    rotation.skip_to(index);
+                    peer.bye("another server answered first", |_| {});
+                    peer.hang_up();
+                }
+                session.await
+            }
+        })
+    }
+
+    /// Returns the member that this supervisor connects to, if any.
+    fn root(&self) -> Option<RootId> {
+        self.member.as_ref().map(|member| member.root)
+    }
+
     async fn finish(self) {
-        let root = self.member.as_ref().map(|member| member.root);
+        let root = self.root();
         self.cluster.forget_refusals(root);
         self.withdrawal.join_all().await;
     }
@@ -291,6 +353,8 @@ impl Supervisor {
             }
             SessionOutcome::Established | SessionOutcome::NeverEstablished => backoff.next_pause(),
         };
+
+        // A new session tells the server that the loans of the previous one are no longer in use.
         let paused = async {
             // The runtime's clock may run faster than the lease clock.
             while self.context.now() < self.claims_valid_until {
@@ -305,29 +369,27 @@ impl Supervisor {
         self.context.stopping.run_until_cancelled(paused).await;
     }
 
-    /// Makes one connection attempt. The error contains a human-readable reason and the refusal, if
-    /// there was one.
-    async fn dial(
-        &self,
-        endpoint: &str,
-        purpose: Purpose,
-    ) -> Result<Stream, (String, Option<ConnectError>)> {
-        let root = self.member.as_ref().map(|member| member.root);
+    /// Makes one connection attempt, and records a refusal for operators.
+    async fn dial(&self, endpoint: &str, purpose: Purpose) -> Result<Stream, DialFailure> {
+        let root = self.root();
         if let Some(conflict) = self.cluster.conflict() {
             self.cluster.on_refusal(root, endpoint, conflict.clone());
-            return Err((conflict.to_string(), None));
+            let why = conflict.to_string();
+            return Err(DialFailure { why, refusal: None });
         }
+
         let dialed = tokio::time::timeout(ATTEMPT, self.cluster.dial(endpoint, purpose)).await;
         let (why, refusal) = match dialed {
             Ok(Ok(stream)) => return Ok(stream),
             Ok(Err(error)) => (error.to_string(), error.decided(endpoint)),
             Err(_) => (Transport::describe_timeout(endpoint, ATTEMPT), None),
         };
+
         match refusal.clone() {
             Some(refusal) => self.cluster.on_refusal(root, endpoint, refusal),
             None => self.cluster.on_unreachable(endpoint),
         }
-        Err((why, refusal))
+        Err(DialFailure { why, refusal })
     }
 
     /// Offers the session a new connection whenever it has none. Never returns.
@@ -338,34 +400,38 @@ impl Supervisor {
         backoff: &mut Backoff,
     ) {
         let endpoint = &peer.name;
-        let mut seen = connectivity.subscribe();
+        let mut states = connectivity.subscribe();
         loop {
             // This cannot fail, because the sender outlives this call.
-            let _ = seen
-                .wait_for(|now| matches!(now, Connectivity::Broken(_)))
+            let _ = states
+                .wait_for(|state| matches!(state, Connectivity::Broken(_)))
                 .await;
+
             // Reset the backoff. Only an established session can break, so the previous attempt
             // succeeded.
             backoff.reset();
-            while matches!(*seen.borrow(), Connectivity::Broken(_)) {
+            while matches!(*states.borrow(), Connectivity::Broken(_)) {
                 let mut pause = backoff.next_pause();
-                if seen.borrow().was_refused() {
+                if states.borrow().was_refused() {
                     pause = pause.min(PAUSE_AFTER_REFUSAL);
                 }
                 tokio::time::sleep(pause).await;
+
                 match self.dial(endpoint, Purpose::Resumption).await {
                     Ok(stream) if connectivity.send_if_modified(Connectivity::on_dialed) => {
+                        // The session's task sends the `Hello`. Wait for its result before dialing
+                        // again.
                         peer.offer(self.pending(stream));
-                        let _ = seen
-                            .wait_for(|now| !matches!(now, Connectivity::Calling(_)))
+                        let _ = states
+                            .wait_for(|state| !matches!(state, Connectivity::Resuming(_)))
                             .await;
-                        if matches!(*seen.borrow(), Connectivity::Broken(_)) {
+                        if matches!(*states.borrow(), Connectivity::Broken(_)) {
                             // The address may lead to another member of the cluster.
                             Transport::avoid_last_route(endpoint);
                         }
                     }
                     Ok(_) => {}
-                    Err((error, _)) => {
+                    Err(DialFailure { why: error, .. }) => {
                         tracing::debug!(target: LOG_TARGET, endpoint, error, "no connection")
                     }
                 }
@@ -396,8 +462,9 @@ impl Supervisor {
             window: WINDOW,
             patience: ATTEMPT,
         };
+
         let session = DebtorSession::connect(context.now(), config);
-        let root = self.member.as_ref().map(|member| member.root);
+        let root = self.root();
         let session = match context.client.get() {
             Some(client) => client.prepare(session, root, context.domain()),
             None if self.server.is_some() => session.for_relay(),
@@ -410,12 +477,12 @@ impl Supervisor {
         }
 
         let id = context.peers.fresh_id();
-        let known = (endpoint.to_owned(), Identity::anonymous());
         Peer::new(
             &context.node_state,
             id,
             Incarnation::default(),
-            known,
+            endpoint.to_owned(),
+            Identity::anonymous(),
             Session::Debtor(session),
         )
     }
@@ -428,13 +495,13 @@ impl Supervisor {
     }
 
     /// Publishes the new connection state and returns the previous one.
-    fn set(&self, phase: ClientPhase) -> ClientPhase {
-        set(&self.phase, &self.cluster, self.member.as_ref(), phase)
+    fn publish_phase(&self, phase: ClientPhase) -> ClientPhase {
+        publish_phase(&self.phase, &self.cluster, self.member.as_ref(), phase)
     }
 
-    fn note(&self, last: String) {
+    fn report_failure(&self, last: String) {
         let text = last.clone();
-        let former = self.set(ClientPhase::Connecting {
+        let former = self.publish_phase(ClientPhase::Connecting {
             last,
             refused: None,
         });
@@ -450,27 +517,30 @@ impl Supervisor {
         }
     }
 
-    /// Runs one session until it is terminated. Returns its outcome and the server's refusal, if
-    /// any.
-    async fn session(
+    /// Runs one session until it is terminated, and until no debtor uses its credit.
+    async fn run_session(
         &mut self,
         peer: &Arc<Peer>,
         first: Option<PendingConnection>,
-        mut events: ClientHandler,
+        mut handler: ClientHandler,
         backoff: &mut Backoff,
-    ) -> (SessionOutcome, Option<ConnectError>) {
-        let (connectivity, left) = (events.connectivity.clone(), events.left.subscribe());
+    ) -> SessionEnd {
+        let connectivity = handler.connectivity.clone();
+        let left = handler.left.subscribe();
         let ends = first.as_ref().and_then(|first| first.stream.ends());
+
+        // Only the first two branches complete. The others support the session while it runs.
         let mut departure = None;
         tokio::select! {
             biased;
-            () = peer.run(first, &mut events) => {}
+            () = peer.run(first, &mut handler) => {}
             () = has_left(left.clone()) => {}
             () = self.redial(peer, &connectivity, backoff) => {}
             () = self.check_while_waiting(peer) => {}
             () = self.cluster.present_renewed_certificates(&peer.name) => {}
             () = self.watch(peer, connectivity.subscribe(), left, &mut departure) => {}
         }
+
         self.context.peers.remove(peer.id);
         self.context.queries.on_session_end(peer.id);
         if let Some((_, socket)) = ends
@@ -481,13 +551,15 @@ impl Supervisor {
 
         self.claims_valid_until = peer
             .lease()
-            .map_or(Time::ZERO, |it| it.claims_valid_until());
-        self.become_member(&events);
+            .map_or(Time::ZERO, |lease| lease.claims_valid_until());
+        self.become_member(&handler);
+
+        // A relay's next session would free the credit that its debtors may still be using.
         if self.has_left() {
             // The member has left the cluster, so there is no longer a reason to suspend the
             // debtors' lease renewals.
             self.renewals.allow();
-        } else if events.outcome != SessionOutcome::NeverEstablished {
+        } else if handler.outcome != SessionOutcome::NeverEstablished {
             let departure = departure.unwrap_or_else(|| match self.member {
                 Some(_) => self.renewals.dismissed_debtors(),
                 None => self.renewals.dismiss_debtors(),
@@ -504,37 +576,31 @@ impl Supervisor {
                 () = self.context.stopping.cancelled() => {}
             }
         }
-        self.creditor = events.creditor;
-        (events.outcome, events.refused)
+        self.creditor = handler.creditor;
+        SessionEnd {
+            outcome: handler.outcome,
+            refusal: handler.refused,
+        }
     }
 
     /// If the initial session turned out to be with a cluster member, binds all later sessions to
     /// that member.
-    fn become_member(&mut self, events: &ClientHandler) {
-        if self.member.is_none() && events.member.is_some() {
-            self.member.clone_from(&events.member);
-            self.phase = events.phase.clone();
-            if let Some(address) = self.cluster.address(events.member.as_ref().map(|m| m.root)) {
+    fn become_member(&mut self, handler: &ClientHandler) {
+        if self.member.is_none() && handler.member.is_some() {
+            self.member.clone_from(&handler.member);
+            self.phase = handler.phase.clone();
+            if let Some(address) = self
+                .cluster
+                .address(handler.member.as_ref().map(|member| member.root))
+            {
                 self.endpoints = vec![address];
             }
         }
     }
 }
 
-/// Returns the more significant of two refusals. A permanent refusal outranks a temporary one.
-/// Otherwise the first one is returned.
-fn more_significant(
-    one: Option<ConnectError>,
-    other: Option<ConnectError>,
-) -> Option<ConnectError> {
-    match one {
-        Some(one) if one.may_pass() => other.filter(|other| !other.may_pass()).or(Some(one)),
-        one => one.or(other),
-    }
-}
-
 /// Publishes a session's new connection state and returns the previous one.
-fn set(
+fn publish_phase(
     own: &watch::Sender<ClientPhase>,
     cluster: &ClusterSessions,
     member: Option<&SupervisedMember>,

@@ -48,8 +48,11 @@ pub(crate) async fn ask_for_view(
 ) -> std::io::Result<Option<Arc<View>>> {
     let dialed = transport.dial(endpoint).await;
     let stream = dialed.map_err(std::io::Error::other)?;
+
     // Record the connection, because the endpoint may be this node itself.
-    let _call = context.self_connections.note(&stream);
+    let _outgoing = context.self_connections.note(&stream);
+
+    // The session number 0 marks a request for the view.
     let hello = Hello {
         version: WIRE_VERSION,
         name: context.name.clone().into_bytes(),
@@ -67,14 +70,17 @@ pub(crate) async fn ask_for_view(
         wall_nanos: 0,
         body: Body::Hello(hello),
     };
-    let (mut codec, mut bytes) = (PacketCodec::new(), BytesMut::new());
-    let wrong = std::io::Error::other;
-    codec.encode(&packet, &mut bytes).map_err(wrong)?;
+    let mut codec = PacketCodec::new();
+    let mut bytes = BytesMut::new();
+    let to_io_error = std::io::Error::other;
+    codec.encode(&packet, &mut bytes).map_err(to_io_error)?;
     stream.write_all(&bytes).await?;
+
+    // A view can exceed the frame limit for peers without a session.
     bytes.clear();
     codec.on_session();
     loop {
-        if let Some(packet) = codec.decode(&mut bytes).map_err(wrong)? {
+        if let Some(packet) = codec.decode(&mut bytes).map_err(to_io_error)? {
             return Ok(match packet.body {
                 Body::View(view) => Some(view),
                 _ => None,

@@ -161,25 +161,30 @@ impl ClusterSessions {
         let mut queries = TaskSet::default();
         for index in 0..self.endpoints.len() {
             let cluster = Arc::clone(self);
-            queries.spawn(async move {
-                let endpoint = &cluster.endpoints[index];
-                let mut routes = TaskSet::default();
-                let all = cluster.transport.routes_to(endpoint).await;
-                for (_, route) in all.into_iter().skip(usize::from(index == 0)) {
-                    let (context, endpoint) = (Arc::clone(&cluster.context), endpoint.clone());
-                    routes.spawn(async move {
-                        let view = timeout(ATTEMPT, ask_for_view(&context, &route, &endpoint));
-                        matches!(view.await, Ok(Ok(Some(_)))).then_some(route)
-                    });
-                }
-                Some((index, first_answer(routes).await?))
-            });
+            queries.spawn(async move { Some((index, cluster.responsive_route(index).await?)) });
         }
+
         let Some((index, route)) = first_answer(queries).await else {
             return pending().await;
         };
         route.prefer_route(&self.endpoints[index]);
         index
+    }
+
+    /// Returns the route to the endpoint at `index` that is quickest to return a view.
+    async fn responsive_route(&self, index: usize) -> Option<Transport> {
+        let endpoint = &self.endpoints[index];
+        let routes = self.transport.routes_to(endpoint).await;
+
+        let mut queries = TaskSet::default();
+        for (_, route) in routes.into_iter().skip(usize::from(index == 0)) {
+            let (context, endpoint) = (Arc::clone(&self.context), endpoint.clone());
+            queries.spawn(async move {
+                let view = timeout(ATTEMPT, ask_for_view(&context, &route, &endpoint));
+                matches!(view.await, Ok(Ok(Some(_)))).then_some(route)
+            });
+        }
+        first_answer(queries).await
     }
 }
 

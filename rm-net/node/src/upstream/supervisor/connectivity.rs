@@ -13,7 +13,7 @@ pub(super) enum Connectivity {
     /// The session has no connection.
     Broken(Outage),
     /// The session is waiting for the `Welcome` packet on a new connection.
-    Calling(Outage),
+    Resuming(Outage),
     /// The session cannot be resumed.
     Over,
 }
@@ -49,14 +49,14 @@ impl Connectivity {
 
     /// Records that a relay does not know the session.
     pub(super) const fn on_refused(&mut self) {
-        if let Self::Calling(outage) = self {
+        if let Self::Resuming(outage) = self {
             outage.was_refused = true;
         }
     }
 
     const fn outage(self) -> Option<Outage> {
         match self {
-            Self::Broken(outage) | Self::Calling(outage) => Some(outage),
+            Self::Broken(outage) | Self::Resuming(outage) => Some(outage),
             Self::Connected | Self::Over => None,
         }
     }
@@ -87,7 +87,7 @@ impl Connectivity {
         let Self::Broken(outage) = *self else {
             return false;
         };
-        *self = Self::Calling(outage);
+        *self = Self::Resuming(outage);
         true
     }
 }

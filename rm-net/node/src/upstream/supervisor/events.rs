@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rm_core::cluster::Route;
 use rm_core::error::LostReason;
-use rm_core::id::{Boot, NodeId, ResourceKey};
+use rm_core::id::{NodeId, ResourceKey};
 use rm_core::runtime::{Domain, Host as _};
 use rm_core::session::packet::{Body, Packet, SemaphoreNotice, Welcome};
 use rm_core::session::{
@@ -18,7 +18,10 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::connectivity::{Connectivity, Outage};
-use super::{ClientPhase, SessionOutcome, SupervisedMember, Supervisor, own_phase, set};
+use super::{
+    ClientPhase, CreditorProcess, SessionOutcome, SupervisedMember, Supervisor, own_phase,
+    publish_phase,
+};
 use crate::context::NodeContext;
 use crate::error::ConnectError;
 use crate::peer::{Extended, Handler, Peer, ProtocolResult};
@@ -48,8 +51,8 @@ pub(super) struct ClientHandler {
     violation: Option<String>,
     /// The error that broke the connection, if any.
     io_error: Option<String>,
-    /// The name and boot ID of the most recent creditor.
-    pub(super) creditor: Option<(Vec<u8>, Boot)>,
+    /// The most recent creditor.
+    pub(super) creditor: Option<CreditorProcess>,
     server: Option<Arc<Server>>,
     cluster: Arc<ClusterSessions>,
     renewals: RenewalHold,
@@ -138,7 +141,10 @@ impl ClientHandler {
         self.connectivity.send_replace(broken);
         self.outcome = SessionOutcome::Established;
         self.lease = welcome.lease;
-        self.creditor = Some((welcome.name, welcome.boot));
+        self.creditor = Some(CreditorProcess {
+            name: welcome.name,
+            boot: welcome.boot,
+        });
         self
     }
 
@@ -170,7 +176,7 @@ impl ClientHandler {
                     "reconnecting"
                 );
                 self.cluster.stay_until_settled();
-                self.set(ClientPhase::Connecting {
+                self.publish_phase(ClientPhase::Connecting {
                     last: self.reason(&why),
                     refused: None,
                 });
@@ -191,7 +197,7 @@ impl ClientHandler {
                     "the session cannot continue"
                 );
                 self.withhold_renewals();
-                self.set(ClientPhase::Connecting {
+                self.publish_phase(ClientPhase::Connecting {
                     last: self.reason(&why),
                     refused: None,
                 });
@@ -242,7 +248,7 @@ impl ClientHandler {
         }
         // A permanent refusal is reported only after the other endpoints have been tried too.
         let refused = self.refused.clone().filter(ConnectError::may_pass);
-        self.set(ClientPhase::Connecting {
+        self.publish_phase(ClientPhase::Connecting {
             last: self.reason(why),
             refused,
         });
@@ -278,7 +284,10 @@ impl ClientHandler {
         });
 
         // A restarted relay, unlike a root, may issue lower loan IDs than before.
-        let former = self.creditor.replace((welcome.name, welcome.boot));
+        let former = self.creditor.replace(CreditorProcess {
+            name: welcome.name,
+            boot: welcome.boot,
+        });
         if former.is_some() && former != self.creditor && self.member.is_none() {
             domain.on_creditor_replaced();
         }
@@ -301,7 +310,7 @@ impl ClientHandler {
         if let Some(socket) = self.peer.remote_address() {
             Transport::confirm_address(&self.endpoint, socket);
         }
-        self.set(ClientPhase::Connected {
+        self.publish_phase(ClientPhase::Connected {
             peer: self.peer.id,
             lease: self.lease,
         });
@@ -365,19 +374,19 @@ impl ClientHandler {
         }
     }
 
-    fn set(&self, phase: ClientPhase) {
-        set(&self.phase, &self.cluster, self.member.as_ref(), phase);
+    fn publish_phase(&self, phase: ClientPhase) {
+        publish_phase(&self.phase, &self.cluster, self.member.as_ref(), phase);
     }
 }
 
 impl Handler for ClientHandler {
     fn is_resuming(&self) -> bool {
-        matches!(*self.connectivity.borrow(), Connectivity::Calling(_))
+        matches!(*self.connectivity.borrow(), Connectivity::Resuming(_))
     }
 
     // A load balancer or a name with several addresses may have chosen another relay. A cluster
     // member answers such a connection with its view.
-    fn doubts_gone(&self) -> bool {
+    fn gone_may_be_foreign(&self) -> bool {
         self.is_resuming() && self.member.is_none() && self.peer.remote_address().is_some()
     }
 
