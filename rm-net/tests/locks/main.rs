@@ -1,5 +1,6 @@
 //! Tests of the lock types, user-defined resource types and examples over real sockets.
 
+mod conversions;
 mod custom_types;
 mod deadlocks;
 mod dlm;

@@ -458,7 +458,7 @@ fn want() -> impl Strategy<Value = Want<Opaque>> {
         credit(),
         any::<bool>(),
         deadline,
-        note(),
+        request_note(),
     )
         .prop_map(|(order, version, level, try_only, deadline, note)| Want {
             order,
@@ -471,15 +471,20 @@ fn want() -> impl Strategy<Value = Want<Opaque>> {
 }
 
 fn steps() -> impl Strategy<Value = Steps<Opaque>> {
-    let step = (order(), credit(), any::<bool>(), any::<bool>(), note()).prop_map(
-        |(order, keep, try_only, whole, note)| Step {
+    let step = (
+        order(),
+        credit(),
+        any::<bool>(),
+        any::<bool>(),
+        request_note(),
+    )
+        .prop_map(|(order, keep, try_only, whole, note)| Step {
             order,
             keep,
             try_only,
             whole,
             note,
-        },
-    );
+        });
     vec(step, 0..4).prop_map(Into::into)
 }
 
@@ -554,6 +559,14 @@ fn note() -> impl Strategy<Value = Option<Arc<Note>>> {
             }
         },
     ))
+}
+
+fn request_note() -> impl Strategy<Value = Option<Arc<Note>>> {
+    let extended = option::weighted(0.1, vec(any::<u8>(), 241..260));
+    (note(), extended).prop_map(|(note, extended)| match extended {
+        Some(extended) => note.map(|note| note.with_conversion(&extended)),
+        None => note,
+    })
 }
 
 fn credit() -> impl Strategy<Value = Opaque> {

@@ -751,7 +751,8 @@ pub struct Note {
     pub transaction: ::core::option::Option<Order>,
     /// For a conversion, at most 240 bytes: the length of the first level in one byte, the level to
     /// which it converts, and the level held by it and by the conversions that wait for it. If the
-    /// field is empty, any younger conversion that holds credit needed by this one is denied.
+    /// request has neither this field nor an `extended_conversion`, any younger conversion that holds
+    /// credit needed by this one is denied.
     #[prost(bytes = "bytes", tag = "6")]
     pub conversion: ::prost::bytes::Bytes,
 }
@@ -777,6 +778,12 @@ pub struct Want {
     /// An optional description of the request.
     #[prost(message, optional, tag = "6")]
     pub note: ::core::option::Option<Note>,
+    /// Replaces `note.conversion` if that is too short, or if the conversion adds shares. It has 241
+    /// to 903,168 bytes: one byte, the lengths of the two levels as varints, the levels, and padding.
+    /// The first byte is 0 if the conversion adds only whole components, 1 if its shares are below
+    /// 1/65,536 of their components, and 2 for larger shares.
+    #[prost(bytes = "bytes", tag = "16")]
+    pub extended_conversion: ::prost::bytes::Bytes,
 }
 /// Creditor to debtor: adds credit to a loan.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -941,6 +948,9 @@ pub struct Step {
     /// An optional description of the request.
     #[prost(message, optional, tag = "5")]
     pub note: ::core::option::Option<Note>,
+    /// As in a `Want`. The sender omits the descriptions that would make the frame too large.
+    #[prost(bytes = "bytes", tag = "6")]
+    pub extended_conversion: ::prost::bytes::Bytes,
 }
 /// Creditor to debtor: raises the fencing token limit.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

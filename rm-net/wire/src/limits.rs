@@ -15,7 +15,7 @@ pub use rm_core::cluster::{LEDGER_LOANS_MAX, PART_LEDGERS_MAX, PAST_MAX, RUNS_MA
 pub use rm_core::id::{CONVERSION_BYTES_MAX, NAME_BYTES_MAX, NOTE_BYTES_MAX};
 pub use rm_core::inspect::{EDGES_MAX, ENTRIES_MAX, LIST_MAX, TOP_MAX};
 pub use rm_core::ledger::LEDGER_WAITING_MAX;
-pub use rm_core::message::{BLOCKERS_MAX, CREDIT_BYTES_MAX};
+pub use rm_core::message::{BLOCKERS_MAX, CREDIT_BYTES_MAX, EXTENDED_CONVERSION_BYTES_MAX};
 pub use rm_core::session::packet::CAPITAL_BYTES_MAX;
 pub use rm_core::value::VALUE_BYTES_MAX;
 pub use rm_core::view::MEMBERS_MAX;
@@ -77,6 +77,11 @@ pub(super) const fn name(field: &'static str, bytes: &[u8]) -> Result<(), WireEr
 
 pub(super) const fn conversion(bytes: &[u8]) -> Result<(), WireError> {
     length("Note.conversion", bytes.len(), 0, CONVERSION_BYTES_MAX)
+}
+
+pub(super) const fn extended_conversion(bytes: &[u8]) -> Result<(), WireError> {
+    let (min, max) = (CONVERSION_BYTES_MAX + 1, EXTENDED_CONVERSION_BYTES_MAX);
+    length("extended_conversion", bytes.len(), min, max)
 }
 
 pub(super) const fn credit(field: &'static str, bytes: &[u8]) -> Result<(), WireError> {

@@ -70,7 +70,7 @@ fn message(message: pb::item::Message) -> Result<Message<Opaque>, WireError> {
                 .deadline_nanos
                 .map(|nanos| duration("Want.deadline", nanos))
                 .transpose()?,
-            note: note(want.note)?,
+            note: request_note(want.note, &want.extended_conversion)?,
         }),
         In::Grant(grant) => Message::Grant(Grant {
             loan: loan("Grant.loan", grant.loan)?,
@@ -185,7 +185,7 @@ fn steps(steps: Vec<pb::Step>) -> Result<Steps<Opaque>, WireError> {
             keep: credit("Step.keep", &step.keep)?,
             try_only: step.try_only,
             whole: step.whole,
-            note: note(step.note)?,
+            note: request_note(step.note, &step.extended_conversion)?,
         })
     };
     steps.into_iter().map(step).collect()
@@ -274,6 +274,16 @@ pub(super) fn note(note: Option<pb::Note>) -> Result<Option<Arc<Note>>, WireErro
         Some(born) => note.part_of(order("Note.transaction", Some(born))?),
         None => note,
     }))
+}
+
+/// Converts the note of a want or a step, and adds the extended description of its conversion.
+fn request_note(plain: Option<pb::Note>, extended: &[u8]) -> Result<Option<Arc<Note>>, WireError> {
+    let plain = note(plain)?;
+    if extended.is_empty() {
+        return Ok(plain);
+    }
+    limits::extended_conversion(extended)?;
+    Ok(plain.map(|note| note.with_conversion(extended)))
 }
 
 pub(super) fn credit(field: &'static str, bytes: &Bytes) -> Result<Opaque, WireError> {

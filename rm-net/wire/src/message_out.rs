@@ -11,8 +11,8 @@ use rm_core::session::packet::{Item, StatedCapital};
 use rm_core::value::Value;
 
 use super::limits::{
-    self, BLOCKERS_MAX, CAPITAL_BYTES_MAX, DURATION_MAX, NOTE_BYTES_MAX, STEPS_MAX, TEXT_BYTES_MAX,
-    VALUE_BYTES_MAX,
+    self, BLOCKERS_MAX, CAPITAL_BYTES_MAX, CREDIT_BYTES_MAX, DURATION_MAX, NOTE_BYTES_MAX,
+    STEPS_MAX, TEXT_BYTES_MAX, VALUE_BYTES_MAX,
 };
 use super::{WireError, generated as pb};
 
@@ -140,6 +140,7 @@ fn message(message: &Message<Opaque>) -> Result<pb::item::Message, WireError> {
             try_only: want.try_only,
             deadline_nanos: want.deadline.map(duration),
             note: note(want.note.as_ref())?,
+            extended_conversion: bytes(extended_conversion(want.note.as_deref())),
         }),
     })
 }
@@ -165,16 +166,37 @@ pub(super) fn value(value: Option<&Value>) -> Result<Option<pb::Value>, WireErro
 
 fn steps(field: &'static str, steps: &[Step<Opaque>]) -> Result<Vec<pb::Step>, WireError> {
     limits::count(field, steps.len(), STEPS_MAX)?;
+
+    // Extended descriptions may use the space that the amounts leave. The oldest come first.
+    let amounts: usize = steps.iter().map(|step| step.keep.0.len()).sum();
+    let mut space = (STEPS_MAX * CREDIT_BYTES_MAX).saturating_sub(amounts);
+
     let step = |step: &Step<Opaque>| {
+        let description = extended_conversion(step.note.as_deref());
+        let description = if description.len() <= space {
+            description
+        } else {
+            &[]
+        };
+        space -= description.len();
         Ok(pb::Step {
             order: order(&step.order),
             keep: credit("Step.keep", &step.keep)?,
             try_only: step.try_only,
             whole: step.whole,
             note: note(step.note.as_ref())?,
+            extended_conversion: bytes(description),
         })
     };
     steps.iter().map(step).collect()
+}
+
+/// Returns the extended description of a conversion, or no bytes if the note has none.
+fn extended_conversion(note: Option<&Note>) -> &[u8] {
+    let is_extended = |conversion: &&[u8]| limits::extended_conversion(conversion).is_ok();
+    note.and_then(Note::conversion)
+        .filter(is_extended)
+        .unwrap_or_default()
 }
 
 fn blockers(field: &'static str, blockers: &[Blocker]) -> Result<Vec<pb::Blocker>, WireError> {

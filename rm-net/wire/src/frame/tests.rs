@@ -162,6 +162,35 @@ fn items_too_large_for_one_frame_are_split() {
 }
 
 #[test]
+fn recall_omits_the_extended_descriptions_that_exceed_its_frame() {
+    let description = vec![1; rm_core::message::EXTENDED_CONVERSION_BYTES_MAX];
+    let mut item = largest_item();
+    let Message::Grant(grant) = &mut item.message else {
+        panic!("expected a grant");
+    };
+    for step in &mut grant.steps[1..] {
+        step.keep = Opaque::default();
+        step.note = step
+            .note
+            .take()
+            .map(|note| note.with_conversion(&description));
+    }
+
+    let received = joined(1, through(&data(1, vec![item])));
+    let Message::Grant(grant) = &received[0].message else {
+        panic!("expected a grant");
+    };
+    let is_described = |&index: &usize| {
+        grant.steps[index]
+            .note
+            .as_deref()
+            .and_then(Note::conversion)
+            == Some(&description[..])
+    };
+    assert_eq!((0..STEPS_MAX).filter(is_described).collect::<Vec<_>>(), [1]);
+}
+
+#[test]
 fn items_near_the_frame_limit_are_all_sent() {
     let mut items = vec![largest_item(), returning(0, 1_000)];
     let mut buffer = BytesMut::new();
