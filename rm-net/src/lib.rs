@@ -31,7 +31,7 @@
 //! | Survive the loss of a lock | [`LostReason`], [`LossSignal`], [`Guarded`], [`fenced_file`] |
 //! | Define a lock type | [`lock_type!`], [`Lock`], and the methods of its [guard](types::lock::Guard) |
 //! | Define a resource type | [`ResourceType`](framework::resource::ResourceType), [`Credit`](framework::credit::Credit) |
-//! | Test without a server | [`Node::in_process`] |
+//! | Test without a server | [`Client::in_process`] |
 //! | Run or manage a server | [`Node::builder`], [`Operator`] |
 //!
 //! This crate re-exports every type that its API uses. The common ones are at the top level, and

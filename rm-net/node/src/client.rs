@@ -63,7 +63,7 @@ pub const DEFAULT_ENDPOINT: &str = "127.0.0.1:7600";
 ///
 /// Leases use the system clock even when tokio's clock is paused (`start_paused`). In such tests,
 /// `tokio::time::timeout` expires as soon as the test is idle, even if it is waiting for a lock.
-/// Use [`Node::in_process`](crate::Node::in_process) there, which follows tokio's clock.
+/// Use [`in_process`](Self::in_process) there, which follows tokio's clock.
 ///
 /// # Shutdown
 ///
@@ -102,6 +102,8 @@ pub struct Client {
 #[derive(Clone, Debug)]
 enum ClientBackend {
     Network(ClientSessions),
+    /// The client has all credit itself.
+    InProcess(Arc<NodeContext>),
     Model(Arc<ModelClient>),
 }
 
@@ -170,24 +172,45 @@ impl Client {
         Self::builder().endpoint(endpoint).connect()
     }
 
+    /// Creates a client that needs no server, for the unit tests of code that uses a `Client`.
+    ///
+    /// The client grants all locks itself, and uses no network, files or leases. Its clones share
+    /// those locks, whereas each call creates a separate set. If tokio's clock is paused
+    /// (`start_paused`), timeouts follow that clock. For custom resource types, use
+    /// [`ClientBuilder::in_process`].
+    ///
+    /// Objects need a server, so the methods for object transactions and operations panic.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// let client = rm_net::Client::in_process();
+    /// let _guard = client.rw_lock("volumes/42").write_owned().blocking()?;
+    /// assert!(client.clone().rw_lock("volumes/42").try_read_owned().blocking().is_err());
+    /// # Ok::<(), rm_net::AcquireError>(())
+    /// ```
+    #[must_use]
+    pub fn in_process() -> Self {
+        Self::builder().in_process()
+    }
+
     /// Returns a builder for setting the client's name, multiple endpoints and other options.
     #[must_use]
     pub fn builder() -> ClientBuilder {
         ClientBuilder::new()
     }
 
-    lock_constructors!(
-        " # let dir = tempfile::tempdir()?;
- # let server = rm_net::Node::builder().listen(\"127.0.0.1:0\").data_dir(dir.path()).start().await?;
- # let endpoint = server.local_addr().expect(\"it listens\").to_string();
- let locks = rm_net::Client::connect(&endpoint).await?;"
-    );
+    lock_constructors!(" let locks = rm_net::Client::in_process();");
 
     /// Returns the client's connections, which the method `caller` needs.
     #[track_caller]
     pub(crate) fn sessions(&self, caller: &str) -> &ClientSessions {
         match &self.backend {
             ClientBackend::Network(sessions) => sessions,
+            ClientBackend::InProcess(_) => panic!(
+                "`Client::{caller}` needs a server, which an in-process client does not have; start \
+                 one with `Node::builder`"
+            ),
             ClientBackend::Model(_) => panic!(
                 "`Client::{caller}` is not supported in a model, which simulates only locks; put \
                  the call behind a trait"
@@ -216,10 +239,11 @@ impl Client {
     /// summed, and the gauges come from the client that published last.
     #[cfg(feature = "metrics")]
     pub fn publish_metrics(&self) {
-        if let ClientBackend::Network(sessions) = &self.backend
+        if let ClientBackend::Network(ClientSessions { context, .. })
+        | ClientBackend::InProcess(context) = &self.backend
             && !self.is_inherited()
         {
-            crate::telemetry::publish(&[sessions.context.counted(&self.domain)]);
+            crate::telemetry::publish(&[context.counted(&self.domain)]);
         }
     }
 
@@ -229,6 +253,9 @@ impl Client {
     ///
     /// Fails if the client is not connected, or if the server does not respond within 5 s.
     pub async fn inspect(&self, query: Query) -> Result<Answer, InspectError> {
+        if let ClientBackend::InProcess(_) = self.backend {
+            return Err(InspectError::Unavailable);
+        }
         let sessions = self.sessions("inspect");
         let asked = sessions
             .context
@@ -271,10 +298,16 @@ impl Client {
             .await
     }
 
-    /// Returns `true` if the client currently has a session with the server.
+    /// Returns `true` if the client currently has a session with the server. An
+    /// [in-process](Self::in_process) client counts as connected until it is closed.
     #[must_use]
     pub fn is_connected(&self) -> bool {
-        self.lease().is_some()
+        match &self.backend {
+            ClientBackend::InProcess(context) => {
+                !self.is_inherited() && !context.stopping.is_cancelled()
+            }
+            ClientBackend::Network(_) | ClientBackend::Model(_) => self.lease().is_some(),
+        }
     }
 
     /// Returns the reason why a server currently refuses to reconnect this client, if one does.
@@ -285,7 +318,9 @@ impl Client {
     pub fn refusal(&self) -> Option<ConnectError> {
         match &self.backend {
             ClientBackend::Network(sessions) if !self.is_inherited() => sessions.cluster.refusal(),
-            ClientBackend::Network(_) | ClientBackend::Model(_) => None,
+            ClientBackend::Network(_) | ClientBackend::InProcess(_) | ClientBackend::Model(_) => {
+                None
+            }
         }
     }
 
@@ -306,6 +341,7 @@ impl Client {
         }
         let sessions = match &self.backend {
             ClientBackend::Network(sessions) => sessions,
+            ClientBackend::InProcess(_) => return None,
             ClientBackend::Model(client) => return client.lease(),
         };
         match *sessions.phase.borrow() {
@@ -319,6 +355,7 @@ impl Client {
     pub fn name(&self) -> &str {
         match &self.backend {
             ClientBackend::Network(sessions) => &sessions.context.name,
+            ClientBackend::InProcess(context) => &context.name,
             ClientBackend::Model(client) => &client.name,
         }
     }

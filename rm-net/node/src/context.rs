@@ -12,6 +12,7 @@ pub(crate) mod first_loans;
 pub(crate) mod hold_checks;
 mod host;
 mod idle_credit;
+pub(crate) mod in_process;
 mod limit_warnings;
 pub(crate) mod locks;
 pub(crate) mod maintenance;

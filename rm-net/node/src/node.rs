@@ -6,15 +6,14 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rm_core::access::Rules;
-use rm_core::runtime::{Domain, Role, Scope, ShutdownReport, Totals};
+use rm_core::runtime::{Domain, Scope, ShutdownReport, Totals};
 use rm_core::wait_histogram::Waits;
 use tokio::sync::watch;
 
-use crate::context::domain::{DomainLimits, start, start_with_host};
+use crate::context::domain::TRY_LIMIT;
 use crate::context::locks::lock_constructors;
-use crate::context::runtime_clock::RuntimeClock;
 use crate::context::types::TypeList;
-use crate::context::{NodeContext, maintenance};
+use crate::context::{NodeContext, in_process};
 #[cfg(feature = "etcd")]
 use crate::node::member::ClusterMember;
 use crate::server::Server;
@@ -34,9 +33,6 @@ pub use self::builder::NodeBuilder;
 
 const LOG_TARGET: &str = "rm_net::node";
 
-/// Maximum time that a `try` request waits for peers. Servers also cap it at an eighth of the
-/// lease.
-const TRY_LIMIT: Duration = Duration::from_secs(1);
 /// How long a stopping node waits for its disconnect messages to be sent.
 const STOPPING: Duration = Duration::from_secs(1);
 
@@ -138,32 +134,7 @@ impl Node {
     }
 
     fn alone(types: &TypeList, name: &str, threads: Threads) -> Self {
-        let context = NodeContext::new(name, Executor::for_standalone(threads));
-        context.node_state.set_epoch(1);
-        let role = Role::Root {
-            epoch: 1,
-            grace: false,
-        };
-        let mut settings = DomainLimits::default().settings(&context);
-        settings.owner = settings.owner.with_try_limit(TRY_LIMIT);
-        let domain = match RuntimeClock::for_node(&context, threads) {
-            Some(clock) => {
-                let domain = Domain::new(settings, role, Arc::<RuntimeClock>::clone(&clock));
-                let domain = start_with_host(&context, domain, types);
-                clock.start_timer();
-                domain
-            }
-            None => start(&context, settings, role, types),
-        };
-        context.observe_locally(&domain);
-        let maintained = Arc::clone(&context);
-        maintenance::run(&context, move || {
-            if let Some(domain) = maintained.domain().filter(Domain::needs_epoch) {
-                let next = maintained.node_state.epoch() + 1;
-                maintained.node_state.set_epoch(next);
-                domain.on_epoch(next);
-            }
-        });
+        let (context, domain) = in_process::start(types, name, threads);
         Self {
             domain,
             context,

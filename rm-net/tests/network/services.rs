@@ -122,3 +122,23 @@ async fn leader_of_the_recipe_steps_down_in_a_graceful_shutdown() {
             .is_ok()
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn in_process_client_follows_the_paused_clock() {
+    let client = Client::in_process();
+    let _guard = client.rw_lock("x").write_owned().await.expect("free");
+    let request = client.clone().rw_lock("x").write_owned().timeout(LEASE);
+    assert!(matches!(request.await, Err(AcquireError::Timeout { .. })));
+}
+
+#[tokio::test]
+async fn closing_an_in_process_client_ends_its_locks() {
+    let client = Client::in_process();
+    let guard = client.rw_lock("x").write_owned().await.expect("free");
+    assert_eq!(client.connected().await, Ok(()));
+
+    client.close().await;
+    assert!(!guard.is_valid() && !client.is_connected());
+    let denied = client.rw_lock("y").write_owned().await;
+    assert_eq!(denied.err(), Some(AcquireError::ShuttingDown));
+}

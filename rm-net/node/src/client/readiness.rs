@@ -45,7 +45,7 @@ impl Client {
                 let process = sessions.context.executor.process();
                 process.confine(sessions.wait_for_connection()).await == Some(true)
             }
-            ClientBackend::Model(_) => self.is_connected(),
+            ClientBackend::InProcess(_) | ClientBackend::Model(_) => self.is_connected(),
         };
         let outcome = is_connected.then_some(()).ok_or(ConnectError::Closed);
         self.domain.delay_at_exit(outcome).await

@@ -72,6 +72,11 @@ impl Client {
     pub async fn close(&self) {
         let sessions = match &self.backend {
             ClientBackend::Network(sessions) => sessions,
+            ClientBackend::InProcess(_) if self.is_inherited() => return,
+            ClientBackend::InProcess(context) => {
+                self.domain.shut_down();
+                return context.stopping.cancel();
+            }
             ClientBackend::Model(client) => return client.close(),
         };
         let closed = async {

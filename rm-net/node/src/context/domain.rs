@@ -12,6 +12,10 @@ use crate::context::types::TypeList;
 /// How long a timed-out request waits for the server to report what blocked the request.
 const ANSWER_LIMIT: Duration = Duration::from_millis(500);
 
+/// Maximum time that a `try` request waits for peers. Servers also cap it at an eighth of the
+/// lease.
+pub(crate) const TRY_LIMIT: Duration = Duration::from_secs(1);
+
 /// Overrides for a domain's default limits.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct DomainLimits {

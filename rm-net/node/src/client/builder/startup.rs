@@ -17,7 +17,7 @@ use crate::client::{Client, ClientBackend, ClientSessions, DEFAULT_ENDPOINT};
 use crate::context::client_options::ClientOptions;
 use crate::context::domain::{DomainLimits, start};
 use crate::context::promises::Proxy;
-use crate::context::{NodeContext, maintenance};
+use crate::context::{NodeContext, in_process, maintenance};
 use crate::data_dir::state_file::ClientStateFile;
 use crate::error::ConnectError;
 #[cfg(feature = "txn")]
@@ -41,6 +41,16 @@ const REFUSAL_TIMEOUT: Duration = Duration::from_millis(250);
 const FIRST_USE_TIME: Duration = Duration::from_secs(2);
 
 impl ClientBuilder {
+    /// Creates a client that needs no server, like [`Client::in_process`]. Only the name, the
+    /// registered types and [`without_thread`](Self::without_thread) apply.
+    #[must_use]
+    pub fn in_process(self) -> Client {
+        let name = self.name.unwrap_or_else(default_name);
+        let (context, domain) = in_process::start(&self.types, &name, self.threads);
+        let backend = ClientBackend::InProcess(context);
+        Client { domain, backend }
+    }
+
     /// Creates a client that holds locks for others, as the incarnation that `ticket` identifies.
     /// The client has no session yet.
     pub(crate) async fn create_proxy(
@@ -57,7 +67,6 @@ impl ClientBuilder {
         proxy: Option<Proxy>,
         ticket: Ticket,
     ) -> Result<Client, ConnectError> {
-        let default_name = || format!("{}/{}", host_name(), std::process::id());
         let name = self.name.take().unwrap_or_else(default_name);
         BadName::check(name.as_bytes())?;
         if self.startup == ClientStartup::FromEnvironment {
@@ -235,4 +244,8 @@ impl ClientBuilder {
         }
         domain
     }
+}
+
+fn default_name() -> String {
+    format!("{}/{}", host_name(), std::process::id())
 }
