@@ -624,6 +624,17 @@ pub enum LockAllError {
     },
 }
 
+impl LockAllError {
+    /// Returns `true` if the same request may succeed later. See [`AcquireError::is_temporary`].
+    #[must_use]
+    pub const fn is_temporary(&self) -> bool {
+        match self {
+            Self::Lock { why, .. } => why.is_temporary(),
+            Self::TooMany { .. } => false,
+        }
+    }
+}
+
 /// Converts the error for use with `?`, without the name of the lock.
 impl From<LockAllError> for AcquireError {
     fn from(error: LockAllError) -> Self {

@@ -116,6 +116,20 @@ fn invalid_name_is_reported_and_no_lock_is_held() {
 }
 
 #[test]
+fn busy_lock_is_temporary_and_too_many_locks_are_not() {
+    let world = World::root();
+    let _guard = step(world.lock("a").write_owned()).ready().expect("free");
+    let busy = step(try_lock_all(&world.domain, [LockSpec::read("a")])).ready();
+    assert!(busy.expect_err("busy").is_temporary());
+    assert!(
+        !LockAllError::TooMany {
+            names: LOCKS_MAX + 1
+        }
+        .is_temporary()
+    );
+}
+
+#[test]
 fn limit_applies_to_distinct_names() {
     let world = World::root();
     let names = |count: usize| (0..count).map(|one| LockSpec::read(one.to_string()));
