@@ -19,8 +19,8 @@ pub const NAME_BYTES_MAX: usize = 255;
 /// Maximum length of the label or mode in a [`Note`], in bytes. Longer strings are truncated.
 pub const NOTE_BYTES_MAX: usize = 128;
 
-/// Maximum length of the description of a conversion, in bytes. It lets the largest recall fit in
-/// one frame.
+/// Maximum length of the short description of a conversion, in bytes. It lets the largest recall fit
+/// in one frame.
 #[doc(hidden)]
 pub const CONVERSION_BYTES_MAX: usize = 240;
 
@@ -375,7 +375,7 @@ impl Note {
         self
     }
 
-    /// Adds the description of a conversion, of at most [`CONVERSION_BYTES_MAX`] bytes.
+    /// Adds the description of a conversion. It is extended if it exceeds [`CONVERSION_BYTES_MAX`].
     #[doc(hidden)]
     #[must_use]
     pub fn with_conversion(mut self: Arc<Self>, conversion: &[u8]) -> Arc<Self> {

@@ -12,7 +12,7 @@ use crate::access::Access;
 use crate::credit::{Classes, Credit, Level};
 use crate::effect::Effects;
 use crate::error::{LostReason, PeerMisbehaved};
-use crate::id::{Incarnation, LoanId, Order, PeerId, Version};
+use crate::id::{Incarnation, LoanId, Note, Order, PeerId, Version};
 use crate::message::{BLOCKERS_MAX, Blockers, Grant, Message, Refusal, Steps, Want};
 use crate::resource::{Lending, ResourceType};
 use crate::time::Time;
@@ -232,7 +232,11 @@ impl<T: ResourceType> Owner<T> {
             None => self.waiting.wants_of(from) < self.settings.wants_per_debtor_max,
         };
 
-        if !has_place || want.level.is_zero() || !self.is_possible(&want.level) {
+        // Each recall for the want would repeat its description.
+        let description = Note::conversion_of(want.note.as_ref()).unwrap_or_default();
+        let is_oversized = description.len() > Self::DESCRIPTION_BYTES_MAX;
+
+        if !has_place || is_oversized || want.level.is_zero() || !self.is_possible(&want.level) {
             return Some(Refusal::Refused);
         }
         self.is_shutting_down().then_some(Refusal::ShuttingDown)
