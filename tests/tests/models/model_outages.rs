@@ -99,6 +99,19 @@ fn outage_can_end_before_the_lease() {
 }
 
 #[test]
+fn connected_waits_through_an_outage() {
+    let failure = failure_of(Model::new().lease_loss(), async |first, _| {
+        let _guard = first.rw_lock("x").write_owned().await?;
+        sleep(SECOND).await;
+        let was_connected = first.client().is_connected();
+        first.client().connected().await.unwrap();
+        assert!(was_connected, "connected again");
+        Ok(())
+    });
+    assert!(failure.message.contains("connected again"), "{failure}");
+}
+
+#[test]
 fn request_without_a_timeout_waits_through_an_outage() {
     let failure = failure_of(Model::new().lease_loss(), async |first, _| {
         let start = Instant::now();

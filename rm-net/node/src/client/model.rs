@@ -24,6 +24,15 @@ impl ModelClient {
         is_connected.then_some(self.lease)
     }
 
+    /// Waits for the end of an outage. Returns `false` if the client is closed first.
+    pub(super) async fn wait_for_connection(&self) -> bool {
+        // The model's clock is simulated, and each check is a step of the search.
+        while self.lease().is_none() && !self.is_closed.load(Ordering::Relaxed) {
+            tokio::time::sleep(self.lease).await;
+        }
+        self.lease().is_some()
+    }
+
     pub(super) fn close(&self) {
         if let Some(monitor) = rm_core::monitor::current() {
             monitor.close(&self.name);

@@ -45,7 +45,8 @@ impl Client {
                 let process = sessions.context.executor.process();
                 process.confine(sessions.wait_for_connection()).await == Some(true)
             }
-            ClientBackend::InProcess(_) | ClientBackend::Model(_) => self.is_connected(),
+            ClientBackend::Model(client) => client.wait_for_connection().await,
+            ClientBackend::InProcess(_) => self.is_connected(),
         };
         let outcome = is_connected.then_some(()).ok_or(ConnectError::Closed);
         self.domain.delay_at_exit(outcome).await
