@@ -153,7 +153,7 @@ fn members() -> impl Strategy<Value = Arc<View>> {
             });
         members.collect::<Vec<_>>()
     });
-    let ancestors = proptest::option::of(vec(any::<u64>(), 0..3));
+    let ancestors = option::of(vec(any::<u64>(), 0..3));
     let parts = (any::<(u32, u32)>(), 1_u64..3_600, members, ancestors);
     parts.prop_map(|((epoch, founded), seconds, members, ancestors)| {
         let view = View::new(epoch, Duration::from_secs(seconds), members);
