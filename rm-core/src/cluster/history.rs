@@ -28,6 +28,7 @@ use std::sync::Arc;
 use super::lender::MissingValues;
 use super::pseudo_debtors::PseudoDebtors;
 use super::report::{DOUBTED_TYPES_MAX, ReportedPast};
+use super::reporting::ReportedHistory;
 use super::summary::NameSummary;
 use super::unclaimed::UnclaimedLoans;
 use crate::id::{PeerId, ResourceKey, TypeId};
@@ -207,13 +208,17 @@ impl History {
     pub(crate) fn activate(
         &mut self,
         now: Time,
-        others: Vec<(RootId, Time, Vec<ReportedPast>)>,
+        others: Vec<ReportedHistory>,
         former_lease: Duration,
         pseudo_debtors: &mut PseudoDebtors,
     ) {
         // This member's own report can omit the list of types with possibly stale values, because
         // each local resource already has its own staleness flag.
-        let own = (self.me, now, self.reported(now, &BTreeSet::new()));
+        let own = ReportedHistory {
+            member: self.me,
+            arrived: now,
+            past: self.reported(now, &BTreeSet::new()),
+        };
         let Some(current) = self.past.last_mut() else {
             return;
         };
@@ -221,7 +226,7 @@ impl History {
 
         let mut histories: Vec<_> = others.into_iter().chain([own]).collect();
         // Keep only the reported views that precede the current view.
-        for (_, _, past) in &mut histories {
+        for ReportedHistory { past, .. } in &mut histories {
             past.retain(|past| past.view.epoch() < view.epoch());
         }
 
@@ -234,9 +239,7 @@ impl History {
             MissingLedger::Unknown(pseudo_debtor, until)
         };
         let histories: Vec<_> = (histories.into_iter())
-            .map(|(member, arrived, past)| {
-                MemberHistory::new(member, arrived, past, &mut lent_until)
-            })
+            .map(|reported| MemberHistory::new(reported, &mut lent_until))
             .collect();
 
         // No report covers the resources of a failed root. That root stopped lending before its
@@ -311,14 +314,16 @@ impl History {
 
     /// Returns the one member that has left since the previous view. Returns `None` unless every
     /// other member of the previous view was active in that view and has sent its report.
-    pub(crate) fn only_gone(&self, others: &[(RootId, Time, Vec<ReportedPast>)]) -> Option<RootId> {
+    pub(crate) fn only_gone(&self, others: &[ReportedHistory]) -> Option<RootId> {
         let current = self.view()?;
         let own = self.past.iter();
         let own = own.map(|past| (self.me, &past.view, past.activation.is_some()));
-        let others = others.iter().flat_map(|(member, _, past)| {
-            let views = past.iter();
-            views.map(|past| (*member, &past.view, past.remaining.is_some()))
-        });
+        let others = others
+            .iter()
+            .flat_map(|ReportedHistory { member, past, .. }| {
+                let views = past.iter();
+                views.map(|past| (*member, &past.view, past.remaining.is_some()))
+            });
         let adoptions = others.chain(own);
 
         // If no member reported the immediately preceding view, it may have had other members.
@@ -459,11 +464,14 @@ impl Activation {
 
 impl MemberHistory {
     fn new(
-        member: RootId,
-        arrived: Time,
-        past: Vec<ReportedPast>,
+        reported: ReportedHistory,
         lent_until: &mut impl FnMut(Time, NameSummary) -> MissingLedger,
     ) -> Self {
+        let ReportedHistory {
+            member,
+            arrived,
+            past,
+        } = reported;
         let doubted_types = past.iter().flat_map(|past| &past.doubted_types);
         let doubted_types = doubted_types.copied().collect();
 

@@ -101,8 +101,10 @@ pub enum Adopted {
 
 /// A copy of a ledger, for a resource that this member is not currently serving.
 #[derive(Clone, Debug)]
-struct Copy {
+struct LedgerCopy {
+    /// The epoch of the last view in which the ledger was served.
     version: u32,
+    /// The roots to which later views have assigned the resource. Any of them may have lent it.
     given: Vec<RootId>,
     /// Whether this member served the resource using this copy of the ledger. If `false`, the copy
     /// came from another member's handover report.
@@ -128,7 +130,7 @@ pub struct Lender {
     history: History,
     pseudo_debtors: PseudoDebtors,
     reporting: Reporting,
-    copies: BTreeMap<Key, Vec<Copy>>,
+    copies: BTreeMap<Key, Vec<LedgerCopy>>,
     /// The work that remains before this member can lend in the current view.
     pending: Option<PendingActivation>,
     good_until: Time,
@@ -163,7 +165,7 @@ pub struct Lender {
     inherited: Option<InheritedLoans>,
     /// The ledgers of resources that belong to this member, but whose type it does not know. They
     /// are passed on to the next root, which would otherwise open a held lock as free.
-    unserved: BTreeMap<Key, Copy>,
+    unserved: BTreeMap<Key, LedgerCopy>,
     is_over: bool,
 }
 
@@ -269,6 +271,7 @@ impl Lender {
         if self.is_over {
             return Adopted::Evicted;
         }
+
         let former = self.view().map_or(0, |view| view.epoch());
         if view.epoch() <= former {
             return Adopted::Known;
@@ -284,29 +287,40 @@ impl Lender {
         let Some(domain) = self.domain.upgrade() else {
             return Adopted::Known;
         };
-        self.resume(now, view);
+
+        self.inherit_saved(now, view);
         // Finish the current view's work, so that the report is up to date.
-        self.go_on(now, &domain, usize::MAX);
-        self.settle(Time::MAX, &domain);
+        self.continue_activation(now, &domain, usize::MAX);
+        self.release_withheld(Time::MAX, &domain);
+
+        // A received copy that was never opened is dropped, because its sender still has it.
         for copies in self.copies.values_mut() {
             copies.retain(|copy| copy.is_own);
         }
+
         self.history.adopt(Arc::clone(view));
         self.lists.adopt(view.epoch() == former + 1);
         self.claimed.clear();
         self.closed.share(now, self.me, view);
         self.close_non_borrowers(now);
         self.detours.adopt(view);
+
         // From here on, the domain does not create resources that belong to another root.
         domain.set_term(&self.history);
         domain.on_epoch(view.epoch());
+
+        // The report proves to the other members that this one has stopped serving the moved
+        // resources, so their ledgers must leave the domain first.
         let me = self.me;
         let is_mine = |type_id, key: &ResourceKey| view.root_id(type_id, key) == Some(me);
-        self.give_up(&domain, &is_mine, former, frozen);
-        self.give(view);
+        self.move_to_copies(&domain, &is_mine, former, frozen);
+        self.assign_copies(view);
         self.report(now, &domain, view);
+
+        // The new view starts without a borrower list, so no grant has to wait for one.
         let unblocked = (self.own_list.lock()).adopt(domain.host(), view.lease().length());
         domain.flush(unblocked);
+
         self.activate(now);
         Adopted::Present
     }
@@ -336,24 +350,26 @@ impl Lender {
         if self.is_over {
             return None;
         }
+
         let (epoch, part) = (report.epoch, report.part);
         let borrowers = report.borrowers.take();
         self.doubt_later_types(&mut report);
         match self.reporting.on_report(now, from, report) {
-            Arrival::Stray => return None,
+            Arrival::Unexpected => return None,
             Arrival::Known => {}
             Arrival::Fresh(ledgers) => {
                 for ledger in ledgers {
-                    self.take_copy(now, ledger);
+                    self.store_copy(now, ledger);
                 }
                 self.activate(now);
             }
         }
+
         let borrowers = borrowers.map(|changes| self.lists.on_changes(from, changes));
-        Some(self.ack((epoch, part), borrowers))
+        Some(self.ack(epoch, part, borrowers))
     }
 
-    fn ack(&self, (epoch, part): (u32, u32), borrowers: Option<u64>) -> Body {
+    fn ack(&self, epoch: u32, part: u32, borrowers: Option<u64>) -> Body {
         Body::ReportAck {
             epoch,
             reg: self.me.reg,
@@ -363,15 +379,17 @@ impl Lender {
         }
     }
 
-    fn take_copy(&mut self, now: Time, reported: ReportedLedger) {
+    fn store_copy(&mut self, now: Time, reported: ReportedLedger) {
         let is_mine = (self.view())
             .is_some_and(|view| view.root_id(reported.type_id, &reported.key) == Some(self.me));
         if !is_mine || reported.remaining.len() != reported.book.loans.len() {
             return;
         }
+
+        // The durations count from their arrival, so a delay only makes the loans expire later.
         let remaining = reported.remaining.into_iter();
         let until = remaining.map(|left| now.after(LeaseTerms::wait(left)));
-        let copy = Copy {
+        let copy = LedgerCopy {
             version: reported.version,
             given: reported.given,
             is_own: false,
@@ -388,11 +406,11 @@ impl Lender {
             // The acknowledging member now serves the resources that were handed over to it, so
             // drop the local copies of their ledgers.
             let view = self.history.view().map(Arc::clone);
-            let is_its = |(type_id, key): &Key| {
+            let is_handed_over = |(type_id, key): &Key| {
                 let root = view.as_ref().and_then(|view| view.root_id(*type_id, key));
                 root == Some(from)
             };
-            self.copies.retain(|key, _| !is_its(key));
+            self.copies.retain(|key, _| !is_handed_over(key));
         }
         self.begin_list();
     }
@@ -427,10 +445,11 @@ impl Lender {
         };
         self.closed.prune(now);
         self.review_list(now, &domain);
+
         // Until all ledgers are restored, more loans may still be assigned to any placeholder
         // debtor.
         if self.pending.is_none() {
-            domain.on_debtors_down(self.pseudo_debtors.take_over(now));
+            domain.on_debtors_down(self.pseudo_debtors.take_expired(now));
         }
         self.activate(now);
     }
@@ -503,7 +522,7 @@ impl Lender {
     }
 }
 
-impl Copy {
+impl LedgerCopy {
     fn reported(&self, now: Time, type_id: TypeId, key: ResourceKey) -> ReportedLedger {
         let left = |until: &Time| LeaseTerms::remaining(until.since(now));
         let remaining = self.until.iter().map(left).collect();

@@ -1,13 +1,13 @@
 //! Pseudo debtors, which are placeholders for debtors that have no session with this root.
 //!
-//! A root that takes over a resource knows the loans and their holders, but has no session to
+//! A root that takes expired a resource knows the loans and their holders, but has no session to
 //! associate them with. It assigns each such loan to a *pseudo debtor*, which sends no messages.
 //! The loan is reclaimed once it has certainly expired, or once its holder has closed or has
 //! finished claiming. Credit whose state is entirely unknown is assigned to
 //! a pseudo debtor with an unknown holder.
 //!
 //! Loans that have the same holder and expire at nearly the same time share one placeholder debtor
-//! ([`together`]). Each holder therefore needs only a few placeholders, regardless of how many
+//! ([`round_up_expiry`]). Each holder therefore needs only a few placeholders, regardless of how many
 //! resources it has.
 
 use core::time::Duration;
@@ -36,7 +36,7 @@ pub(crate) struct PseudoDebtor {
 
 /// Rounds `until` up by at most 1/32 of the lease. Loans with similar expiry times can then be
 /// reclaimed together.
-pub(crate) fn together(until: Time, lease: Duration) -> Time {
+pub(crate) fn round_up_expiry(until: Time, lease: Duration) -> Time {
     let grain = (lease.as_nanos() as u64 / 32).max(1);
     let later = until.as_nanos().checked_next_multiple_of(grain);
     later.map_or(Time::MAX, Time::from_nanos)
@@ -78,15 +78,15 @@ impl PseudoDebtors {
     }
 
     /// Removes and returns the placeholder debtors that have expired by `now`.
-    pub(crate) fn take_over(&mut self, now: Time) -> Vec<PeerId> {
-        let mut over = Vec::new();
+    pub(crate) fn take_expired(&mut self, now: Time) -> Vec<PeerId> {
+        let mut expired = Vec::new();
         while let Some(&(until, peer)) = self.ends.first()
             && now >= until
         {
             self.remove(peer);
-            over.push(peer);
+            expired.push(peer);
         }
-        over
+        expired
     }
 
     /// Removes a placeholder debtor before it expires.

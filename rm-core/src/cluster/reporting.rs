@@ -33,7 +33,7 @@ struct UnsentReports {
     /// The index of the report's first unacknowledged part.
     next: usize,
     /// The time at which the report's first unacknowledged part was last sent.
-    said: Option<Time>,
+    sent_at: Option<Time>,
     /// Whether the receiving member has started serving the current view, and has therefore taken
     /// over the ledgers sent to it.
     is_active: bool,
@@ -59,9 +59,17 @@ struct ReceivedReports {
 pub(crate) struct Reporting {
     epoch: u32,
     /// The retransmission interval for unacknowledged parts.
-    again: Duration,
+    retry_interval: Duration,
     outgoing: BTreeMap<RootId, UnsentReports>,
     incoming: BTreeMap<RootId, ReceivedReports>,
+}
+
+/// The view history that one member has reported.
+pub(crate) struct ReportedHistory {
+    pub(crate) member: RootId,
+    /// The time at which the last part of the report arrived.
+    pub(crate) arrived: Time,
+    pub(crate) past: Vec<ReportedPast>,
 }
 
 /// The result of receiving a part of a report.
@@ -73,7 +81,7 @@ pub(crate) enum Arrival {
     Known,
     /// This part of the report belongs to another view, or an earlier part is missing. It must not
     /// be acknowledged.
-    Stray,
+    Unexpected,
 }
 
 impl Reporting {
@@ -86,7 +94,7 @@ impl Reporting {
         reports: Vec<(RootId, Vec<Report>)>,
     ) {
         self.epoch = epoch;
-        self.again = AGAIN.min(lease.length() / 32);
+        self.retry_interval = AGAIN.min(lease.length() / 32);
         self.incoming.clear();
         self.outgoing.clear();
         for (to, parts) in reports {
@@ -94,7 +102,7 @@ impl Reporting {
             let outgoing = UnsentReports {
                 parts,
                 next: 0,
-                said: None,
+                sent_at: None,
                 is_active: false,
             };
             self.outgoing.insert(to, outgoing);
@@ -104,14 +112,15 @@ impl Reporting {
     /// Handles a part of a member's report.
     pub(crate) fn on_report(&mut self, now: Time, from: RootId, report: Report) -> Arrival {
         let Some(incoming) = self.incoming.get_mut(&from) else {
-            return Arrival::Stray;
+            return Arrival::Unexpected;
         };
         if report.epoch != self.epoch || report.part > incoming.parts {
-            return Arrival::Stray;
+            return Arrival::Unexpected;
         }
         if report.part < incoming.parts || incoming.is_complete {
             return Arrival::Known;
         }
+
         incoming.parts += 1;
         incoming.is_complete = report.is_last;
         incoming.arrived = now;
@@ -131,12 +140,13 @@ impl Reporting {
         if epoch != self.epoch {
             return false;
         }
-        if outgoing.next == part as usize && outgoing.said.is_some() {
+
+        if outgoing.next == part as usize && outgoing.sent_at.is_some() {
             if let Some(acknowledged) = outgoing.parts.get_mut(outgoing.next) {
                 *acknowledged = acknowledged.without_content();
             }
             outgoing.next += 1;
-            outgoing.said = None;
+            outgoing.sent_at = None;
         }
         is_active && !core::mem::replace(&mut outgoing.is_active, true)
     }
@@ -144,7 +154,7 @@ impl Reporting {
     /// Makes the current part of the report for member `to` due immediately.
     pub(crate) fn resend(&mut self, to: RootId) {
         if let Some(outgoing) = self.outgoing.get_mut(&to) {
-            outgoing.said = None;
+            outgoing.sent_at = None;
         }
     }
 
@@ -168,10 +178,10 @@ impl Reporting {
     /// retransmitted until that member confirms that it is serving the new view.
     pub(crate) fn next_to_send(&mut self, now: Time, to: RootId) -> Option<Report> {
         let outgoing = self.outgoing.get_mut(&to)?;
-        if outgoing.next_send_time(self.again)? > now {
+        if outgoing.next_send_time(self.retry_interval)? > now {
             return None;
         }
-        outgoing.said = Some(now);
+        outgoing.sent_at = Some(now);
         match outgoing.parts.get(outgoing.next) {
             Some(part) => Some(part.clone()),
             // The member has the whole report. Resend the last part without content, only to ask
@@ -201,18 +211,23 @@ impl Reporting {
         missing.map(|(&id, _)| id)
     }
 
-    /// Returns the view history that each other member reported, with the time at which the last
-    /// part of its report arrived.
-    pub(crate) fn pasts(&self) -> Vec<(RootId, Time, Vec<ReportedPast>)> {
-        let pasts = self.incoming.iter();
-        pasts
-            .map(|(&id, incoming)| (id, incoming.arrived, incoming.past.clone()))
-            .collect()
+    /// Returns the view history that each other member reported.
+    pub(crate) fn histories(&self) -> Vec<ReportedHistory> {
+        let reports = self.incoming.iter();
+        let histories = reports.map(|(&member, incoming)| ReportedHistory {
+            member,
+            arrived: incoming.arrived,
+            past: incoming.past.clone(),
+        });
+        histories.collect()
     }
 
     /// Returns the members that keep copies of borrower lists.
     pub(crate) fn keepers(&self) -> impl Iterator<Item = RootId> + '_ {
-        let keepers = self.incoming.iter().filter(|(_, it)| it.keeps_borrowers);
+        let keepers = self
+            .incoming
+            .iter()
+            .filter(|(_, incoming)| incoming.keeps_borrowers);
         keepers.map(|(&id, _)| id)
     }
 
@@ -223,12 +238,14 @@ impl Reporting {
 
     /// Returns the other members' processes that never take locks.
     pub(crate) fn non_borrowers(&self) -> impl Iterator<Item = Incarnation> + '_ {
-        self.incoming.values().filter_map(|it| it.non_borrower)
+        self.incoming
+            .values()
+            .filter_map(|incoming| incoming.non_borrower)
     }
 
     /// Returns the retransmission interval.
-    pub(crate) const fn again(&self) -> Duration {
-        self.again
+    pub(crate) const fn retry_interval(&self) -> Duration {
+        self.retry_interval
     }
 
     /// Returns `true` if member `to` has acknowledged all parts of this member's report.
@@ -247,15 +264,17 @@ impl Reporting {
     /// Returns the next time at which a part of a report must be sent.
     pub(crate) fn next_send_time(&self) -> Option<Time> {
         let open = self.outgoing.values();
-        open.filter_map(|outgoing| outgoing.next_send_time(self.again))
+        open.filter_map(|outgoing| outgoing.next_send_time(self.retry_interval))
             .min()
     }
 }
 
 impl UnsentReports {
-    fn next_send_time(&self, again: Duration) -> Option<Time> {
+    fn next_send_time(&self, retry_interval: Duration) -> Option<Time> {
         let is_done = self.next == self.parts.len();
-        let due = self.said.map_or(Time::ZERO, |said| said.after(again));
+        let due = self
+            .sent_at
+            .map_or(Time::ZERO, |sent_at| sent_at.after(retry_interval));
         (!is_done || !self.is_active).then_some(due)
     }
 }
@@ -271,6 +290,7 @@ pub(crate) fn parts(
         ..first.without_content()
     };
     let mut parts = vec![first.clone()];
+
     for list in kept {
         // Even an empty borrower list takes up one part of the report.
         let mut rest = &list.parties[..];
@@ -290,6 +310,7 @@ pub(crate) fn parts(
             }
         }
     }
+
     let mut bytes = 0;
     for ledger in ledgers {
         let size = ledger.bytes();

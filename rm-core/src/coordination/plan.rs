@@ -32,33 +32,50 @@ struct ViewChange {
 impl Coordination {
     /// Returns a proposal for a new view, if one is due.
     pub(super) fn propose(&mut self, now: Time, first_epoch: u32) -> Option<Command> {
+        // A node that is out of contact would mistake its own outage for the failure of the others.
         self.proposing.at = None;
         if self.proposing.is_in_flight || self.recovery.needs_reset || !self.is_in_contact(now) {
             return None;
         }
+
         self.check_seal(now);
-        let Some(plan) = self.plan(now).filter(|it| self.may_propose(&it.members)) else {
+        let Some(plan) = self
+            .plan(now)
+            .filter(|plan| self.may_propose(&plan.members))
+        else {
             self.proposing.due_since = None;
             self.cold_start.interrupt();
             return None;
         };
+
+        // Let the nodes of lower rank go first, so that proposals rarely collide.
         let due = *self.proposing.due_since.get_or_insert(now);
         let mut at = due.max(self.proposing.not_before);
         at = at.after(self.retry() * self.rank(now));
+
+        // Epochs are limited, so views must not follow each other too quickly. After a reset, the
+        // leases of the lost cluster must run out first.
         if self.stored.is_some() {
             let pause = LeaseTerms::wait(EPOCH_EVERY).max(self.reset_wait().unwrap_or_default());
             at = at.max(self.stored_since.after(pause));
         }
+
+        // An empty coordinator may have lost a cluster whose clients still hold locks.
         if self.stored.is_none() {
             at = at.max(self.founding_at(now, first_epoch));
         }
+
         if now < at {
             self.proposing.at = Some(at);
             return None;
         }
+
         let transaction = self.transaction(plan, first_epoch)?;
         self.proposing.is_in_flight = true;
-        self.promises.replacing = self.view().filter(|it| it.has_promises()).map(View::epoch);
+        self.promises.replacing = self
+            .view()
+            .filter(|view| view.has_promises())
+            .map(View::epoch);
         Some(Command::Propose(transaction))
     }
 
@@ -82,12 +99,12 @@ impl Coordination {
     /// Returns `true` if this node is registered and has recently reached the cluster coordinator.
     /// Only then is the absence of other nodes' heartbeats meaningful.
     pub(super) fn is_in_contact(&self, now: Time) -> bool {
-        let lately = self.record.lease.member_length() / 2;
+        let recently = self.record.lease.member_length() / 2;
         match self.phase {
-            MembershipPhase::In(life) => {
-                let has_left = self.is_known_to_leave(life.reg);
-                let is_good = life.good_until.is_some_and(|until| now < until);
-                has_left || (is_good && now.since(life.answered) <= lately)
+            MembershipPhase::In(membership) => {
+                let has_left = self.is_known_to_leave(membership.reg);
+                let is_good = membership.good_until.is_some_and(|until| now < until);
+                has_left || (is_good && now.since(membership.answered) <= recently)
             }
             MembershipPhase::Out { .. } | MembershipPhase::Registering | MembershipPhase::Left => {
                 false
@@ -98,11 +115,14 @@ impl Coordination {
     /// Returns the next view if it differs from the stored view or a new epoch is needed.
     fn plan(&self, now: Time) -> Option<ViewChange> {
         let view = self.stored.as_ref().map(|stored| &stored.value);
-        let before = view.map_or(&[][..], View::members);
+        let current = view.map_or(&[][..], View::members);
+
+        // Evict only the members that have certainly stopped lending. Otherwise a resource could
+        // have two roots.
         let mut evicted = Vec::new();
         let mut members = Vec::new();
-        for member in before {
-            if self.must_go(member.reg, now) {
+        for member in current {
+            if self.is_evictable(member.reg, now) {
                 evicted.push(member.reg);
             } else if let Some(entry) = self.liveness.entry(member.reg) {
                 members.push(entry.record.member(&member.name, member.reg));
@@ -113,30 +133,39 @@ impl Coordination {
                 return None;
             }
         }
+
+        // These members may come from a backup. Joining them would skip none of the lost epochs.
         if self.may_all_be_restored(&members) {
             return None;
         }
-        let stays = members.clone();
+
+        // Admit as many candidates as fit in one view and in one transaction.
+        let remaining = members.clone();
         let compares = 1 + members.len() + evicted.len();
-        let room = (MEMBERS_MAX - members.len()).min(COMPARES_MAX.saturating_sub(compares));
-        let candidates = self.candidates(now, &stays).into_iter();
+        let capacity = (MEMBERS_MAX - members.len()).min(COMPARES_MAX.saturating_sub(compares));
+        let candidates = self.candidates(now, &remaining).into_iter();
         let joins = candidates
-            .filter(|(_, entry)| self.probation(entry, &stays).is_none())
+            .filter(|(_, entry)| self.probation(entry, &remaining).is_none())
             .map(|(reg, entry)| entry.record.member(&entry.key.name, reg));
-        members.extend(joins.take(room));
+        members.extend(joins.take(capacity));
+
+        // A new view is due for any of four reasons. First, its members differ.
+        let differs = members.len() > remaining.len() || remaining != current;
+        // This node has asked for a new epoch, for example because its tokens are running out.
         let epoch = view.map(View::epoch);
         let is_wanted = epoch.is_some() && self.proposing.after >= epoch;
+        // The current epoch could repeat the fencing tokens of an earlier service.
         let is_too_low = epoch.is_some_and(|epoch| epoch <= self.recovery.epoch_floor);
-        let differs = members.len() > stays.len() || stays != before;
         // A new view ends an operator's confirmation, which must not apply to a later failure.
         let is_confirmed = epoch.is_some() && self.confirmation.is_pending();
+
         let is_due = differs || is_wanted || is_too_low || is_confirmed;
         is_due.then_some(ViewChange { members, evicted })
     }
 
     /// Returns `true` if member `reg` can be evicted safely, because it no longer considers its
     /// membership valid.
-    fn must_go(&self, reg: u64, now: Time) -> bool {
+    fn is_evictable(&self, reg: u64, now: Time) -> bool {
         let has_left = |entry: &LastHeartbeat| entry.record.state == RecordState::Left;
         self.dead.contains(&reg)
             || self.liveness.entry(reg).is_some_and(has_left)
@@ -148,8 +177,11 @@ impl Coordination {
     /// Returns the registrations that may be added to `members` unless they are on probation. If a
     /// name has several registrations, only the latest qualifies.
     pub(super) fn candidates(&self, now: Time, members: &[Member]) -> Vec<(u64, &LastHeartbeat)> {
-        let mut names: BTreeSet<&[u8]> = members.iter().map(|it| it.name.as_slice()).collect();
-        let regs: BTreeSet<u64> = members.iter().map(|it| it.reg).collect();
+        let mut names: BTreeSet<&[u8]> = members
+            .iter()
+            .map(|member| member.name.as_slice())
+            .collect();
+        let regs: BTreeSet<u64> = members.iter().map(|member| member.reg).collect();
         let may_join = |(reg, entry): &(u64, &LastHeartbeat)| {
             entry.is_confirmed
                 && entry.record.state == RecordState::Full
@@ -159,6 +191,7 @@ impl Coordination {
                 && !self.dead.contains(reg)
                 && !self.liveness.is_unresponsive(*reg, now, self.wait())
         };
+
         let mut candidates: Vec<_> = self.liveness.iter().filter(may_join).collect();
         candidates.reverse();
         candidates.retain(|(_, entry)| names.insert(&entry.key.name));
@@ -171,27 +204,32 @@ impl Coordination {
     fn rank(&self, now: Time) -> u32 {
         let is_member = |reg: u64| {
             let members = self.stored.as_ref().map(|stored| stored.value.members());
-            members.is_some_and(|members| members.iter().any(|it| it.reg == reg))
+            members.is_some_and(|members| members.iter().any(|member| member.reg == reg))
         };
         let Some(own) = self.reg() else {
             return 0;
         };
-        let place = |reg: u64| (!is_member(reg), reg);
-        let lately = self.record.lease.member_length() / 2;
-        let before = self.liveness.iter().filter(|&(reg, entry)| {
-            place(reg) < place(own)
+
+        let position = |reg: u64| (!is_member(reg), reg);
+        let recently = self.record.lease.member_length() / 2;
+        let ahead = self.liveness.iter().filter(|&(reg, entry)| {
+            position(reg) < position(own)
                 && entry.is_confirmed
                 && entry.record.state != RecordState::Left
                 && !self.dead.contains(&reg)
                 && entry.record.lease == self.record.lease
-                && !self.liveness.is_unresponsive(reg, now, lately)
+                && !self.liveness.is_unresponsive(reg, now, recently)
         });
-        u32::try_from(before.count()).unwrap_or(u32::MAX)
+        u32::try_from(ahead.count()).unwrap_or(u32::MAX)
     }
 
+    /// Returns the transaction that stores the planned view, provided that the plan is still valid.
     fn transaction(&self, plan: ViewChange, first_epoch: u32) -> Option<Transaction> {
         let mut compares = vec![self.view_is_unchanged()];
         let mut changes = Vec::new();
+
+        // A heartbeat that arrives in the meantime renews a membership, so it must prevent the
+        // eviction.
         for reg in plan.evicted {
             // If the evicted member's record is already deleted, the transaction need not check it,
             // because a deleted registration can never reappear.
@@ -201,19 +239,26 @@ impl Coordination {
                 changes.push(Change::Delete(entry.key.clone()));
             }
         }
+
+        // A member whose registration has ended in the meantime must not enter the view.
         let mut has_promises = plan.members.len() > 1;
         for member in &plan.members {
             let entry = self.liveness.entry(member.reg)?;
             has_promises &= entry.record.wants_promises;
             compares.push(Compare::Created(Key::Record(entry.key.clone()), member.reg));
         }
+
+        // Fencing tokens start with the epoch, so it must exceed every epoch that may have been
+        // used.
         let stored = self.stored.as_ref().map(|stored| &stored.value);
         let next = stored.map_or(Some(first_epoch), |view| view.epoch().checked_add(1))?;
         let lost = self.lost_epoch(&plan.members, first_epoch);
         let epoch = next.max(self.recovery.epoch_floor.max(lost).checked_add(1)?);
+
         // Creating the view cannot fail, because each member was validated and all names and
         // registrations are distinct.
         let view = View::new(epoch, self.record.lease.length(), plan.members).ok()?;
+
         // If there is no stored view, this node is founding a cluster. A node that remembers an
         // earlier cluster never gets here, because it first resets the cluster with an empty view.
         let first = Origin {

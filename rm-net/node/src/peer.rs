@@ -273,7 +273,7 @@ impl Peer {
     }
 
     /// Sends an out-of-band packet. Returns `false` if there is no connection or the queue is full.
-    pub(crate) fn say(&self, body: Body) -> bool {
+    pub(crate) fn send_out_of_band(&self, body: Body) -> bool {
         if self.connection().is_none() {
             return false;
         }
@@ -460,7 +460,7 @@ pub(crate) type ProtocolResult = Result<(), String>;
 /// A handler for a session's messages and events. It is implemented by the server and by the
 /// client's supervisor.
 pub(crate) trait Handler: Send {
-    /// Called whenever the session gets a new connection, including the first. [`Peer::say`] then
+    /// Called whenever the session gets a new connection, including the first. [`Peer::send_out_of_band`] then
     /// uses that connection.
     fn on_connection(&mut self) {}
 

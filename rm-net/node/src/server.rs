@@ -129,7 +129,7 @@ pub(crate) struct Server {
     /// Rate limiter for logging clients that are refused for lack of file descriptors.
     crowded: RefusalLog,
     /// Rate limiter for logging refused commands. Executed commands are always logged.
-    unordered: RefusalLog,
+    refused_commands: RefusalLog,
     /// Rate limiter for logging the clients of another lock service.
     foreign: RefusalLog,
     /// For a standalone server, whether its data directory was used before.
@@ -219,7 +219,7 @@ impl Server {
             unadmitted: RefusalLog::default(),
             denied: RefusalLog::default(),
             crowded: RefusalLog::default(),
-            unordered: RefusalLog::default(),
+            refused_commands: RefusalLog::default(),
             foreign: RefusalLog::default(),
             past,
             role,

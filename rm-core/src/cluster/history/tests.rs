@@ -40,6 +40,14 @@ fn key(names: &[&str]) -> ResourceKey {
     keys.into_iter().find(leads).unwrap()
 }
 
+fn reported_by(member: RootId, arrived: Time, past: Vec<ReportedPast>) -> ReportedHistory {
+    ReportedHistory {
+        member,
+        arrived,
+        past,
+    }
+}
+
 fn at(seconds: u64) -> Time {
     Time::from_nanos(seconds * 1_000_000_000)
 }
@@ -95,8 +103,12 @@ fn resource_without_ledger_is_immediately_free_at_new_member() {
     let moved = key(&["a", "b"]);
     assert_eq!(a.root_status(at(5), TYPE, &moved), RootStatus::NotMine);
     assert_eq!(b.root_status(at(5), TYPE, &moved), RootStatus::Recovering);
-    let told = vec![(id("a", 1), at(5), a.reported(at(5), &BTreeSet::new()))];
-    b.activate(at(5), told, Duration::ZERO, &mut pseudo_debtors);
+    let reports = vec![reported_by(
+        id("a", 1),
+        at(5),
+        a.reported(at(5), &BTreeSet::new()),
+    )];
+    b.activate(at(5), reports, Duration::ZERO, &mut pseudo_debtors);
     assert_eq!(
         b.root_status(at(5), TYPE, &moved),
         RootStatus::Active(MissingLedger::Free)
@@ -108,11 +120,11 @@ fn resource_without_ledger_is_immediately_free_at_new_member() {
     a.adopt(Arc::clone(&third));
     b.adopt(Arc::clone(&third));
     c.adopt(third);
-    let told = vec![
-        (id("a", 1), at(6), a.reported(at(6), &BTreeSet::new())),
-        (id("b", 2), at(6), b.reported(at(6), &BTreeSet::new())),
+    let reports = vec![
+        reported_by(id("a", 1), at(6), a.reported(at(6), &BTreeSet::new())),
+        reported_by(id("b", 2), at(6), b.reported(at(6), &BTreeSet::new())),
     ];
-    c.activate(at(6), told, Duration::ZERO, &mut pseudo_debtors);
+    c.activate(at(6), reports, Duration::ZERO, &mut pseudo_debtors);
     let moved = key(&["a", "b", "c"]);
     assert_eq!(
         c.root_status(at(6), TYPE, &moved),
@@ -153,7 +165,7 @@ fn previous_roots_report_is_ignored_after_its_successor_dies() {
     // Member `b` may have lent the resource. A node that registers again under the same name counts
     // as a different member.
     a.adopt(view(3, &[("a", 1), ("c", 3)]));
-    let c = vec![(id("c", 3), at(2), Vec::new())];
+    let c = vec![reported_by(id("c", 3), at(2), Vec::new())];
     a.activate(at(2), c, Duration::ZERO, &mut pseudo_debtors);
     let back = view(3, &[("a", 1), ("c", 3)]).root_id(TYPE, &moved);
     if back == Some(id("a", 1)) {
@@ -202,13 +214,13 @@ fn active_member_stays_active_across_skipped_views() {
 
 /// Returns the report of a member that was not active in any of `views`.
 fn unopened(views: &[&Arc<View>]) -> Vec<ReportedPast> {
-    let told = views.iter().map(|&view| ReportedPast {
+    let reports = views.iter().map(|&view| ReportedPast {
         view: Arc::clone(view),
         remaining: None,
         unclaimed: NameSummary::default(),
         doubted_types: BTreeSet::new(),
     });
-    told.collect()
+    reports.collect()
 }
 
 #[test]
@@ -222,8 +234,8 @@ fn members_that_join_before_founder_is_active_do_not_wait() {
     let mut c = History::new(id("c", 3));
     c.adopt(Arc::clone(&views[2]));
     let others = vec![
-        (id("a", 1), at(1), unopened(&[&views[0], &views[2]])),
-        (id("b", 2), at(1), unopened(&[&views[1], &views[2]])),
+        reported_by(id("a", 1), at(1), unopened(&[&views[0], &views[2]])),
+        reported_by(id("b", 2), at(1), unopened(&[&views[1], &views[2]])),
     ];
     c.activate(at(1), others, Duration::ZERO, &mut pseudo_debtors);
     let came = key(&["a", "b", "c"]);
@@ -240,7 +252,11 @@ fn departed_member_of_young_cluster_may_have_lent_credit() {
     let views = [view(1, &[("a", 1)]), view(2, &[("a", 1), ("b", 2)])];
     let mut c = History::new(id("c", 3));
     c.adopt(view(3, &[("a", 1), ("c", 3)]));
-    let others = vec![(id("a", 1), at(1), unopened(&[&views[0], &views[1]]))];
+    let others = vec![reported_by(
+        id("a", 1),
+        at(1),
+        unopened(&[&views[0], &views[1]]),
+    )];
     c.activate(at(1), others, Duration::ZERO, &mut pseudo_debtors);
     let came = key(&["a", "c"]);
     let root_status = c.root_status(at(1), TYPE, &came);
@@ -276,8 +292,12 @@ fn rootless_view_does_not_cover_resources_of_departed_member() {
     a.adopt(of(2, vec![leaving("a", 1), leaving("b", 2)]));
     let mut c = History::new(id("c", 3));
     c.adopt(of(3, vec![leaving("a", 1), member("c", 3)]));
-    let told = vec![(id("a", 1), at(1), a.reported(at(1), &BTreeSet::new()))];
-    c.activate(at(1), told, Duration::ZERO, &mut pseudo_debtors);
+    let reports = vec![reported_by(
+        id("a", 1),
+        at(1),
+        a.reported(at(1), &BTreeSet::new()),
+    )];
+    c.activate(at(1), reports, Duration::ZERO, &mut pseudo_debtors);
     let reported = c.reported(at(1), &BTreeSet::new());
     assert!(reported[0].remaining >= Some(L), "{reported:?}");
 }

@@ -3,17 +3,17 @@
 use core::time::Duration;
 use std::collections::{BTreeMap, VecDeque};
 
-use super::{Copy, Key, LEDGERS_MAX, Lender};
+use super::{Key, LEDGERS_MAX, LedgerCopy, Lender};
 use crate::cluster::lists::{BorrowerEntries, BorrowerEntry, union};
-use crate::cluster::pseudo_debtors::{PseudoDebtors, together};
-use crate::cluster::report::ReportedPast;
+use crate::cluster::pseudo_debtors::{PseudoDebtors, round_up_expiry};
+use crate::cluster::reporting::ReportedHistory;
 use crate::credit::Opaque;
 use crate::id::{PeerId, TypeId};
 use crate::ledger::{LedgerLoan, LoanHolder};
 use crate::runtime::Domain;
 use crate::session::lease::LeaseTerms;
 use crate::time::Time;
-use crate::view::RootId;
+use crate::view::View;
 
 /// The work that remains before a member can lend in a new view.
 #[derive(Debug)]
@@ -43,14 +43,14 @@ impl PendingActivation {
     fn peers_of(
         &mut self,
         now: Time,
-        copy: &Copy,
+        copy: &LedgerCopy,
         pseudo_debtors: &mut PseudoDebtors,
     ) -> Vec<PeerId> {
         let mut seen = BTreeMap::<(LoanHolder, Time), usize>::new();
         let loans = copy.ledger.loans.iter().zip(&copy.until);
         let peer = |(loan, &until): (&LedgerLoan<Opaque>, &Time)| {
             // Loans that have already expired are reclaimed once all ledgers are restored.
-            let until = together(until.max(now), self.lease);
+            let until = round_up_expiry(until.max(now), self.lease);
             let nth = seen.entry((loan.lessee, until)).or_insert(0);
             *nth += 1;
             let peer = self.peers.entry((loan.lessee, until, *nth));
@@ -68,13 +68,17 @@ impl Lender {
         let Some(domain) = self.domain.upgrade().filter(|_| !self.is_over) else {
             return;
         };
-        let may = now < self.good_until && self.reporting.is_complete();
-        if may && !self.history.is_active() {
+
+        // Each report proves that its sender has stopped lending the resources that moved here. The
+        // members outside the view have stopped too, because their memberships have ended.
+        let may_activate = now < self.good_until && self.reporting.is_complete();
+        if may_activate && !self.history.is_active() {
             self.begin_activation(now);
         }
-        self.go_on(now, &domain, domain.batch().min(LEDGERS_MAX));
+        self.continue_activation(now, &domain, domain.batch().min(LEDGERS_MAX));
+
         if self.is_active() {
-            self.settle(now, &domain);
+            self.release_withheld(now, &domain);
             let history = &self.history;
             self.waits.retain(|&epoch, _| history.has_lost(now, epoch));
             self.claimed.clear();
@@ -83,15 +87,13 @@ impl Lender {
     }
 
     /// Returns the processes that may have unreported loans, or `None` if they are unknown.
-    fn lost_borrowers(
-        &mut self,
-        pasts: &[(RootId, Time, Vec<ReportedPast>)],
-    ) -> Option<BorrowerEntries> {
+    fn lost_borrowers(&mut self, histories: &[ReportedHistory]) -> Option<BorrowerEntries> {
         if let Some(first) = self.first_borrowers.take() {
             let unsummarized = |party| (party, BorrowerEntry::default());
             return Some(first.into_iter().map(unsummarized).collect());
         }
-        let gone = self.history.only_gone(pasts)?;
+
+        let gone = self.history.only_gone(histories)?;
         let view = self.history.view()?;
         let own = self.lists.of_gone(|id| view.has(id));
         union(gone, self.reporting.kept().chain(&own))
@@ -103,14 +105,18 @@ impl Lender {
         };
         self.closed.share(now, self.me, &view);
         self.close_non_borrowers(now);
-        let pasts = self.reporting.pasts();
-        let borrowers = self.lost_borrowers(&pasts);
+
+        // Decide what to assume about resources without a ledger. If the possible borrowers of a
+        // failed root are known, only their resources are withheld.
+        let histories = self.reporting.histories();
+        let borrowers = self.lost_borrowers(&histories);
         let wait = self.former_lease.max(self.not_before.since(now));
         self.history
-            .activate(now, pasts, wait, &mut self.pseudo_debtors);
+            .activate(now, histories, wait, &mut self.pseudo_debtors);
         if let Some(borrowers) = borrowers {
             self.begin_wait(now, view.epoch(), borrowers);
         }
+
         let mine = (self.copies.keys())
             .filter(|(type_id, key)| view.root_id(*type_id, key) == Some(self.me))
             .cloned();
@@ -127,62 +133,89 @@ impl Lender {
         });
     }
 
-    /// Continues preparing resources for lending in the current view. Prepares roughly `most`
-    /// resources, starting with those that have a ledger.
-    pub(super) fn go_on(&mut self, now: Time, domain: &Domain, most: usize) {
+    /// Opens roughly `limit` further resources for lending in the current view. Resources that have
+    /// a ledger come first.
+    pub(super) fn continue_activation(&mut self, now: Time, domain: &Domain, limit: usize) {
         let (Some(mut pending), Some(view)) = (self.pending.take(), self.view().cloned()) else {
             return;
         };
-        let mut done = 0;
-        while done < most
+
+        let mut opened = 0;
+        while opened < limit
             && let Some(key) = pending.keys.pop_front()
         {
-            done += 1;
-            let copies = self.copies.remove(&key).unwrap_or_default();
-            let newest = copies.into_iter().max_by_key(|copy| copy.version);
-            let known = self.history.version_without_ledger(key.0, &key.1);
-            let usable = newest
-                .filter(|copy| copy.version >= known && copy.given.iter().all(|&id| view.has(id)));
-            if let Some(copy) = usable {
-                if !domain.knows_type(key.0) {
-                    self.unserved.insert(key, copy);
-                    continue;
-                }
-                let peers = pending.peers_of(now, &copy, &mut self.pseudo_debtors);
-                let (type_id, name) = &key;
-                pending.is_readable &=
-                    domain.open(*type_id, name, copy.ledger, &peers, pending.unknown);
-            }
+            opened += 1;
+            self.restore_ledger(now, domain, &view, key, &mut pending);
         }
+
+        // The history speaks only for resources without a ledger. The domain must not use it while
+        // a ledger remains, or it would open a lent resource as free.
         if pending.keys.is_empty() {
             let shards = pending.shards.get_or_insert_with(|| {
-                // All ledger copies have been restored, so a resource created from here on cannot
-                // have a copy.
                 domain.set_term(&self.history);
                 domain.shards()
             });
-            while done < most
+            while opened < limit
                 && let Some((type_id, shard)) = shards.pop()
             {
-                done += domain.open_recovering(now, &self.history, type_id, shard);
+                opened += domain.open_recovering(now, &self.history, type_id, shard);
             }
             if shards.is_empty() {
-                for &(holder, ..) in pending.peers.keys() {
-                    if let LoanHolder::Party(incarnation) = holder
-                        && !self.may_claim(incarnation)
-                    {
-                        self.pseudo_debtors.expire(incarnation);
-                    }
-                }
-                self.note_inherited_debtors(pending.peers.into_values());
-                if pending.is_readable {
-                    self.pseudo_debtors.remove(pending.unknown);
-                }
-                return;
+                return self.finish_activation(pending);
             }
         }
+
         pending.due = now;
         self.pending = Some(pending);
+    }
+
+    /// Opens the resource `key` from its newest copy, unless that copy may be outdated.
+    fn restore_ledger(
+        &mut self,
+        now: Time,
+        domain: &Domain,
+        view: &View,
+        key: Key,
+        pending: &mut PendingActivation,
+    ) {
+        let (type_id, name) = &key;
+        let copies = self.copies.remove(&key).unwrap_or_default();
+        let Some(copy) = copies.into_iter().max_by_key(|copy| copy.version) else {
+            return;
+        };
+
+        // The copy lacks the loans of any root that has served the resource since. Such a root has
+        // either reported a later view, or has failed after the copy was assigned to it.
+        let is_newest = copy.version >= self.history.version_without_ledger(*type_id, name);
+        let has_all_roots = copy.given.iter().all(|&id| view.has(id));
+        if !(is_newest && has_all_roots) {
+            return;
+        }
+
+        if domain.knows_type(*type_id) {
+            let peers = pending.peers_of(now, &copy, &mut self.pseudo_debtors);
+            pending.is_readable &=
+                domain.open(*type_id, name, copy.ledger, &peers, pending.unknown);
+        } else {
+            self.unserved.insert(key, copy);
+        }
+    }
+
+    /// Ends the pseudo debtors that are not needed, after all resources have been opened.
+    fn finish_activation(&mut self, pending: PendingActivation) {
+        // A process that has already closed or finished claiming uses no other loans.
+        for &(holder, ..) in pending.peers.keys() {
+            if let LoanHolder::Party(incarnation) = holder
+                && !self.may_claim(incarnation)
+            {
+                self.pseudo_debtors.expire(incarnation);
+            }
+        }
+
+        self.note_inherited_debtors(pending.peers.into_values());
+        if pending.is_readable {
+            self.pseudo_debtors.remove(pending.unknown);
+        }
     }
 
     /// Stops the lender after its removal from the cluster, and shuts down its domain.

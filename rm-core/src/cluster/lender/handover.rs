@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Copy, Frozen, Lender};
+use super::{Frozen, LedgerCopy, Lender};
 use crate::cluster::report::{Report, ReportedLedger};
 use crate::cluster::reporting::parts;
 use crate::credit::Opaque;
@@ -15,13 +15,14 @@ use crate::view::{RootId, View};
 impl Lender {
     /// Finds the resources that now belong to another root, removes their ledgers from the domain,
     /// and keeps the ledgers as copies.
-    pub(super) fn give_up(
+    pub(super) fn move_to_copies(
         &mut self,
         domain: &Domain,
         is_mine: &dyn Fn(TypeId, &ResourceKey) -> bool,
         version: u32,
         frozen: &dyn Fn(PeerId) -> Option<Frozen>,
     ) {
+        // Freeze each debtor's deadline. Later renewals must not extend the loans that have moved.
         let mut ends = BTreeMap::<LoanHolder, Time>::new();
         let pseudo_debtors = &self.pseudo_debtors;
         let mut holder = |peer: PeerId| {
@@ -36,6 +37,7 @@ impl Lender {
             holder
         };
         let ledgers = domain.give_up(is_mine, &mut holder);
+
         let last = ends.values().max().copied().unwrap_or(Time::ZERO);
         for RemovedLedger {
             type_id,
@@ -52,8 +54,9 @@ impl Lender {
                 // expired, and its loans are being reclaimed.
                 false => ends.get(&loan.lessee).copied().unwrap_or(Time::ZERO),
             };
+
             let until = ledger.loans.iter().map(until).collect();
-            let copy = Copy {
+            let copy = LedgerCopy {
                 version,
                 given: Vec::new(),
                 is_own: true,
@@ -66,11 +69,13 @@ impl Lender {
             copies.clear();
             copies.push(copy);
         }
+
+        // The ledgers of unknown types move too, or the next root would open a held lock as free.
         for (key, copy) in core::mem::take(&mut self.unserved) {
             if is_mine(key.0, &key.1) {
                 self.unserved.insert(key, copy);
             } else {
-                let copy = Copy {
+                let copy = LedgerCopy {
                     version,
                     given: Vec::new(),
                     is_own: true,
@@ -82,13 +87,14 @@ impl Lender {
     }
 
     /// Updates each ledger copy with the member to which `view` assigns its resource.
-    pub(super) fn give(&mut self, view: &View) {
+    pub(super) fn assign_copies(&mut self, view: &View) {
         for copies in self.copies.values_mut() {
             // A ledger copy can never be used again if it was assigned to a member that has since
             // left.
             copies.retain(|copy| copy.given.iter().all(|&id| view.has(id)));
         }
         self.copies.retain(|_, copies| !copies.is_empty());
+
         for ((type_id, key), copies) in &mut self.copies {
             let Some(root) = view.root_id(*type_id, key) else {
                 continue;
@@ -112,6 +118,8 @@ impl Lender {
             non_borrower: self.non_borrower,
             ..Report::default()
         };
+
+        // Each member gets only the ledgers of the resources that it serves from now on.
         let mut ledgers = BTreeMap::<RootId, Vec<ReportedLedger>>::new();
         for ((type_id, key), copies) in &self.copies {
             let root = view.root_id(*type_id, key).filter(|&root| root != self.me);
@@ -121,6 +129,9 @@ impl Lender {
             let reported = copy.reported(now, *type_id, key.clone());
             ledgers.entry(root).or_default().push(reported);
         }
+
+        // Each member gets every list of a departed member, because it may inherit any of those
+        // loans.
         let kept = self.lists.of_gone(|id| view.has(id));
         let others = view.members().iter().map(|member| member.id());
         let reports = others.filter(|&id| id != self.me).map(|id| {

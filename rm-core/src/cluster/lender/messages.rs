@@ -20,7 +20,9 @@ impl Lender {
     ) -> Option<Body> {
         match body {
             Body::Report(report) => match report.note {
-                Some(note) => self.on_note(now, from, route, note).map(|it| self.wrap(it)),
+                Some(note) => self
+                    .on_note(now, from, route, note)
+                    .map(|response| self.wrap(response)),
                 None => self.on_report(now, from, report),
             },
             Body::ReportAck {
@@ -48,7 +50,7 @@ impl Lender {
         route: Route,
         note: MemberNote,
     ) -> Option<MemberNote> {
-        let present = self.view().filter(|_| !self.is_over)?.epoch();
+        let current = self.view().filter(|_| !self.is_over)?.epoch();
         match note {
             MemberNote::Closed { next, incarnations } => {
                 self.on_closed(now, incarnations);
@@ -58,9 +60,12 @@ impl Lender {
                 self.detours.on_response(from, route);
                 self.closed.on_ack(from, next);
             }
-            MemberNote::Ping { epoch } => return (epoch == present).then_some(MemberNote::Pong),
+            MemberNote::Ping { epoch } => return (epoch == current).then_some(MemberNote::Pong),
             MemberNote::Pong => {
-                if self.detours.on_pong(now, from, self.reporting.again()) {
+                if self
+                    .detours
+                    .on_pong(now, from, self.reporting.retry_interval())
+                {
                     self.reporting.resend(from);
                     self.resend_list(from);
                     self.closed.resend(from);
@@ -88,17 +93,27 @@ impl Lender {
     /// `None`, after each input and at [`next_tick`](Self::next_tick).
     #[must_use]
     pub fn say(&mut self, now: Time, to: RootId) -> Option<Body> {
-        if let Some(part) = self.reporting.take_due_ack(to).filter(|_| !self.is_over) {
-            return Some(self.ack(part, self.lists.next_of(to)));
+        if let Some((epoch, part)) = self.reporting.take_due_ack(to).filter(|_| !self.is_over) {
+            return Some(self.ack(epoch, part, self.lists.next_of(to)));
         }
+
+        // Changes to the borrower list follow the report, attached to a copy of its last part.
         let report = self.reporting.next_to_send(now, to).or_else(|| {
             let mut report = self.reporting.last_part(to)?;
-            let again = self.reporting.again();
-            report.borrowers = Some(self.own_list.lock().log()?.next_to_send(now, to, again)?);
+            let interval = self.reporting.retry_interval();
+            report.borrowers = Some(
+                self.own_list
+                    .lock()
+                    .log()?
+                    .next_to_send(now, to, interval)?,
+            );
             Some(report)
         });
+
         report.map(Body::Report).or_else(|| {
-            let closed = self.closed.next_to_send(now, to, self.reporting.again())?;
+            let closed = self
+                .closed
+                .next_to_send(now, to, self.reporting.retry_interval())?;
             Some(self.wrap(closed))
         })
     }
@@ -110,7 +125,11 @@ impl Lender {
         if !matches!(body, Body::Report(_)) {
             return None;
         }
-        if self.detours.on_request(now, to, self.reporting.again()) {
+
+        if self
+            .detours
+            .on_request(now, to, self.reporting.retry_interval())
+        {
             let epoch = self.view()?.epoch();
             return Some(self.wrap(MemberNote::Ping { epoch }));
         }

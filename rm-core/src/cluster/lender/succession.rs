@@ -16,7 +16,7 @@ use core::time::Duration;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::{Copy, Frozen, Lender};
+use super::{Frozen, LedgerCopy, Lender};
 use crate::cluster::history::roots;
 use crate::cluster::report::ReportedLedger;
 use crate::id::{PeerId, ResourceKey, TypeId};
@@ -92,23 +92,27 @@ impl Lender {
             self.end();
             return Some(unused);
         };
+
         let mut missing = self.history.as_only_root(now)?;
         let rootless = Arc::new(View::new(view.epoch(), view.lease().length(), Vec::new()).ok()?);
-        self.go_on(now, &domain, usize::MAX);
+        self.continue_activation(now, &domain, usize::MAX);
+
         // Requests and claims that arrive from now on are ignored. Debtors resend them to the
         // process that replaces this one.
         let mut term = self.history.clone();
         term.adopt(rootless);
         domain.set_term(&term);
         domain.shut_down();
+
         let omitted = domain.types_with_loans_above(SAVED_LOANS_MAX);
         let stays = |type_id, _: &ResourceKey| omitted.contains(&type_id);
-        self.give_up(&domain, &stays, view.epoch(), frozen);
+        self.move_to_copies(&domain, &stays, view.epoch(), frozen);
         if !omitted.is_empty() {
             missing = MissingValues::MayBeLent;
         } else if let MissingValues::Doubted(types) = &mut missing {
             types.extend(domain.doubted_types());
         }
+
         let copies = core::mem::take(&mut self.copies).into_iter();
         let ledgers = copies.filter_map(|((type_id, key), copies)| {
             let copy = copies.into_iter().find(|copy| copy.is_own)?;
@@ -116,6 +120,7 @@ impl Lender {
             is_needed.then(|| copy.reported(now, type_id, key))
         });
         let ledgers = ledgers.collect();
+
         self.end();
         Some(SavedLedgers {
             epoch: Some(view.epoch()),
@@ -146,10 +151,12 @@ impl Lender {
 
     /// Takes over the predecessor's ledgers if they are still up to date in `first`, this lender's
     /// first view.
-    pub(super) fn resume(&mut self, now: Time, first: &View) {
+    pub(super) fn inherit_saved(&mut self, now: Time, first: &View) {
         let Some(saved) = self.saved.take() else {
             return;
         };
+
+        // If another root has served in between, these ledgers lack its loans and values.
         let is_current = match saved.epoch {
             Some(epoch) => epoch.checked_add(1) == Some(first.epoch()),
             None => first.is_founding(),
@@ -160,12 +167,13 @@ impl Lender {
             );
             return;
         };
+
         let version = alone.epoch();
         self.history.inherit(Arc::new(alone), &saved.missing);
         self.history.adopt(Arc::new(rootless));
         let until = now.after(LeaseTerms::wait(saved.lease));
         for saved in saved.books {
-            let copy = Copy {
+            let copy = LedgerCopy {
                 version,
                 given: Vec::new(),
                 is_own: true,
@@ -174,6 +182,7 @@ impl Lender {
             };
             self.copies.insert((saved.type_id, saved.key), vec![copy]);
         }
+
         self.inherited = (!self.former_lease.is_zero()).then(|| InheritedLoans {
             until: now.after(LeaseTerms::wait(self.former_lease.max(saved.lease))),
             debtors: None,

@@ -113,7 +113,7 @@ impl Lender {
 
     /// Releases the resources that no awaited process may have, for each wait that has ended or
     /// whose narrowing is due by `now`.
-    pub(super) fn settle(&mut self, now: Time, domain: &Domain) {
+    pub(super) fn release_withheld(&mut self, now: Time, domain: &Domain) {
         // The domain must not learn of an activation before all ledgers are restored.
         if !self.is_active() {
             return;

@@ -95,7 +95,7 @@ impl Host for NodeContext {
 
     fn look(&self, to: PeerId, probe: Probe) {
         if let Some(peer) = self.peers.get(to) {
-            peer.say(Body::Look(Box::new(probe)));
+            peer.send_out_of_band(Body::Look(Box::new(probe)));
         }
     }
 

@@ -57,7 +57,7 @@ impl PendingQueries {
             queries: self,
             asked,
         };
-        if !peer.say(query(id)) {
+        if !peer.send_out_of_band(query(id)) {
             return Err(InspectError::Unavailable);
         }
         match executor.within(timeout, receiver).await {

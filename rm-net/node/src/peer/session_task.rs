@@ -247,7 +247,7 @@ impl Peer {
 
         // Write directly, because the writer task may have ended with the session.
         let code = RefuseCode::Protocol;
-        self.say(Body::Refuse { code, text });
+        self.send_out_of_band(Body::Refuse { code, text });
         self.write_last();
     }
 

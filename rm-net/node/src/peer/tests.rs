@@ -28,7 +28,7 @@ struct Greeter {
 impl Handler for Greeter {
     fn on_connection(&mut self) {
         self.connections += 1;
-        self.peer.say(Body::ReportAck {
+        self.peer.send_out_of_band(Body::ReportAck {
             epoch: 1,
             reg: 1,
             part: self.connections,
@@ -152,7 +152,7 @@ impl Handler for ExitingDebtor {
             send(&mut debtor, Body::Bye { reason, is_final });
             // The welcome is unread, so closing the socket resets the connection.
             drop(debtor);
-            assert!(self.peer.say(Body::ListTypes { id: 1 }));
+            assert!(self.peer.send_out_of_band(Body::ListTypes { id: 1 }));
         }
     }
 

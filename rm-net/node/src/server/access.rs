@@ -203,7 +203,7 @@ impl Server {
     }
 
     /// Checks that the peer may issue a command.
-    pub(super) fn check_order(
+    pub(super) fn check_command(
         &self,
         peer: &Peer,
         action: &command::Action,

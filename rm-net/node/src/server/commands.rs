@@ -43,13 +43,14 @@ impl Server {
         let Ok(permit) = Arc::clone(&peer.commands).try_acquire_owned() else {
             let outcome =
                 refused("another command from this session is in progress: wait for its response");
-            peer.say(Body::Commanded { id, outcome });
+            peer.send_out_of_band(Body::Commanded { id, outcome });
             return;
         };
-        if let Err(why) = self.check_order(peer, &command.action) {
+
+        if let Err(why) = self.check_command(peer, &command.action) {
             let text = why.to_string();
             let action = describe(&command.action);
-            if let Some(suppressed) = self.unordered.note(self.context.now()) {
+            if let Some(suppressed) = self.refused_commands.note(self.context.now()) {
                 tracing::warn!(
                     target: "rm::audit",
                     from = peer.name, identity = %peer.identity, by = command.by, action, reason = command.reason,
@@ -57,9 +58,10 @@ impl Server {
                 );
             }
             let outcome = Outcome::NotAllowed { text };
-            peer.say(Body::Commanded { id, outcome });
+            peer.send_out_of_band(Body::Commanded { id, outcome });
             return;
         }
+
         let (server, peer) = (Arc::clone(self), Arc::clone(peer));
         self.context.executor.spawn(async move {
             let _permit = permit;
@@ -68,14 +70,16 @@ impl Server {
                 target: "rm::audit",
                 from = peer.name, identity = %peer.identity, by = command.by, action, reason = command.reason, "command received"
             );
+
             let drain = match &command.action {
                 Action::Drain { within, .. } => Some(*within),
                 _ => None,
             };
-            let outcome = server.carry_out(command).await;
+            let outcome = server.execute(command).await;
             let drain = drain.filter(|_| outcome == Outcome::Draining);
             tracing::warn!(target: "rm::audit", from = peer.name, action, ?outcome, "command completed");
-            peer.say(Body::Commanded { id, outcome });
+            peer.send_out_of_band(Body::Commanded { id, outcome });
+
             // Start the drain after responding, because a server with no loans exits immediately.
             if let Some(within) = drain {
                 server.context.operators.order_drain(within);
@@ -83,30 +87,29 @@ impl Server {
         });
     }
 
-    async fn carry_out(&self, command: Command) -> Outcome {
+    async fn execute(&self, command: Command) -> Outcome {
         let Command { action, reason, by } = command;
         if action != Action::Unknown && reason.trim().is_empty() {
             return refused(
                 "no reason was given: specify one, which is logged and sent to the affected clients",
             );
         }
+
         match action {
             Action::Drain { node, .. } => self.may_drain(&node),
             Action::Release {
                 type_id,
                 key,
                 force,
-            } => match self.not_the_root_of(type_id, &key) {
+            } => match self.refusal_unless_root(type_id, &key) {
                 Some(outcome) => outcome,
                 None => {
-                    let why = format!(
-                        "{}: {reason}",
-                        if by.is_empty() {
-                            "an unnamed operator"
-                        } else {
-                            &by
-                        }
-                    );
+                    let by = if by.is_empty() {
+                        "an unnamed operator"
+                    } else {
+                        &by
+                    };
+                    let why = format!("{by}: {reason}");
                     self.release(type_id, &key, force, &why.into()).await
                 }
             },
@@ -120,6 +123,7 @@ impl Server {
         if node == self.context.name {
             return Outcome::Draining;
         }
+
         let view = self.members().view;
         let members = view.as_ref().map_or(&[][..], |view| view.members());
         match members.iter().find(|member| member.name == node.as_bytes()) {
@@ -153,13 +157,13 @@ impl Server {
         let loans = self.context.domain().map(|domain| domain.totals().loans);
         let stores_loans = self
             .lender()
-            .is_some_and(|it| it.stores_loans(self.context.now()));
+            .is_some_and(|lender| lender.stores_loans(self.context.now()));
         loans == Some(0) && !stores_loans && self.grace().is_zero()
     }
 
     /// Returns `None` if this node is the resource's active root and can therefore revoke its
     /// loans. Otherwise, returns the refusal or redirection to send to the operator.
-    fn not_the_root_of(&self, type_id: TypeId, key: &ResourceKey) -> Option<Outcome> {
+    fn refusal_unless_root(&self, type_id: TypeId, key: &ResourceKey) -> Option<Outcome> {
         let MembersView {
             role,
             standing: node_state,
@@ -175,6 +179,7 @@ impl Server {
                 address: address.into(),
             });
         }
+
         match view.as_ref().and_then(|view| view.root(type_id, key)) {
             Some(root) if root.reg != reg => return Some(elsewhere(root)),
             Some(_) => {}
@@ -184,6 +189,7 @@ impl Server {
                 ));
             }
         }
+
         match node_state {
             NodeState::Active | NodeState::Leaving => None,
             NodeState::Gathering => Some(refused(
@@ -210,21 +216,22 @@ impl Server {
         self.context
             .operators
             .count_forced_releases(lent.loans.len());
+
         // Look up the names now, because the release may end a session and remove its name.
         let name = |loan: &(PeerId, _)| self.context.peer_name(loan.0);
         let mut named: Vec<_> = lent.loans.iter().map(|loan| (loan, name(loan))).collect();
-        let still_out = match force {
-            Force::Polite => self.still_out(&domain, type_id, key, &lent).await,
+        let outstanding = match force {
+            Force::Polite => self.wait_for_returns(&domain, type_id, key, &lent).await,
             Force::Now => lent.loans.iter().copied().collect(),
         };
 
         // The omitted loans count as returned, so the outstanding ones must come first.
-        named.sort_by_key(|(loan, _)| !still_out.contains(loan));
-        let told = named.into_iter().take(RELEASED_MAX).map(|(loan, node)| {
+        named.sort_by_key(|(loan, _)| !outstanding.contains(loan));
+        let released = named.into_iter().take(RELEASED_MAX).map(|(loan, node)| {
             let believed_for = self.valid_for(loan.0);
             let end = match force {
                 Force::Now => LoanEnd::Closed { believed_for },
-                Force::Polite if still_out.contains(loan) => LoanEnd::Silent {
+                Force::Polite if outstanding.contains(loan) => LoanEnd::Silent {
                     ends_in: believed_for,
                 },
                 Force::Polite => LoanEnd::Returned,
@@ -232,7 +239,7 @@ impl Server {
             Released { node, end }
         });
         Outcome::Released {
-            loans: told.collect(),
+            loans: released.collect(),
             omitted: count(lent.loans.len().saturating_sub(RELEASED_MAX)),
             own_holds: count(lent.own_holds),
         }
@@ -247,13 +254,13 @@ impl Server {
             // or became the resource's root.
             None => Some(now.after(self.members().grace)),
         };
-        let most = LeaseTerms::wait(self.config.terms.length());
-        until.map_or(most, |until| until.since(now))
+        let longest = LeaseTerms::wait(self.config.terms.length());
+        until.map_or(longest, |until| until.since(now))
     }
 
     /// Waits up to [`TIMEOUT`] for the loans in `lent` to be returned, and returns those that are
     /// not known to have ended.
-    async fn still_out(
+    async fn wait_for_returns(
         &self,
         domain: &Domain,
         type_id: TypeId,

@@ -75,7 +75,7 @@ impl Handler for ServerHandler<'_> {
             // A client needs the tables to take locks, so every admitted peer may ask.
             Body::ListTypes { id } => {
                 let types = domain.describe_types();
-                peer.say(Body::Types { id, types });
+                peer.send_out_of_band(Body::Types { id, types });
             }
             Body::Look(probe) => domain.on_probe(peer.id, *probe),
             _ => return Err("sent a packet that only a creditor may send".into()),

@@ -23,7 +23,7 @@ impl Server {
     /// Answers a hold check in a new task, because the answer depends on other nodes.
     pub(crate) fn on_hold_check(self: &Arc<Self>, peer: &Arc<Peer>, id: u64, query: HoldQuery) {
         let Ok(permit) = Arc::clone(&peer.queries).try_acquire_owned() else {
-            peer.say(hold_checks::reply(id, query, HoldState::Unknown));
+            peer.send_out_of_band(hold_checks::reply(id, query, HoldState::Unknown));
             return;
         };
 
@@ -32,7 +32,7 @@ impl Server {
             let reply = server.reply_to_hold_check(&peer, id, query).await;
             // The peer may send its next query as soon as it has the reply.
             drop(permit);
-            peer.say(reply);
+            peer.send_out_of_band(reply);
         });
     }
 

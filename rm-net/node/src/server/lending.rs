@@ -27,7 +27,7 @@ pub(crate) mod links;
 
 /// Maximum interval between checks of the lender's deadline, because timers may stop while the
 /// machine is suspended.
-const NAP: Duration = Duration::from_millis(250);
+const SLEEP_MAX: Duration = Duration::from_millis(250);
 
 impl Server {
     pub(crate) fn lender(&self) -> Option<MutexGuard<'_, Lender>> {
@@ -46,13 +46,16 @@ impl Server {
         {
             return Adopted::Known;
         }
+
         // Publish the view first, so that all later responses carry the new epoch.
         self.context.node_state.set_view(view);
-        let adopted = lender.adopt(self.context.now(), view, &|peer| self.frozen(peer));
+        let adopted = lender.adopt(self.context.now(), view, &|peer| self.freeze_lease(peer));
         if adopted == Adopted::Present {
             *self.adopted() = Some(Arc::clone(view));
         }
         drop(lender);
+
+        // Only now may the sessions deliver the packets that have waited for this view.
         self.context.operators.count_view();
         self.context.node_state.set_adopted(view.epoch());
         self.deliver_early_reports();
@@ -64,9 +67,9 @@ impl Server {
     }
 
     /// Moves a standalone server to a new epoch. The server remains the root of every resource.
-    pub(super) fn enter(&self, epoch: u32) {
-        let present = self.lender().and_then(|lender| lender.view().cloned());
-        let next = present.and_then(|view| {
+    pub(super) fn enter_epoch(&self, epoch: u32) {
+        let current = self.lender().and_then(|lender| lender.view().cloned());
+        let next = current.and_then(|view| {
             let (lease, members) = (view.lease().length(), view.members().to_vec());
             let next = View::new(epoch, lease, members).ok()?;
             let next = next.founded_in(view.founded()).with_origin(view.origin());
@@ -91,10 +94,11 @@ impl Server {
     /// server is the only root.
     pub(crate) fn save(&self) -> Option<SavedLedgers> {
         let mut lender = self.lender()?;
-        lender.save(self.context.now(), &|peer| self.frozen(peer))
+        lender.save(self.context.now(), &|peer| self.freeze_lease(peer))
     }
 
-    fn frozen(&self, peer: PeerId) -> Option<Frozen> {
+    /// Returns the debtor of a session, and the time at which its loans would be reclaimed.
+    fn freeze_lease(&self, peer: PeerId) -> Option<Frozen> {
         let peer = self.context.peers.get(peer)?;
         let until = peer.take_back_at()?;
         let incarnation = peer.incarnation;
@@ -140,6 +144,7 @@ impl Server {
                 };
                 lender.on_tick(now);
                 awaited_log.update(&self, &lender, now);
+
                 let view = lender.view().cloned();
                 let members = view.iter().flat_map(|view| view.members());
                 let mut reports = Vec::new();
@@ -152,12 +157,15 @@ impl Server {
                 }
                 (lender.next_tick(), reports)
             };
+
+            // Send after unlocking the lender, because a write takes the locks of a session.
             for (to, route, report) in reports {
                 self.send_to_member(to, route, report);
             }
+
             let left = due
-                .map_or(NAP, |due| due.since(self.context.now()))
-                .min(NAP);
+                .map_or(SLEEP_MAX, |due| due.since(self.context.now()))
+                .min(SLEEP_MAX);
             tokio::select! {
                 () = tokio::time::sleep(left) => {}
                 () = self.context.lender_changed.notified() => {}

@@ -53,7 +53,7 @@ impl Server {
                     text: why.to_string(),
                 },
             };
-            peer.say(Body::Inspected { id, answer });
+            peer.send_out_of_band(Body::Inspected { id, answer });
         });
     }
 

@@ -229,7 +229,7 @@ impl Server {
                 && self.may_lock(&peer, SEMAPHORE, &sibling)
             {
                 let notice = SemaphoreNotice::OtherLimit(other);
-                peer.say(Body::Semaphore(key.clone(), notice));
+                peer.send_out_of_band(Body::Semaphore(key.clone(), notice));
             }
         }
     }
@@ -335,7 +335,7 @@ impl Server {
 
         self.on_semaphore_announced(key, notice);
         for member in members {
-            member.say(Body::Semaphore(key.clone(), notice));
+            member.send_out_of_band(Body::Semaphore(key.clone(), notice));
         }
     }
 

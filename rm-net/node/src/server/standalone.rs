@@ -72,6 +72,7 @@ impl Server {
         loop {
             first.changed.notified().await;
             let changes: Arc<[NameChange]> = first.take_changes().into();
+
             let mut has_failed = false;
             loop {
                 let batch = Arc::clone(&changes);
@@ -86,6 +87,9 @@ impl Server {
                 }
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
+
+            // A counter is lent only once its name is on disk, so that a crash cannot reset it to
+            // 0.
             let domain = self.context.domain();
             for change in changes.iter() {
                 if let (NameChange::Add(name), Some(domain)) = (change, &domain) {
@@ -135,11 +139,13 @@ impl Server {
             let client = String::from_utf8_lossy(name);
             tracing::error!(target: LOG_TARGET, %client, suppressed, "{}", diagnosis(past, is_waiting));
         }
+
         if epoch > first_epoch().saturating_add(EPOCH_LEAD_MAX) && is_ahead {
             let text = "the client's previous lock service had a much higher epoch than this \
                         server: check the wall clocks, and restart the client";
             return Err(io::Error::other(text));
         }
+
         self.blocking(move |server| {
             if is_waiting {
                 server.doubt_counters()?;
@@ -169,7 +175,7 @@ impl Server {
             _ => store.next_epoch(seen)?,
         };
         drop(notes);
-        self.enter(epoch);
+        self.enter_epoch(epoch);
         Ok(())
     }
 }

@@ -83,7 +83,7 @@ pub(crate) struct ClusterSessions {
     lender: Mutex<Option<Arc<Server>>>,
     /// Set while a task is keeping the domain alive so that the client can finish reporting the
     /// credit that it holds.
-    stays: AtomicBool,
+    is_settling: AtomicBool,
     /// The time at which the node began to close its sessions.
     closing_since: OnceLock<Instant>,
 }
@@ -112,7 +112,7 @@ impl ClusterSessions {
             members: Mutex::default(),
             below,
             lender: Mutex::new(None),
-            stays: AtomicBool::new(false),
+            is_settling: AtomicBool::new(false),
             closing_since: OnceLock::new(),
         };
         (Arc::new(cluster), receiver)
@@ -124,15 +124,13 @@ impl ClusterSessions {
 
     /// Returns the node's lender, if the node is a registered cluster member.
     pub(crate) fn lender(&self) -> Option<Arc<Server>> {
-        let lender = self.lender.lock();
-        lender.unpoisoned().clone()
+        self.lender.lock().unpoisoned().clone()
     }
 
     /// Sets this member's lender, or clears it when the registration ends.
     #[cfg(feature = "etcd")]
     pub(crate) fn set_lender(&self, lender: Option<Arc<Server>>) {
-        let place = self.lender.lock();
-        *place.unpoisoned() = lender;
+        *self.lender.lock().unpoisoned() = lender;
     }
 
     /// Records a view for adoption if it is newer than the current one. A view from a peer must go
@@ -156,6 +154,7 @@ impl ClusterSessions {
         if left.is_cancelled() {
             return;
         }
+
         if let ClientPhase::Connected { .. } = phase {
             self.others.end_silence();
         }
@@ -217,6 +216,7 @@ impl ClusterSessions {
     pub(crate) async fn resume(self: Arc<Self>, restored: Vec<RestoredSession>) {
         let _end = EndOfSessions(&self);
         let has_restored_view = self.newest.borrow().is_some();
+
         let mut tasks = TaskSet::default();
         let first = || Supervisor::first(&self, self.endpoints.clone(), self.phase.clone());
         if restored.is_empty() && !self.endpoints.is_empty() {
@@ -232,15 +232,19 @@ impl ClusterSessions {
         if self.below.is_some() {
             tasks.spawn(super::lease_review::run(Arc::clone(&self.context)));
         }
+
+        // This runs until the node is asked to stop.
         tokio::select! {
-            () = self.follow(&mut tasks) => {}
+            () = self.follow_views(&mut tasks) => {}
             () = self.watch_services(has_restored_view) => {}
         }
+
         // The supervisors disconnect on their own.
         tokio::select! {
             () = async { while tasks.join_next().await.is_some() {} } => {}
             () = self.watch_evictions() => {}
         }
+
         // Fail the pending requests, which would otherwise wait forever.
         if let Some(domain) = self.context.domain() {
             domain.shut_down();
@@ -248,7 +252,7 @@ impl ClusterSessions {
     }
 
     /// Asks each endpoint in turn until one returns a view of this node's lock service.
-    async fn ask_all(&self) {
+    async fn query_endpoints(&self) {
         for endpoint in &self.endpoints {
             if let Ok(Some(view)) = tokio::time::timeout(ATTEMPT, self.view_at(endpoint)).await
                 && self.on_view(None, endpoint, view) == ViewSource::OwnService
@@ -282,14 +286,16 @@ impl ClusterSessions {
         // A dead member is removed from the view after about a third of the lease.
         let view = self.context.domain().and_then(|domain| domain.view());
         let lease = view.map_or(Duration::ZERO, |view| view.lease().length());
-        let (within, started) = (SETTLE_MIN.max(lease / 2), Instant::now());
+        let timeout = SETTLE_MIN.max(lease / 2);
+        let started = Instant::now();
+
         // Require two consecutive successful checks, because a new session briefly exists before
         // any claim is queued on it.
-        let mut looks = 0;
-        while looks < 2 && started.elapsed() < within {
+        let mut settled_checks = 0;
+        while settled_checks < 2 && started.elapsed() < timeout {
             self.context.executor.pause(SETTLED_EVERY).await;
             let is_settled = self.context.is_settled();
-            looks = if is_settled { looks + 1 } else { 0 };
+            settled_checks = if is_settled { settled_checks + 1 } else { 0 };
         }
     }
 
@@ -309,7 +315,7 @@ impl ClusterSessions {
     pub(crate) fn stay_until_settled(self: &Arc<Self>) {
         // Relaxed: if the flag is already set, the task that set it is still waiting for the claims
         // to be sent.
-        if self.endpoints.is_empty() || self.stays.swap(true, Ordering::Relaxed) {
+        if self.endpoints.is_empty() || self.is_settling.swap(true, Ordering::Relaxed) {
             return;
         }
 
@@ -321,23 +327,27 @@ impl ClusterSessions {
         self.context.executor.spawn(async move {
             cluster.settle().await;
             drop(kept);
-            cluster.stays.store(false, Ordering::Relaxed);
+            cluster.is_settling.store(false, Ordering::Relaxed);
         });
     }
 
     /// Waits until all sessions have been disconnected for as long as the next backoff pause.
     /// Cancel safe.
-    async fn lost(&self, backoff: &mut Backoff) {
+    async fn all_disconnected(&self, backoff: &mut Backoff) {
         let mut phase = self.phase.subscribe();
         let is_connected = |phase: &ClientPhase| matches!(phase, ClientPhase::Connected { .. });
         loop {
             if is_connected(&phase.borrow()) {
                 backoff.reset();
             }
+
             // This cannot fail, because `self` owns the sender.
             let _ = phase.wait_for(|phase| !is_connected(phase)).await;
-            let back = phase.wait_for(is_connected);
-            if tokio::time::timeout(backoff.pause(), back).await.is_err() {
+            let reconnected = phase.wait_for(is_connected);
+            if tokio::time::timeout(backoff.pause(), reconnected)
+                .await
+                .is_err()
+            {
                 backoff.next_pause();
                 return;
             }
@@ -345,25 +355,28 @@ impl ClusterSessions {
     }
 
     /// Maintains a session with each member of the newest view.
-    async fn follow(self: &Arc<Self>, tasks: &mut TaskSet<()>) {
+    async fn follow_views(self: &Arc<Self>, tasks: &mut TaskSet<()>) {
         let mut views = self.newest.subscribe();
         views.mark_changed();
         let mut backoff = Backoff::new(ASK_AFTER_MIN, ASK_AFTER_MAX);
         loop {
+            // Views normally arrive over a session. Without one, only the endpoints can reveal that
+            // the members have been replaced.
             let may_ask = !self.endpoints.is_empty() && views.borrow().is_some();
             tokio::select! {
                 changed = views.changed() => if changed.is_err() { return },
                 () = self.context.stopping.cancelled() => return,
-                () = self.lost(&mut backoff), if may_ask => {
+                () = self.all_disconnected(&mut backoff), if may_ask => {
                     let mut newer = views.clone();
                     tokio::select! {
-                        () = self.ask_all() => {}
+                        () = self.query_endpoints() => {}
                         _ = newer.changed() => {}
                         () = self.context.stopping.cancelled() => return,
                     }
                     continue;
                 }
             }
+
             while tasks.try_join_next().is_some() {}
             let view = views.borrow_and_update().clone();
             if let Some(view) = view {
@@ -385,10 +398,13 @@ impl ClusterSessions {
         &self.endpoints
     }
 
+    /// Makes the domain claim its loans from their roots in `view`, and releases the packets that
+    /// wait for the view.
     pub(crate) fn adopt(&self, view: &Arc<View>) {
         let Some(domain) = self.context.domain() else {
             return;
         };
+
         // Set the epoch first, so that later claims and requests carry the new epoch.
         self.context.node_state.set_epoch(view.epoch());
         if domain.adopt(view).is_some() {

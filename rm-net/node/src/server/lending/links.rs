@@ -110,7 +110,7 @@ impl Server {
             if self.check_member(peer).is_err() {
                 continue;
             }
-            peer.say(body.clone());
+            peer.send_out_of_band(body.clone());
         }
     }
 

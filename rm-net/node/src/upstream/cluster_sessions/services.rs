@@ -44,7 +44,7 @@ pub(super) struct OtherServices {
     /// The last view that arrived from another service.
     met: watch::Sender<Option<Arc<View>>>,
     /// The last view that a survey rejected, and the reason.
-    rejected: Mutex<Option<(Arc<View>, Rejection)>>,
+    rejected: Mutex<Option<RejectedView>>,
     /// The start of the first survey since the own service last answered.
     silent_since: Mutex<Option<Time>>,
     /// Set while two services respond.
@@ -56,6 +56,12 @@ impl OtherServices {
     pub(super) fn end_silence(&self) {
         *self.silent_since.lock().unpoisoned() = None;
     }
+}
+
+#[derive(Clone, Debug)]
+struct RejectedView {
+    view: Arc<View>,
+    reason: Rejection,
 }
 
 /// The reason why a borrower does not follow another service.
@@ -121,8 +127,8 @@ impl ClusterSessions {
         if self.is_member() {
             return Some(Rejection::NotReplaced);
         }
-        let (rejected, rejection) = self.others.rejected.lock().unpoisoned().clone()?;
-        (!rejected.is_of_other_service(view)).then_some(rejection)
+        let rejected = self.others.rejected.lock().unpoisoned().clone()?;
+        (!rejected.view.is_of_other_service(view)).then_some(rejected.reason)
     }
 
     /// Returns the error that keeps this borrower from connecting, while two services respond.
@@ -180,7 +186,8 @@ impl ClusterSessions {
                     None
                 }
             };
-            *self.others.rejected.lock().unpoisoned() = rejection.map(|why| (view, why));
+            *self.others.rejected.lock().unpoisoned() =
+                rejection.map(|reason| RejectedView { view, reason });
 
             // Each attempt to connect meets the other service again.
             if rejection.is_some() {
@@ -253,8 +260,8 @@ impl ClusterSessions {
         }
 
         let last = reported.replace(Arc::clone(successor));
-        let is_news = last.is_none_or(|last| last.has_other_origin(successor));
-        if !is_news || !known.has_other_origin(successor) {
+        let is_new = last.is_none_or(|last| last.has_other_origin(successor));
+        if !is_new || !known.has_other_origin(successor) {
             return;
         }
         let endpoints = self.endpoints.join(",");
@@ -271,23 +278,23 @@ impl ClusterSessions {
         let Some(error) = survey.conflict() else {
             return;
         };
+
         tracing::error!(target: LOG_TARGET, %error, "disconnecting until only one lock service responds");
         *self.others.conflict.lock().unpoisoned() = Some(error.clone());
         self.context.warnings.push(error.to_string());
         self.give_up_loans(&error.to_string());
+
+        // Each service grants the same locks, so no loan from either is safe.
         loop {
             let peers = self.context.peers.all();
             (peers.iter().filter(|peer| !peer.is_creditor())).for_each(|peer| peer.hang_up());
             tokio::time::sleep(ASK_AFTER_MAX).await;
-            if self
-                .survey(SURVEY_CONNECTIONS, THOROUGH_TIMEOUT)
-                .await
-                .conflict()
-                .is_none()
-            {
+            let survey = self.survey(SURVEY_CONNECTIONS, THOROUGH_TIMEOUT).await;
+            if survey.conflict().is_none() {
                 break;
             }
         }
+
         tracing::info!(target: LOG_TARGET, "only one lock service responds: reconnecting");
         *self.others.conflict.lock().unpoisoned() = None;
     }
@@ -304,12 +311,14 @@ impl ClusterSessions {
         let Some(error) = survey.conflict() else {
             return Ok(());
         };
+
         let own = self.newest.borrow().clone();
         let has_oldest = (own.zip(survey.0.first()))
             .is_some_and(|(own, oldest)| !own.is_of_other_service(&oldest.view));
         if self.endpoints.len() > 1 || !has_oldest {
             return Err(error);
         }
+
         tracing::error!(target: LOG_TARGET, %error, "using the oldest of several lock services");
         self.context.warnings.push(error.to_string());
         Ok(())
@@ -342,11 +351,13 @@ impl ClusterSessions {
                 let found = self.transport.routes_to(endpoint).await;
                 routes.extend(found.into_iter().map(|route| (endpoint.clone(), route)));
             }
-            let count = Some(routes.len() * connections).filter(|&count| count > 1);
+            let count = routes.len() * connections;
+            if count <= 1 {
+                return;
+            }
+
             let mut queries = TaskSet::default();
-            for (endpoint, (route, transport)) in
-                routes.into_iter().cycle().take(count.unwrap_or(0))
-            {
+            for (endpoint, (route, transport)) in routes.into_iter().cycle().take(count) {
                 let context = Arc::clone(&self.context);
                 queries.spawn(async move {
                     let view = ask_for_view(&context, &transport, &endpoint).await.ok()??;
@@ -362,7 +373,11 @@ impl ClusterSessions {
             }
         };
         let _ = tokio::time::timeout(timeout, collect).await;
-        answers.sort_by_cached_key(|it| (it.view.origin().map(|it| it.epoch), it.route.clone()));
+
+        answers.sort_by_cached_key(|answer| {
+            let founded = answer.view.origin().map(|origin| origin.epoch);
+            (founded, answer.route.clone())
+        });
         Survey(answers)
     }
 }
@@ -395,7 +410,8 @@ impl Survey {
     /// Returns an error if the answers come from more than one lock service.
     fn conflict(&self) -> Option<ConnectError> {
         let one = self.0.first()?;
-        let other = (self.0[1..].iter()).find(|it| it.view.is_of_other_service(&one.view))?;
+        let other =
+            (self.0[1..].iter()).find(|answer| answer.view.is_of_other_service(&one.view))?;
         let describe = |answer: &SurveyAnswer| match answer.view.members().first() {
             // A proxy hides both servers behind one address.
             Some(member) if one.route == other.route => {

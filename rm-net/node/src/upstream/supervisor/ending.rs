@@ -28,20 +28,22 @@ impl Supervisor {
     pub(super) async fn watch(
         &self,
         peer: &Peer,
-        mut seen: watch::Receiver<Connectivity>,
+        mut states: watch::Receiver<Connectivity>,
         left: watch::Receiver<Option<CancellationToken>>,
         departure: &mut Option<DismissedDebtors>,
     ) {
-        let mut told: Option<Instant> = None;
+        let mut closing_since: Option<Instant> = None;
         let mut has_stopped_lending = false;
         loop {
-            let is_ending = told.is_some() || departure.is_some() || has_stopped_lending;
+            let is_ending = closing_since.is_some() || departure.is_some() || has_stopped_lending;
             tokio::select! {
-                () = self.context.stopping.cancelled(), if told.is_none() => told = Some(self.cluster.begin_close()),
-                () = recheck(&mut seen, is_ending) => {}
+                () = self.context.stopping.cancelled(), if closing_since.is_none() => closing_since = Some(self.cluster.begin_close()),
+                () = recheck(&mut states, is_ending) => {}
             }
-            let (connectivity, is_member) = (*seen.borrow(), left.borrow().is_some());
-            if told.is_none() && !self.gives_up(connectivity, is_member) {
+
+            let connectivity = *states.borrow();
+            let is_member = left.borrow().is_some();
+            if closing_since.is_none() && !self.should_abandon(connectivity, is_member) {
                 if std::mem::take(&mut has_stopped_lending) {
                     self.resume_lending(peer);
                 }
@@ -51,7 +53,7 @@ impl Supervisor {
             // Holders below a relay keep their sessions while their loans can survive, either in a
             // resumed session or at a new root.
             let may_keep_loans = is_member || connectivity != Connectivity::Over;
-            let is_unlent = if told.is_none() && may_keep_loans {
+            let is_unlent = if closing_since.is_none() && may_keep_loans {
                 has_stopped_lending = true;
                 self.stop_lending(peer)
             } else {
@@ -62,13 +64,14 @@ impl Supervisor {
                 continue;
             }
 
+            // Ending the session lets the creditor reclaim its credit, so holders must stop first.
             let is_held = || {
                 let domain = self.context.domain();
                 domain.is_some_and(|domain| domain.is_held_over(peer.id))
             };
-            if let Some(told) = told {
+            if let Some(since) = closing_since {
                 self.context.leaving.cancel();
-                if told.elapsed() < FINAL_RECONNECT_TIMEOUT
+                if since.elapsed() < FINAL_RECONNECT_TIMEOUT
                     && self.has_undelivered_values(peer, connectivity)
                 {
                     continue;
@@ -100,14 +103,14 @@ impl Supervisor {
     }
 
     /// Returns `true` if the session should be abandoned as soon as no lock is held.
-    fn gives_up(&self, connectivity: Connectivity, is_member: bool) -> bool {
+    fn should_abandon(&self, connectivity: Connectivity, is_member: bool) -> bool {
         // In a cluster with several members, the other endpoints lead to different members and are
         // not alternatives.
-        let elsewhere = self.endpoints.len() > 1 && !(is_member && self.cluster.has_many());
+        let has_alternative = self.endpoints.len() > 1 && !(is_member && self.cluster.has_many());
         let is_long = connectivity.broken_for() >= Some(UNREACHABLE_MAX);
         // A relay first tries for a while, because giving up empties the caches of all its debtors.
         let is_refused = connectivity.was_refused() && (self.server.is_none() || is_long);
-        connectivity == Connectivity::Over || is_refused || (elsewhere && is_long)
+        connectivity == Connectivity::Over || is_refused || (has_alternative && is_long)
     }
 
     /// Returns `true` if the connection is broken and disconnecting now would lose locally written
@@ -130,6 +133,7 @@ impl Supervisor {
             proxy.on_session_end();
         }
         peer.bye(reason, |effect| {
+            // `Void` means that the session itself has ended.
             if let SessionEffect::Void(_) = effect
                 && let Some(domain) = self.context.domain()
             {
@@ -141,10 +145,12 @@ impl Supervisor {
 
 /// Waits until the session should be checked again. While the session is connected, it is checked
 /// only if `is_ending` is `true`.
-async fn recheck(seen: &mut watch::Receiver<Connectivity>, is_ending: bool) {
+async fn recheck(states: &mut watch::Receiver<Connectivity>, is_ending: bool) {
     if !is_ending {
         // This cannot fail, because the sender outlives the session.
-        let _ = seen.wait_for(|now| *now != Connectivity::Connected).await;
+        let _ = states
+            .wait_for(|state| *state != Connectivity::Connected)
+            .await;
     }
     tokio::time::sleep(POLL_INTERVAL).await;
 }

@@ -405,7 +405,7 @@ impl Handler for ClientHandler {
         match body {
             Body::Command { id, command } => {
                 let outcome = commands::turn_away(&command);
-                self.peer.say(Body::Commanded { id, outcome });
+                self.peer.send_out_of_band(Body::Commanded { id, outcome });
             }
             Body::Gone { reason } => self.on_foreign_gone(reason),
             Body::View(view) => self.on_view(view),
@@ -434,7 +434,7 @@ impl Handler for ClientHandler {
                     let node = NodeId::of_name(self.endpoint.as_bytes());
                     let answer =
                         domain.inspect(&query, &|_| (self.endpoint.clone(), node), &|_, _| true);
-                    self.peer.say(Body::Inspected { id, answer });
+                    self.peer.send_out_of_band(Body::Inspected { id, answer });
                 }
             },
             Body::CheckHold { id, query } => match &self.server {
@@ -442,7 +442,7 @@ impl Handler for ClientHandler {
                 None => {
                     let (state, _) = domain.check_hold(&query);
                     self.peer
-                        .say(crate::context::hold_checks::reply(id, query, state));
+                        .send_out_of_band(crate::context::hold_checks::reply(id, query, state));
                 }
             },
             Body::Inspected { id, answer } => {
