@@ -89,7 +89,7 @@ pub(crate) async fn run(
     let is_free = others.is_empty() && own_holds == 0 && loans.iter().all(|loan| is_over(loan.end));
     if is_free && loans.is_empty() {
         require_known_holders(server)?;
-        services::require_one(endpoints).await?;
+        services::require_one(endpoints, output).await?;
     }
     let line = ReleaseLine {
         name: readable(args.name.as_bytes()),

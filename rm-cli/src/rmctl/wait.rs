@@ -84,7 +84,7 @@ pub(crate) async fn run(
     }
     poller.close().await;
     let waited = began.elapsed();
-    services::require_one(endpoints).await?;
+    services::require_one(endpoints, output).await?;
     let line = FreeLine {
         name: readable(args.name.as_bytes()),
         name_hex: hex(args.name.as_bytes()),

@@ -90,7 +90,7 @@ pub(crate) async fn run(
         if args.until.is_some_and(|until| is_reached(until, &graphs)) {
             poller.close().await;
             if matches!(args.until, Some(Until::Free)) {
-                services::require_one(endpoints).await?;
+                services::require_one(endpoints, output).await?;
             }
             return Ok(Exit::OK);
         }

@@ -41,7 +41,7 @@ async fn explain(
 
     // The lock may be held at a second service.
     if graphs.iter().all(Graph::is_free)
-        && let Some(doubt) = services::describe_second(endpoints).await?
+        && let Some(doubt) = services::describe_second(endpoints, output).await?
     {
         for graph in &mut graphs {
             graph.doubts.push(doubt.clone());

@@ -1,10 +1,12 @@
 //! Tests of the programs when one endpoint leads to two lock services, at the same time or in turn.
 
 use std::process::Stdio;
+use std::time::Duration;
 
 use rm_test_support::cli::{Daemon, RMD, objects, rmctl};
 use rm_test_support::process::{Lines, Listening, Running, code, finish, program, stderr, stdout};
 use rm_test_support::proxy::Proxy;
+use rustix::process::Signal;
 use tokio::runtime::Runtime;
 
 const FLAGS: [&str; 4] = ["--name", "locks", "--lease", "300s"];
@@ -35,9 +37,33 @@ fn wait_does_not_report_a_lock_as_free_that_a_second_service_holds() {
     let (one, other) = (Daemon::start_with(&FLAGS), Daemon::start_with(&FLAGS));
     let _holder = other.hold(&["x"], "exec cat");
     let both = format!("{},{}", one.address, other.address);
-    // A busy machine can make the survey miss a server.
-    let wait = |_| code(&finish(rmctl(&["--endpoints", &both, "wait", "x"])));
-    assert!((0..10).map(wait).any(|code| code == Some(64)));
+    let output = finish(rmctl(&["--endpoints", &both, "wait", "x"]));
+    assert_eq!(code(&output), Some(64), "{output:?}");
+}
+
+#[test]
+fn wait_finds_a_second_service_that_answers_slowly() {
+    let (one, other) = (Daemon::start_with(&FLAGS), Daemon::start_with(&FLAGS));
+    let runtime = Runtime::new().expect("a runtime");
+    let proxy = runtime.block_on(Proxy::to(&other.address));
+    // The survey has no time for all of its connections.
+    proxy.set_delays(Duration::ZERO, Duration::from_millis(100));
+
+    let both = format!("{},{}", one.address, proxy.endpoint);
+    let output = finish(rmctl(&["--endpoints", &both, "wait", "x"]));
+    assert_eq!(code(&output), Some(64), "{output:?}");
+}
+
+#[test]
+fn wait_succeeds_and_names_an_endpoint_that_does_not_answer() {
+    let (one, other) = (Daemon::start_with(&FLAGS), Daemon::start_with(&FLAGS));
+    other.signal(Signal::STOP);
+
+    let both = format!("{},{}", one.address, other.address);
+    let output = finish(rmctl(&["--endpoints", &both, "wait", "x"]));
+    assert_eq!(code(&output), Some(0), "{output:?}");
+    let notice = format!("{} did not answer", other.address);
+    assert!(stderr(&output).contains(&notice), "{output:?}");
 }
 
 #[test]
@@ -76,8 +102,8 @@ fn release_does_not_report_a_lock_as_free_that_a_second_service_holds() {
         "--reason=r",
         "x",
     ];
-    // A busy machine can make the survey miss a server.
-    assert!((0..10).any(|_| code(&finish(rmctl(&release))) == Some(64)));
+    let output = finish(rmctl(&release));
+    assert_eq!(code(&output), Some(64), "{output:?}");
 }
 
 #[test]

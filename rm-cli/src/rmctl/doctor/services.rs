@@ -11,6 +11,7 @@ use rm_core::view::View;
 use rm_node::internal::TransportExt as _;
 use rm_node::internal::task::TaskSet;
 use rm_node::{Operator, Transport};
+use tokio::time::timeout;
 
 use super::finding::{Finding, Severity};
 use crate::io::exit::{Exit, Failure};
@@ -23,52 +24,123 @@ use crate::remote::servers::HOPS_MAX;
 /// of them once in 32,768 checks.
 const CONNECTIONS: usize = 16;
 
-/// How long [`find_second`] waits for each endpoint.
-const BRIEF_TIMEOUT: Duration = Duration::from_secs(1);
+/// The time limits for the survey of one address.
+#[derive(Clone, Copy)]
+struct SurveyLimits {
+    /// The limit for the first answer.
+    first: Duration,
+    /// The limit for all further answers together.
+    further: Duration,
+}
+
+impl SurveyLimits {
+    /// The limits for a notice that accompanies a listing.
+    const BRIEF: Self = Self {
+        first: Duration::from_secs(1),
+        further: Duration::from_secs(1),
+    };
+    /// The limits for a report that a lock is free. Each server gets the usual time to respond.
+    const VERDICT: Self = Self {
+        first: TIMEOUT,
+        ..Self::BRIEF
+    };
+    /// The limits of the doctor, which relies on the timeouts of the individual queries.
+    const NONE: Self = Self {
+        first: Duration::MAX,
+        further: Duration::MAX,
+    };
+}
+
+/// The result of following a list of endpoints, directly and through relays.
+#[derive(Default)]
+struct ServiceSurvey {
+    servers: Vec<MembersView>,
+    /// The endpoints from which no answer has arrived.
+    unanswered: BTreeSet<String>,
+}
 
 /// Fails if `endpoints` lead to more than one lock service. A command calls this before it reports
 /// success for a free lock, which may be held at the second service.
-pub(crate) async fn require_one(endpoints: &[String]) -> Result<(), Failure> {
-    match find_second(endpoints).await? {
+pub(crate) async fn require_one(endpoints: &[String], output: Output) -> Result<(), Failure> {
+    match find_second(endpoints, output).await? {
         Some(found) => Err(Failure::new(Exit::USAGE, escape_text(&found.text)).hint(found.advice)),
         None => Ok(()),
     }
 }
 
 /// Returns a description of the lock services if `endpoints` lead to more than one.
-pub(crate) async fn describe_second(endpoints: &[String]) -> Result<Option<String>, Failure> {
-    Ok(find_second(endpoints).await?.map(|found| found.text))
+pub(crate) async fn describe_second(
+    endpoints: &[String],
+    output: Output,
+) -> Result<Option<String>, Failure> {
+    let found = find_second(endpoints, output).await?;
+    Ok(found.map(|found| found.text))
 }
 
 /// Prints a notice if `endpoints` lead to more than one lock service.
 pub(crate) async fn notice_second(endpoints: &[String], output: Output) -> Result<(), Failure> {
-    if let Some(found) = find_second(endpoints).await? {
+    let survey = ServiceSurvey::of(endpoints, SurveyLimits::BRIEF).await?;
+    if let Some(found) = check(survey.servers.iter()) {
         output.notice("rmctl", &escape_text(&found.text));
     }
     Ok(())
 }
 
-/// Returns a finding if `endpoints` lead to more than one lock service, directly or through relays.
-/// Ignores slow endpoints.
-async fn find_second(endpoints: &[String]) -> Result<Option<Finding>, Failure> {
-    let mut next = addresses(endpoints)?;
-    let (mut asked, mut servers) = (BTreeSet::new(), Vec::new());
-    for _ in 0..=HOPS_MAX {
-        let mut surveys = TaskSet::default();
-        for endpoint in next {
-            if asked.insert(endpoint.clone()) {
-                surveys.spawn(async move {
-                    let answers = tokio::time::timeout(BRIEF_TIMEOUT, survey(&[endpoint])).await;
-                    answers.unwrap_or_default()
-                });
-            }
-        }
-        let mut answers = surveys.join_all().await.concat();
-        answers.retain(|answer| !servers.iter().any(|relay| is_ignored_by(relay, answer)));
-        next = creditors(&answers);
-        servers.extend(answers);
+/// Returns a finding if `endpoints` lead to more than one lock service.
+///
+/// An endpoint that does not answer can be a dead member or an unresponsive second service. A dead
+/// member must not fail a command, so such an endpoint causes only a notice.
+async fn find_second(endpoints: &[String], output: Output) -> Result<Option<Finding>, Failure> {
+    let survey = ServiceSurvey::of(endpoints, SurveyLimits::VERDICT).await?;
+    for endpoint in survey.unidentified() {
+        let text = format!(
+            "{} did not answer; if it belongs to another lock service, the lock may be held there",
+            escape_text(endpoint)
+        );
+        output.notice("rmctl", &text);
     }
-    Ok(check(servers.iter()))
+    Ok(check(survey.servers.iter()))
+}
+
+impl ServiceSurvey {
+    async fn of(endpoints: &[String], limits: SurveyLimits) -> Result<Self, Failure> {
+        let mut next = addresses(endpoints)?;
+        let (mut asked, mut survey) = (BTreeSet::new(), Self::default());
+        for _ in 0..=HOPS_MAX {
+            let mut queries = TaskSet::default();
+            for endpoint in next {
+                if asked.insert(endpoint.clone()) {
+                    queries.spawn(async move { (ask_routes(&endpoint, limits).await, endpoint) });
+                }
+            }
+
+            let mut answers = Vec::new();
+            for (arrived, endpoint) in queries.join_all().await {
+                if arrived.is_empty() {
+                    survey.unanswered.insert(endpoint);
+                }
+                answers.extend(arrived);
+            }
+
+            let relays = &survey.servers;
+            answers.retain(|answer| !relays.iter().any(|relay| is_ignored_by(relay, answer)));
+            next = creditors(&answers);
+            survey.servers.extend(answers);
+        }
+        Ok(survey)
+    }
+
+    /// Returns the endpoints that did not answer and that no view lists as a member's address.
+    fn unidentified(&self) -> impl Iterator<Item = &String> {
+        // If access rules or a firewall hide all servers, no endpoint stands out.
+        let knows_service = self.servers.iter().any(|it| it.role != NodeRole::Relay);
+        let views = self.servers.iter().filter_map(|it| it.view.as_deref());
+        let members = views.flat_map(View::members);
+        let listed: BTreeSet<_> = members.map(|member| &member.address).collect();
+
+        let unanswered = self.unanswered.iter();
+        unanswered.filter(move |endpoint| knows_service && !listed.contains(endpoint))
+    }
 }
 
 /// Returns `true` if `relay` borrows from a cluster, and `server` belongs to another service. Such
@@ -86,12 +158,7 @@ pub(super) async fn survey(endpoints: &[String]) -> Vec<MembersView> {
         let endpoint = endpoint.clone();
         surveys.spawn(async move {
             look_up(&endpoint).await;
-            let routes = tokio::time::timeout(TIMEOUT, transport().routes_to(&endpoint)).await;
-            let mut queries = TaskSet::default();
-            for (_, route) in routes.unwrap_or_default() {
-                queries.spawn(ask_repeatedly(route, endpoint.clone()));
-            }
-            queries.join_all().await.concat()
+            ask_routes(&endpoint, SurveyLimits::NONE).await
         });
     }
     surveys.join_all().await.concat()
@@ -108,19 +175,47 @@ pub(super) fn creditors(servers: &[MembersView]) -> Vec<String> {
         .collect()
 }
 
-async fn ask_repeatedly(route: Transport, endpoint: String) -> Vec<MembersView> {
-    let mut answers = Vec::new();
-    for _ in 0..CONNECTIONS {
-        let Ok(mut operator) = Operator::connect_over(&route, &endpoint, TIMEOUT).await else {
-            break;
-        };
-        let Ok(Answer::Members(members)) = operator.ask(Query::Members).await else {
-            break;
-        };
-        answers.push(*members);
-        operator.close().await;
+/// Returns the answers that arrive from the addresses of `endpoint` within `limits`.
+async fn ask_routes(endpoint: &str, limits: SurveyLimits) -> Vec<MembersView> {
+    let routes = timeout(limits.first.min(TIMEOUT), transport().routes_to(endpoint)).await;
+    let mut queries = TaskSet::default();
+    for (_, route) in routes.unwrap_or_default() {
+        queries.spawn(ask_repeatedly(route, endpoint.to_owned(), limits));
     }
+    queries.join_all().await.concat()
+}
+
+async fn ask_repeatedly(
+    route: Transport,
+    endpoint: String,
+    limits: SurveyLimits,
+) -> Vec<MembersView> {
+    let Ok(Some(first)) = timeout(limits.first, ask(&route, &endpoint)).await else {
+        return Vec::new();
+    };
+
+    // The timeout ends the repetition, but the answers that have arrived still count.
+    let mut answers = vec![first];
+    let repetition = async {
+        while answers.len() < CONNECTIONS
+            && let Some(answer) = ask(&route, &endpoint).await
+        {
+            answers.push(answer);
+        }
+    };
+    let _ = timeout(limits.further, repetition).await;
     answers
+}
+
+async fn ask(route: &Transport, endpoint: &str) -> Option<MembersView> {
+    let mut operator = Operator::connect_over(route, endpoint, TIMEOUT)
+        .await
+        .ok()?;
+    let Ok(Answer::Members(members)) = operator.ask(Query::Members).await else {
+        return None;
+    };
+    operator.close().await;
+    Some(*members)
 }
 
 /// Returns a failure if `servers` belong to more than one lock service.
