@@ -4,6 +4,8 @@
 //! starts `rmctl hold`, waits for the line that reports the locks as held, and closes the command's
 //! standard input when it is done. If the program dies, the pipe closes as well.
 
+use std::time::Duration;
+
 use rm_node::Client;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -17,6 +19,9 @@ use crate::io::signals::{ENDING, Signals};
 use crate::io::stdin;
 use crate::remote::connect::{Reclaim, SessionOptions, disconnect};
 use crate::remote::wait_limit::CommandWait;
+
+/// How long to wait for the servers to acknowledge the release.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An event printed by `hold`.
 #[derive(JsonSchema, Serialize)]
@@ -128,6 +133,14 @@ async fn hold(
         return Ok(Exit::LOST);
     }
     drop(taken);
+
+    // `close` does not report whether the server has received the credit.
+    if !client.return_idle_credit(RELEASE_TIMEOUT).await {
+        let text = "the server has not confirmed the release, so the locks may stay blocked until \
+                    the lease expires";
+        output.notice("rmctl", text);
+    }
+
     // Disconnect first, so that the locks are already free when the caller reads the event.
     client.close().await;
     print_event(&HoldEvent::Released, output)?;

@@ -155,17 +155,25 @@ async fn end(
     let admin = object_admin(endpoints).await?;
     let listing = admin.journals().await?;
     let removed = admin.remove_operation(&listing, id, reason).await?;
+
+    // An operation has one journal, so errors at other servers do not matter once it is found.
+    let journal = listing.items().find(|item| item.id == id);
+    let is_complete = match journal {
+        Some(item) => !listing.errors.contains_key(item.journal),
+        None => listing.errors.is_empty(),
+    };
+    if !is_complete {
+        let causes = escape_text(&error_messages(&listing).join(", "));
+        let error = format!("a journal may still list operation {id}: {causes}");
+        return Err(
+            Failure::new(Exit::UNAVAILABLE, error).hint("try again when all servers answer")
+        );
+    }
     if removed == 0 {
         let error = format!("no journal lists operation {id}");
-        let failure = Failure::new(Exit::NOT_DONE, error);
-        return Err(match listing.errors.is_empty() {
-            true => failure.hint("'rmctl op ls' lists all entries"),
-            false => failure.hint(format!(
-                "but {}",
-                escape_text(&error_messages(&listing).join(", "))
-            )),
-        });
+        return Err(Failure::new(Exit::NOT_DONE, error).hint("'rmctl op ls' lists all entries"));
     }
+
     output.notice(
         "rmctl",
         &format!(

@@ -6,8 +6,9 @@ use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
 use rm_test_support::cli::{Daemon, objects, rmctl};
-use rm_test_support::net::connect;
-use rm_test_support::process::{code, finish, stderr, stdout};
+use rm_test_support::net::{connect, until};
+use rm_test_support::process::{Running, code, finish, stderr, stdout};
+use rm_test_support::proxy::{Cable, Proxy};
 use rustix::process::{Signal, geteuid};
 
 /// Returns an address without a listener, using a port that was free a moment ago.
@@ -184,4 +185,18 @@ async fn name_that_is_held_as_two_types_of_lock_is_reported() {
         warnings[0].contains("rw-lock and byte-range"),
         "{warnings:?}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn server_that_disappears_during_the_check_fails() {
+    let daemon = Daemon::start();
+    let proxy = Proxy::to(&daemon.address).await;
+    let command = rmctl(&["--endpoints", &proxy.endpoint, "doctor", "--watch", "3"]);
+    let mut doctor = Running::start(command);
+
+    // The survey makes 16 connections, and the first queries make at least one.
+    until("the doctor has its answers", || proxy.connections() > 16).await;
+    proxy.set(Cable::Cut);
+    assert!(doctor.lines.find("FAIL  reach").is_some());
+    assert_eq!(doctor.end().code(), Some(1));
 }

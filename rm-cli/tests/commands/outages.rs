@@ -1,4 +1,4 @@
-//! Tests of `--wait` and `--nonblock` while no server can grant locks.
+//! Tests of `--wait`, `--nonblock` and reports of success while a server is unavailable.
 
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
@@ -172,4 +172,42 @@ fn lock_is_not_busy_during_a_grace_period() {
     holder.signal(Signal::STOP);
     server.kill_and_start_again("1h");
     assert_unavailable(&server, &Agent::of(&server, "1h"));
+}
+
+#[test]
+fn hold_reports_a_release_that_the_server_has_not_confirmed() {
+    for is_paused in [false, true] {
+        let daemon = Daemon::start_with_lease("5m");
+        let mut holder = start(&daemon.address, "hold x");
+        holder.lines.find("held").expect("the lock is free");
+        if is_paused {
+            daemon.signal(Signal::STOP);
+        }
+
+        holder.close_stdin();
+        assert_eq!(holder.errors.find("has not confirmed").is_some(), is_paused);
+        daemon.signal(Signal::CONT);
+        assert_eq!(holder.end().code(), Some(0));
+    }
+}
+
+#[cfg(feature = "objects")]
+#[test]
+fn op_end_does_not_call_an_operation_unlisted_while_a_journal_is_unreadable() {
+    let (one, other) = (tempfile::tempdir(), tempfile::tempdir());
+    let (one, other) = (one.expect("a directory"), other.expect("a directory"));
+    let flags = format!(
+        "--name n1 --listen {0} --objects --object-servers n1={0},n2={1}",
+        socket_in(&one),
+        socket_in(&other)
+    );
+    let _daemon = Daemon::start_with(&flags.split(' ').collect::<Vec<_>>());
+    let run = "op run --exclusive v0 --journal n1 job -- printenv RM_OP";
+    let mut operation = start(&socket_in(&one), run);
+    let id = operation.lines.next().expect("an ID");
+    assert_eq!(operation.end().code(), Some(0));
+
+    let mut end = start(&socket_in(&one), &format!("op end {id} --force --reason r"));
+    assert!(end.errors.find("may still list").is_some());
+    assert_eq!(end.end().code(), Some(75));
 }

@@ -207,14 +207,21 @@ async fn transactions(address: &str, name: &str) -> Option<PendingTransactions> 
 }
 
 /// Samples the clocks of all reachable servers, waits for the duration `between`, and samples them
-/// again. Stores the comparison in `probes`.
+/// again. Stores the comparison in `probes`, or an error if a server has stopped responding.
 pub(super) async fn watch_clocks(probes: &mut [DoctorProbe], between: Duration) {
     let before = sample_clocks(probes).await;
     tokio::time::sleep(between).await;
     let after = sample_clocks(probes).await;
     for ((probe, before), after) in probes.iter_mut().zip(before).zip(after) {
-        if let (Ok(seen), Some(before), Some(after)) = (&mut probe.seen, before, after) {
-            seen.clocks = compare(before, after);
+        let Ok(seen) = &mut probe.seen else { continue };
+        match before.zip(after) {
+            Some((before, after)) => seen.clocks = compare(before, after),
+            // The server is too old to report its clocks.
+            None if seen.health.is_none() => {}
+            None => {
+                let text = format!("{} stopped responding during the check", seen.status.name);
+                probe.seen = Err(ProbeError::Absent(text));
+            }
         }
     }
 }
