@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use rm_test_support::cli::Daemon;
+use rm_test_support::cli::{Daemon, rmctl};
 use rm_test_support::process::{Running, code, stderr, stdout};
+use rm_test_support::proxy::Proxy;
 use rustix::process::Signal;
 
 fn number(daemon: &Daemon, args: &[&str]) -> String {
@@ -113,4 +114,17 @@ fn counter_that_was_only_read_is_new_after_a_crash() {
     assert_eq!(number(&daemon, &[]), "0");
     daemon.kill_and_start_again("1s");
     assert_eq!(number(&daemon, &["--add", "1"]), "1");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn change_that_the_server_does_not_confirm_in_time_is_reported() {
+    let daemon = Daemon::start_with_lease("5m");
+    let proxy = Proxy::to(&daemon.address).await;
+    // The command waits one second for the confirmation.
+    proxy.set_delays(Duration::ZERO, Duration::from_millis(1_200));
+
+    let mut command = rmctl(&["--endpoints", &proxy.endpoint]);
+    command.args(["counter", "orders", "-w", "60", "--add", "1"]);
+    let adder = Running::start(command);
+    assert!(adder.errors.find("has not confirmed").is_some());
 }

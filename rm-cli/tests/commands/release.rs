@@ -2,13 +2,16 @@
 //! grant and the audit log.
 
 use std::process::Output;
+use std::time::{Duration, Instant};
 
+use rm_core::command::RELEASED_MAX;
 use rm_core::credit::Units;
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::resource::ResourceType;
 use rm_core::runtime::block_on;
 use rm_net::{Client, Node};
 use rm_test_support::cli::{Daemon, objects, rmctl};
+use rm_test_support::net::connect;
 use rm_test_support::process::{Lines, Running, TIMEOUT, code, stderr, stdout};
 use rustix::process::Signal;
 use serde_json::Value;
@@ -102,6 +105,25 @@ fn release_revokes_all_readers() {
     for reader in &mut readers {
         assert_eq!(reader.end().code(), Some(113));
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn outstanding_loan_is_reported_even_if_some_loans_are_omitted() {
+    let daemon = Daemon::start_with_lease("5m");
+    let mut idle_readers = Vec::new();
+    for number in 0..RELEASED_MAX {
+        let client = connect(&daemon.address, &format!("idle-{number}")).await;
+        drop(client.rw_lock("x").read().await.expect("shared"));
+        idle_readers.push(client);
+    }
+    let holder = Running::start(daemon.rmctl(&["hold", "-s", "x"]));
+    holder.lines.find("held").expect("shared");
+    holder.signal(Signal::STOP);
+
+    let output = daemon.run(&["--json", "release", "--force", "--reason", "r", "x"]);
+    let report = &objects(&output)[0];
+    assert_eq!(report["omitted"], 1);
+    assert_eq!(report["free"], false);
 }
 
 #[test]
@@ -231,7 +253,7 @@ fn drain_waits_for_holder_and_then_stops_the_server() {
         (&"draining".into(), &1.into())
     );
     // The server grants no new locks while it drains.
-    let start = std::time::Instant::now();
+    let start = Instant::now();
     while code(&daemon.run(&["lock", "-w", "0.2", "y", "--", "true"])) == Some(0) {
         assert!(start.elapsed() < TIMEOUT, "the server keeps granting locks");
     }
@@ -287,6 +309,23 @@ fn drain_reports_timeout() {
         (&last["event"], &last["clean"]),
         (&"drained".into(), &false.into())
     );
+}
+
+#[test]
+fn drain_does_not_take_a_denied_query_for_a_stop() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let path = dir.path().join("rules.toml");
+    let rules = "[[allow]]\nwho = ['*']\nwhat = ['write', 'operate']\n";
+    std::fs::write(&path, rules).expect("written");
+    let daemon = Daemon::start_with(&["--name", "solo", "--rules", path.to_str().expect("text")]);
+    let _holder = daemon.hold(&["x"], "read line");
+    assert_eq!(code(&daemon.run(&["status"])), Some(77));
+
+    // The holder keeps the server running until the timeout.
+    let start = Instant::now();
+    let output = daemon.run(&["drain", "solo", "--timeout", "1s"]);
+    assert_eq!(code(&output), Some(1), "{output:?}");
+    assert!(start.elapsed() >= Duration::from_secs(1), "{output:?}");
 }
 
 #[test]

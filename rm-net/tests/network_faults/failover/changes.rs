@@ -4,11 +4,18 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use rm_core::command::{Action, Command, Force, LoanEnd, Outcome};
+use rm_core::id::ResourceKey;
 use rm_core::inspect::NodeState;
+use rm_core::resource::ResourceType as _;
+use rm_net::etcd::EtcdConfig;
+use rm_net::{Client, Operator};
+use rm_rwlock::RwLockType;
 use rm_test_support::net::{TIMEOUT, assert_no_panics, until, within};
+use rm_test_support::proxy::{Cable, Proxy};
 
 use super::trio::{NAMES, Trio, root_in};
-use super::{LONG, assert_granted_in_order, granted, next, write};
+use super::{LEASE, LONG, assert_granted_in_order, granted, next, write};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn joining_member_takes_over_its_share_without_a_lease_wait() {
@@ -187,4 +194,73 @@ async fn dlm_k18_rolling_restart_under_load_loses_no_lock() {
         .await;
     }
     assert_no_panics();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn release_does_not_count_a_loan_that_was_handed_over_as_returned() {
+    let Some(trio) = Trio::start(LONG).await else {
+        return;
+    };
+    let (endpoint, lock) = (trio.endpoint("c"), trio.lock_of("c"));
+    let name = lock.clone();
+
+    // The holder never answers, because its runtime ends after the grant.
+    let unresponsive_holder = tokio::task::spawn_blocking(move || {
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        let runtime = runtime.enable_all().build().expect("a runtime");
+        runtime.block_on(async {
+            let builder = Client::builder().endpoint(endpoint).without_thread();
+            let client = builder.connect().await.expect("connected");
+            (write(&client, &name).await, client)
+        })
+    });
+    let _holder = unresponsive_holder.await.expect("granted");
+
+    let operator = Operator::connect(&trio.endpoint("c"), TIMEOUT).await;
+    let mut operator = operator.expect("connected");
+    let release = Command {
+        action: Action::Release {
+            type_id: RwLockType::ID,
+            key: ResourceKey::new(lock.as_bytes()).expect("a name"),
+            force: Force::Polite,
+        },
+        reason: "test".into(),
+        by: "test".into(),
+    };
+
+    let handover = async {
+        let has_begun = || trio.counter("c", "forced_releases") > 0;
+        until("the release begins", has_begun).await;
+        trio.node("c").drain(TIMEOUT).await
+    };
+    let (outcome, is_drained) = tokio::join!(operator.order(release), handover);
+    assert!(is_drained);
+    let Ok(Outcome::Released { loans, .. }) = outcome else {
+        panic!("expected a report: {outcome:?}");
+    };
+    assert!(matches!(loans[0].end, LoanEnd::Silent { .. }), "{loans:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn drain_fails_if_the_member_is_evicted_before_its_handover() {
+    let Some(mut trio) = Trio::empty(LEASE * 2) else {
+        return;
+    };
+    let proxy = Proxy::to(&trio.etcd.endpoint()).await;
+    let config = EtcdConfig::new("test", &proxy.endpoint).expect("a configuration");
+    trio.join_with("a", |member| member.etcd(config)).await;
+    trio.join("b").await;
+    trio.until_members().await;
+
+    proxy.set(Cable::Cut);
+    let eviction = async {
+        until("`b` has evicted `a`", || {
+            let view = trio.node("b").domain().view();
+            view.is_some_and(|view| view.members().len() == 1)
+        })
+        .await;
+        proxy.set(Cable::Good);
+    };
+    let (is_drained, ()) = tokio::join!(trio.node("a").drain(TIMEOUT), eviction);
+    assert!(!is_drained);
 }
