@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rm_core::access::Rules;
 use rm_core::runtime::{Domain, Scope, ShutdownReport, Totals};
@@ -254,6 +254,10 @@ impl Node {
     /// future completes when all credit has been returned, or when `within` elapses, in which case
     /// the report lists the blockers.
     ///
+    /// A relay's shutdown is complete only if its creditors acknowledge the returned credit. The
+    /// relay waits at most one second for them, and the report then has no blockers. Call this method
+    /// again to wait longer.
+    ///
     /// After a complete shutdown, the stop is clean even if sessions are still open. The shutdown
     /// cannot be undone. Clients whose requests were rejected retry after the node has been
     /// restarted.
@@ -261,13 +265,23 @@ impl Node {
     /// This method is cancel safe: the shutdown continues if the future is dropped. In that case,
     /// however, the stop is clean only if no sessions remain.
     pub async fn shut_down_gracefully(&self, within: Duration) -> ShutdownReport {
-        let report = self
+        let started = Instant::now();
+        let mut report = self
             .domain
             .shut_down_gracefully(Scope::Everything, within)
             .await;
         if let Some(server) = self.server.as_ref().filter(|_| report.is_complete) {
             // Release pairs with the acquire in `Server::note_all_back`.
             server.is_shutdown_complete.store(true, Ordering::Release);
+        }
+
+        // The domain is complete as soon as it has queued its returns. The wait is short, so that
+        // a dead creditor does not delay the relay's stop.
+        if report.is_complete && self.relay.is_some() {
+            let left = within.saturating_sub(started.elapsed()).min(STOPPING);
+            let returned = self.context.return_idle_credit(left);
+            let returned = self.context.executor.process().confine(returned).await;
+            report.is_complete = returned.unwrap_or(false);
         }
         report
     }

@@ -135,6 +135,24 @@ async fn graceful_client_shutdown_is_complete_only_when_the_server_has_the_credi
 }
 
 #[tokio::test]
+async fn graceful_relay_shutdown_is_complete_only_when_the_creditor_has_the_credit() {
+    let cluster = Cluster::new(LONG).await;
+    let proxy = Proxy::to(&cluster.endpoint).await;
+    let relay = Node::builder().listen("127.0.0.1:0").lease(LONG);
+    let relay = relay.creditor(&proxy.endpoint).start().await;
+    let relay = relay.expect("started");
+    drop(relay.rw_lock("x").write().await.expect("free"));
+
+    proxy.set(Cable::Held);
+    assert!(!relay.shut_down_gracefully(BRIEF).await.is_complete);
+
+    proxy.set(Cable::Good);
+    let completion = async { while !relay.shut_down_gracefully(AMPLE).await.is_complete {} };
+    within("the shutdown completes", completion).await;
+    assert_eq!(cluster.server.totals().loans, 0);
+}
+
+#[tokio::test]
 async fn credit_of_an_ended_session_does_not_count_as_returned() {
     let cluster = Cluster::new(Duration::from_secs(1)).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
