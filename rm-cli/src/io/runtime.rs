@@ -9,6 +9,15 @@ pub(crate) fn one_thread() -> Result<Runtime, Failure> {
     start(Builder::new_current_thread())
 }
 
+/// Like [`one_thread`], but calls `on_wake` whenever the idle runtime wakes up, before any task runs.
+pub(crate) fn one_thread_with(
+    on_wake: impl Fn() + Send + Sync + 'static,
+) -> Result<Runtime, Failure> {
+    let mut builder = Builder::new_current_thread();
+    builder.on_thread_unpark(on_wake);
+    start(builder)
+}
+
 /// Creates a runtime with one thread per core.
 pub(crate) fn threads() -> Result<Runtime, Failure> {
     start(Builder::new_multi_thread())

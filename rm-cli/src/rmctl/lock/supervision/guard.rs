@@ -125,8 +125,7 @@ impl<'a> ChildGuard<'a> {
         let pause = self.pause().min(self.daemon_search.pause());
         let signal = tokio::select! {
             _ = self.taken.lost(), if !self.watch.is_over() => None,
-            signal = self.keeper.signals.next() => Some(signal),
-            () = tokio::time::sleep(pause) => None,
+            signal = self.keeper.next_signal(pause) => signal,
         };
 
         // A suspended `rmctl` must not renew its lease, but the deadlines still apply.

@@ -3,13 +3,15 @@
 use std::io;
 use std::os::fd::OwnedFd;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, Signal, getpid, getppid, kill_process, setpgid};
+use tokio::sync::Notify;
 
 use super::link::Link;
-use super::process_table::{self, ProcessStatus};
+use super::process_table::{self, is_stopped};
 use super::{ECHO, FORWARDED, adopt_orphans, exec};
 use crate::args::SessionArgs;
 use crate::host::lease_watch::CHECK_INTERVAL_MAX;
@@ -24,7 +26,9 @@ pub(crate) struct Keeper {
     /// PID namespace, as it may be for a container's first process.
     pub(super) job: Option<Pid>,
     pub(super) link: Link,
-    pub(super) signals: Signals,
+    signals: Signals,
+    /// Notified if the runtime wakes up while the front is stopped.
+    front_stop: Arc<Notify>,
     /// Whether to report each daemon when it is recognized.
     pub(crate) is_verbose: bool,
 }
@@ -36,6 +40,7 @@ impl Keeper {
         job: Option<Pid>,
         link: Link,
         signals: Signals,
+        front_stop: Arc<Notify>,
     ) -> io::Result<Self> {
         setpgid(None, None)?;
         process_table::rename_to_keeper();
@@ -48,6 +53,7 @@ impl Keeper {
             job,
             link,
             signals,
+            front_stop,
             is_verbose: false,
         })
     }
@@ -84,12 +90,21 @@ impl Keeper {
         }
     }
 
+    /// Waits for a signal. Returns `None` after `pause`, or if the front has stopped.
+    pub(super) async fn next_signal(&mut self, pause: Duration) -> Option<Signal> {
+        tokio::select! {
+            signal = self.signals.next() => Some(signal),
+            () = self.front_stop.notified() => None,
+            () = tokio::time::sleep(pause) => None,
+        }
+    }
+
     /// Waits for a signal while no command is running. This method is cancel safe.
     pub(crate) async fn interrupted(&mut self) -> Signal {
         loop {
-            match tokio::time::timeout(CHECK_INTERVAL_MAX, self.signals.next()).await {
-                Ok(signal) if FORWARDED.contains(&signal) => return signal,
-                Ok(_) | Err(_) => self.follow_front(),
+            match self.next_signal(CHECK_INTERVAL_MAX).await {
+                Some(signal) if FORWARDED.contains(&signal) => return signal,
+                Some(_) | None => self.follow_front(),
             };
         }
     }
@@ -126,8 +141,7 @@ impl Keeper {
     }
 
     pub(super) fn is_front_stopped(&self) -> bool {
-        let status = ProcessStatus::read(self.front.as_raw_pid());
-        status.is_some_and(|status| status.is_stopped()) && !self.is_front_dead()
+        is_stopped(self.front) && !self.is_front_dead()
     }
 
     /// Asks the front to send [`ECHO`] back.

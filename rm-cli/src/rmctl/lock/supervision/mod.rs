@@ -30,17 +30,20 @@
 //! ```
 
 use std::io;
+use std::sync::Arc;
 
 use nix::sys::signal::{SigHandler, SigSet, Signal as NixSignal};
 use nix::unistd::{ForkResult, fork, getpgrp};
 use rustix::process::{Pid, Signal, getpid};
+use tokio::sync::Notify;
 
 pub(super) use self::front::Front;
 pub(crate) use self::keeper::Keeper;
 use self::link::Link;
+use self::process_table::is_stopped;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::Output;
-use crate::io::runtime::one_thread;
+use crate::io::runtime::{one_thread, one_thread_with};
 use crate::io::signals::Signals;
 
 pub(crate) mod child;
@@ -141,8 +144,17 @@ pub(super) fn run_in_both(
         }
         ForkResult::Child => {
             drop(front_link);
-            one_thread()?.block_on(async {
-                let keeper = Keeper::new(front, job, keeper_link, listen()?);
+
+            // The keeper must notice that the front has stopped before its session answers a message.
+            let front_stop = Arc::new(Notify::new());
+            let observer = Arc::clone(&front_stop);
+            let runtime = one_thread_with(move || {
+                if is_stopped(front) {
+                    observer.notify_one();
+                }
+            });
+            runtime?.block_on(async {
+                let keeper = Keeper::new(front, job, keeper_link, listen()?, front_stop);
                 keep(&mut keeper.map_err(refused)?).await
             })
         }

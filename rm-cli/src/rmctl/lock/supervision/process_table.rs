@@ -99,10 +99,6 @@ impl ProcessStatus {
         read_text(file_of(id, "status")?).ok().map(Self)
     }
 
-    pub(super) fn is_stopped(&self) -> bool {
-        self.has_state('T')
-    }
-
     /// Returns `true` if all threads have exited, and the process has not been reaped.
     fn is_zombie(&self) -> bool {
         self.has_state('Z') && self.field("Threads:") == Some("1")
@@ -151,6 +147,10 @@ pub(super) fn group_of(id: i32) -> Option<Pid> {
 
 pub(super) fn group_exists(group: i32) -> bool {
     Pid::from_raw(group).is_some_and(|group| test_kill_process_group(group) != Err(Errno::SRCH))
+}
+
+pub(super) fn is_stopped(id: Pid) -> bool {
+    ProcessStatus::read(id.as_raw_pid()).is_some_and(|status| status.has_state('T'))
 }
 
 /// Returns `false` if it is certain that a process has exited.
