@@ -18,8 +18,8 @@
 //! * If several reports cover one resource, the report with the highest view applies. No report
 //!   applies if the resource was later assigned to a member that has since left, because that
 //!   member may have lent it.
-//! * A debtor's last claim in a later view says nothing about the resources that have moved away.
-//!   The loans that are reported for a view therefore stop shrinking when the next view is adopted.
+//! * A debtor's `ClaimsSaid` in a later view does not cover the resources that have moved away. The
+//!   unclaimed loans reported for a view are therefore frozen when the next view is adopted.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -63,7 +63,7 @@ pub(crate) enum MissingLedger {
     Free,
     /// No credit is lent, but the resource's value may have been lost.
     Doubtful,
-    /// All credit may be lent to an unknown node. Contains a placeholder ID for that node and the
+    /// All credit may be lent to an unknown node. Contains the pseudo debtor for that node and the
     /// time at which the loan expires.
     Unknown(PeerId, Time),
 }
@@ -275,7 +275,7 @@ impl History {
     }
 
     /// Records that `names` covers the loans that no member had reported when view `epoch` was
-    /// activated. Returns the ID of the placeholder debtor that represents those loans.
+    /// activated. Returns the ID of the pseudo debtor that represents those loans.
     pub(crate) fn narrow_lost(&mut self, epoch: u32, names: &NameSummary) -> Option<PeerId> {
         let is_current = self.view()?.epoch() == epoch;
         let mut past = self.past.iter_mut();
@@ -302,8 +302,8 @@ impl History {
         )
     }
 
-    /// Returns `true` if the placeholder debtor `pseudo_debtor` has no loans. It was created to
-    /// stand in for lost ledgers, but none were lost in its view.
+    /// Returns `true` if `pseudo_debtor` has no loans. It was created to stand in for lost ledgers,
+    /// but none were lost in its view.
     pub(crate) fn is_idle(&self, pseudo_debtor: PeerId) -> bool {
         let mut activations = self.past.iter().filter_map(|past| past.activation.as_ref());
         activations.any(|activation| {

@@ -10,8 +10,9 @@
 //!
 //! 1. **Adopt.** The lender immediately stops serving resources that moved to another member. Their
 //!    ledgers become *copies*, in which each debtor's lease expiry is frozen. Resources that stay
-//!    are still served, with numbers above those of all older views. Resources that moved here are
-//!    *recovering*: claims and requests are recorded, but nothing is confirmed or granted.
+//!    are still served, with loan IDs and fencing tokens above those of all older views. Resources
+//!    that moved here are *recovering*: claims and requests are recorded, but nothing is confirmed
+//!    or granted.
 //! 2. **Report.** This member sends every other member a report. The report confirms that the view
 //!    was adopted, lists the views in which this member was active, and contains the copies for
 //!    which the receiver is now the root.
@@ -23,13 +24,14 @@
 //!
 //! # Invariants
 //!
-//! * At or after `good_until`, nothing is granted, confirmed or extended, and no view becomes
-//!   active.
+//! * This member's membership is valid until `good_until`. From then on, the lender grants no
+//!   credit, confirms no claim, extends no lease and activates no view.
 //! * Large numbers of resources are opened in batches. A view counts as active, here and for other
 //!   members, only after all resources are open.
-//! * A copy that was never active here is dropped at the next view, because its sender still has
-//!   it.
-//! * A copy that was active here is kept until its receiver reports that it is active.
+//! * A received copy that this member never served is dropped at the next view, because the sender
+//!   still has the copy.
+//! * A copy that this member served is kept until the resource's new root reports that it has
+//!   activated the view.
 //! * A view without this registration ends the lender permanently, and all ledgers are dropped.
 
 use core::time::Duration;
@@ -446,8 +448,7 @@ impl Lender {
         self.closed.prune(now);
         self.review_list(now, &domain);
 
-        // Until all ledgers are restored, more loans may still be assigned to any placeholder
-        // debtor.
+        // Until all ledgers are restored, more loans may still be assigned to any pseudo debtor.
         if self.pending.is_none() {
             domain.on_debtors_down(self.pseudo_debtors.take_expired(now));
         }

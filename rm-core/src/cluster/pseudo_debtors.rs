@@ -1,14 +1,14 @@
 //! Pseudo debtors, which are placeholders for debtors that have no session with this root.
 //!
-//! A root that takes expired a resource knows the loans and their holders, but has no session to
+//! A root that takes over a resource knows the loans and their holders, but has no session to
 //! associate them with. It assigns each such loan to a *pseudo debtor*, which sends no messages.
 //! The loan is reclaimed once it has certainly expired, or once its holder has closed or has
-//! finished claiming. Credit whose state is entirely unknown is assigned to
-//! a pseudo debtor with an unknown holder.
+//! finished claiming. Credit whose state is entirely unknown is assigned to a pseudo debtor with an
+//! unknown holder.
 //!
-//! Loans that have the same holder and expire at nearly the same time share one placeholder debtor
-//! ([`round_up_expiry`]). Each holder therefore needs only a few placeholders, regardless of how many
-//! resources it has.
+//! Loans that have the same holder and expire at nearly the same time share one pseudo debtor
+//! ([`round_up_expiry`]). Each holder therefore needs only a few pseudo debtors, regardless of how
+//! many resources it has.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};

@@ -134,7 +134,8 @@ impl Coordination {
             }
         }
 
-        // These members may come from a backup. Joining them would skip none of the lost epochs.
+        // The stored view may come from a restored backup. Joining its members could reuse the
+        // epochs that followed the backup, and fencing tokens would then repeat.
         if self.may_all_be_restored(&members) {
             return None;
         }

@@ -2,7 +2,8 @@
 //!
 //! `balance` makes one pass, called a *walk*, over the waiting requests and the entries of the
 //! creditor's recall, in request order. Each recall entry stands for one remote request, and is
-//! treated as a request from the creditor for `borrowed - keep`.
+//! treated as a request from the creditor for `borrowed - keep`, where `keep` is the credit that
+//! the entry lets this owner keep.
 //!
 //! * An item that free credit can cover is granted, as a hold, a loan or a return.
 //! * Otherwise the item *reserves* the available part, so that newer items cannot take it. This is

@@ -23,13 +23,13 @@ pub(super) struct PendingActivation {
     /// The shards of the resource table that may contain resources without a ledger. Set once the
     /// ledgers of all `keys` are restored.
     shards: Option<Vec<(TypeId, usize)>>,
-    /// The placeholder debtor for unreadable ledgers. If a resource's ledger cannot be decoded, its
+    /// The pseudo debtor for unreadable ledgers. If a resource's ledger cannot be decoded, its
     /// credit is recorded as lent to this debtor.
     unknown: PeerId,
     /// Whether all ledgers so far could be decoded.
     is_readable: bool,
-    /// The placeholders for debtors without a session, keyed by loan holder, expiry time and index.
-    /// The index distinguishes loans in one ledger that have the same holder and expiry time.
+    /// The pseudo debtors of the restored loans, keyed by loan holder, expiry time and index. The
+    /// index distinguishes loans in one ledger that have the same holder and expiry time.
     peers: BTreeMap<(LoanHolder, Time, usize), PeerId>,
     /// The longest lease duration of any loan in the ledgers that are being restored.
     lease: Duration,
@@ -38,8 +38,8 @@ pub(super) struct PendingActivation {
 }
 
 impl PendingActivation {
-    /// Returns a placeholder debtor for each loan in the ledger `copy`, because the real debtors
-    /// have no session yet.
+    /// Returns a pseudo debtor for each loan in the ledger `copy`. A *pseudo debtor* is a
+    /// placeholder that keeps a loan until the loan is claimed or reclaimed.
     fn peers_of(
         &mut self,
         now: Time,
@@ -148,8 +148,9 @@ impl Lender {
             self.restore_ledger(now, domain, &view, key, &mut pending);
         }
 
-        // The history speaks only for resources without a ledger. The domain must not use it while
-        // a ledger remains, or it would open a lent resource as free.
+        // The history applies only to resources without a ledger. Pass the history to the domain
+        // only after all ledgers are restored. Otherwise the domain could open a lent resource as
+        // free.
         if pending.keys.is_empty() {
             let shards = pending.shards.get_or_insert_with(|| {
                 domain.set_term(&self.history);

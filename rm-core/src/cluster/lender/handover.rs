@@ -50,8 +50,8 @@ impl Lender {
             // unknown.
             let until = |loan: &LedgerLoan<Opaque>| match is_collapsed {
                 true => last,
-                // A loan holder that is missing from `ends` was a placeholder debtor that has
-                // expired, and its loans are being reclaimed.
+                // A loan holder that is missing from `ends` was a pseudo debtor that has expired,
+                // and its loans are being reclaimed.
                 false => ends.get(&loan.lessee).copied().unwrap_or(Time::ZERO),
             };
 

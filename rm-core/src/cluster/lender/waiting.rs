@@ -1,8 +1,10 @@
 //! A new root's wait for the processes that may have credit from a former root.
 //!
-//! The root withholds the resources that the summaries of those processes cover. It stops waiting
-//! for a process that has claimed all its loans or has closed. The end of a session proves neither,
-//! because the process may still use credit from other sessions.
+//! The former root's *borrower list* names those processes. Each entry has a *summary*, which
+//! covers the name of every resource that the process may have borrowed. The new root withholds the
+//! unclaimed credit of those resources for at most one lease. The root stops waiting for a process
+//! that has claimed all its loans or has closed. The end of a session proves neither, because the
+//! process may still use credit from other sessions.
 
 use core::time::Duration;
 
@@ -51,7 +53,7 @@ impl Lender {
 
     /// Records that a debtor has claimed all its loans from this member, as of the view with
     /// `epoch`. Returns `true` if that view is at least as new as this member's. The debtor then
-    /// has no unclaimed loans left from a previous process incarnation.
+    /// uses no unclaimed loan from a former root of this member's resources.
     pub fn on_claims_said(&mut self, now: Time, incarnation: Incarnation, epoch: u32) -> bool {
         // A claim in an older view says nothing about the loans that have moved here since.
         let is_recent = self.view().is_some_and(|view| epoch >= view.epoch());
@@ -77,9 +79,9 @@ impl Lender {
         self.activate(now);
     }
 
-    /// Records the members' processes that never take locks as closed. A release without summaries
-    /// lists such a process, although the process cannot send claims over a broken link or after
-    /// a crash.
+    /// Records the members' processes that never take locks as closed. A member that runs an older
+    /// version without summaries puts such a process on its borrower list. After a crash or a
+    /// broken link, a new root would then wait for claims that cannot arrive.
     pub(super) fn close_non_borrowers(&mut self, now: Time) {
         for incarnation in self.reporting.non_borrowers() {
             self.closed.insert(now, incarnation);

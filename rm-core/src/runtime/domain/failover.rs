@@ -47,7 +47,8 @@ impl Domain {
         peers.into_iter().for_each(|peer| self.host().flush(peer));
     }
 
-    /// Returns the borrower list, which all messages to debtors pass from now on.
+    /// Returns this member's borrower list. From now on, the domain records each loan in the list
+    /// before it sends the loan to the debtor.
     pub(crate) fn list_borrowers(&self) -> Arc<Mutex<OwnList>> {
         Arc::clone(self.context().own_list.get_or_init(Arc::default))
     }
@@ -96,8 +97,7 @@ impl Domain {
         }
     }
 
-    /// Schedules a batch job that reclaims the loans of disconnected debtors whose leases have
-    /// expired.
+    /// Schedules a batch job that reclaims the loans of the pseudo debtors in `peers`.
     pub(crate) fn on_debtors_down(&self, peers: Vec<PeerId>) {
         if peers.is_empty() {
             return;
@@ -130,9 +130,9 @@ impl Domain {
         ledgers
     }
 
-    /// Restores one resource from its previous root's ledger, and assigns the loans to the
-    /// placeholder debtors in `peers`. If the ledger is unreadable, records all of the resource's
-    /// credit as lent to `unknown` and returns `false`.
+    /// Restores one resource from its previous root's ledger, and assigns the loans to the pseudo
+    /// debtors in `peers`. If the ledger is unreadable, records all of the resource's credit as
+    /// lent to `unknown` and returns `false`.
     pub(crate) fn open(
         &self,
         type_id: TypeId,

@@ -51,7 +51,9 @@ impl Domain {
                 why: Unclaimed::Refused,
                 ..
             } => {
-                // The delivery may complete the claims, and a lease may be renewed during it.
+                // Record the refusal first, because this message may answer the last pending claim.
+                // Record it again afterward, because a relay may renew a debtor's lease during the
+                // delivery.
                 self.note_refused_claim();
                 let delivered = self.dispatch(now, from, item);
                 self.note_refused_claim();

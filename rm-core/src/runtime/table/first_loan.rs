@@ -1,6 +1,6 @@
-//! An optimization for a resource's first loan, which creates the resource directly in compact
-//! form. If the debtor returns that loan without a recall, the resource is evicted just as
-//! directly.
+//! An optimization for a resource's first loan, which creates the resource in compact form: only a
+//! name and a ledger. If the debtor returns that loan without a recall, the resource is evicted
+//! without being expanded.
 //!
 //! **Invariant.** Making the first loan, including queuing the grant, runs entirely under the
 //! shard's lock. A recall therefore cannot overtake the grant. A node-wide change (a new view, a
@@ -198,8 +198,8 @@ impl<T: ResourceType> Table<T> {
             return None;
         };
 
-        // A reader must borrow nothing, and the host must record a new name before its first loan.
-        // Only the ordinary path handles these cases.
+        // A request that only reads the resource's value must borrow nothing. The host must record
+        // a new counter's name before the first loan. This optimization handles neither case.
         if Owner::<T>::is_read_only(want.note.as_ref()) || self.is_new_name(&item.key) {
             return None;
         }

@@ -1,4 +1,4 @@
-//! The services that a networked node provides to its domain.
+//! The services that a networked node provides to its domain, which is the node's set of resources.
 
 use std::cell::Cell;
 #[cfg(feature = "metrics")]
@@ -72,7 +72,8 @@ impl Host for NodeContext {
                 }
             }
             if let Message::Deny { why: Refusal::ShuttingDown, .. } = item.message
-                // Relaxed: if a client is denied just before the flag becomes visible, it retries.
+                // Drop the denial, because the successor will answer the request. Relaxed: a client
+                // that is denied just before the flag becomes visible retries.
                 && self.has_successor.load(Ordering::Relaxed)
             {
                 return;
@@ -186,7 +187,7 @@ impl Host for NodeContext {
             return Allowance::Everything;
         }
         match self.rules.present().allowance(&peer.identity, type_id, key) {
-            // Every path lock takes an intention lock on the root.
+            // Every path lock takes an intention lock on the root path.
             Allowance::Nothing(why)
                 if (type_id, key.as_bytes()) == (PathType::ID, PathType::ROOT) =>
             {
@@ -252,7 +253,8 @@ impl Host for NodeContext {
     fn postpone_drop(&self, retain: &dyn Fn() -> Box<dyn Send>) -> bool {
         let keeper = self.keeper.lock().unpoisoned().take();
         match keeper {
-            // A settled node must disconnect now, because its process may be about to exit.
+            // A node that has sent all its claims must disconnect now, because its process may be
+            // about to exit.
             Some(keeper) if !keeper.is_closed() && !self.is_settled() => {
                 // If the task has just ended, the domain is dropped here after all.
                 drop(keeper.send(retain()));

@@ -20,7 +20,8 @@ pub(super) const TIME_SLICE: Duration = Duration::from_millis(5);
 /// How long a creditor may take to acknowledge a message or to answer a renewal.
 const ANSWER_TIME: Duration = Duration::from_millis(500);
 
-/// The read state of a connection. The session's task owns it, and lends it to the direct reader.
+/// The read state of a connection. The session's task owns this state. While waiting, the task
+/// lends the state to the *direct reader*, which reads on a client application's runtime.
 pub(super) struct Reading {
     pub(super) connection: Arc<Connection>,
     /// The epoch of the cluster view that the next packet waits for, if any.
@@ -131,7 +132,7 @@ impl Peer {
             let mut inbox = connection.inbox();
             let next = inbox.next_if(|packet| self.may_process(packet, &mut pass, handler));
             let Some(packet) = next else {
-                // The socket does not report input again that has already been read.
+                // The remaining input has left the socket, so no readiness event will report it.
                 if !inbox.is_empty() {
                     connection.stream.socket().note_input();
                 }

@@ -164,8 +164,8 @@ impl Peer {
     fn resume_on_pending(&self, handler: &mut dyn Handler) -> Option<Box<Reading>> {
         let pending = self.take_pending()?;
 
-        // The session rewinds its send queue, so that it resends everything that the peer has
-        // missed.
+        // A creditor rewinds its send queue to the message that the `Hello` expects next. A debtor
+        // schedules its `Hello` here, and rewinds when the `Welcome` arrives.
         let mut fx = SessionEffects::new();
         let mut resumed = Ok(());
         self.update_session(&mut fx, |state, fx| {

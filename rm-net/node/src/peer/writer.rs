@@ -97,7 +97,8 @@ impl Peer {
         }
     }
 
-    /// Leaves queued returns that no node is waiting for to another task.
+    /// Lets another task write the queued `Return` messages. Use this when no node is waiting for
+    /// the returned credit.
     pub(crate) fn flush_later(&self) {
         if !self.defer_return(Handle::try_current().ok().as_ref(), false)
             && let Some(connection) = self.connection()
@@ -161,7 +162,7 @@ impl Peer {
         self.write_pending(connection)
     }
 
-    /// Writes for as long as any thread has asked for it. Call this after unlocking the output.
+    /// Writes until no thread has a pending write request. Call this after unlocking the output.
     fn write_pending(&self, connection: &Connection) -> WriteOutcome {
         loop {
             // One thread sets the flag and then tries the lock. Another unlocks and then reads the
@@ -248,7 +249,8 @@ impl Peer {
                 // Release the session lock first, because `membership` takes domain locks.
                 drop(state);
                 membership = self.node_state.membership(self, terms);
-                // Check this last. A relay dismisses a debtor before it forgets the lost lease.
+                // Check for a dismissal after `membership`. A relay that loses a lease first
+                // dismisses the affected debtors, and then stops limiting renewals by that lease.
                 if self.is_dismissed() {
                     membership = Membership::Suspended;
                 }

@@ -270,8 +270,9 @@ impl Server {
                 Ok(Admitted::Resumes(hello, peer))
             }
             Ok(Admission::Succeeds { ends }) => {
-                // Reclaim the previous session's loans first, because a process has one session. A
-                // session that is not in the peer table yet checks this itself before it starts.
+                // Reclaim the previous session's loans first, because a process has one session. If
+                // the previous session is not in the peer table yet, that session detects its
+                // replacement before it starts.
                 if let Some(former) = self.context.peers.get(ends) {
                     former.supersede();
                     former.over.cancelled().await;
@@ -313,7 +314,8 @@ impl Server {
         self.check_access(&hello, identity).map_err(refuse)?;
         self.check_view(&hello, epoch).await?;
 
-        // A client that has had a session may hold locks, so no clock may keep it from connecting.
+        // A client that has had a session may hold locks, so a wrong wall clock must not prevent it
+        // from reconnecting.
         let is_first_session = hello.reg == 0;
         if is_first_session {
             check_stamp(&domain.stamps(), stamp_now(), stamp, STAMP_AHEAD_MAX).map_err(refuse)?;
@@ -392,7 +394,8 @@ impl Server {
         let mut notes = self.notes();
         notes.set_lent()?;
 
-        // A restarted server waits only for the listed borrowers, so an unlisted one is refused.
+        // A restarted server waits only for the listed borrowers, so refuse a borrower that cannot
+        // be added to the list.
         let admission = self.sessions().admit(hello, identity, id);
         if let Admission::New | Admission::Succeeds { .. } = admission
             && !is_operator(&hello.name)
