@@ -199,13 +199,19 @@ impl<T: ResourceType> Owner<T> {
         )
     }
 
+    /// Returns `true` if that tracking is active.
+    #[inline]
+    pub(crate) const fn is_in_first_use(&self) -> bool {
+        matches!(
+            self.lending.learned.strategy,
+            CachingStrategy::FirstUse { .. }
+        )
+    }
+
     /// Stops that tracking. Returns `true` if it was active.
     #[inline]
     pub(crate) const fn end_first_use(&mut self) -> bool {
-        let is_active = matches!(
-            self.lending.learned.strategy,
-            CachingStrategy::FirstUse { .. }
-        );
+        let is_active = self.is_in_first_use();
         if is_active {
             self.lending.learned.strategy = CachingStrategy::Cache { score: SCORE_START };
         }

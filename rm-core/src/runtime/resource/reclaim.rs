@@ -125,6 +125,18 @@ impl<T: ResourceType> Resource<T> {
         }
     }
 
+    /// Records a cache hit that ends the first use. Returns `false` if the request follows a prefetch
+    /// instead. That request is the first use, which only [`plan_caching`](Self::plan_caching) plans.
+    #[cold]
+    #[inline(never)]
+    pub(super) fn note_second_use(&self, inner: &mut ResourceState<T>) -> bool {
+        let is_second = !inner.owner.is_prefetched();
+        if is_second {
+            self.note_request(inner);
+        }
+        is_second
+    }
+
     /// Records that the resource's credit is being recalled or evicted.
     pub(super) fn note_unused(&self, inner: &mut ResourceState<T>) {
         if inner.owner.end_first_use() && inner.owner.is_unused() {

@@ -295,11 +295,9 @@ impl<T: ResourceType> ResourceState<T> {
         path: Option<FastPath>,
         note: Option<Arc<Note>>,
     ) -> Option<(HoldKey, u64)> {
-        // The request that follows a prefetch is a first use, which only `start_in` can plan.
-        if self.owner.is_prefetched() {
+        if self.owner.is_in_first_use() && !resource.note_second_use(self) {
             return None;
         }
-        resource.note_request(self);
 
         if let Some(path) = path
             && self.select_mode(resource, path, ask)
