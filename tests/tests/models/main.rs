@@ -1,5 +1,6 @@
 //! Tests of `rm_loom::app`, which model-checks application code, and the code of its tutorial.
 
+mod model_basics;
 mod model_client;
 mod model_faults;
 mod model_outages;
@@ -10,5 +11,4 @@ mod model_store;
 mod model_tokio;
 mod model_tutorial;
 mod model_verdicts;
-mod models;
 pub(crate) mod tickers;

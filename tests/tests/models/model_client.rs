@@ -4,7 +4,7 @@ use rm_loom::app::Model;
 use rm_net::AcquireError;
 use rm_net::framework::inspect::Query;
 
-use super::models::assert_fails;
+use super::model_basics::assert_fails;
 
 #[test]
 fn follower_sees_the_leader() {

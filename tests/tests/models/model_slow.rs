@@ -7,7 +7,7 @@ use rm_loom::app::sync::atomic::{AtomicBool, Ordering};
 use rm_loom::app::{Model, Shared, World};
 use tokio::time::{sleep, timeout};
 
-use super::models::assert_fails;
+use super::model_basics::assert_fails;
 
 const SECOND: Duration = Duration::from_secs(1);
 

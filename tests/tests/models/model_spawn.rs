@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::models::assert_fails;
+use super::model_basics::assert_fails;
 use super::tickers::Verdict as _;
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -9,7 +9,7 @@ use rm_loom::app::{Model, Shared, World};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use super::models::assert_fails;
+use super::model_basics::assert_fails;
 use super::tickers::Verdict as _;
 
 const SECOND: Duration = Duration::from_secs(1);

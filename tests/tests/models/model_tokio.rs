@@ -8,7 +8,7 @@ use rm_loom::app::{Model, World};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::models::assert_fails;
+use super::model_basics::assert_fails;
 use super::tickers::Verdict as _;
 
 const SECOND: Duration = Duration::from_secs(1);
