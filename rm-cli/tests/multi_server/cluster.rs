@@ -124,9 +124,9 @@ fn failover_withholds_only_the_locks_of_a_killed_client_and_names_that_client() 
     };
     let names = |directory| (0..12).map(move |number| format!("{directory}/{number}"));
     let (held, unused): (Vec<_>, Vec<_>) = names("held").zip(names("unused")).unzip();
-    let holder =
-        cluster.servers[0].hold(&held.iter().map(String::as_str).collect::<Vec<_>>(), "cat");
-    let holder_name = format!("/{}", holder.child.id());
+    let held_names: Vec<_> = held.iter().map(String::as_str).collect();
+    let holder = cluster.servers[0].hold(&held_names, "echo $PPID; cat");
+    let holder_name = format!("/{}", holder.lines.next().expect("an ID"));
     holder.signal(Signal::KILL);
     drop(cluster.servers.pop());
 
