@@ -64,7 +64,7 @@ pub(super) enum FaultClass {
     One(FaultKind),
     /// This many faults, none of which is an outage. [`CLASS_FAULTS_MAX`] also stands for more.
     Several(u8),
-    /// An outage and other faults. Such plans are so many that they would displace the others.
+    /// An outage and other faults. These plans are numerous enough to displace the others.
     SeveralWithOutage,
 }
 
