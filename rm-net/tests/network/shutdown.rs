@@ -166,6 +166,21 @@ async fn credit_of_an_ended_session_does_not_count_as_returned() {
 }
 
 #[tokio::test]
+async fn expired_credit_does_not_count_as_returned_before_the_session_ends() {
+    let cluster = Cluster::new(Duration::from_secs(1)).await;
+    let client = Client::builder().endpoint(&cluster.endpoint);
+    let client = client.without_thread().connect().await.expect("connected");
+    let guard = client.rw_lock("x").write_owned().await.expect("free");
+
+    // The session runs on this thread, so it can neither renew the lease nor end.
+    while guard.is_valid() {
+        std::thread::yield_now();
+    }
+    drop(guard);
+    assert!(!client.return_idle_credit(Duration::ZERO).await);
+}
+
+#[tokio::test]
 async fn close_waits_only_once_for_a_broken_connection() {
     let cluster = Cluster::new(Duration::from_secs(12)).await;
     let (client, _proxy) = cut_off_client(&cluster).await;

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use rm_core::id::PeerId;
+use rm_core::runtime::Host as _;
 
 use super::NodeContext;
 
@@ -51,6 +52,9 @@ impl NodeContext {
                 // The number of queued messages shrinks when superseded ones are dropped.
                 let last = queued.min(*awaited.entry(peer.id).or_insert(queued));
                 has_all &= acknowledged >= last && peer.can_resume();
+
+                // An expired lease discards the credit before the session notices the expiry.
+                has_all &= peer.lease().is_none_or(|lease| lease.is_good(self.now()));
             }
         }
         has_all
