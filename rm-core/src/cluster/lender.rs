@@ -39,20 +39,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use self::activation::PendingActivation;
+use self::copies::{Copies, LedgerCopy};
 use self::succession::InheritedLoans;
 pub use self::succession::{MissingValues, SavedLedgers};
 use self::waiting::ClaimWait;
 use super::closed::ClosedLog;
 use super::detours::Detours;
-use super::history::{History, roots};
+use super::history::History;
 use super::lists::ListCopies;
 use super::own_list::OwnList;
 use super::pseudo_debtors::PseudoDebtors;
 use super::report::{Report, ReportedLedger};
 use super::reporting::{Arrival, Reporting};
-use crate::credit::Opaque;
 use crate::id::{Incarnation, PeerId, ResourceKey, TypeId};
-use crate::ledger::Ledger;
 use crate::runtime::{Domain, WeakDomain};
 use crate::session::lease::LeaseTerms;
 use crate::session::packet::Body;
@@ -61,6 +60,7 @@ use crate::time::Time;
 use crate::view::{RootId, View};
 
 mod activation;
+mod copies;
 mod handover;
 mod listing;
 mod messages;
@@ -101,23 +101,6 @@ pub enum Adopted {
     Present,
 }
 
-/// A copy of a ledger, for a resource that this member is not currently serving.
-#[derive(Clone, Debug)]
-struct LedgerCopy {
-    /// The epoch of the last view in which the ledger was served.
-    version: u32,
-    /// The roots to which later views have assigned the resource. Any of them may have lent it.
-    given: Vec<RootId>,
-    /// Whether this member served the resource using this copy of the ledger. If `false`, the copy
-    /// came from another member's handover report.
-    is_own: bool,
-    ledger: Ledger<Opaque>,
-    /// The expiry time of each loan, on this node's clock.
-    until: Vec<Time>,
-}
-
-type Key = (TypeId, ResourceKey);
-
 /// Maximum number of ledgers that are restored in one timer tick after a view change. That many
 /// take a few hundred microseconds, during which the driver's other work has to wait.
 const LEDGERS_MAX: usize = 1 << 8;
@@ -132,7 +115,8 @@ pub struct Lender {
     history: History,
     pseudo_debtors: PseudoDebtors,
     reporting: Reporting,
-    copies: BTreeMap<Key, Vec<LedgerCopy>>,
+    /// The ledger copies, by their root in the current view. No sequence is empty.
+    copies: BTreeMap<Option<RootId>, Copies>,
     /// The work that remains before this member can lend in the current view.
     pending: Option<PendingActivation>,
     good_until: Time,
@@ -167,7 +151,7 @@ pub struct Lender {
     inherited: Option<InheritedLoans>,
     /// The ledgers of resources that belong to this member, but whose type it does not know. They
     /// are passed on to the next root, which would otherwise open a held lock as free.
-    unserved: BTreeMap<Key, LedgerCopy>,
+    unserved: Copies,
     is_over: bool,
 }
 
@@ -209,7 +193,7 @@ impl Lender {
             settled: 0,
             saved: None,
             inherited: None,
-            unserved: BTreeMap::new(),
+            unserved: Copies::default(),
             is_over: false,
         }
     }
@@ -295,11 +279,6 @@ impl Lender {
         self.continue_activation(now, &domain, usize::MAX);
         self.release_withheld(Time::MAX, &domain);
 
-        // A received copy that was never opened is dropped, because its sender still has it.
-        for copies in self.copies.values_mut() {
-            copies.retain(|copy| copy.is_own);
-        }
-
         self.history.adopt(Arc::clone(view));
         self.lists.adopt(view.epoch() == former + 1);
         self.claimed.clear();
@@ -315,8 +294,8 @@ impl Lender {
         // resources, so their ledgers must leave the domain first.
         let me = self.me;
         let is_mine = |type_id, key: &ResourceKey| view.root_id(type_id, key) == Some(me);
-        self.move_to_copies(&domain, &is_mine, former, frozen);
-        self.assign_copies(view);
+        self.reassign_copies(view);
+        self.move_to_copies(&domain, view, &is_mine, former, frozen);
         self.report(now, &domain, view);
 
         // The new view starts without a borrower list, so no grant has to wait for one.
@@ -399,7 +378,10 @@ impl Lender {
             until: until.collect(),
         };
         let key = (reported.type_id, reported.key);
-        self.copies.entry(key).or_default().push(copy);
+        self.copies
+            .entry(Some(self.me))
+            .or_default()
+            .push(key, copy);
     }
 
     /// Records that member `from` has received a part of this member's report.
@@ -407,12 +389,7 @@ impl Lender {
         if self.reporting.on_ack(from, epoch, part, is_active) {
             // The acknowledging member now serves the resources that were handed over to it, so
             // drop the local copies of their ledgers.
-            let view = self.history.view().map(Arc::clone);
-            let is_handed_over = |(type_id, key): &Key| {
-                let root = view.as_ref().and_then(|view| view.root_id(*type_id, key));
-                root == Some(from)
-            };
-            self.copies.retain(|key, _| !is_handed_over(key));
+            self.copies.remove(&Some(from));
         }
         self.begin_list();
     }
@@ -508,10 +485,8 @@ impl Lender {
     /// does not know the resource's type, or the view has no root.
     #[must_use]
     pub fn stores_loans(&self, now: Time) -> bool {
-        let has_root = self.view().is_some_and(|view| roots(view).next().is_some());
-        let rootless = self.copies.values().take_while(|_| !has_root).flatten();
-        let mut stored = self.unserved.values().chain(rootless);
-        stored.any(|copy| copy.until.iter().any(|&until| now < until))
+        let rootless = self.copies.get(&None);
+        self.unserved.has_loans(now) || rootless.is_some_and(|copies| copies.has_loans(now))
     }
 
     /// Returns how long loans unknown to this lender may remain valid. Zero means that the lender
@@ -520,20 +495,5 @@ impl Lender {
     pub fn grace(&self, now: Time) -> Duration {
         let inherited = self.inherited.as_ref().map(|loans| loans.remaining(now));
         self.history.grace(now).max(inherited.unwrap_or_default())
-    }
-}
-
-impl LedgerCopy {
-    fn reported(&self, now: Time, type_id: TypeId, key: ResourceKey) -> ReportedLedger {
-        let left = |until: &Time| LeaseTerms::remaining(until.since(now));
-        let remaining = self.until.iter().map(left).collect();
-        ReportedLedger {
-            type_id,
-            key,
-            version: self.version,
-            given: self.given.clone(),
-            book: self.ledger.clone(),
-            remaining,
-        }
     }
 }

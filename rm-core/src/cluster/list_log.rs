@@ -3,47 +3,102 @@
 //! Each change to the list is numbered, and is sent in a [`Report`](super::Report) until it is
 //! acknowledged. A member receives the changes in order, so its copy is an earlier state of the
 //! list.
+//!
+//! A change that only widens an entry is sent as an *addition*, which has just the new patterns. A
+//! member of an older release would take an addition for the whole entry, so it gets whole entries.
+//!
+//! **Invariant.** A change that has been sent to any member is never modified. Until then, the next
+//! change for the same process is merged into it.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
-use super::lists::{BorrowerChange, BorrowerChanges, batch_len};
+use super::lists::{BorrowerChange, BorrowerChanges, BorrowerEntry, RUNS_MAX, batch_len};
+use super::summary::NameSummary;
+use crate::id::Incarnation;
 use crate::time::Time;
 use crate::view::RootId;
 
 /// The changes that some member has not acknowledged yet.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct ListLog {
     /// The sequence number of the oldest change that is still retained.
     base: u64,
-    changes: VecDeque<BorrowerChange>,
+    changes: VecDeque<LoggedChange>,
+    /// The sequence number of the first change that has not been sent to any member.
+    unsent: u64,
+    /// The newest change of each listed process.
+    newest: BTreeMap<Incarnation, NewestChange>,
     /// The number of changes that make up the initial list.
     initial: u64,
     readers: BTreeMap<RootId, Reader>,
 }
 
+#[derive(Debug)]
+struct LoggedChange {
+    party: Incarnation,
+    /// The summary before the change, or `None` if the process was not listed.
+    former: Option<NameSummary>,
+    entry: Option<BorrowerEntry>,
+}
+
+#[derive(Debug)]
+struct NewestChange {
+    number: u64,
+    names: NameSummary,
+}
+
 /// The progress of one member that receives the list.
 #[derive(Clone, Copy, Debug, Default)]
-struct Reader {
+pub(super) struct Reader {
     /// The member has acknowledged all changes before this sequence number. `None` if the member
     /// has not answered yet.
     acked: Option<u64>,
     /// The earliest time for the next batch.
     send_at: Time,
+    accepts_additions: bool,
+}
+
+impl Reader {
+    pub(super) fn new(accepts_additions: bool) -> Self {
+        Self {
+            accepts_additions,
+            ..Self::default()
+        }
+    }
+
+    /// Returns the shortest form of `change` that this member understands.
+    fn encode(&self, change: &LoggedChange) -> BorrowerChange {
+        let added = match (&change.former, &change.entry) {
+            (Some(former), Some(entry)) if self.accepts_additions => entry.names.added_to(former),
+            _ => None,
+        };
+        let addition = added.map(|names| BorrowerEntry {
+            node_name: Arc::default(),
+            names,
+        });
+        BorrowerChange {
+            party: change.party,
+            is_addition: addition.is_some(),
+            entry: addition.or_else(|| change.entry.clone()),
+        }
+    }
 }
 
 impl ListLog {
-    /// Starts sending a list, which consists of the changes in `initial`, to `readers`.
+    /// Starts sending the list that consists of `entries` to `readers`.
     pub(super) fn new(
-        initial: VecDeque<BorrowerChange>,
-        readers: impl Iterator<Item = RootId>,
+        entries: impl Iterator<Item = (Incarnation, BorrowerEntry)>,
+        readers: impl Iterator<Item = (RootId, Reader)>,
     ) -> Self {
-        Self {
-            base: 0,
-            initial: initial.len() as u64,
-            changes: initial,
-            readers: readers.map(|id| (id, Reader::default())).collect(),
-        }
+        let mut log = Self {
+            readers: readers.collect(),
+            ..Self::default()
+        };
+        entries.for_each(|(party, entry)| log.push(party, Some(entry)));
+        log.initial = log.end();
+        log
     }
 
     /// Returns the sequence number of the next change.
@@ -51,8 +106,29 @@ impl ListLog {
         self.base + self.changes.len() as u64
     }
 
-    pub(super) fn push(&mut self, change: BorrowerChange) {
-        self.changes.push_back(change);
+    /// Sets or removes the entry of `party`. The change has a sequence number below
+    /// [`end`](Self::end).
+    pub(super) fn push(&mut self, party: Incarnation, entry: Option<BorrowerEntry>) {
+        let names = entry.as_ref().map(|entry| entry.names.clone());
+        let number = match self.newest.remove(&party) {
+            Some(NewestChange { number, .. }) if number >= self.unsent => {
+                self.changes[(number - self.base) as usize].entry = entry;
+                number
+            }
+            newest => {
+                let former = newest.map(|newest| newest.names);
+                self.changes.push_back(LoggedChange {
+                    party,
+                    former,
+                    entry,
+                });
+                self.end() - 1
+            }
+        };
+
+        if let Some(names) = names {
+            self.newest.insert(party, NewestChange { number, names });
+        }
     }
 
     /// Returns the sequence number before which at least one member has every change.
@@ -78,11 +154,17 @@ impl ListLog {
 
         let first = reader.acked.unwrap_or(0);
         let unacked = self.changes.range((first - self.base) as usize..);
-        let count = batch_len(unacked.clone().map(|change| change.entry.as_ref()));
+        let encoded = unacked.take(RUNS_MAX).map(|change| reader.encode(change));
+        let mut changes: Vec<_> = encoded.collect();
+        changes.truncate(batch_len(
+            changes.iter().map(|change| change.entry.as_ref()),
+        ));
+
+        self.unsent = self.unsent.max(first + changes.len() as u64);
         Some(BorrowerChanges {
             first,
             initial: self.initial,
-            changes: unacked.take(count).cloned().collect(),
+            changes,
         })
     }
 
@@ -103,7 +185,7 @@ impl ListLog {
 
     /// Records that member `from` has received all changes before `next`.
     pub(super) fn on_ack(&mut self, from: RootId, next: u64) {
-        if next <= self.end()
+        if next <= self.unsent
             && let Some(reader) = self.readers.get_mut(&from)
         {
             reader.acked = reader.acked.max(Some(next));
@@ -121,9 +203,9 @@ impl ListLog {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::lists::{BorrowerEntry, ListCopies, RUNS_MAX, union};
+    use crate::cluster::lists::{ListCopies, union};
     use crate::cluster::{PART_BYTES, PATTERNS_MAX, SummaryPattern};
-    use crate::id::{Boot, Incarnation, NodeId};
+    use crate::id::{Boot, NodeId, ResourceKey};
 
     const AGAIN: Duration = Duration::from_millis(500);
     const ME: RootId = RootId {
@@ -135,15 +217,36 @@ mod tests {
         reg: 2,
     };
 
+    const fn process(boot: u64) -> Incarnation {
+        Incarnation {
+            node: NodeId(1),
+            boot: Boot(boot),
+        }
+    }
+
     fn log_of(count: usize, entry: &BorrowerEntry) -> ListLog {
-        let change = |boot| BorrowerChange {
-            party: Incarnation {
-                node: NodeId(1),
-                boot: Boot(boot),
-            },
-            entry: Some(entry.clone()),
-        };
-        ListLog::new((0..count as u64).map(change).collect(), [OTHER].into_iter())
+        let entries = (0..count as u64).map(|boot| (process(boot), entry.clone()));
+        ListLog::new(entries, [(OTHER, Reader::new(true))].into_iter())
+    }
+
+    fn entry_of(names: impl IntoIterator<Item = u64>) -> BorrowerEntry {
+        let mut summary = NameSummary::default();
+        for name in names {
+            summary.insert(&ResourceKey::new(format!("a/{name}").as_bytes()).unwrap());
+        }
+        BorrowerEntry {
+            node_name: "client".into(),
+            names: summary,
+        }
+    }
+
+    /// Sends the next batch, and returns the form and the summary of each change.
+    fn next_batch(log: &mut ListLog) -> Vec<(bool, String)> {
+        let batch = log.next_to_send(Time::ZERO, OTHER, AGAIN).unwrap();
+        log.on_ack(OTHER, batch.first + batch.changes.len() as u64);
+        let describe =
+            |change: BorrowerChange| (change.is_addition, change.entry.unwrap().names.to_string());
+        batch.changes.into_iter().map(describe).collect()
     }
 
     /// Delivers the pending changes, and returns the number of batches.
@@ -160,6 +263,57 @@ mod tests {
     fn known_after(views: usize, mut copies: ListCopies) -> Option<usize> {
         (0..views).for_each(|_| copies.adopt(true));
         union(ME, copies.of_gone(|_| false).iter()).map(|entries| entries.len())
+    }
+
+    #[test]
+    fn unsent_widenings_become_one_addition() {
+        let mut log = log_of(1, &entry_of([1]));
+        next_batch(&mut log);
+        log.push(process(0), Some(entry_of([1, 2])));
+        log.push(process(0), Some(entry_of([1, 2, 3])));
+        assert_eq!(next_batch(&mut log), [(true, "a/2, a/3".into())]);
+    }
+
+    #[test]
+    fn older_member_gets_the_whole_entry() {
+        let mut log = log_of(1, &entry_of([1]));
+        log.readers.insert(OTHER, Reader::new(false));
+        next_batch(&mut log);
+        log.push(process(0), Some(entry_of([1, 2])));
+        assert_eq!(next_batch(&mut log), [(false, "a/1, a/2".into())]);
+    }
+
+    #[test]
+    fn copy_equals_the_list_after_random_changes_and_losses() {
+        let seed = fastrand::u64(..);
+        let mut random = fastrand::Rng::with_seed(seed);
+        let mut log = log_of(0, &BorrowerEntry::default());
+        let (mut list, mut copies) = (BTreeMap::new(), ListCopies::default());
+        for _ in 0..500 {
+            let party = process(random.u64(..3));
+            let names = random.u64(..2)..random.u64(3..2 * PATTERNS_MAX as u64);
+            let entry = (random.u8(..5) > 0).then(|| entry_of(names));
+            list.remove(&party);
+            list.extend(entry.clone().map(|entry| (party, entry)));
+            log.push(party, entry);
+
+            // The batch is not sent, is lost, or arrives and loses its acknowledgment.
+            log.resend(OTHER);
+            match random.u8(..4) {
+                0 => {}
+                1 => drop(log.next_to_send(Time::ZERO, OTHER, AGAIN)),
+                2 => {
+                    copies.on_changes(ME, log.next_to_send(Time::ZERO, OTHER, AGAIN).unwrap());
+                }
+                _ => {
+                    deliver(&mut log, &mut copies);
+                    let mut kept = copies.clone();
+                    kept.adopt(true);
+                    let known = union(ME, kept.of_gone(|_| false).iter());
+                    assert_eq!(known.as_ref(), Some(&list), "seed {seed}");
+                }
+            }
+        }
     }
 
     #[test]

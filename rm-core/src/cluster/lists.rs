@@ -64,6 +64,8 @@ pub struct BorrowerChange {
     pub party: Incarnation,
     /// The new entry, or `None` if the process no longer has any loans.
     pub entry: Option<BorrowerEntry>,
+    /// Whether the names of `entry` are added to the existing entry, instead of replacing it.
+    pub is_addition: bool,
 }
 
 /// A batch of changes to the sender's borrower list.
@@ -122,6 +124,18 @@ impl ListReplica {
     fn is_complete(&self) -> bool {
         self.next.is_some_and(|next| next >= self.initial)
     }
+
+    fn apply(&mut self, change: BorrowerChange) {
+        match change.entry {
+            Some(added) if change.is_addition => {
+                // A missing entry becomes one that covers every name.
+                let names = &mut self.entries.entry(change.party).or_default().names;
+                *names = NameSummary::union([&*names, &added.names]).bounded();
+            }
+            Some(entry) => drop(self.entries.insert(change.party, entry)),
+            None => drop(self.entries.remove(&change.party)),
+        }
+    }
 }
 
 impl ListCopies {
@@ -144,10 +158,7 @@ impl ListCopies {
         let next = expected.max(batch.first + batch.changes.len() as u64);
         let known = (expected - batch.first) as usize;
         for change in batch.changes.into_iter().skip(known) {
-            match change.entry {
-                Some(entry) => kept.entries.insert(change.party, entry),
-                None => kept.entries.remove(&change.party),
-            };
+            kept.apply(change);
         }
 
         kept.initial = batch.initial;

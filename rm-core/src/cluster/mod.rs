@@ -38,6 +38,7 @@ pub(crate) use history::{History, MissingLedger, RootStatus};
 pub use lender::{Adopted, Frozen, Lender, MissingValues, SavedLedgers};
 pub use lists::{BorrowerChange, BorrowerChanges, BorrowerEntry, KeptBorrowers, RUNS_MAX};
 pub(crate) use own_list::OwnList;
+pub(crate) use pseudo_debtors::PseudoDebtor;
 pub use pseudo_debtors::is_pseudo_debtor;
 #[doc(hidden)]
 pub use pseudo_debtors::is_pseudo_debtor as is_ghost;

@@ -24,8 +24,8 @@ use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use super::list_log::ListLog;
-use super::lists::{BorrowerChange, BorrowerEntry};
+use super::list_log::{ListLog, Reader};
+use super::lists::BorrowerEntry;
 use super::summary::{NameSummary, PATTERNS_MAX};
 use crate::id::{Incarnation, PeerId, ResourceKey};
 use crate::message::Message;
@@ -86,7 +86,7 @@ struct PendingEntry {
 /// A change that widened the summary of a session.
 #[derive(Debug)]
 struct Widening {
-    /// The sequence number of the change.
+    /// The sequence number of the change, or of a later one.
     number: u64,
     at: Time,
     peer: PeerId,
@@ -131,20 +131,20 @@ impl OwnList {
         // Successors use no list before it is announced, so nothing has to wait until then.
         let recorded = listing.entry.names.clone();
         listing.entry.names.insert(key);
-        let Some(log) = &self.log else {
+        if self.log.is_none() {
             return;
-        };
+        }
 
         let held = Vec::new();
         (listing.pending).get_or_insert(PendingEntry { recorded, held });
+        let (party, names) = (listing.party, listing.entry.names.clone());
+        self.announce(party);
         self.unrecorded.push_back(Widening {
-            number: log.end(),
+            number: self.log.as_ref().map_or(0, |log| log.end() - 1),
             at: host.now(),
             peer,
-            names: listing.entry.names.clone(),
+            names,
         });
-        let party = listing.party;
-        self.announce(party);
         host.on_borrowers_changed();
     }
 
@@ -168,21 +168,20 @@ impl OwnList {
     }
 
     fn announce(&mut self, party: Incarnation) {
-        let change = self.change_of(party);
+        let entry = self.entry_of(party);
         if let Some(log) = &mut self.log {
-            log.push(change);
+            log.push(party, entry);
         }
     }
 
-    /// Returns the change that sets the entry of `party` to the loans of all its sessions.
-    fn change_of(&self, party: Incarnation) -> BorrowerChange {
+    /// Returns the entry that covers the loans of all sessions of `party`, if it has any.
+    fn entry_of(&self, party: Incarnation) -> Option<BorrowerEntry> {
         let sessions = (self.sessions).range((party, PeerId(0))..=(party, PeerId(u64::MAX)));
         let entries = sessions.map(|(_, peer)| self.listings[peer].entry.clone());
-        let entry = entries.reduce(|one, other| BorrowerEntry {
+        entries.reduce(|one, other| BorrowerEntry {
             names: NameSummary::union([&one.names, &other.names]).bounded(),
             ..one
-        });
-        BorrowerChange { party, entry }
+        })
     }
 
     /// Starts a view, in which the list is not announced yet. Queues all held messages, and returns
@@ -194,11 +193,13 @@ impl OwnList {
     }
 
     /// Starts sending the list to `readers`, unless it is already announced.
-    pub(super) fn begin(&mut self, readers: impl Iterator<Item = RootId>) {
+    pub(super) fn begin(&mut self, readers: impl Iterator<Item = (RootId, Reader)>) {
         if self.log.is_none() {
             let parties: BTreeSet<_> = self.sessions.iter().map(|&(party, _)| party).collect();
-            let initial = parties.into_iter().map(|party| self.change_of(party));
-            self.log = Some(ListLog::new(initial.collect(), readers));
+            let initial = parties
+                .into_iter()
+                .filter_map(|party| Some((party, self.entry_of(party)?)));
+            self.log = Some(ListLog::new(initial, readers));
         }
     }
 

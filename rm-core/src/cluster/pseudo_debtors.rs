@@ -17,10 +17,10 @@ use crate::id::{Incarnation, PeerId};
 use crate::ledger::LoanHolder;
 use crate::time::Time;
 
-/// The lowest peer ID of a placeholder debtor. All session IDs are below it.
+/// The lowest peer ID of a pseudo debtor. All session IDs are below it.
 const FIRST: u64 = 1 << 62;
 
-/// Returns `true` if `peer` is a placeholder debtor rather than a real session.
+/// Returns `true` if `peer` is a pseudo debtor rather than a real session.
 #[must_use]
 pub const fn is_pseudo_debtor(peer: PeerId) -> bool {
     peer.0 >= FIRST
@@ -30,7 +30,7 @@ pub const fn is_pseudo_debtor(peer: PeerId) -> bool {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PseudoDebtor {
     pub(crate) holder: LoanHolder,
-    /// The time at which this placeholder debtor's loans expire, on this node's clock.
+    /// The time at which this pseudo debtor's loans expire, on this node's clock.
     pub(crate) until: Time,
 }
 
@@ -47,9 +47,9 @@ pub(crate) fn round_up_expiry(until: Time, lease: Duration) -> Time {
 pub(crate) struct PseudoDebtors {
     next: u64,
     all: BTreeMap<PeerId, PseudoDebtor>,
-    /// The placeholder debtors, ordered by expiry time.
+    /// The pseudo debtors, ordered by expiry time.
     ends: BTreeSet<(Time, PeerId)>,
-    /// The placeholder debtors, ordered by loan holder.
+    /// The pseudo debtors, ordered by loan holder.
     holders: BTreeSet<(LoanHolder, PeerId)>,
 }
 
@@ -63,7 +63,7 @@ impl PseudoDebtors {
         }
     }
 
-    /// Adds a placeholder debtor that stands in for `holder` and expires at `until`.
+    /// Adds a pseudo debtor that stands in for `holder` and expires at `until`.
     pub(crate) fn add(&mut self, holder: LoanHolder, until: Time) -> PeerId {
         let peer = PeerId(self.next);
         self.next += 1;
@@ -77,7 +77,7 @@ impl PseudoDebtors {
         self.all.get(&peer).copied()
     }
 
-    /// Removes and returns the placeholder debtors that have expired by `now`.
+    /// Removes and returns the pseudo debtors that have expired by `now`.
     pub(crate) fn take_expired(&mut self, now: Time) -> Vec<PeerId> {
         let mut expired = Vec::new();
         while let Some(&(until, peer)) = self.ends.first()
@@ -89,7 +89,7 @@ impl PseudoDebtors {
         expired
     }
 
-    /// Removes a placeholder debtor before it expires.
+    /// Removes a pseudo debtor before it expires.
     pub(crate) fn remove(&mut self, peer: PeerId) {
         if let Some(pseudo_debtor) = self.all.remove(&peer) {
             self.ends.remove(&(pseudo_debtor.until, peer));
@@ -97,7 +97,7 @@ impl PseudoDebtors {
         }
     }
 
-    /// Makes the placeholder debtors of `incarnation` expire immediately.
+    /// Makes the pseudo debtors of `incarnation` expire immediately.
     pub(crate) fn expire(&mut self, incarnation: Incarnation) {
         let holder = LoanHolder::Party(incarnation);
         let own = (holder, PeerId(FIRST))..=(holder, PeerId(u64::MAX));
@@ -110,7 +110,7 @@ impl PseudoDebtors {
         }
     }
 
-    /// Returns the IDs of all placeholder debtors.
+    /// Returns the IDs of all pseudo debtors.
     pub(crate) fn peers(&self) -> impl Iterator<Item = PeerId> + '_ {
         self.all.keys().copied()
     }

@@ -51,6 +51,9 @@ pub struct Report {
     pub books: Vec<ReportedLedger>,
     /// Whether the reporter keeps copies of other members' borrower lists.
     pub keeps_borrowers: bool,
+    /// Whether the reporter can apply [additions](super::BorrowerChange::is_addition) to those
+    /// copies. Set only in the first part.
+    pub accepts_additions: bool,
     /// The reporter's copies of the borrower lists of departed members. They are sent before the
     /// ledgers.
     pub kept: Vec<KeptBorrowers>,

@@ -12,6 +12,7 @@
 //!
 //! A new view discards all unfinished reports and starts a new exchange.
 
+use core::ops::Range;
 use core::time::Duration;
 use std::collections::BTreeMap;
 
@@ -26,10 +27,29 @@ use crate::view::RootId;
 /// the lease if that is shorter.
 pub const AGAIN: Duration = Duration::from_millis(500);
 
+/// A part of a report. Its ledgers are added only when it is sent, which saves their memory.
+#[derive(Clone, Debug)]
+pub(crate) struct ReportPart {
+    pub(crate) report: Report,
+    /// The positions of the part's ledgers among those for the receiver.
+    pub(crate) ledgers: Range<usize>,
+}
+
+impl ReportPart {
+    const fn without_ledgers(report: Report) -> Self {
+        let ledgers = 0..0;
+        Self { report, ledgers }
+    }
+
+    fn without_content(&self) -> Self {
+        Self::without_ledgers(self.report.without_content())
+    }
+}
+
 /// The state of the report that is being sent to one member.
 #[derive(Clone, Debug)]
 struct UnsentReports {
-    parts: Vec<Report>,
+    parts: Vec<ReportPart>,
     /// The index of the report's first unacknowledged part.
     next: usize,
     /// The time at which the report's first unacknowledged part was last sent.
@@ -48,6 +68,7 @@ struct ReceivedReports {
     /// The time at which the latest part arrived.
     arrived: Time,
     keeps_borrowers: bool,
+    accepts_additions: bool,
     kept: Vec<KeptBorrowers>,
     non_borrower: Option<Incarnation>,
     /// Whether the most recently received part of the report must be acknowledged again.
@@ -91,7 +112,7 @@ impl Reporting {
         &mut self,
         epoch: u32,
         lease: LeaseTerms,
-        reports: Vec<(RootId, Vec<Report>)>,
+        reports: Vec<(RootId, Vec<ReportPart>)>,
     ) {
         self.epoch = epoch;
         self.retry_interval = AGAIN.min(lease.length() / 32);
@@ -126,6 +147,7 @@ impl Reporting {
         incoming.arrived = now;
         incoming.past.extend(report.past);
         incoming.keeps_borrowers |= report.keeps_borrowers;
+        incoming.accepts_additions |= report.accepts_additions;
         incoming.kept.extend(report.kept);
         incoming.non_borrower = incoming.non_borrower.or(report.non_borrower);
         Arrival::Fresh(report.books)
@@ -176,7 +198,7 @@ impl Reporting {
 
     /// Returns the part of the report to send to member `to` now, if any. The last part is
     /// retransmitted until that member confirms that it is serving the new view.
-    pub(crate) fn next_to_send(&mut self, now: Time, to: RootId) -> Option<Report> {
+    pub(crate) fn next_to_send(&mut self, now: Time, to: RootId) -> Option<ReportPart> {
         let outgoing = self.outgoing.get_mut(&to)?;
         if outgoing.next_send_time(self.retry_interval)? > now {
             return None;
@@ -186,7 +208,7 @@ impl Reporting {
             Some(part) => Some(part.clone()),
             // The member has the whole report. Resend the last part without content, only to ask
             // whether the member has started serving the new view.
-            None => outgoing.parts.last().map(Report::without_content),
+            None => outgoing.parts.last().map(ReportPart::without_content),
         }
     }
 
@@ -231,6 +253,12 @@ impl Reporting {
         keepers.map(|(&id, _)| id)
     }
 
+    /// Returns `true` if `member` can apply additions to its copy of a borrower list.
+    pub(crate) fn accepts_additions(&self, member: RootId) -> bool {
+        let incoming = self.incoming.get(&member);
+        incoming.is_some_and(|incoming| incoming.accepts_additions)
+    }
+
     /// Returns the other members' copies of the borrower lists of departed members.
     pub(crate) fn kept(&self) -> impl Iterator<Item = &KeptBorrowers> {
         self.incoming.values().flat_map(|incoming| &incoming.kept)
@@ -258,7 +286,7 @@ impl Reporting {
     /// updates to it. Returns `None` if member `to` has not acknowledged all parts yet.
     pub(crate) fn last_part(&self, to: RootId) -> Option<Report> {
         let outgoing = self.outgoing.get(&to).filter(|_| self.has_all(to))?;
-        outgoing.parts.last().map(Report::without_content)
+        Some(outgoing.parts.last()?.report.without_content())
     }
 
     /// Returns the next time at which a part of a report must be sent.
@@ -283,13 +311,13 @@ impl UnsentReports {
 pub(crate) fn parts(
     first: &Report,
     kept: &[KeptBorrowers],
-    ledgers: Vec<ReportedLedger>,
-) -> Vec<Report> {
+    ledgers: impl Iterator<Item = ReportedLedger>,
+) -> Vec<ReportPart> {
     let part = |part: usize| Report {
         part: part as u32,
         ..first.without_content()
     };
-    let mut parts = vec![first.clone()];
+    let mut parts = vec![ReportPart::without_ledgers(first.clone())];
 
     for list in kept {
         // Even an empty borrower list takes up one part of the report.
@@ -300,10 +328,10 @@ pub(crate) fn parts(
                 parties: rest[..count].to_vec(),
                 ..*list
             }];
-            parts.push(Report {
+            parts.push(ReportPart::without_ledgers(Report {
                 kept,
                 ..part(parts.len())
-            });
+            }));
             rest = &rest[count..];
             if rest.is_empty() {
                 break;
@@ -312,17 +340,22 @@ pub(crate) fn parts(
     }
 
     let mut bytes = 0;
-    for ledger in ledgers {
+    for (index, ledger) in ledgers.enumerate() {
         let size = ledger.bytes();
         let last = parts.last().expect("there is a first part");
-        if last.books.len() == PART_LEDGERS_MAX || bytes + size > PART_BYTES {
+        if last.ledgers.len() == PART_LEDGERS_MAX || bytes + size > PART_BYTES {
             bytes = 0;
-            parts.push(part(parts.len()));
+            let (report, ledgers) = (part(parts.len()), index..index);
+            parts.push(ReportPart { report, ledgers });
         }
         bytes += size;
         let last = parts.last_mut().expect("there is a first part");
-        last.books.push(ledger);
+        last.ledgers.end = index + 1;
     }
-    parts.last_mut().expect("there is a first part").is_last = true;
+    parts
+        .last_mut()
+        .expect("there is a first part")
+        .report
+        .is_last = true;
     parts
 }

@@ -117,6 +117,14 @@ impl NameSummary {
         patterns.all(|pattern| self.has(pattern.position()))
     }
 
+    /// Returns the patterns whose union with `former` is this summary. Returns `None` if this
+    /// summary does not include `former`.
+    pub(crate) fn added_to(&self, former: &Self) -> Option<Self> {
+        let patterns = self.patterns.iter();
+        let added = patterns.filter(|pattern| !former.has(pattern.position()));
+        self.includes(former).then(|| added.cloned().collect())
+    }
+
     /// Makes a bounded summary cover `key`.
     pub(crate) fn insert(&mut self, key: &ResourceKey) {
         if !self.covers(key) {

@@ -7,7 +7,7 @@ use crate::id::{PeerId, TypeId};
 use crate::owner::Settings;
 use crate::policy::Policy;
 
-/// A placeholder debtor. After a restart, all credit that the previous process may have lent is
+/// A pseudo debtor. After a restart, all credit that the previous process may have lent is
 /// recorded as lent to this debtor.
 pub const UNKNOWN: PeerId = PeerId(u64::MAX);
 

@@ -86,8 +86,8 @@ pub enum Body {
         /// The outcome of the command.
         outcome: Outcome,
     },
-    /// From the debtor: announces that it has sent all its claims over this session. This covers
-    /// every resource that the view of `epoch` assigns to the creditor.
+    /// From the debtor: announces that all its claims over this session have been answered. This
+    /// covers every resource that the view of `epoch` assigns to the creditor.
     ClaimsSaid {
         /// The epoch of the view.
         epoch: u32,

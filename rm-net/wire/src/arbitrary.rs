@@ -180,7 +180,7 @@ fn report() -> impl Strategy<Value = Report> {
     });
     let numbers = any::<(u32, u64, u32, bool)>();
     let lists = (
-        any::<bool>(),
+        any::<(bool, bool)>(),
         vec(borrowers::kept(), 0..3),
         option::of(borrowers::changes()),
     );
@@ -194,7 +194,7 @@ fn report() -> impl Strategy<Value = Report> {
     )
         .prop_map(
             |((epoch, reg, part, is_last), past, ledgers, lists, non_borrower, note)| {
-                let (keeps_borrowers, kept, borrowers) = lists;
+                let ((keeps_borrowers, accepts_additions), kept, borrowers) = lists;
                 Report {
                     epoch,
                     reg,
@@ -203,6 +203,7 @@ fn report() -> impl Strategy<Value = Report> {
                     past,
                     books: ledgers,
                     keeps_borrowers,
+                    accepts_additions,
                     kept,
                     borrowers,
                     non_borrower,

@@ -84,6 +84,7 @@ pub(super) fn changes_out(told: &BorrowerChanges) -> Result<pb::BorrowerChanges,
         Ok(pb::BorrowerChange {
             run: Some(run_out(change.party)),
             gone: entry.is_none(),
+            is_addition: change.is_addition,
             entry: entry.filter(|entry| *entry != pb::BorrowerEntry::default()),
         })
     };
@@ -105,6 +106,7 @@ pub(super) fn changes_in(told: pb::BorrowerChanges) -> Result<BorrowerChanges, W
         Ok(BorrowerChange {
             party: run_in(message_in::required("BorrowerChange.run", change.run)?),
             entry: (!change.gone).then_some(entry),
+            is_addition: change.is_addition,
         })
     };
     Ok(BorrowerChanges {

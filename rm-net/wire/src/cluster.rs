@@ -104,6 +104,7 @@ pub(super) fn report_out(report: &Report) -> Result<pb::Report, WireError> {
             .map(ledger_out)
             .collect::<Result<_, _>>()?,
         keeps_borrowers: report.keeps_borrowers,
+        accepts_additions: report.accepts_additions,
         kept: report.kept.iter().map(kept_out).collect::<Result<_, _>>()?,
         borrowers: report.borrowers.as_ref().map(changes_out).transpose()?,
         non_borrower: report.non_borrower.map(run_out),
@@ -181,6 +182,7 @@ pub(super) fn report_in(report: pb::Report) -> Result<Report, WireError> {
             .map(ledger_in)
             .collect::<Result<_, _>>()?,
         keeps_borrowers: report.keeps_borrowers,
+        accepts_additions: report.accepts_additions,
         kept: report
             .kept
             .into_iter()

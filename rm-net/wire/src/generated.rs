@@ -258,6 +258,9 @@ pub struct Report {
     /// root waits for the claims of that process.
     #[prost(message, optional, tag = "10")]
     pub non_borrower: ::core::option::Option<Run>,
+    /// Whether the reporter understands `BorrowerChange.is_addition`. Sent in the first part.
+    #[prost(bool, tag = "16")]
+    pub accepts_additions: bool,
     /// A message that is not part of a handover. A report with a note has no other field than `reg`.
     /// Its epoch is thus 0, and a receiver that does not know the note discards the report.
     #[prost(oneof = "report::Note", tags = "11, 12, 13, 14, 15")]
@@ -383,6 +386,10 @@ pub struct BorrowerChange {
     /// The entry, which replaces any earlier one. Absent if `gone` is set.
     #[prost(message, optional, tag = "3")]
     pub entry: ::core::option::Option<BorrowerEntry>,
+    /// Whether the names of `entry` are added to the earlier entry instead. Sent only to a member that
+    /// has set `Report.accepts_additions`.
+    #[prost(bool, tag = "4")]
+    pub is_addition: bool,
 }
 /// A view that the reporter has adopted.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -23,7 +23,8 @@
 //! * Members join late, drain, lose their membership record and rejoin.
 //! * The lease duration changes between restarts, and send windows are small.
 //! * Another lock service answers at the address of a stopped member.
-//! * One member ignores the summaries in borrower lists, as earlier releases do.
+//! * One member ignores the summaries or the additions in borrower lists, as earlier releases do.
+//! * Clients prefetch a lock, and defer their sessions with most members.
 //! * Members start without the resource type.
 //! * Operators release locks by force.
 //!
@@ -205,8 +206,26 @@ fn summaries_cover_unclaimed_loans_through_repeated_failovers() {
 #[test]
 fn summaries_are_safe_beside_a_member_that_ignores_them() {
     let extras = [Extra::RepeatedFailovers, Extra::ReleasedMember];
-    let sum = run_all_with(Kind::Moves, &extras, 15, "summaries_are_safe");
+    let sum = run_all_with(Kind::Moves, &extras, 30, "summaries_are_safe");
     assert!(sum.settled > 5 && sum.lost > 0);
+}
+
+#[test]
+fn short_lived_clients_keep_their_holds_when_roots_die() {
+    let extras = [Extra::ShortLivedClients, Extra::ClosingClients];
+    let sum = run_all_with(Kind::Heirs, &extras, 8, "short_lived_clients_keep");
+    assert!(sum.faults["prefetch"] > 20 && sum.settled > 10);
+}
+
+#[test]
+fn prefetches_and_deferred_sessions_are_safe_under_all_faults() {
+    let extras = [
+        Extra::ShortLivedClients,
+        Extra::ClosingClients,
+        Extra::ReleasedMember,
+    ];
+    let sum = run_all_with(Kind::Everything, &extras, 12, "prefetches_and_deferred");
+    assert!(sum.faults["prefetch"] > 20 && sum.granted > 100);
 }
 
 #[test]

@@ -1,9 +1,10 @@
 //! Activation of a new view: the lender restores its ledgers in batches and resumes lending.
 
 use core::time::Duration;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
-use super::{Key, LEDGERS_MAX, LedgerCopy, Lender};
+use super::copies::{Copies, Key, LedgerCopy};
+use super::{LEDGERS_MAX, Lender};
 use crate::cluster::lists::{BorrowerEntries, BorrowerEntry, union};
 use crate::cluster::pseudo_debtors::{PseudoDebtors, round_up_expiry};
 use crate::cluster::reporting::ReportedHistory;
@@ -18,10 +19,10 @@ use crate::view::View;
 /// The work that remains before a member can lend in a new view.
 #[derive(Debug)]
 pub(super) struct PendingActivation {
-    /// The resources whose ledgers have yet to be restored.
-    keys: VecDeque<Key>,
-    /// The shards of the resource table that may contain resources without a ledger. Set once the
-    /// ledgers of all `keys` are restored.
+    /// The newest copy of each ledger that has yet to be restored.
+    copies: Copies,
+    /// The shards of the resource table that may contain resources without a ledger. Set once all
+    /// `copies` are restored.
     shards: Option<Vec<(TypeId, usize)>>,
     /// The pseudo debtor for unreadable ledgers. If a resource's ledger cannot be decoded, its
     /// credit is recorded as lent to this debtor.
@@ -117,13 +118,12 @@ impl Lender {
             self.begin_wait(now, view.epoch(), borrowers);
         }
 
-        let mine = (self.copies.keys())
-            .filter(|(type_id, key)| view.root_id(*type_id, key) == Some(self.me))
-            .cloned();
+        let mut copies = self.copies.remove(&Some(self.me)).unwrap_or_default();
+        copies.keep_newest();
         let lease = view.lease().length().max(self.former_lease);
         let until = now.after(LeaseTerms::wait(lease));
         self.pending = Some(PendingActivation {
-            keys: mine.collect(),
+            copies,
             shards: None,
             unknown: self.pseudo_debtors.add(LoanHolder::Unknown, until),
             is_readable: true,
@@ -142,16 +142,16 @@ impl Lender {
 
         let mut opened = 0;
         while opened < limit
-            && let Some(key) = pending.keys.pop_front()
+            && let Some((key, copy)) = pending.copies.next()
         {
             opened += 1;
-            self.restore_ledger(now, domain, &view, key, &mut pending);
+            self.restore_ledger(now, domain, &view, key, copy, &mut pending);
         }
 
         // The history applies only to resources without a ledger. Pass the history to the domain
         // only after all ledgers are restored. Otherwise the domain could open a lent resource as
         // free.
-        if pending.keys.is_empty() {
+        if pending.copies.is_empty() {
             let shards = pending.shards.get_or_insert_with(|| {
                 domain.set_term(&self.history);
                 domain.shards()
@@ -170,20 +170,17 @@ impl Lender {
         self.pending = Some(pending);
     }
 
-    /// Opens the resource `key` from its newest copy, unless that copy may be outdated.
+    /// Opens the resource `key` from its newest `copy`, unless that copy may be outdated.
     fn restore_ledger(
         &mut self,
         now: Time,
         domain: &Domain,
         view: &View,
         key: Key,
+        copy: LedgerCopy,
         pending: &mut PendingActivation,
     ) {
         let (type_id, name) = &key;
-        let copies = self.copies.remove(&key).unwrap_or_default();
-        let Some(copy) = copies.into_iter().max_by_key(|copy| copy.version) else {
-            return;
-        };
 
         // The copy lacks the loans of any root that has served the resource since. Such a root has
         // either reported a later view, or has failed after the copy was assigned to it.
@@ -198,7 +195,7 @@ impl Lender {
             pending.is_readable &=
                 domain.open(*type_id, name, copy.ledger, &peers, pending.unknown);
         } else {
-            self.unserved.insert(key, copy);
+            self.unserved.push(key, copy);
         }
     }
 
@@ -223,7 +220,7 @@ impl Lender {
     pub(super) fn end(&mut self) {
         self.is_over = true;
         self.copies.clear();
-        self.unserved.clear();
+        self.unserved = Copies::default();
         self.pending = None;
         if let Some(domain) = self.domain.upgrade() {
             domain.shut_down();

@@ -3,6 +3,7 @@
 use core::time::Duration;
 
 use super::Lender;
+use crate::cluster::list_log::Reader;
 use crate::runtime::Domain;
 use crate::time::Time;
 use crate::view::RootId;
@@ -24,7 +25,10 @@ impl Lender {
         // grants must not be made to wait for another member to acknowledge the list.
         let mut keepers = self.reporting.keepers();
         if is_all && keepers.any(|id| self.reporting.has_all(id)) && !self.may_omit_loans() {
-            self.own_list.lock().begin(self.reporting.keepers());
+            let reader = |id| (id, Reader::new(self.reporting.accepts_additions(id)));
+            self.own_list
+                .lock()
+                .begin(self.reporting.keepers().map(reader));
         }
     }
 

@@ -98,15 +98,15 @@ impl Lender {
         }
 
         // Changes to the borrower list follow the report, attached to a copy of its last part.
-        let report = self.reporting.next_to_send(now, to).or_else(|| {
+        let report = self.next_part(now, to).or_else(|| {
             let mut report = self.reporting.last_part(to)?;
             let interval = self.reporting.retry_interval();
-            report.borrowers = Some(
-                self.own_list
-                    .lock()
-                    .log()?
-                    .next_to_send(now, to, interval)?,
-            );
+            let changes = self
+                .own_list
+                .lock()
+                .log()?
+                .next_to_send(now, to, interval)?;
+            report.borrowers = Some(changes);
             Some(report)
         });
 

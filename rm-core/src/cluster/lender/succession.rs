@@ -16,7 +16,8 @@ use core::time::Duration;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::{Frozen, LedgerCopy, Lender};
+use super::copies::LedgerCopy;
+use super::{Frozen, Lender};
 use crate::cluster::history::roots;
 use crate::cluster::report::ReportedLedger;
 use crate::id::{PeerId, ResourceKey, TypeId};
@@ -64,8 +65,8 @@ pub enum MissingValues {
 pub(super) struct InheritedLoans {
     /// The time at which the last of the loans expires.
     until: Time,
-    /// The placeholder debtors to which the predecessor's loans are assigned. Set once all ledgers
-    /// are restored.
+    /// The pseudo debtors to which the predecessor's loans are assigned. Set once all ledgers are
+    /// restored.
     debtors: Option<Vec<PeerId>>,
 }
 
@@ -100,24 +101,23 @@ impl Lender {
         // Requests and claims that arrive from now on are ignored. Debtors resend them to the
         // process that replaces this one.
         let mut term = self.history.clone();
-        term.adopt(rootless);
+        term.adopt(Arc::clone(&rootless));
         domain.set_term(&term);
         domain.shut_down();
 
         let omitted = domain.types_with_loans_above(SAVED_LOANS_MAX);
         let stays = |type_id, _: &ResourceKey| omitted.contains(&type_id);
-        self.move_to_copies(&domain, &stays, view.epoch(), frozen);
+        self.move_to_copies(&domain, &rootless, &stays, view.epoch(), frozen);
         if !omitted.is_empty() {
             missing = MissingValues::MayBeLent;
         } else if let MissingValues::Doubted(types) = &mut missing {
             types.extend(domain.doubted_types());
         }
 
-        let copies = core::mem::take(&mut self.copies).into_iter();
-        let ledgers = copies.filter_map(|((type_id, key), copies)| {
-            let copy = copies.into_iter().find(|copy| copy.is_own)?;
+        let copies = core::mem::take(&mut self.copies).into_values().flatten();
+        let ledgers = copies.filter_map(|(key, copy)| {
             let is_needed = copy.ledger.value.is_some() || !copy.ledger.loans.is_empty();
-            is_needed.then(|| copy.reported(now, type_id, key))
+            (copy.is_own && is_needed).then(|| copy.reported(now, key))
         });
         let ledgers = ledgers.collect();
 
@@ -173,14 +173,10 @@ impl Lender {
         self.history.adopt(Arc::new(rootless));
         let until = now.after(LeaseTerms::wait(saved.lease));
         for saved in saved.books {
-            let copy = LedgerCopy {
-                version,
-                given: Vec::new(),
-                is_own: true,
-                until: vec![until; saved.book.loans.len()],
-                ledger: saved.book,
-            };
-            self.copies.insert((saved.type_id, saved.key), vec![copy]);
+            let ends = vec![until; saved.book.loans.len()];
+            let copy = LedgerCopy::own(version, saved.book, ends);
+            let rootless = self.copies.entry(None).or_default();
+            rootless.push((saved.type_id, saved.key), copy);
         }
 
         self.inherited = (!self.former_lease.is_zero()).then(|| InheritedLoans {
@@ -202,7 +198,7 @@ impl Lender {
         Some((alone, View::new(epoch + 1, lease, Vec::new()).ok()?))
     }
 
-    /// Records the placeholder debtors to which the predecessor's loans are assigned. Called when
+    /// Records the pseudo debtors to which the predecessor's loans are assigned. Called when
     /// this lender starts to lend in its first view.
     pub(super) fn note_inherited_debtors(&mut self, debtors: impl Iterator<Item = PeerId>) {
         if let Some(loans) = &mut self.inherited {

@@ -5,7 +5,6 @@
 //! that moment. A change first updates the assignment and then visits all shards, so no resource
 //! can miss the change.
 
-use core::cell::RefCell;
 use core::convert::Infallible;
 use std::sync::Arc;
 
@@ -25,7 +24,7 @@ use crate::runtime::resource::Resource;
 use crate::runtime::resource::debtor_index::DebtorRelation;
 use crate::runtime::table::Table;
 use crate::runtime::table::erased::{
-    AnyTable, IsAssignedHere, LenderTable, LoanHolders, RemovedLedger,
+    AnyTable, FreezeLoans, IsAssignedHere, LenderTable, RemovedLedger, StoreLedger,
 };
 use crate::runtime::table::shard::Shard;
 use crate::sync::{Mutex, Ordering};
@@ -117,17 +116,15 @@ impl Domain {
         self.run_job_soon(Arc::new(ByShard::new(self, reclaim)));
     }
 
-    /// Removes all resources that now belong to another root and returns their current ledgers.
+    /// Removes all resources that now belong to another root and passes their ledgers to `store`.
     /// Resources whose loans were still being recovered have no ledger and are simply dropped.
     pub(crate) fn give_up(
         &self,
         is_mine: &IsAssignedHere<'_>,
-        holder: &mut dyn FnMut(PeerId) -> LoanHolder,
-    ) -> Vec<RemovedLedger> {
-        let holder = RefCell::new(holder);
-        let mut ledgers = Vec::new();
-        self.each(|table| table.give_up(is_mine, &holder, &mut ledgers));
-        ledgers
+        freeze: &FreezeLoans<'_>,
+        store: &mut StoreLedger<'_>,
+    ) {
+        self.each(|table| table.give_up(is_mine, freeze, store));
     }
 
     /// Restores one resource from its previous root's ledger, and assigns the loans to the pseudo
@@ -181,18 +178,13 @@ impl<T: ResourceType> LenderTable for Table<T> {
     fn give_up(
         &self,
         is_mine: &IsAssignedHere<'_>,
-        holder: &LoanHolders<'_>,
-        ledgers: &mut Vec<RemovedLedger>,
+        freeze: &FreezeLoans<'_>,
+        store: &mut StoreLedger<'_>,
     ) {
         for shard in &self.shards {
             for resource in self.remove_reassigned(shard, is_mine) {
-                if let Some((ledger, is_collapsed)) = resource.export_ledger(holder) {
-                    ledgers.push(RemovedLedger {
-                        type_id: self.kind_id(),
-                        key: resource.key().clone(),
-                        ledger,
-                        is_collapsed,
-                    });
+                if let Some(removed) = resource.export_ledger(freeze) {
+                    store((self.kind_id(), resource.key().clone()), removed);
                 }
             }
         }
@@ -339,11 +331,10 @@ impl<T: ResourceType> Table<T> {
 }
 
 impl<T: ResourceType> Resource<T> {
-    /// Shuts down the resource's state machine and returns its ledger, with a flag that is set if
-    /// the loans were merged into one. Returns `None` if the resource was still recovering its
-    /// loans after a change of root.
-    fn export_ledger(&self, holder: &LoanHolders<'_>) -> Option<(Ledger<Opaque>, bool)> {
-        let mut ledger = None;
+    /// Shuts down the resource's state machine and returns its ledger. Returns `None` if the
+    /// resource was still recovering its loans after a change of root.
+    fn export_ledger(&self, freeze: &FreezeLoans<'_>) -> Option<RemovedLedger> {
+        let mut removed = None;
         self.lend(|owner, _, fx| {
             if self.context().is_shut() {
                 // A standalone server may hold the lock itself. A ledger cannot describe such
@@ -352,14 +343,20 @@ impl<T: ResourceType> Resource<T> {
             }
 
             if !owner.is_recovering() {
-                let current = owner.ledger(|peer| (holder.borrow_mut())(peer));
-                let (current, is_collapsed) = collapse(current, owner.capital());
-                ledger = Some((self.encode_ledger(current, owner.capital()), is_collapsed));
+                let mut until = Vec::new();
+                let mut ledger = owner.ledger(|peer| {
+                    let debtor = freeze(peer);
+                    until.push(debtor.until);
+                    debtor.holder
+                });
+                collapse(&mut ledger, &mut until, owner.capital());
+                let ledger = self.encode_ledger(ledger, owner.capital());
+                removed = Some(RemovedLedger { ledger, until });
             }
 
             owner.shut_down(fx);
         });
-        ledger
+        removed
     }
 
     /// Encodes a ledger for the successor.
@@ -407,9 +404,9 @@ fn omit_large_capital(ledger: &mut Ledger<Opaque>) {
 const LOAN_BYTES: usize = 64;
 
 /// Merges a ledger's loans into one if they do not fit in one part of a handover report. The merged
-/// loan has an unknown holder. If its credit is too large to encode, it covers the whole capital
-/// instead. Returns the ledger and whether the loans were merged.
-fn collapse<C: Credit>(mut ledger: Ledger<C>, capital: &C) -> (Ledger<C>, bool) {
+/// loan has an unknown holder, and the latest of the expiry times `until`. If its credit is too large
+/// to encode, it covers the whole capital instead.
+fn collapse<C: Credit>(ledger: &mut Ledger<C>, until: &mut Vec<Time>, capital: &C) {
     let fits = |credit: &C| Opaque::of(credit).0.len() <= CREDIT_BYTES_MAX;
     let bytes = |loan: &LedgerLoan<C>| Opaque::of(&loan.credit).0.len() + LOAN_BYTES;
     let is_small = || ledger.loans.iter().map(bytes).sum::<usize>() <= PART_BYTES;
@@ -417,7 +414,7 @@ fn collapse<C: Credit>(mut ledger: Ledger<C>, capital: &C) -> (Ledger<C>, bool) 
         && is_small()
         && ledger.loans.iter().all(|loan| fits(&loan.credit))
     {
-        return (ledger, false);
+        return;
     }
 
     let loans = core::mem::take(&mut ledger.loans);
@@ -433,5 +430,5 @@ fn collapse<C: Credit>(mut ledger: Ledger<C>, capital: &C) -> (Ledger<C>, bool) 
         id: ledger.last_loan,
         limit: loans.iter().map(|loan| loan.limit).max().unwrap_or(0),
     });
-    (ledger, true)
+    *until = Vec::from_iter(until.iter().copied().max());
 }

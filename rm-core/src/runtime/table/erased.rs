@@ -1,12 +1,11 @@
 //! The type-erased interface to a domain's tables.
 
 use core::any::Any;
-use core::cell::RefCell;
 use core::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 
-use crate::cluster::{History, NameSummary};
+use crate::cluster::{History, NameSummary, PseudoDebtor};
 use crate::command::Force;
 use crate::credit::Opaque;
 use crate::deadlock::follow::{Older, ProbeBlockers, Wait};
@@ -14,7 +13,7 @@ use crate::deadlock::{Cycle, Probe};
 use crate::error::PeerMisbehaved;
 use crate::id::{LoanId, NodeId, Order, PeerId, ResourceKey, Token, TypeId};
 use crate::inspect::{LongWait, ResourceView, Summary};
-use crate::ledger::{Ledger, LoanHolder};
+use crate::ledger::Ledger;
 use crate::modes::ModeTable;
 use crate::runtime::context::shutdown_report::{Draining, ShutdownReport};
 use crate::runtime::context::transaction_state::TransactionState;
@@ -212,18 +211,19 @@ pub(in crate::runtime) trait AnyWaits {
     fn deny_in_cycle(&self, key: &ResourceKey, request: Order, cycle: &Arc<Cycle>) -> bool;
 }
 
-/// A function that maps a peer ID to the loan holder to record in a ledger. The ID belongs to a
-/// session or to a placeholder debtor.
-pub(crate) type LoanHolders<'a> = RefCell<&'a mut dyn FnMut(PeerId) -> LoanHolder>;
+/// A function that returns the holder and the expiry time of a peer's loans. The peer is a session
+/// or a pseudo debtor.
+pub(crate) type FreezeLoans<'a> = dyn Fn(PeerId) -> PseudoDebtor + 'a;
 
 /// A ledger that was removed from a domain.
 pub(crate) struct RemovedLedger {
-    pub(crate) type_id: TypeId,
-    pub(crate) key: ResourceKey,
     pub(crate) ledger: Ledger<Opaque>,
-    /// Whether the loans were merged into one loan with an unknown holder.
-    pub(crate) is_collapsed: bool,
+    /// The expiry time of each loan.
+    pub(crate) until: Vec<Time>,
 }
+
+/// A function that receives each removed ledger.
+pub(crate) type StoreLedger<'a> = dyn FnMut((TypeId, ResourceKey), RemovedLedger) + 'a;
 
 /// A predicate that returns `true` if a resource stays at this member.
 pub(crate) type IsAssignedHere<'a> = dyn Fn(TypeId, &ResourceKey) -> bool + 'a;
@@ -233,8 +233,8 @@ pub(in crate::runtime) trait LenderTable {
     fn give_up(
         &self,
         is_mine: &IsAssignedHere<'_>,
-        holder: &LoanHolders<'_>,
-        ledgers: &mut Vec<RemovedLedger>,
+        freeze: &FreezeLoans<'_>,
+        store: &mut StoreLedger<'_>,
     );
     /// Restores a resource from its previous root's ledger. If the ledger is unreadable, records
     /// all of the resource's credit as lent to `unknown` and returns `false`.

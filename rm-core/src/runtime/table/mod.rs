@@ -184,7 +184,7 @@ impl<T: ResourceType> Table<T> {
 
     /// Creates a resource whose fencing tokens and loan IDs continue above those of the shard's
     /// evicted resources. If all of its credit is assumed to be lent to unknown holders, also
-    /// returns the placeholder debtor that represents them. The caller must hold the shard's lock.
+    /// returns the pseudo debtor that represents them. The caller must hold the shard's lock.
     fn new_resource(
         &self,
         key: &ResourceKey,

@@ -210,7 +210,7 @@ impl<T: ResourceType> Shard<T> {
         // The closure decides which existing index entries to keep if the debtor's list is full.
         self.debtors
             .note(debtor, relation, name, entries.len(), |other| {
-                // Keep a placeholder debtor's index entries until that debtor is removed. Several
+                // Keep a pseudo debtor's index entries until that debtor is removed. Several
                 // threads add the entries, so some may not be valid yet.
                 other == name
                     || is_pseudo_debtor(debtor)

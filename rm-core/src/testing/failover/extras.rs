@@ -28,30 +28,46 @@ pub enum Extra {
     /// Replaces the scenario's faults. A client becomes unreachable, a member crashes, and another
     /// member often crashes soon afterward.
     RepeatedFailovers,
-    /// One member runs a release whose borrower lists have no summaries.
+    /// One member runs a release whose borrower lists have no additions. In half of the runs, they
+    /// have no summaries either.
     ReleasedMember,
     /// Until the faults end, members often start without the resource type.
     MixedTypes,
+    /// Clients start as `rmctl lock` does, with prefetches and with sessions at only two members.
+    ShortLivedClients,
 }
 
 /// The release that a simulated member runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Release {
     Current,
+    WithoutAdditions,
     WithoutSummaries,
 }
 
 impl Release {
     /// Returns what remains of a message that a member of this release sends or receives.
     pub(super) fn filter(self, mut body: Body) -> Body {
-        if let (Self::WithoutSummaries, Body::Report(report)) = (self, &mut body) {
-            let changes = report
-                .borrowers
-                .iter_mut()
-                .flat_map(|batch| &mut batch.changes);
-            let changed = changes.filter_map(|change| change.entry.as_mut());
-            let kept = report.kept.iter_mut().flat_map(|list| &mut list.parties);
-            for entry in changed.chain(kept.map(|(_, entry)| entry)) {
+        let (Self::WithoutAdditions | Self::WithoutSummaries, Body::Report(report)) =
+            (self, &mut body)
+        else {
+            return body;
+        };
+
+        report.accepts_additions = false;
+        for change in report
+            .borrowers
+            .iter_mut()
+            .flat_map(|batch| &mut batch.changes)
+        {
+            change.is_addition = false;
+            if self == Self::WithoutSummaries && change.entry.is_some() {
+                change.entry = Some(BorrowerEntry::default());
+            }
+        }
+
+        if self == Self::WithoutSummaries {
+            for (_, entry) in report.kept.iter_mut().flat_map(|list| &mut list.parties) {
                 *entry = BorrowerEntry::default();
             }
             for past in &mut report.past {

@@ -28,6 +28,7 @@ use core::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 pub use self::extras::Extra;
+use self::extras::Release;
 use self::plan::Plan;
 pub use self::report::Counts;
 use self::world::World;
@@ -198,7 +199,12 @@ impl<T: ResourceType> Schedule<'_, T> {
             breaks_links: extras.contains(&Extra::BrokenLinks),
             closes_clients: extras.contains(&Extra::ClosingClients),
             reuses_addresses: extras.contains(&Extra::ReusedAddresses),
-            has_released_member: extras.contains(&Extra::ReleasedMember),
+            older_release: match (extras.contains(&Extra::ReleasedMember), self.seed % 2) {
+                (false, _) => Release::Current,
+                (true, 0) => Release::WithoutSummaries,
+                (true, _) => Release::WithoutAdditions,
+            },
+            has_short_lived_clients: extras.contains(&Extra::ShortLivedClients),
             mixes_types: extras.contains(&Extra::MixedTypes),
             expects_refusals: extras.contains(&Extra::MixedTypes),
             ..plan

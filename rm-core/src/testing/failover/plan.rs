@@ -4,6 +4,7 @@ use core::time::Duration;
 
 use super::Kind;
 use super::driver::Windows;
+use super::extras::Release;
 use super::network::Delays;
 use crate::policy::Policy;
 use crate::resource::ResourceType;
@@ -74,8 +75,10 @@ pub(super) struct Plan<T: ResourceType> {
     pub(super) reuses_addresses: bool,
     /// Whether the only faults are failovers in quick succession while a client is unreachable.
     pub(super) repeats_failovers: bool,
-    /// Whether one member ignores the summaries in borrower lists.
-    pub(super) has_released_member: bool,
+    /// The release of the second member.
+    pub(super) older_release: Release,
+    /// Whether clients prefetch, and defer most of their sessions.
+    pub(super) has_short_lived_clients: bool,
     /// Whether members may start without the resource type.
     pub(super) mixes_types: bool,
     /// Whether requests may be refused, even shortly after the faults have ended.
@@ -157,7 +160,8 @@ impl<T: ResourceType> Plan<T> {
             closes_clients: false,
             reuses_addresses: false,
             repeats_failovers: false,
-            has_released_member: false,
+            older_release: Release::Current,
+            has_short_lived_clients: false,
             mixes_types: false,
             expects_refusals: false,
             changes_lease: kind == Kind::Standalone && random.percent(50),

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use super::Kind;
 use super::callers::{Caller, Stage};
 use super::driver::{Borrower, Fault, Lending, Outbox};
-use super::extras::Release;
 use super::fake_host::{Clock, DriftingHost};
 use super::incarnation::{Live, RegistrationSource, Ticket};
 use super::network::Arrival;
@@ -18,9 +17,10 @@ use crate::coordination::{Command, Coordination, Record, Transaction};
 use crate::id::{Boot, Incarnation, NodeId, ResourceKey};
 use crate::owner::Settings;
 use crate::resource::ResourceType;
-use crate::runtime::{Domain, DomainSettings, Host, Role};
+use crate::runtime::{Domain, DomainSettings, Host, Prefetch, Role};
 use crate::session::{ClockCheck, LeaseTerms};
 use crate::testing::coordinator::Delivery;
+use crate::testing::random::Random;
 use crate::time::Time;
 use crate::view::{Member, MemberState, RootId, View};
 
@@ -119,7 +119,11 @@ impl<T: ResourceType> Process<T> {
         };
         let handles = keys.iter().map(|key| domain.resource(key));
         let handles = handles.collect::<Result<_, _>>().unwrap_or_default();
-        let borrower = Borrower::new(&self.name, incarnation, domain, fake_host, plan.windows);
+        let mut borrower = Borrower::new(&self.name, incarnation, domain, fake_host, plan.windows);
+        if plan.has_short_lived_clients && self.index >= plan.members {
+            let level = (plan.ask)(&mut Random::new(boot.0));
+            borrower.prefetch = Some(Prefetch::new::<T>(keys[0].clone(), &level));
+        }
         let only_lends =
             plan.kind == Kind::Heirs && matches!(seat, Some(RegistrationSource::Coordinated(_)));
         let callers = if only_lends { 0 } else { plan.callers };
@@ -229,8 +233,8 @@ impl<T: ResourceType> Process<T> {
             if live.callers.is_empty() {
                 lending.lender.never_borrow(live.borrower.party);
             }
-            if plan.has_released_member && self.index == 1 {
-                lending.release = Release::WithoutSummaries;
+            if self.index == 1 {
+                lending.release = plan.older_release;
             }
             live.lending = Some(lending);
         }

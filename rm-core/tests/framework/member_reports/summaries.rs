@@ -157,8 +157,10 @@ fn acknowledgment_releases_only_the_grants_that_it_covers() {
     let mut cluster = Cluster::of_three();
     let session = cluster.connect(0, CLIENT);
     let keys = cluster.names_at(0, "lock/", 2);
-    keys.iter()
-        .for_each(|key| cluster.send(session, want(key.clone())));
+    cluster.send(session, want(keys[0].clone()));
+    let now = cluster.network.now();
+    assert!(cluster.lender(0).say(now, member(1).id()).is_some());
+    cluster.send(session, want(keys[1].clone()));
 
     cluster.lender(0).on_borrowers_ack(member(1).id(), 1, 1);
     let sent = cluster.network.take_for(session.peer);
@@ -244,6 +246,43 @@ fn entry_from_a_member_without_summaries_covers_every_name() {
     cluster.change_to(&[1, 2]);
     let moved = unused.iter().find(|key| cluster.root_of(key) == 1);
     assert!(!cluster.is_free(moved.expect("a name moves to member 1")));
+}
+
+#[test]
+fn member_without_additions_keeps_the_earlier_names_of_an_entry() {
+    let mut cluster = Cluster::new();
+    cluster.rewrite = |(from, to), body| {
+        if let Body::Report(report) = body {
+            report.accepts_additions &= from == 0;
+            let changes = report
+                .borrowers
+                .iter_mut()
+                .flat_map(|batch| &mut batch.changes);
+            changes.for_each(|change| change.is_addition &= to == 0);
+        }
+    };
+    cluster.change_to(&[0, 1, 2]);
+    let (session, held) = (cluster.connect(0, CLIENT), cluster.names_at(0, "held/", 2));
+    held.iter()
+        .for_each(|key| drop(cluster.borrow(session, key)));
+
+    cluster.change_to(&[1, 2]);
+    assert!(held.iter().all(|key| !cluster.is_free(key)));
+}
+
+#[test]
+fn new_name_is_sent_without_the_earlier_names() {
+    let (mut cluster, session, earlier) = with_loan();
+    let key = cluster.name_at(0, "new/");
+    cluster.request(session, &key);
+
+    let now = cluster.network.now();
+    let Some(Body::Report(report)) = cluster.lender(0).say(now, member(1).id()) else {
+        panic!("the list has changed");
+    };
+    let change = report.borrowers.expect("a batch").changes.remove(0);
+    let names = change.entry.expect("an entry").names;
+    assert!(names.covers(&key) && !names.covers(&earlier), "{names}");
 }
 
 #[test]

@@ -45,8 +45,12 @@ pub(super) fn kept() -> impl Strategy<Value = KeptBorrowers> {
 }
 
 pub(super) fn changes() -> impl Strategy<Value = BorrowerChanges> {
-    let change = (incarnation(), option::of(entry()));
-    let change = change.prop_map(|(party, entry)| BorrowerChange { party, entry });
+    let change = (incarnation(), option::of(entry()), any::<bool>());
+    let change = change.prop_map(|(party, entry, is_addition)| BorrowerChange {
+        party,
+        entry,
+        is_addition,
+    });
     (any::<u32>(), any::<u64>(), vec(change, 0..4)).prop_map(|(first, initial, changes)| {
         BorrowerChanges {
             first: first.into(),

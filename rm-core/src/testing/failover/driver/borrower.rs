@@ -7,10 +7,11 @@ use std::sync::Arc;
 
 use super::super::fake_host::DriftingHost;
 use super::super::network::{ConnectionId, Side};
+use super::super::plan::LEASE;
 use super::{Fault, Line, Outbox, PacketHeader, Windows};
 use crate::error::LostReason;
 use crate::id::{Incarnation, PeerId};
-use crate::runtime::{Domain, Host as _, LeaseDeadline};
+use crate::runtime::{Domain, Host as _, LeaseDeadline, Prefetch};
 use crate::session::packet::Packet;
 use crate::session::{
     DebtorConfig, DebtorSession, EndReason, SessionEffect, SessionEffects, TerminationReason,
@@ -48,6 +49,10 @@ pub(in crate::testing::failover) struct Borrower {
     pub(in crate::testing::failover) domain: Domain,
     pub(in crate::testing::failover) fake_host: Arc<DriftingHost>,
     pub(in crate::testing::failover) party: Incarnation,
+    /// The request that a short-lived client sends with its hello to the resource's root.
+    pub(in crate::testing::failover) prefetch: Option<Prefetch>,
+    /// The members with which a short-lived client has no session until the next view.
+    deferred: Vec<RootId>,
     name: Vec<u8>,
     windows: Windows,
     /// Number of sessions opened so far with each member.
@@ -72,6 +77,8 @@ impl Borrower {
             domain,
             fake_host,
             party: incarnation,
+            prefetch: None,
+            deferred: Vec::new(),
             name: name.to_vec(),
             windows,
             numbers: BTreeMap::new(),
@@ -88,6 +95,8 @@ impl Borrower {
         if self.domain.adopt(view).is_none() {
             return;
         }
+        self.defer_sessions(view);
+
         let stamp = self.domain.stamps().highest();
         let header = PacketHeader {
             view: Some(view),
@@ -102,6 +111,23 @@ impl Borrower {
             }
             view.has(*root)
         });
+    }
+
+    /// In its first view, a short-lived client has sessions only with the root of its prefetch and
+    /// with one other member. It defers the others for longer than a real client does.
+    fn defer_sessions(&mut self, view: &View) {
+        for root in self.deferred.drain(..) {
+            self.not_before.remove(&root);
+        }
+
+        if let (Some(prefetch), 0) = (&self.prefetch, self.peers) {
+            let members = view.members().iter().map(|member| member.id());
+            let others = members.filter(|&id| Some(id) != prefetch.root_in(view));
+            self.deferred = others.skip(1).collect();
+            let until = self.fake_host.now().after(LEASE / 2);
+            self.not_before
+                .extend(self.deferred.iter().map(|&root| (root, until)));
+        }
     }
 
     /// Handles a packet received on one of the borrower's connections.
@@ -225,9 +251,24 @@ impl Borrower {
             window: self.windows.window,
             patience: TIMEOUT,
         };
+        let mut session = DebtorSession::connect(now, config);
+        self.deferred.retain(|&deferred| deferred != root);
+
+        let root_of = |prefetch: &Prefetch| prefetch.root_in(&*self.domain.view()?);
+        let prefetch = self
+            .prefetch
+            .take_if(|prefetch| root_of(prefetch) == Some(root));
+        if let Some(messages) = prefetch.and_then(|prefetch| prefetch.into_messages(&self.domain)) {
+            let (request, withdrawal) = messages;
+            session.push(request).expect("the window is empty");
+            session = session.with_early_data();
+            session.push(withdrawal).expect("the window has room");
+            *out.counts.faults.entry("prefetch").or_default() += 1;
+        }
+
         let upward = Upward {
             peer: PeerId(self.peers),
-            session: DebtorSession::connect(now, config),
+            session,
             trust: None,
             line: Some(Line::new(Side::Debtor, out.connect(root))),
             connect_at: now,

@@ -40,7 +40,11 @@ impl Lending {
             line.close(out);
             return Ok(());
         }
-        let session = CreditorSession::accept(now, &self.config, hello);
+        let mut session = CreditorSession::accept(now, &self.config, hello);
+        let mut fx = SessionEffects::new();
+        if let Some(early) = hello.options.early.clone() {
+            session.on_early_data(now, early, &mut fx);
+        }
         let incarnation = session.party();
         if !self.is_own(incarnation) {
             self.borrowers.add(incarnation);
@@ -49,7 +53,7 @@ impl Lending {
         let line = Some(line);
         self.downward.insert(peer, Downward { session, line });
         self.on_connected(incarnation.node);
-        Ok(())
+        self.work_off(peer, fx, out)
     }
 
     fn resume(
