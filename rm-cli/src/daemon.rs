@@ -55,6 +55,7 @@ impl Daemon {
             Ok(told) => told,
             Err(exit) => return exit.into(),
         };
+        rm_node::internal::fix_heap_thresholds();
         let serve = |runtime: Runtime| runtime.block_on(rmd::run(told, self.types, output));
         // Sessions run on their own threads. One thread is enough for signals and HTTP.
         output.finish("rmd", one_thread().and_then(serve))

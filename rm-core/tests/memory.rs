@@ -171,6 +171,23 @@ fn bytes_each_kept(domain: &Domain, made_by: impl Fn(u64) -> Item) -> [u64; 2] {
     [used, each()]
 }
 
+/// Returns the bytes per lock at a relay whose debtor has borrowed each lock and left. No sweep runs.
+fn bytes_each_left(relay: &Domain) -> u64 {
+    let (before, debtor) = (ALLOCATOR.allocated(), PeerId(2));
+    for number in 0..CLUSTER_RESOURCES {
+        relay
+            .deliver(debtor, want(number))
+            .expect("a valid message");
+        relay.deliver(PEER, grant(number)).expect("a valid message");
+    }
+    relay.on_debtor_down(debtor);
+    while relay.totals().loans > 0 {
+        relay.on_deadline(NOW);
+    }
+    assert_eq!(relay.totals().resources, CLUSTER_RESOURCES);
+    (ALLOCATOR.allocated() - before) as u64 / CLUSTER_RESOURCES
+}
+
 /// Acquires a lock that must first be borrowed from the creditor.
 fn fetch(domain: &Domain, number: u64) -> Held<RwLockType, Handle<RwLockType>> {
     let mut cx = Context::from_waker(Waker::noop());
@@ -306,10 +323,15 @@ fn a_resource_at_rest_is_small() {
     agent.on_creditor_up(PEER, Arc::new(LeaseDeadline::until(Time::MAX)));
     let unknown = bytes_each(&agent, grant_with_unknown_value);
     println!("bytes [recently used, at rest] of a cached lock with an unknown value: {unknown:?}");
+    let relay = domain(Role::Debtor);
+    relay.on_creditor_up(PEER, Arc::new(LeaseDeadline::until(Time::MAX)));
+    let left = bytes_each_left(&relay);
+    println!("bytes of a lock at a relay after its debtor has left: {left}");
     let moved = bytes_each_moved();
     println!("additional bytes [peak, afterward] of a lock that moves to a new member: {moved:?}");
     assert!(unknown[1] <= cached[1], "{unknown:?}");
-    assert!(moved[0] <= 2_100 && moved[1] <= 80, "{moved:?}");
+    assert!(moved[0] <= 600 && moved[1] <= 80, "{moved:?}");
+    assert!(left <= 200, "{left}");
     assert!(once <= 250, "{once}");
     assert!(held.iter().all(|&bytes| bytes <= 400), "{held:?}");
     assert!(kept[1] <= 300, "{kept:?}");

@@ -80,7 +80,7 @@ impl<T: ResourceType> AnyTable for Table<T> {
         let is_created = Cell::new(false);
         match self.find_or_create(from, &item, &is_created) {
             Ok(resource) => {
-                let is_claim = matches!(item.message, Message::Claim(_));
+                let is_claim = matches!(item.message, Message::Claim(_) | Message::Claimed(_));
                 let is_waiting =
                     resource.on_message(now, from, item.message, may_have, item.let_go)?;
                 if is_waiting {

@@ -219,30 +219,25 @@ impl<T: ResourceType> Table<T> {
 
         let mut count = 0;
         for batch in names.chunks(EXPANDED_MAX) {
-            let mut live = Vec::new();
-            let mut expanded = Vec::new();
-
             // Compact resources are included, because their loans would otherwise never end. The
             // debtor index may be stale, so check each entry.
+            let mut affected = Vec::new();
             let mut locked = shard.lock();
             let view_epoch = locked.seen;
             for &name in batch {
                 let entries = locked.named(name);
-                for entry in entries.filter(|entry| entry.concerns(debtor, DebtorRelation::Known)) {
-                    let list = match entry {
-                        ShardEntry::Live(..) => &mut live,
-                        ShardEntry::Compact(..) => &mut expanded,
-                    };
-                    list.push(self.wake(entry, view_epoch));
-                }
+                let known = entries.filter(|entry| entry.concerns(debtor, DebtorRelation::Known));
+                affected.extend(known.map(|entry| self.wake(entry, view_epoch)));
             }
             drop(locked);
 
-            count += live.len() + expanded.len();
-            let affected = live.iter().chain(&expanded);
-            affected.for_each(|resource| resource.on_debtor_down(debtor));
+            count += affected.len();
+            affected
+                .iter()
+                .for_each(|resource| resource.on_debtor_down(debtor));
 
-            self.compact_again(shard, expanded.into());
+            // An agent's short-lived clients can leave resources faster than sweeps compact them.
+            self.compact_again(shard, affected.into());
         }
         count
     }

@@ -446,6 +446,11 @@ impl<T: ResourceType> Table<T> {
         let now = self.context.host.now();
         let may_evict = term.is_none_or(|term| term.grace(now).is_zero());
         let (is_idle, compact, age) = resource.visit(|usage, age, owner| {
+            // The visit has cleared the evidence of the use, which the next sweep would need.
+            if usage.used != Use::No {
+                age.on_use(usage, Tick::at(now));
+            }
+
             let is_unused = usage.used != Use::Now;
             (
                 is_unused && may_evict && owner.is_idle(),

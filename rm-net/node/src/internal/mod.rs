@@ -45,6 +45,7 @@ pub use crate::address::{is_loopback, mask_password};
 pub use crate::data_dir::check_contents as check_data_dir;
 pub use crate::sys::durable::sync_dir;
 pub use crate::sys::executor::available;
+pub use crate::sys::heap::fix_heap_thresholds;
 pub use crate::sys::process_identity::host_name;
 pub use crate::sys::task;
 pub use crate::transport::agent::{default_agent_socket, discover_endpoints, find_agent};

@@ -73,6 +73,23 @@ fn trim() {
 #[cfg(not(all(target_os = "linux", target_env = "gnu")))]
 const fn trim() {}
 
+/// Keeps the size from which memory is returned at 1 MiB. The GNU C library would raise it to the
+/// size of a handover's buffers, and trimming does not shrink the end of a thread's heap.
+pub fn fix_heap_thresholds() {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    #[expect(unsafe_code, reason = "`mallopt` is a C function")]
+    {
+        // SAFETY: the declaration matches `malloc.h`. The function locks the heap, and rejects
+        // invalid arguments.
+        unsafe extern "C" {
+            safe fn mallopt(option: core::ffi::c_int, value: core::ffi::c_int) -> core::ffi::c_int;
+        }
+        let (trim_threshold, mmap_threshold) = (-1, -3);
+        mallopt(trim_threshold, 1 << 20);
+        mallopt(mmap_threshold, 1 << 20);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
