@@ -179,7 +179,7 @@ fn with_prefetches(
     if names.len() > 1 {
         builder = builder.cache_for(PREFETCH_IDLE_MAX);
     }
-    builder
+    builder.only_prefetched()
 }
 
 /// Explains why the server did not grant the requested lease, or returns `None` if it did.

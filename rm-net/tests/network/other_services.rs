@@ -6,7 +6,7 @@ use std::time::Duration;
 use rm_net::dlm::CounterError;
 use rm_net::{AcquireError, Client, ConnectError, LostReason, Node, NodeBuilder};
 use rm_node::internal::ClientExt as _;
-use rm_test_support::net::{connect, until, within};
+use rm_test_support::net::{Cluster, connect, until, within};
 use rm_test_support::proxy::{Cable, Proxy};
 use tempfile::TempDir;
 
@@ -263,4 +263,17 @@ async fn client_takes_no_lock_while_a_proxy_leads_to_two_servers() {
 
     proxy.lead_to(&other.endpoint());
     assert!(within("the grant", lock.write()).await.is_ok());
+}
+
+#[tokio::test]
+async fn new_client_makes_one_connection_to_each_endpoint() {
+    let cluster = Cluster::new(LEASE).await;
+    let first = Proxy::to(&cluster.endpoint).await;
+    let second = Proxy::to(&cluster.endpoint).await;
+
+    let client = Client::builder().endpoint(&first.endpoint);
+    let client = client.endpoint(&second.endpoint).connect().await;
+    let _client = client.expect("connected");
+    until("both endpoints are checked", || second.connections() > 0).await;
+    assert_eq!((first.connections(), second.connections()), (1, 1));
 }

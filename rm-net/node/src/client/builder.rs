@@ -148,6 +148,11 @@ impl ClientBuilder {
         }
     }
 
+    pub(crate) const fn only_prefetched(mut self) -> Self {
+        self.prefetches.are_complete = true;
+        self
+    }
+
     pub(crate) const fn without_exit_handler(mut self) -> Self {
         self.has_exit_handler = false;
         self

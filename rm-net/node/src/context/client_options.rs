@@ -1,5 +1,6 @@
 //! The options of a client's sessions.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
 use rm_core::runtime::{Domain, Prefetch};
@@ -35,6 +36,8 @@ pub(crate) struct ClientOptions {
 pub(crate) struct Prefetches {
     for_first_server: Vec<Prefetch>,
     for_roots: Vec<Prefetch>,
+    /// Whether the client uses no other resources.
+    pub(crate) are_complete: bool,
 }
 
 impl Prefetches {
@@ -42,6 +45,7 @@ impl Prefetches {
         Self {
             for_first_server: Vec::new(),
             for_roots: Vec::new(),
+            are_complete: false,
         }
     }
 
@@ -77,7 +81,19 @@ impl NodeContext {
 impl ClientOptions {
     /// Drops the prefetches that have not been sent to their roots.
     pub(crate) fn end_prefetching(&self) {
-        self.prefetches.lock().unpoisoned().for_roots = Vec::new();
+        let mut prefetches = self.prefetches.lock().unpoisoned();
+        prefetches.for_roots = Vec::new();
+        prefetches.are_complete = false;
+    }
+
+    /// Returns the roots of all resources that the client uses, if they are known.
+    pub(crate) fn only_roots(&self, view: &View) -> Option<BTreeSet<RootId>> {
+        let prefetches = self.prefetches.lock().unpoisoned();
+        let roots = prefetches
+            .for_roots
+            .iter()
+            .map(|prefetch| prefetch.root_in(view));
+        prefetches.are_complete.then(|| roots.collect())?
     }
 
     /// Applies the options to a new session. `root` is its member, if that is known.
@@ -99,7 +115,7 @@ impl ClientOptions {
             .take(root, view.as_deref());
         let count = if self.caches { EARLY_ITEMS_MAX } else { 0 };
         let messages = prefetches.into_iter().take(count);
-        let messages = messages.filter_map(|it| it.into_messages(domain.as_ref()?));
+        let messages = messages.filter_map(|prefetch| prefetch.into_messages(domain.as_ref()?));
         let (requests, withdrawals): (Vec<_>, Vec<_>) = messages.unzip();
         let queue = |mut session: DebtorSession, items: Vec<_>| {
             // The window of a new session has room for these few messages.

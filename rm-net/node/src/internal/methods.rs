@@ -189,6 +189,11 @@ pub trait ClientBuilderExt {
     /// Leaves the return of credit at the exit of the process to the caller.
     #[must_use]
     fn without_exit_handler(self) -> Self;
+
+    /// Declares that the client uses only the resources that it prefetches, so that it can defer its
+    /// sessions with the other members.
+    #[must_use]
+    fn only_prefetched(self) -> Self;
 }
 
 impl ClientBuilderExt for ClientBuilder {
@@ -198,6 +203,10 @@ impl ClientBuilderExt for ClientBuilder {
 
     fn without_exit_handler(self) -> Self {
         Self::without_exit_handler(self)
+    }
+
+    fn only_prefetched(self) -> Self {
+        Self::only_prefetched(self)
     }
 }
 

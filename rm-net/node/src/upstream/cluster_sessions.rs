@@ -15,7 +15,7 @@
 //! Sessions with members that have left the view are dropped without a `Bye`, because nothing
 //! depends on them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
@@ -30,6 +30,7 @@ pub(crate) use self::dialing::Purpose;
 use self::refusals::UpstreamRefusals;
 use self::services::OtherServices;
 pub(crate) use self::services::ViewSource;
+use self::startup::Startup;
 use crate::context::NodeContext;
 use crate::server::Server;
 use crate::sys::backoff::Backoff;
@@ -41,6 +42,7 @@ mod dialing;
 mod evictions;
 mod refusals;
 mod services;
+mod startup;
 mod withdrawal;
 
 const LOG_TARGET: &str = "rm_net::cluster_sessions";
@@ -70,6 +72,7 @@ pub(crate) struct ClusterSessions {
     newest: watch::Sender<Option<Arc<View>>>,
     others: OtherServices,
     refusals: UpstreamRefusals,
+    startup: Startup,
     /// The borrower's overall connection state.
     phase: watch::Sender<ClientPhase>,
     /// The connection state of the session with each member.
@@ -107,6 +110,7 @@ impl ClusterSessions {
             newest: watch::Sender::new(None),
             others: OtherServices::default(),
             refusals: UpstreamRefusals::default(),
+            startup: Startup::default(),
             phase,
             sessions: Mutex::default(),
             members: Mutex::default(),
@@ -155,8 +159,10 @@ impl ClusterSessions {
             return;
         }
 
-        if let ClientPhase::Connected { .. } = phase {
-            self.others.end_silence();
+        match phase {
+            ClientPhase::Connected { .. } => self.others.end_silence(),
+            // The member may have died, and any other member may become its successor.
+            ClientPhase::Connecting { .. } | ClientPhase::Closed => self.startup.end.cancel(),
         }
         sessions.insert(root, phase);
         let phase = overall(&sessions);
@@ -359,6 +365,8 @@ impl ClusterSessions {
         let mut views = self.newest.subscribe();
         views.mark_changed();
         let mut backoff = Backoff::new(ASK_AFTER_MIN, ASK_AFTER_MAX);
+        let mut is_first_view = true;
+        let mut deferred = BTreeSet::new();
         loop {
             // Views normally arrive over a session. Without one, only the endpoints can reveal that
             // the members have been replaced.
@@ -366,6 +374,7 @@ impl ClusterSessions {
             tokio::select! {
                 changed = views.changed() => if changed.is_err() { return },
                 () = self.context.stopping.cancelled() => return,
+                () = self.startup.end.cancelled(), if !deferred.is_empty() => {}
                 () = self.all_disconnected(&mut backoff), if may_ask => {
                     let mut newer = views.clone();
                     tokio::select! {
@@ -380,8 +389,12 @@ impl ClusterSessions {
             while tasks.try_join_next().is_some() {}
             let view = views.borrow_and_update().clone();
             if let Some(view) = view {
+                deferred = match std::mem::take(&mut is_first_view) {
+                    true => self.deferred_members(&view),
+                    false => BTreeSet::new(),
+                };
                 self.adopt(&view);
-                self.connect(&view, tasks);
+                self.connect(&view, &deferred, tasks);
                 self.stay_until_settled();
             }
         }
@@ -426,14 +439,23 @@ impl ClusterSessions {
         });
     }
 
-    /// Ends the sessions with members that have left, and starts sessions with new members.
-    fn connect(self: &Arc<Self>, view: &View, tasks: &mut TaskSet<()>) {
+    /// Ends the sessions with members that have left, and starts sessions with the new members that
+    /// are not `deferred`.
+    fn connect(
+        self: &Arc<Self>,
+        view: &View,
+        deferred: &BTreeSet<RootId>,
+        tasks: &mut TaskSet<()>,
+    ) {
         self.end_sessions_outside(view);
 
         let mut members = self.members.lock().unpoisoned();
         let is_only = view.members().len() == 1 && !self.endpoints.is_empty();
         for member in view.members() {
             let root = member.id();
+            if deferred.contains(&root) {
+                continue;
+            }
             members.entry(root).or_insert_with(|| {
                 let left = CancellationToken::new();
                 // Reach a sole member through the configured endpoints, regardless of its

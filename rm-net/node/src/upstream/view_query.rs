@@ -14,7 +14,7 @@ use tokio_util::codec::{Decoder as _, Encoder as _};
 
 use crate::context::NodeContext;
 use crate::sys::task::TaskSet;
-use crate::transport::Transport;
+use crate::transport::{Stream, Transport};
 
 /// Runs `ask` for all `addresses` concurrently, and returns the answers that arrive within
 /// `timeout`. Cancel safe.
@@ -47,8 +47,14 @@ pub(crate) async fn ask_for_view(
     endpoint: &str,
 ) -> std::io::Result<Option<Arc<View>>> {
     let dialed = transport.dial(endpoint).await;
-    let stream = dialed.map_err(std::io::Error::other)?;
+    ask_over(context, dialed.map_err(std::io::Error::other)?).await
+}
 
+/// Like [`ask_for_view`], but over an unused connection.
+pub(crate) async fn ask_over(
+    context: &NodeContext,
+    stream: Stream,
+) -> std::io::Result<Option<Arc<View>>> {
     // Record the connection, because the endpoint may be this node itself.
     let _outgoing = context.self_connections.note(&stream);
 

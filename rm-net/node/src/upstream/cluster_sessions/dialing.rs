@@ -2,11 +2,9 @@
 
 use std::future::pending;
 use std::sync::Arc;
-use std::time::Duration;
 
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::view::{RootId, View};
-use rm_process::Unpoisoned as _;
 use tokio::time::timeout;
 
 use super::ClusterSessions;
@@ -14,9 +12,6 @@ use crate::sys::task::TaskSet;
 use crate::transport::{DialError, Stream, Transport};
 use crate::upstream::supervisor::ATTEMPT;
 use crate::upstream::view_query::ask_for_view;
-
-/// How long early connections and prefetches wait for a session. A server waits longer for a hello.
-const STARTUP_MAX: Duration = Duration::from_secs(2);
 
 /// The reason for a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,30 +22,6 @@ pub(crate) enum Purpose {
 }
 
 impl ClusterSessions {
-    /// Opens a client's [early connections](crate::transport::early). After [`STARTUP_MAX`],
-    /// discards the connections and the prefetches that no session has used.
-    pub(crate) fn begin_startup(&self) {
-        let Some(client) = self.context.client.get() else {
-            return;
-        };
-        let others = self.endpoints.get(1..).unwrap_or_default();
-        let has_prefetches = !client.prefetches.lock().unpoisoned().is_empty();
-        if client.proxy.is_some() || (others.is_empty() && !has_prefetches) {
-            return;
-        }
-
-        let attempts = self.context.early_connections.open(&self.transport, others);
-        let context = Arc::clone(&self.context);
-        self.context.executor.spawn(async move {
-            let _ = timeout(STARTUP_MAX, context.ended.cancelled()).await;
-            drop(attempts);
-            context.early_connections.close();
-            if let Some(client) = context.client.get() {
-                client.end_prefetching();
-            }
-        });
-    }
-
     /// Connects to `endpoint`. If its name does not work, connects to the last address that
     /// worked, provided that the same lock service answers there. Cancel safe.
     pub(crate) async fn dial(&self, endpoint: &str, purpose: Purpose) -> Result<Stream, DialError> {

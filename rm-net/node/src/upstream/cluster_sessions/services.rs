@@ -95,6 +95,11 @@ impl ClusterSessions {
         endpoint: &str,
         view: Arc<View>,
     ) -> ViewSource {
+        if self.endpoints.iter().any(|known| known == endpoint) {
+            let mut views = self.startup.views.lock().unpoisoned();
+            views.insert(endpoint.to_owned(), Arc::clone(&view));
+        }
+
         if self.accepts(&view) {
             self.others.end_silence();
             self.accept_view(view);
@@ -137,7 +142,7 @@ impl ClusterSessions {
     }
 
     /// Handles the views of other services. Never returns.
-    pub(super) async fn watch_services(&self, has_restored_view: bool) {
+    pub(super) async fn watch_services(self: &Arc<Self>, has_restored_view: bool) {
         let mut met = self.others.met.subscribe();
         met.mark_changed();
 
@@ -206,7 +211,7 @@ impl ClusterSessions {
     }
 
     /// Surveys the endpoints and the members of `known`, and decides what to do about `met`.
-    async fn judge(&self, known: &View, met: &Arc<View>) -> (SurveyVerdict, Survey) {
+    async fn judge(self: &Arc<Self>, known: &View, met: &Arc<View>) -> (SurveyVerdict, Survey) {
         let mut addresses = Vec::new();
         if !known.is_standalone() {
             addresses.extend(known.members().iter().map(|member| member.address.clone()));
@@ -274,7 +279,7 @@ impl ClusterSessions {
     }
 
     /// Keeps the borrower disconnected while two services respond, if `survey` has found two.
-    async fn wait_out_conflict(&self, survey: &Survey) {
+    async fn wait_out_conflict(self: &Arc<Self>, survey: &Survey) {
         let Some(error) = survey.conflict() else {
             return;
         };
@@ -343,7 +348,7 @@ impl ClusterSessions {
 
     /// Makes `connections` connections to each address of each endpoint, unless that would be only
     /// one connection. Returns the views of the servers that respond within `timeout`.
-    async fn survey(&self, connections: usize, timeout: Duration) -> Survey {
+    async fn survey(self: &Arc<Self>, connections: usize, timeout: Duration) -> Survey {
         let mut answers = Vec::new();
         let collect = async {
             let mut routes = Vec::new();
@@ -358,9 +363,15 @@ impl ClusterSessions {
 
             let mut queries = TaskSet::default();
             for (endpoint, (route, transport)) in routes.into_iter().cycle().take(count) {
-                let context = Arc::clone(&self.context);
+                let cluster = Arc::clone(self);
                 queries.spawn(async move {
-                    let view = ask_for_view(&context, &transport, &endpoint).await.ok()??;
+                    let view = if connections == 1 && route == endpoint {
+                        cluster.first_view_at(&endpoint, &transport).await?
+                    } else {
+                        ask_for_view(&cluster.context, &transport, &endpoint)
+                            .await
+                            .ok()??
+                    };
                     Some(SurveyAnswer {
                         endpoint,
                         route,
