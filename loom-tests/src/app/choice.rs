@@ -62,9 +62,12 @@ impl Fault {
 pub(super) enum FaultClass {
     Faultless,
     One(FaultKind),
-    /// This many faults, none of which is an outage. [`CLASS_FAULTS_MAX`] also stands for more.
+    /// This many faults, none of which lasts. [`CLASS_FAULTS_MAX`] also stands for more.
     Several(u8),
-    /// An outage and other faults. These plans are numerous enough to displace the others.
+    /// The same with a slow task. An unrelated ticker makes these plans numerous enough to displace
+    /// the others.
+    SeveralWithSlow(u8),
+    /// An outage and other faults. These plans are always that numerous.
     SeveralWithOutage,
 }
 
@@ -77,12 +80,19 @@ impl FaultClass {
         let Choice::Inject(fault) = deviation.choice else {
             return self;
         };
-        match self {
-            Self::Faultless => Self::One(fault.kind()),
-            Self::One(FaultKind::Outage) | Self::SeveralWithOutage => Self::SeveralWithOutage,
-            _ if fault.kind() == FaultKind::Outage => Self::SeveralWithOutage,
-            Self::One(_) => Self::Several(2),
-            Self::Several(count) => Self::Several(CLASS_FAULTS_MAX.min(count + 1)),
+        let next = |count: u8| CLASS_FAULTS_MAX.min(count + 1);
+        match (self, fault.kind()) {
+            (Self::Faultless, kind) => Self::One(kind),
+            (Self::One(FaultKind::Outage) | Self::SeveralWithOutage, _)
+            | (_, FaultKind::Outage) => Self::SeveralWithOutage,
+            (Self::One(FaultKind::Slow), _) | (Self::One(_), FaultKind::Slow) => {
+                Self::SeveralWithSlow(2)
+            }
+            (Self::SeveralWithSlow(count), _) | (Self::Several(count), FaultKind::Slow) => {
+                Self::SeveralWithSlow(next(count))
+            }
+            (Self::One(_), _) => Self::Several(2),
+            (Self::Several(count), _) => Self::Several(next(count)),
         }
     }
 }

@@ -22,7 +22,7 @@ const YIELD_STEPS: usize = 16;
 /// Maximum number of spurious wakeups before time passes. See [`Driver::on_stall`].
 const SPURIOUS_WAKEUPS_MAX: usize = 8;
 
-type Coroutine = Generator<'static, (), ()>;
+pub(super) type Coroutine = Generator<'static, (), ()>;
 
 /// The scheduler of one search. It keeps the stacks from one execution to the next.
 #[derive(Default)]
@@ -48,6 +48,30 @@ impl Scheduler for Coroutines {
 }
 
 impl Coroutines {
+    /// Returns a coroutine that runs `task`.
+    pub(super) fn start(&self, task: TaskId) -> Coroutine {
+        let run = move || Execution::current().expect("it is running").run_task(task);
+        let Some(mut coroutine) = self.unused.borrow_mut().pop() else {
+            return Gn::new_opt(STACK_WORDS, run);
+        };
+        coroutine.init_code(run);
+        coroutine
+    }
+
+    /// Runs `task` up to its next pause. Returns `false` if it blocks on a type of loom instead.
+    pub(super) fn resume(&self, task: TaskId, coroutine: &mut Coroutine) -> bool {
+        self.running.set(Some(task));
+        coroutine.resume();
+
+        // Only loom suspends a coroutine without calling `switch`.
+        self.running.take().is_none() || coroutine.is_done()
+    }
+
+    /// Keeps the stacks of finished coroutines for the next execution.
+    pub(super) fn recycle(&self, coroutines: impl Iterator<Item = Coroutine>) {
+        self.unused.borrow_mut().extend(coroutines);
+    }
+
     /// Runs one execution.
     pub(super) fn execute(self: &Rc<Self>, setup: &Rc<Setup>, chooser: Chooser) -> Rc<Execution> {
         let (scheduler, clock): (Rc<Self>, _) =
@@ -64,9 +88,7 @@ impl Coroutines {
         driver.run_code(|| execution.run_scenario());
         driver.run_tasks();
         if driver.finish() {
-            self.unused
-                .borrow_mut()
-                .extend(driver.coroutines.into_iter().flatten());
+            self.recycle(driver.coroutines.into_iter().flatten());
         } else {
             // Neither the suspended tasks nor the checks can drop their loom objects.
             core::mem::forget((driver, Rc::clone(&execution)));
@@ -114,14 +136,7 @@ impl Driver<'_> {
 
     fn start_new_tasks(&mut self) {
         for task in self.execution.task_ids().skip(self.coroutines.len()) {
-            let run = move || Execution::current().expect("it is running").run_task(task);
-            let start = || match self.scheduler.unused.borrow_mut().pop() {
-                Some(mut coroutine) => {
-                    coroutine.init_code(run);
-                    coroutine
-                }
-                None => Gn::new_opt(STACK_WORDS, run),
-            };
+            let start = || self.scheduler.start(task);
             self.coroutines
                 .push((!self.execution.is_spawned(task)).then(start));
             self.queue.push(task);
@@ -237,13 +252,11 @@ impl Driver<'_> {
         let Some(mut coroutine) = self.coroutines[task.index()].take() else {
             return self.execution.give_turn(task);
         };
-        let running = &self.scheduler.running;
-        running.set(Some(task));
-        self.run_code(|| _ = coroutine.resume());
-        // Only loom suspends a coroutine without calling `switch`.
-        if running.take().is_some() && !coroutine.is_done() {
-            self.execution.stop(Stop::BlocksInLoom);
-        }
+        self.run_code(|| {
+            if !self.scheduler.resume(task, &mut coroutine) {
+                self.execution.stop(Stop::BlocksInLoom);
+            }
+        });
         self.coroutines[task.index()] = Some(coroutine);
     }
 

@@ -535,7 +535,7 @@ impl Execution {
         self.count(|task| task.lifetime == Lifetime::Foreground && !task.has_ended()) > 0
     }
 
-    fn is_ready(&self, task: TaskId) -> bool {
+    pub(super) fn is_ready(&self, task: TaskId) -> bool {
         self.with_task(task, |task| task.is_ready())
     }
 

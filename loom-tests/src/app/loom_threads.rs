@@ -3,6 +3,10 @@
 //! Before each step, a task updates one atomic that all tasks share, so loom treats all steps as
 //! dependent and explores their orders. The search chooses only the faults.
 //!
+//! Loom has threads for only three tasks, and foreground tasks get them first. The *other* tasks run
+//! on the current thread whenever those three must wait. That is one of the possible orders, so
+//! a failure is real, and another task cannot hide a race between the three.
+//!
 //! Loom assumes that a repeated execution takes the same steps. If it does not, loom may resume a
 //! parked thread. That thread then unwinds out of loom, and the execution's objects are leaked.
 
@@ -11,16 +15,22 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::rc::Rc;
 
+use generator::{Gn, LocalGenerator};
 use loom::model::Builder;
 use loom::sync::atomic::{AtomicUsize, Ordering};
 use loom::thread::{self, JoinHandle, Thread};
 use rm_core::testing::panic_text;
 use rm_core::testing::quiet::take_panic_text;
 
+use super::ModelStrategy;
 use super::choice::Chooser;
 use super::clock::Clock;
-use super::execution::{Execution, ModelTask, STACK_WORDS, Scheduler, Setup, Stop, TaskStatus};
+use super::coroutines::{Coroutine, Coroutines};
+use super::execution::{
+    Execution, Lifetime, ModelTask, STACK_WORDS, Scheduler, Setup, Stop, TaskStatus,
+};
 use super::ids::TaskId;
+use super::report::BlindSpot;
 
 /// Loom supports five threads, and the model itself uses two.
 const THREADS_MAX: usize = loom::MAX_THREADS - 2;
@@ -35,7 +45,8 @@ pub(super) const RANDOM: &str = if cfg!(tokio_unstable) {
      in RUSTFLAGS, the choices of `select!` are the same in every run"
 };
 pub(super) const CRASHES: &str = "loom's threads cannot crash";
-const TOO_LARGE: &str = "loom's types allow only 3 tasks, spawned by the scenario, and 2,000 steps";
+pub(super) const TOO_LARGE: &str =
+    "loom's types allow only 3 tasks, spawned by the scenario, and 2,000 steps";
 
 loom::thread_local! {
     /// The task that this loom thread runs.
@@ -62,20 +73,31 @@ struct LoomThreads {
     steps: AtomicUsize,
     driver: Thread,
     parked: RefCell<BTreeMap<Parked, Thread>>,
-    /// The number of tasks that have a thread.
-    thread_count: Cell<usize>,
+    /// The tasks that have a thread.
+    threaded: RefCell<Vec<TaskId>>,
+    coroutines: Rc<Coroutines>,
+    /// The stacks of the other tasks.
+    stacks: RefCell<BTreeMap<TaskId, Coroutine>>,
 }
 
 impl Scheduler for LoomThreads {
     fn current(&self) -> Option<TaskId> {
-        TASK.with(Cell::get)
+        self.coroutines.current().or_else(|| TASK.with(Cell::get))
     }
 
     fn switch(&self, execution: &Execution, task: TaskId) {
         // The task has caught its own panics.
         drop(take_panic_text());
 
-        self.update(execution);
+        if self.coroutines.current().is_some() {
+            // Within a poll, the task may hold a mutex on which the threads would block.
+            if !execution.with_task(task, |task| task.is_in_poll) {
+                self.coroutines.switch(execution, task);
+            }
+            return;
+        }
+
+        without_switching(|| self.update(execution));
         if execution.with_task(task, |task| task.status == TaskStatus::Blocked) {
             self.park(Parked::Task(task));
         }
@@ -84,9 +106,11 @@ impl Scheduler for LoomThreads {
         // after its release.
         self.steps.fetch_add(1, Ordering::AcqRel);
 
-        execution.settle();
-        execution.inject_faults();
-        self.update(execution);
+        without_switching(|| {
+            execution.settle();
+            execution.inject_faults();
+            self.update(execution);
+        });
 
         while execution.with_task(task, |task| matches!(task.status, TaskStatus::Slow(_))) {
             self.park(Parked::Task(task));
@@ -115,21 +139,53 @@ impl LoomThreads {
         threads.into_iter().for_each(|thread| drop(thread.join()));
 
         execution.stop(Stop::Finished);
+        self.end_other_tasks(execution);
         execution.run_final_checks();
-
-        // The futures of tasks without a thread must be dropped within loom.
-        for task in execution.task_ids().skip(self.thread_count.get()) {
-            execution.run_task(task);
-        }
+        self.end_other_tasks(execution);
+        self.coroutines.recycle(self.stacks.take().into_values());
     }
 
-    /// Spawns a thread for each task of the scenario, or none if there are too many tasks.
-    fn spawn_threads(self: &Rc<Self>, execution: &Rc<Execution>) -> Vec<JoinHandle<()>> {
-        if execution.task_count() > THREADS_MAX {
-            execution.stop(Stop::ExceedsLoom(TOO_LARGE));
-            return Vec::new();
+    /// Drops the futures of the tasks without a thread, which must happen within loom.
+    fn end_other_tasks(&self, execution: &Execution) {
+        execution.settle();
+        while self.run_other_task(execution) {}
+    }
+
+    /// Runs a task without a thread up to its next `.await`. Returns `false` if none is ready.
+    fn run_other_task(&self, execution: &Execution) -> bool {
+        let can_run = |&task: &TaskId| {
+            let is_dropped = execution.has_stopped() && execution.is_spawned(task);
+            execution.is_ready(task) && !is_dropped && !self.threaded.borrow().contains(&task)
+        };
+        let Some(task) = execution.task_ids().find(can_run) else {
+            return false;
+        };
+
+        if execution.is_spawned(task) {
+            execution.give_turn(task);
+        } else {
+            let stack = self.stacks.borrow_mut().remove(&task);
+            let mut stack = stack.unwrap_or_else(|| self.coroutines.start(task));
+            if !self.coroutines.resume(task, &mut stack) {
+                core::mem::forget(stack);
+                resume_unwind(Box::new(Unwind::Stopped(Stop::ExceedsLoom(TOO_LARGE))));
+            }
+            drop(take_panic_text());
+            self.stacks.borrow_mut().insert(task, stack);
         }
-        self.thread_count.set(execution.task_count());
+        execution.settle();
+        true
+    }
+
+    fn spawn_threads(self: &Rc<Self>, execution: &Rc<Execution>) -> Vec<JoinHandle<()>> {
+        let mut tasks: Vec<_> = execution.task_ids().collect();
+        tasks.retain(|&task| !execution.is_spawned(task));
+        tasks.sort_by_key(|&task| {
+            execution.with_task(task, |task| task.lifetime != Lifetime::Foreground)
+        });
+        tasks.truncate(THREADS_MAX);
+        tasks.sort_unstable();
+        self.threaded.replace(tasks.clone());
 
         let spawn = |task| {
             let scheduler = Rc::clone(self);
@@ -140,15 +196,15 @@ impl LoomThreads {
                 scheduler.on_task_end(&execution, task);
             })
         };
-        execution.task_ids().map(spawn).collect()
+        tasks.into_iter().map(spawn).collect()
     }
 
     /// Parks the thread of a finished task until all tasks have finished. Loom could not detect
     /// that it has resumed a thread that no longer exists.
     fn on_task_end(&self, execution: &Execution, task: TaskId) {
-        self.update(execution);
+        without_switching(|| self.update(execution));
 
-        if execution.count(|task| task.status == TaskStatus::Done) == self.thread_count.get() {
+        if !self.any_thread(execution, |task| task.status != TaskStatus::Done) {
             self.parked.borrow_mut().remove(&Parked::Driver);
             self.driver.unpark();
         }
@@ -156,21 +212,49 @@ impl LoomThreads {
         self.park(Parked::Task(task));
     }
 
-    /// Advances the clock if no task is ready, and unparks the tasks that are.
-    fn update(&self, execution: &Execution) {
-        let has_task_without_thread =
-            execution.clock.alive_tasks() > 0 || execution.task_count() > self.thread_count.get();
-        if has_task_without_thread || execution.steps.get() > LOOM_STEPS_MAX {
-            execution.stop(Stop::ExceedsLoom(TOO_LARGE));
-        }
+    fn any_thread(&self, execution: &Execution, condition: fn(&ModelTask) -> bool) -> bool {
+        let threaded = self.threaded.borrow();
+        threaded
+            .iter()
+            .any(|&task| execution.with_task(task, |task| condition(task)))
+    }
 
+    /// Records that loom cannot explore all orders, and ends an execution that is too long for it.
+    fn check_limits(&self, execution: &Execution) {
+        let is_too_long = execution.steps.get() > LOOM_STEPS_MAX;
+        let has_other_tasks = execution.clock.alive_tasks() > 0
+            || execution.task_count() > self.threaded.borrow().len();
+        if is_too_long || has_other_tasks {
+            execution.note_blind_spot(BlindSpot::BeyondLoom);
+            if execution.setup.model.strategy == ModelStrategy::Exhaust {
+                execution.stop(Stop::ExceedsLoom(TOO_LARGE));
+            }
+        }
+        if is_too_long {
+            execution.stop(Stop::Redundant);
+        }
+    }
+
+    /// Runs the other tasks and advances the clock until a thread is ready, and unparks it.
+    fn update(&self, execution: &Execution) {
+        self.check_limits(execution);
         execution.settle();
-        while execution.count(ModelTask::is_ready) == 0 && !execution.has_stopped() {
+        while !self.any_thread(execution, ModelTask::is_ready) && !execution.has_stopped() {
+            if self.run_other_task(execution) {
+                self.check_limits(execution);
+                continue;
+            }
+
             // A fault may wake a task, and then no time has to pass.
             execution.inject_faults();
             if execution.count(ModelTask::is_ready) == 0 {
                 execution.on_stall();
             }
+        }
+
+        // A stop wakes every task.
+        if execution.has_stopped() {
+            execution.settle();
         }
 
         self.parked.borrow_mut().retain(|parked, thread| {
@@ -197,6 +281,33 @@ impl LoomThreads {
     }
 }
 
+/// Runs `code` on the current loom thread alone. It may poll tokio's runtime, which is not reentrant.
+fn without_switching(code: impl FnOnce()) {
+    loom::stop_exploring();
+    code();
+    loom::explore();
+}
+
+/// A clock that stays entered until this value is dropped. The guard has its own stack, because
+/// loom may leak the stacks of its threads.
+struct EnteredClock(LocalGenerator<'static, (), ()>);
+
+impl EnteredClock {
+    fn new(clock: Rc<Clock>) -> Self {
+        let mut guard = Gn::new_scoped_opt_local(STACK_WORDS, move |mut scope| {
+            clock.enter(|| scope.yield_with(()));
+        });
+        guard.resume();
+        Self(guard)
+    }
+}
+
+impl Drop for EnteredClock {
+    fn drop(&mut self) {
+        self.0.resume();
+    }
+}
+
 /// Explores all schedules with the faults of `chooser`, until `on_end` returns `false`. Fails if
 /// loom itself has stopped the search.
 pub(super) fn explore(
@@ -209,33 +320,43 @@ pub(super) fn explore(
     builder.preemption_bound = Some(preemptions.into());
 
     let setup = Rc::clone(setup);
-    let clock = Rc::new(Clock::new(0));
-    let own_clock = Rc::clone(&clock);
+    let coroutines = Rc::<Coroutines>::default();
+    let entered = Rc::new(Cell::new(None));
+    let own_entered = Rc::clone(&entered);
     let execute = Rc::new(move || {
         let threads = Rc::new(LoomThreads {
             steps: AtomicUsize::new(0),
             driver: thread::current(),
             parked: RefCell::default(),
-            thread_count: Cell::new(0),
+            threaded: RefCell::default(),
+            coroutines: Rc::clone(&coroutines),
+            stacks: RefCell::default(),
         });
 
+        // Only the end of its runtime drops a spawned task, so each execution has its own.
+        let clock = Rc::new(Clock::new(0));
+        own_entered.set(Some(EnteredClock::new(Rc::clone(&clock))));
+
         let scheduler: Rc<LoomThreads> = Rc::clone(&threads);
-        let execution = Execution::start(&setup, &own_clock, scheduler, chooser.clone());
+        let execution = Execution::start(&setup, &clock, scheduler, chooser.clone());
         threads.run(&execution);
         Execution::uninstall();
+        own_entered.set(None);
 
-        if !on_end(&execution) {
+        let continues = on_end(&execution);
+        drop((execution, clock));
+        if !continues {
             resume_unwind(Box::new(Unwind::Finished));
         }
     });
 
-    clock.enter(|| {
-        check(&builder, move || {
-            let execute = Rc::clone(&execute);
-            // The stack of loom's main thread is too small for application code.
-            let _ = spawn_local(move || execute()).join();
-        })
-    })
+    let outcome = check(&builder, move || {
+        let execute = Rc::clone(&execute);
+        // The stack of loom's main thread is too small for application code.
+        let _ = spawn_local(move || execute()).join();
+    });
+    entered.set(None);
+    outcome
 }
 
 /// Runs `code` once on a loom thread, where loom's types work without exploring anything.

@@ -34,6 +34,7 @@ pub(super) enum BlindSpot {
     UnknownNode,
     LongDisruption,
     ShortDelay,
+    BeyondLoom,
 }
 
 impl BlindSpot {
@@ -71,6 +72,7 @@ impl BlindSpot {
                 "a loop kept running during a slow task or an outage, and the search reached its \
                  bound; it tried all orders only for the first 3 repetitions, and ran at most 64"
             }
+            Self::BeyondLoom => "loom examined its types only in three tasks, and for 2,000 steps",
             Self::ShortDelay => {
                 "under loom, a task that is not at an `.await` can be slow for only one timer; use \
                  `read_async` and `send_update`"

@@ -26,7 +26,8 @@ use self::frontier::Frontier;
 use self::runner::{Engine, Halt, LoomLimit, Runner};
 use super::choice::{Budget, CLASS_FAULTS_MAX, Chooser, Plan};
 use super::execution::{Execution, Setup};
-use super::loom_threads::{CRASHES, RANDOM};
+use super::loom_threads::{CRASHES, RANDOM, TOO_LARGE};
+use super::report::BlindSpot;
 use super::watchdog::Watchdog;
 use super::{Coverage, Failure, Model, ModelStrategy, Report, World};
 
@@ -153,7 +154,7 @@ impl Search {
             },
             Engine::LoomThreads => {
                 self.check_for_loom()?;
-                self.exhaust(&mut Frontier::default(), self.extended(PLANS))?
+                self.exhaust_loom()?
             }
             Engine::Hosted(reason) => Some(reason),
         };
@@ -193,6 +194,19 @@ impl Search {
             self.sample(SAMPLES)?;
         }
         self.exhaust(&mut frontier, u64::MAX)
+    }
+
+    /// Runs loom's search. A time limit extends it only if loom can cover the whole scenario.
+    fn exhaust_loom(&mut self) -> Result<Option<&'static str>, Halt> {
+        let is_too_large = |runner: &Runner| runner.blind_spots().contains(&BlindSpot::BeyondLoom);
+        let mut obstacle = self.exhaust(&mut Frontier::default(), PLANS)?;
+        if obstacle == Some(TOO_MANY) && self.time_limit().is_some() && !is_too_large(&self.runner)
+        {
+            // Loom cannot continue a plan that the budget has cut short.
+            self.runner.restart(Engine::LoomThreads);
+            obstacle = self.exhaust(&mut Frontier::default(), u64::MAX)?;
+        }
+        Ok(is_too_large(&self.runner).then_some(TOO_LARGE).or(obstacle))
     }
 
     /// Runs up to `plans` plans of each class. Returns the reason if they do not cover everything.

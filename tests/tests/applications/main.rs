@@ -8,5 +8,4 @@ mod lock_type;
 // In this target, each model that fails runs again with unrelated tickers.
 #[path = "../models/main.rs"]
 mod models;
-mod real_server;
 mod resize;

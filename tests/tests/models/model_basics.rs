@@ -9,7 +9,7 @@ use rm_loom::app::sync::{Arc, Mutex};
 use rm_loom::app::{Model, Report, TASKS_MAX, World};
 use rm_net::{Guarded, RwLock};
 
-use super::tickers::{Ticker, Verdict as _};
+use super::tickers::Verdict as _;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -132,8 +132,7 @@ fn task_limit_is_reported() {
 
 #[test]
 fn missing_release_ordering_is_found_by_loom() {
-    // Loom cannot explore a scenario that has a task of `tokio::spawn`.
-    let failure = Model::new().verdict_with(&[Ticker::Heartbeat], |world| {
+    let failure = Model::new().verdict(|world| {
         let cells = Rc::new([AtomicU32::new(0), AtomicU32::new(0)]);
         let published = Rc::clone(&cells);
         world.node("web").spawn(async move |_| {
@@ -149,6 +148,42 @@ fn missing_release_ordering_is_found_by_loom() {
         });
     });
     assert!(failure.unwrap_err().message.contains("stale"));
+}
+
+/// Counts in a loom atomic in five tasks, one of which comes from `tokio::spawn`.
+fn count_with_helpers(world: &World, add: fn(&AtomicU32)) {
+    let count = std::sync::Arc::new(AtomicU32::new(0));
+    let spawned = std::sync::Arc::clone(&count);
+    let client = world.node("worker").client().clone();
+    tokio::spawn(async move {
+        tokio::time::sleep(SECOND).await;
+        let _guard = client.rw_lock("x").write_owned().await;
+        spawned.fetch_add(1, Ordering::SeqCst);
+    });
+    for count in vec![std::sync::Arc::clone(&count); 4] {
+        world.node("web").spawn(async move |_| {
+            add(&count);
+            Ok(())
+        });
+    }
+    world.finally(move || assert_eq!(count.load(Ordering::SeqCst), 5, "lost"));
+}
+
+#[test]
+fn tasks_without_a_loom_thread_do_not_hide_a_race() {
+    assert_fails("lost", |world| {
+        count_with_helpers(world, |count| {
+            count.store(count.load(Ordering::SeqCst) + 1, Ordering::SeqCst);
+        });
+    });
+}
+
+#[test]
+fn tasks_without_a_loom_thread_run_before_the_final_check() {
+    let add = |count: &AtomicU32| _ = count.fetch_add(1, Ordering::SeqCst);
+    let model = Model::new().faults(0).preemptions(1);
+    let report = model.explore(move |world| count_with_helpers(world, add));
+    assert!(report.unwrap().to_string().contains("only in three tasks"));
 }
 
 /// Counts under a write lock in a loom atomic, and returns the report.

@@ -33,7 +33,11 @@ async fn charge(charges: Shared<u32>, period: Duration) {
 
 #[test]
 fn ticker_in_the_same_task_does_not_hide_a_timeout() {
-    for (period, is_spawned) in [(SECOND, false), (SECOND / 100, false), (SECOND / 100, true)] {
+    for (period, is_spawned) in [
+        (SECOND, false),
+        (SECOND / 1_000, false),
+        (SECOND / 1_000, true),
+    ] {
         assert_fails("charged twice", move |world| {
             let charges = world.shared("charges", 0);
             let work = charge(charges.clone(), period);

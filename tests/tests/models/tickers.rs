@@ -45,24 +45,12 @@ impl Ticker {
 }
 
 pub(crate) trait Verdict {
-    /// Like [`Model::explore`], but asserts that a failing model also fails with each of `tickers`.
-    fn verdict_with(
-        &self,
-        tickers: &[Ticker],
-        scenario: impl Fn(&World) + 'static,
-    ) -> Result<Report, Failure>;
-
-    fn verdict(&self, scenario: impl Fn(&World) + 'static) -> Result<Report, Failure> {
-        self.verdict_with(&Ticker::ALL, scenario)
-    }
+    /// Like [`Model::explore`], but asserts that a failing model also fails with each ticker.
+    fn verdict(&self, scenario: impl Fn(&World) + 'static) -> Result<Report, Failure>;
 }
 
 impl Verdict for Model {
-    fn verdict_with(
-        &self,
-        tickers: &[Ticker],
-        scenario: impl Fn(&World) + 'static,
-    ) -> Result<Report, Failure> {
+    fn verdict(&self, scenario: impl Fn(&World) + 'static) -> Result<Report, Failure> {
         let scenario = Rc::new(scenario);
         let explore = |ticker: Option<Ticker>| {
             let scenario = Rc::clone(&scenario);
@@ -76,7 +64,7 @@ impl Verdict for Model {
 
         let verdict = explore(None);
         if verdict.is_err() && env!("CARGO_CRATE_NAME") != "models" {
-            for &ticker in tickers {
+            for ticker in Ticker::ALL {
                 if let Ok(report) = explore(Some(ticker)) {
                     panic!("{ticker:?} hides a bug: {report}");
                 }

@@ -44,6 +44,8 @@ const AREAS: [(Group, &[&str]); 6] = [
             "tests/integrations/examples",
             "tests/tests/applications",
             "tests/tests/guide.rs",
+            "tests/tests/models",
+            "tests/tests/real_server.rs",
         ],
     ),
     (

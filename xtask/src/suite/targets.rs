@@ -47,6 +47,8 @@ pub(crate) const SERVERS: Selection = Selection::of(&[
     "xtask",
 ]);
 
+const MODELS: Selection = Selection::of(&["rm-tests"]);
+
 const PROTO: Selection = Selection::of(&["rm-feature-floor", "rm-proto"]);
 
 const BROWSER: Selection = Selection::of(&["rm-browser", "rm-feature-floor"]);
@@ -68,10 +70,12 @@ enum Tests {
     Targets(&'static [&'static str]),
     /// Like `Targets`, for tests that mostly wait for leases and for etcd.
     Waiting(&'static [&'static str]),
+    /// A target whose searches repay an optimized build.
+    Optimized(&'static str),
 }
 
-/// The tests that run in the `dev` profile. [`crate::explore`] and [`crate::loom`] run the others.
-const TESTS: [(Step, Selection, Tests); 14] = [
+/// The tests of each step. [`crate::explore`] and [`crate::loom`] run the others.
+const TESTS: [(Step, Selection, Tests); 15] = [
     (Step::Tests, LIBRARIES, Tests::Default),
     (Step::Servers, SERVERS, Tests::Default),
     (
@@ -81,10 +85,11 @@ const TESTS: [(Step, Selection, Tests); 14] = [
     ),
     // These targets instantiate so many types that an optimized build costs more time than it saves.
     (Step::Types, LIBRARIES, Tests::Targets(&["guide", "verify"])),
+    (Step::Applications, MODELS, Tests::Optimized("applications")),
     (
         Step::Applications,
         LIBRARIES,
-        Tests::Targets(&["applications"]),
+        Tests::Targets(&["real_server"]),
     ),
     (Step::Proto, PROTO, Tests::Default),
     (Step::Crashes, SERVERS, Tests::Targets(&["crashes"])),
@@ -184,6 +189,10 @@ impl Tests {
                 let doctests = [vec!["test", "--no-fail-fast"], selection.args(&["--doc"])];
                 programs.and(Cargo::new(workspace, doctests.concat()).run(report))
             }
+            Self::Optimized(name) => {
+                let args = selection.args(&["--profile", "models", "--test", name]);
+                Cargo::new(workspace, [vec!["test"], args].concat()).run_tests(report)
+            }
             Self::Slow => {
                 let programs = test_programs::build(workspace, &selection.args(&[]))?;
                 test_programs::run(workspace, programs, &SLOW, report)
@@ -219,15 +228,16 @@ mod tests {
     /// Returns `true` if a step runs `target` of `package`.
     fn is_run(package: &str, target: &Target) -> bool {
         let name = target.name.as_str();
-        let in_dev_profile = TESTS.iter().any(|(_, selection, tests)| {
+        let is_listed = TESTS.iter().any(|(_, selection, tests)| {
             let is_selected = match tests {
                 Tests::Default => target.is_tested || target.has_doctests,
                 Tests::Slow => false,
+                Tests::Optimized(only) => *only == name,
                 Tests::Targets(names) | Tests::Waiting(names) => names.contains(&name),
             };
             is_selected && selection.packages.contains(&package)
         });
-        in_dev_profile || explore::runs(package, name) || loom::runs(package, name)
+        is_listed || explore::runs(package, name) || loom::runs(package, name)
     }
 
     #[test]

@@ -40,6 +40,10 @@ const OUTAGE_JUMP_MAX: Duration = Duration::from_secs(1);
 /// tick that it has missed, and the model cannot interrupt a spawned task that does so.
 const JUMP_TICKS_MAX: u32 = 256;
 
+/// The length that a jump may have in spite of that limit. The fastest ticker then still lets a
+/// delay last for more than a minute.
+const JUMP_ALWAYS_ALLOWED: Duration = Duration::from_millis(1_500);
+
 pub(super) enum Disruption {
     Delay(Delay),
     Outage(Outage),
@@ -215,7 +219,7 @@ impl Execution {
         rounds.tick = rounds.tick.max(wait);
         let mut jump = rounds.elapsed.min(JUMP_MAX);
         if self.clock.alive_tasks() > 0 {
-            jump = jump.min(rounds.tick * JUMP_TICKS_MAX);
+            jump = jump.min(JUMP_ALWAYS_ALLOWED.max(rounds.tick * JUMP_TICKS_MAX));
         }
         drop(disruptions);
 

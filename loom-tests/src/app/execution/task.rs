@@ -23,7 +23,7 @@ pub(in crate::app) struct ModelTask {
     pub(in crate::app) status: TaskStatus,
     /// The value that the task returned, if it has.
     pub(in crate::app) result: Option<Result<(), String>>,
-    pub(super) lifetime: Lifetime,
+    pub(in crate::app) lifetime: Lifetime,
     pub(super) cancellation: Cancellation,
     /// The future, until the task starts. A spawned task's future belongs to tokio.
     pub(super) future: Option<TaskFuture>,
@@ -35,7 +35,7 @@ pub(in crate::app) struct ModelTask {
     /// Whether `node` is only a guess, which can be the case for a spawned task.
     pub(super) is_node_guessed: bool,
     /// Whether a poll of the future has started and not returned.
-    pub(super) is_in_poll: bool,
+    pub(in crate::app) is_in_poll: bool,
     /// The latest request, unless it was granted.
     pub(super) ungranted: Option<Attempt>,
     /// The call site of the next operation on each lock. The key `None` applies to all locks.

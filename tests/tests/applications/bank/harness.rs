@@ -36,7 +36,7 @@ impl Store for Shared<Ledger> {
 /// Asserts that the model fails with a message that contains `expected`.
 #[track_caller]
 pub(crate) fn fails(model: Model, expected: &str, scenario: impl Fn(&Cluster<'_>) + 'static) {
-    let model = model.time_limit(Duration::from_secs(600));
+    let model = model.time_limit(Duration::from_secs(120));
     match model.verdict(move |world| set_up(world, &scenario)) {
         Ok(report) => panic!("the model missed the bug: {report}"),
         Err(failure) => assert!(
