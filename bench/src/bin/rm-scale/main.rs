@@ -9,7 +9,9 @@
 //! time to show how the work of one node grows with the number of its debtors.
 //!
 //! *Hops* are the sequential messages between a request and its grant. The nodes use the default
-//! lending policy, unless a column names another one.
+//! lending policy, unless a column names another one. The first table comes from [`fleet`].
+
+mod fleet;
 
 use std::time::{Duration, Instant};
 
@@ -34,6 +36,8 @@ const LATE: u32 = 100;
 const PAUSE: Duration = Duration::from_secs(1);
 
 fn main() {
+    fleet::print_table();
+    println!();
     table::print_header(
         "| nodes | arity | depth | first read | first write | write over caches | taking turns |",
     );
