@@ -145,7 +145,10 @@ pub(crate) async fn run(
             // The server is still running, because its session is open.
             (DrainStatus::Left(_) | DrainStatus::Gone, None) => None,
             (end, Some(is_confirmed)) => {
-                let clean = is_confirmed || status.as_ref().is_some_and(|it| looks_clean(it, &end));
+                let clean = is_confirmed
+                    || status
+                        .as_ref()
+                        .is_some_and(|status| looks_clean(status, &end));
                 let (node, last) = (args.node.clone(), status.as_ref().map(LocksLeft::of));
                 let event = DrainEvent::Drained { node, clean, last };
                 output.print(&event, || event.describe())?;

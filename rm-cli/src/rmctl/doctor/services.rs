@@ -133,8 +133,14 @@ impl ServiceSurvey {
     /// Returns the endpoints that did not answer and that no view lists as a member's address.
     fn unidentified(&self) -> impl Iterator<Item = &String> {
         // If access rules or a firewall hide all servers, no endpoint stands out.
-        let knows_service = self.servers.iter().any(|it| it.role != NodeRole::Relay);
-        let views = self.servers.iter().filter_map(|it| it.view.as_deref());
+        let knows_service = self
+            .servers
+            .iter()
+            .any(|server| server.role != NodeRole::Relay);
+        let views = self
+            .servers
+            .iter()
+            .filter_map(|server| server.view.as_deref());
         let members = views.flat_map(View::members);
         let listed: BTreeSet<_> = members.map(|member| &member.address).collect();
 

@@ -55,7 +55,9 @@ mod tests {
 
         // The entries are the holder, its cached credit, the reader and the writer.
         let fronts = of(view).into_iter();
-        let fronts: Vec<_> = fronts.map(|it| (it.entry, it.older, it.behind)).collect();
+        let fronts: Vec<_> = fronts
+            .map(|front| (front.entry, front.older, front.behind))
+            .collect();
         assert_eq!(fronts, [(3, 0, vec![0]), (2, 1, vec![3])]);
     }
 

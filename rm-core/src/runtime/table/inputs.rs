@@ -81,6 +81,10 @@ impl<T: ResourceType> AnyTable for Table<T> {
         match self.find_or_create(from, &item, &is_created) {
             Ok(resource) => {
                 let is_claim = matches!(item.message, Message::Claim(_) | Message::Claimed(_));
+                let ends_use = matches!(
+                    item.message,
+                    Message::Return { .. } | Message::Unwant { .. }
+                );
                 let is_waiting =
                     resource.on_message(now, from, item.message, may_have, item.let_go)?;
                 if is_waiting {
@@ -93,9 +97,10 @@ impl<T: ResourceType> AnyTable for Table<T> {
                     resource.enforce();
                 }
 
-                if is_claim || (is_created.get() && is_request) {
+                let is_first_request = is_created.get() && is_request;
+                if is_claim || is_first_request || (ends_use && self.has_many_live()) {
                     // Compact the resource right away. Most resources are requested once and then
-                    // stay with that debtor, and claims arrive faster than sweeps compact.
+                    // stay with that debtor, and a burst outpaces the sweeps.
                     self.compact_again(self.shard(&item.key), SmallVec::from([resource]));
                 }
             }

@@ -76,6 +76,10 @@ const VISITS_AT_SWEEP: usize = 256;
 /// resources.
 const LIVE_FEW: u64 = 16;
 
+/// The number of live resources from which a resource is compacted as soon as a debtor has used it.
+/// Compacting many resources later would scatter them over a heap that then cannot shrink.
+const LIVE_MANY: u64 = 2_048;
+
 /// Maximum number of empty hash buckets that the eviction cursor skips while it searches for the
 /// next resource.
 const STEPS_PER_VISIT: usize = 8;
@@ -159,6 +163,11 @@ impl<T: ResourceType> Table<T> {
         if self.live.load(Ordering::Relaxed) > self.count.load(Ordering::Relaxed) / LIVE_FEW {
             self.on_insert(shard);
         }
+    }
+
+    pub(super) fn has_many_live(&self) -> bool {
+        // Relaxed: an exact count is not needed.
+        self.live.load(Ordering::Relaxed) >= LIVE_MANY
     }
 
     /// Runs one eviction sweep. Returns `true` if any credit was used or transferred since the

@@ -349,7 +349,7 @@ impl World {
         let domains = self.nodes.iter().filter(|it| it.state == State::Runs);
         let domains = domains.map(|process| &process.domain).chain([&self.server]);
         // Ignore the leases of connected sessions, which are renewed whenever time advances.
-        let expiries = self.nodes.iter().filter_map(|it| it.session.expiry());
+        let expiries = self.nodes.iter().filter_map(|node| node.session.expiry());
         let deadlines = domains.filter_map(Domain::next_timer).chain(expiries);
         let timers = self.timers.keys().next().map(|(time, _)| *time);
         let next = deadlines.chain(timers).min()?;

@@ -411,7 +411,8 @@ impl ClusterMember {
             && Arc::ptr_eq(&server, lender)
             && let Some(view) = server.view()
         {
-            let is_leaving = view.member(me).map(|it| it.state) == Some(MemberState::Leaving);
+            let is_leaving =
+                view.member(me).map(|member| member.state) == Some(MemberState::Leaving);
             let is_alone = view.members().len() == 1;
             if is_leaving && (is_alone || server.is_handed_over()) {
                 // No member takes over the loans of the last member.
