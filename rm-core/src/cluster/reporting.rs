@@ -1,10 +1,10 @@
 //! The exchange of handover reports after a view change. Tracks which members have reported and
 //! which parts of this member's reports remain to be sent.
 //!
-//! A report is sent one part at a time, each after the previous part has been acknowledged. An
-//! unacknowledged part is retransmitted on each new connection and after [`AGAIN`]. Lost or
-//! duplicated parts are therefore harmless, and nothing is buffered beyond what the current view
-//! needs.
+//! A report is sent in parts, which the receiver accepts only in order. An acknowledgment therefore
+//! covers all earlier parts. The first unacknowledged part is retransmitted on each new connection
+//! and after [`AGAIN`]. Further parts follow only after an acknowledgment, up to [`PARTS_IN_FLIGHT`]
+//! at a time. Lost or duplicated parts are harmless.
 //!
 //! The acknowledgment for a part of a report travels over a different connection than the part
 //! itself, and that connection may be established later. The last acknowledgment is therefore also
@@ -26,6 +26,10 @@ use crate::view::RootId;
 /// Maximum retransmission interval for an unacknowledged part of a report. The interval is 1/32 of
 /// the lease if that is shorter.
 pub const AGAIN: Duration = Duration::from_millis(500);
+
+/// Maximum number of unacknowledged parts for one member. Moved loans are not renewed during a
+/// handover, so it must take few round trips.
+pub(super) const PARTS_IN_FLIGHT: usize = 16;
 
 /// A part of a report. Its ledgers are added only when it is sent, which saves their memory.
 #[derive(Clone, Debug)]
@@ -52,7 +56,11 @@ struct UnsentReports {
     parts: Vec<ReportPart>,
     /// The index of the report's first unacknowledged part.
     next: usize,
-    /// The time at which the report's first unacknowledged part was last sent.
+    /// The index of the part after the last one that is in flight.
+    sent: usize,
+    /// Whether an acknowledgment has arrived since the last retransmission.
+    is_flowing: bool,
+    /// The time at which a part was last sent.
     sent_at: Option<Time>,
     /// Whether the receiving member has started serving the current view, and has therefore taken
     /// over the ledgers sent to it.
@@ -123,6 +131,8 @@ impl Reporting {
             let outgoing = UnsentReports {
                 parts,
                 next: 0,
+                sent: 0,
+                is_flowing: false,
                 sent_at: None,
                 is_active: false,
             };
@@ -163,12 +173,17 @@ impl Reporting {
             return false;
         }
 
-        if outgoing.next == part as usize && outgoing.sent_at.is_some() {
-            if let Some(acknowledged) = outgoing.parts.get_mut(outgoing.next) {
-                *acknowledged = acknowledged.without_content();
+        let next = part as usize + 1;
+        if let Some(acknowledged) = outgoing.parts.get_mut(outgoing.next..next)
+            && !acknowledged.is_empty()
+        {
+            for part in acknowledged {
+                *part = part.without_content();
             }
-            outgoing.next += 1;
-            outgoing.sent_at = None;
+            outgoing.next = next;
+            outgoing.sent = outgoing.sent.max(next);
+            outgoing.is_flowing = true;
+            outgoing.sent_at.take_if(|_| outgoing.sent == next);
         }
         is_active && !core::mem::replace(&mut outgoing.is_active, true)
     }
@@ -176,6 +191,7 @@ impl Reporting {
     /// Makes the current part of the report for member `to` due immediately.
     pub(crate) fn resend(&mut self, to: RootId) {
         if let Some(outgoing) = self.outgoing.get_mut(&to) {
+            outgoing.is_flowing = false;
             outgoing.sent_at = None;
         }
     }
@@ -196,20 +212,33 @@ impl Reporting {
         core::mem::take(&mut incoming.is_ack_due).then(|| (self.epoch, incoming.parts - 1))
     }
 
-    /// Returns the part of the report to send to member `to` now, if any. The last part is
-    /// retransmitted until that member confirms that it is serving the new view.
-    pub(crate) fn next_to_send(&mut self, now: Time, to: RootId) -> Option<ReportPart> {
+    /// Returns the part of the report to send to member `to` now, if any. At most `window` parts are
+    /// unacknowledged. The last part is retransmitted until that member confirms that it is serving
+    /// the new view.
+    pub(crate) fn next_to_send(
+        &mut self,
+        now: Time,
+        to: RootId,
+        window: usize,
+    ) -> Option<ReportPart> {
         let outgoing = self.outgoing.get_mut(&to)?;
-        if outgoing.next_send_time(self.retry_interval)? > now {
-            return None;
+        let window_end = outgoing.parts.len().min(outgoing.next + window);
+        if !(outgoing.is_flowing && outgoing.sent < window_end) {
+            if outgoing.next_send_time(self.retry_interval)? > now {
+                return None;
+            }
+            outgoing.is_flowing = false;
+            outgoing.sent = outgoing.next;
         }
         outgoing.sent_at = Some(now);
-        match outgoing.parts.get(outgoing.next) {
-            Some(part) => Some(part.clone()),
+
+        let Some(part) = outgoing.parts.get(outgoing.sent) else {
             // The member has the whole report. Resend the last part without content, only to ask
             // whether the member has started serving the new view.
-            None => outgoing.parts.last().map(ReportPart::without_content),
-        }
+            return outgoing.parts.last().map(ReportPart::without_content);
+        };
+        outgoing.sent += 1;
+        Some(part.clone())
     }
 
     /// Returns `true` if every other member has reported for the current view.
@@ -358,4 +387,65 @@ pub(crate) fn parts(
         .report
         .is_last = true;
     parts
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PARTS: u32 = 100;
+
+    /// Sends a report over a link that loses `loss_percent` of all messages. Returns the round trips.
+    fn round_trips(loss_percent: u8) -> u32 {
+        let seed = fastrand::u64(..);
+        let mut random = fastrand::Rng::with_seed(seed);
+        let mut arrives = || random.u8(..100) >= loss_percent;
+
+        let (id, lease) = (RootId::default(), LeaseTerms::new(AGAIN * 32).unwrap());
+        let part = |part| Report {
+            part,
+            is_last: part + 1 == PARTS,
+            ..Report::default()
+        };
+        let parts = (0..PARTS).map(part).map(ReportPart::without_ledgers);
+        let (mut sender, mut receiver) = (Reporting::default(), Reporting::default());
+        sender.begin(0, lease, vec![(id, parts.collect())]);
+        receiver.begin(0, lease, vec![(id, Vec::new())]);
+
+        for round in 0..100 * PARTS {
+            if sender.has_all(id) {
+                assert!(receiver.is_complete(), "seed {seed}");
+                return round;
+            }
+
+            let now = Time::ZERO.after(AGAIN / 4 * round);
+            let mut acks = Vec::new();
+            while let Some(ReportPart { report, .. }) =
+                sender.next_to_send(now, id, PARTS_IN_FLIGHT)
+            {
+                let part = report.part;
+                if arrives() && !matches!(receiver.on_report(now, id, report), Arrival::Unexpected)
+                {
+                    acks.push(part);
+                }
+            }
+            for part in acks.into_iter().filter(|_| arrives()) {
+                sender.on_ack(id, 0, part, false);
+            }
+        }
+        panic!("the report never arrives with seed {seed}");
+    }
+
+    #[test]
+    fn several_parts_share_a_round_trip() {
+        assert_eq!(
+            round_trips(0),
+            1 + (PARTS - 1).div_ceil(PARTS_IN_FLIGHT as u32)
+        );
+    }
+
+    #[test]
+    fn report_arrives_in_full_despite_losses() {
+        assert!(round_trips(20) > round_trips(0));
+    }
 }

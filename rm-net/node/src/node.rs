@@ -436,9 +436,10 @@ impl Node {
     /// locks are returned.
     #[cfg(feature = "etcd")]
     async fn stop_member(&self, member: Arc<ClusterMember>) -> StopReport {
-        let loans = member
-            .registration()
-            .map_or(0, |registration| registration.domain.totals().loans);
+        let loans = member.registration().map_or(0, |registration| {
+            let lender = registration.server.lender();
+            lender.map_or(0, |lender| lender.moving_loans()) + registration.domain.totals().loans
+        });
         self.domain.return_values();
         let executor = &self.context.executor;
         let resigning = Arc::clone(&member);

@@ -108,10 +108,17 @@ impl Copies {
         unpacked.map(move |(key, copy)| copy.reported(now, key))
     }
 
+    /// Returns the expiry time of each loan.
+    pub(super) fn loans(&self) -> impl Iterator<Item = Time> {
+        self.0
+            .iter()
+            .flat_map(|copy| &copy.loans)
+            .map(|&(_, until)| until)
+    }
+
     /// Returns `true` if any loan may be valid after `now`.
     pub(super) fn has_loans(&self, now: Time) -> bool {
-        let mut loans = self.0.iter().flat_map(|copy| &copy.loans);
-        loans.any(|&(_, until)| now < until)
+        self.loans().any(|until| now < until)
     }
 
     /// Sorts the copies by resource, and keeps only the newest copy of each.

@@ -7,7 +7,7 @@ use super::copies::{Copies, Key, LedgerCopy};
 use super::{Frozen, Lender};
 use crate::cluster::pseudo_debtors::PseudoDebtor;
 use crate::cluster::report::Report;
-use crate::cluster::reporting::{ReportPart, parts};
+use crate::cluster::reporting::{PARTS_IN_FLIGHT, ReportPart, parts};
 use crate::id::{Incarnation, PeerId, ResourceKey, TypeId};
 use crate::ledger::LoanHolder;
 use crate::runtime::{Domain, RemovedLedger};
@@ -101,12 +101,26 @@ impl Lender {
         self.reporting.begin(view.epoch(), view.lease(), reports);
     }
 
+    /// Returns the number of loans that have moved, and that their new roots may not have yet.
+    #[must_use]
+    pub fn moving_loans(&self) -> u64 {
+        let assigned = self.copies.iter().filter(|(root, _)| root.is_some());
+        assigned
+            .map(|(_, copies)| copies.loans().count() as u64)
+            .sum()
+    }
+
     /// Returns the part of the report to send to member `to` now, if any.
     pub(super) fn next_part(&mut self, now: Time, to: RootId) -> Option<Report> {
+        // A detour writes each part to the coordinator, which must stay responsive.
+        let window = match self.has_detour_to(to) {
+            true => 1,
+            false => PARTS_IN_FLIGHT,
+        };
         let ReportPart {
             mut report,
             ledgers,
-        } = self.reporting.next_to_send(now, to)?;
+        } = self.reporting.next_to_send(now, to, window)?;
 
         // The copies are dropped only after the member has received every part.
         if let Some(copies) = self.copies.get(&Some(to)) {

@@ -271,6 +271,24 @@ fn member_without_additions_keeps_the_earlier_names_of_an_entry() {
 }
 
 #[test]
+fn loan_counts_as_moving_until_its_new_root_has_it() {
+    let mut cluster = Cluster::of_three();
+    let key = cluster.name_at(0, "held/");
+    cluster.change_to(&[1, 2]);
+    let former = cluster.root_of(&key);
+    cluster.pass(LEASE * 2);
+    cluster.borrow(cluster.connect(former, CLIENT), &key);
+
+    cluster.cut.insert((former, 0));
+    cluster.change_to(&[0, 1, 2]);
+    assert_eq!(cluster.lender(former).moving_loans(), 1);
+
+    cluster.repair();
+    cluster.pass(LEASE / 8);
+    assert_eq!(cluster.lender(former).moving_loans(), 0);
+}
+
+#[test]
 fn new_name_is_sent_without_the_earlier_names() {
     let (mut cluster, session, earlier) = with_loan();
     let key = cluster.name_at(0, "new/");

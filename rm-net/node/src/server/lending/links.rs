@@ -31,7 +31,7 @@ const BROKEN_AFTER: Duration = Duration::from_secs(2);
 #[derive(Debug, Default)]
 pub(in crate::server) struct MemberLinks {
     /// The reports that arrived before their view was adopted. There is at most one per member,
-    /// because a member sends the next part of its report only after an acknowledgment.
+    /// because a member sends the second part of its report only after an acknowledgment.
     early_reports: Mutex<BTreeMap<RootId, (Route, Body)>>,
     /// The time since which this node has had no session with each member.
     down_since: Mutex<BTreeMap<RootId, Time>>,
