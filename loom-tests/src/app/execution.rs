@@ -87,6 +87,9 @@ pub(super) trait Scheduler {
     /// Runs other tasks until it is the turn of the current task, which has set its status.
     fn switch(&self, execution: &Execution, task: TaskId);
 
+    /// Orders the current task's memory accesses with all other steps, without a switch.
+    fn synchronize(&self) {}
+
     /// Returns `true` if a task can stay suspended within a poll while all other tasks are blocked.
     fn can_delay_polls(&self) -> bool;
 }
@@ -457,7 +460,10 @@ impl Execution {
             .map(|stopped| stopped.at_step);
         match stopped_at {
             None if self.can_suspend(task, pause) => self.suspend(task, TaskStatus::Ready(pause)),
-            None => self.count_step_of(task),
+            None => {
+                self.scheduler.synchronize();
+                self.count_step_of(task);
+            }
             Some(steps) if self.steps.get() < steps + STOPPING_STEPS_MAX => self.count_step(),
             Some(_) => {
                 // The task reaches no `.await`, so only unwinding ends it. The next task gets the

@@ -17,7 +17,7 @@ use std::rc::Rc;
 
 use generator::{Gn, LocalGenerator};
 use loom::model::Builder;
-use loom::sync::atomic::{AtomicUsize, Ordering};
+use loom::sync::atomic::{AtomicUsize, Ordering, fence};
 use loom::thread::{self, JoinHandle, Thread};
 use rm_core::testing::panic_text;
 use rm_core::testing::quiet::take_panic_text;
@@ -97,7 +97,7 @@ impl Scheduler for LoomThreads {
             return;
         }
 
-        without_switching(|| self.update(execution));
+        self.without_switching(|| self.update(execution));
         if execution.with_task(task, |task| task.status == TaskStatus::Blocked) {
             self.park(Parked::Task(task));
         }
@@ -106,7 +106,7 @@ impl Scheduler for LoomThreads {
         // after its release.
         self.steps.fetch_add(1, Ordering::AcqRel);
 
-        without_switching(|| {
+        self.without_switching(|| {
             execution.settle();
             execution.inject_faults();
             self.update(execution);
@@ -114,7 +114,13 @@ impl Scheduler for LoomThreads {
 
         while execution.with_task(task, |task| matches!(task.status, TaskStatus::Slow(_))) {
             self.park(Parked::Task(task));
+            self.synchronize();
         }
+    }
+
+    fn synchronize(&self) {
+        // Loom orders all such fences, and does not switch threads at a fence.
+        fence(Ordering::SeqCst);
     }
 
     fn can_delay_polls(&self) -> bool {
@@ -123,6 +129,17 @@ impl Scheduler for LoomThreads {
 }
 
 impl LoomThreads {
+    /// Runs `code` on the current loom thread alone, because it may poll tokio's runtime.
+    fn without_switching(&self, code: impl FnOnce()) {
+        loom::stop_exploring();
+
+        // The other tasks move between threads, and loom does not see that a task wakes another.
+        self.synchronize();
+        code();
+        self.synchronize();
+        loom::explore();
+    }
+
     /// Runs one execution, on the driver's thread.
     fn run(self: &Rc<Self>, execution: &Rc<Execution>) {
         execution.run_scenario();
@@ -138,6 +155,7 @@ impl LoomThreads {
         self.parked.take().values().for_each(Thread::unpark);
         threads.into_iter().for_each(|thread| drop(thread.join()));
 
+        self.synchronize();
         execution.stop(Stop::Finished);
         self.end_other_tasks(execution);
         execution.run_final_checks();
@@ -202,7 +220,7 @@ impl LoomThreads {
     /// Parks the thread of a finished task until all tasks have finished. Loom could not detect
     /// that it has resumed a thread that no longer exists.
     fn on_task_end(&self, execution: &Execution, task: TaskId) {
-        without_switching(|| self.update(execution));
+        self.without_switching(|| self.update(execution));
 
         if !self.any_thread(execution, |task| task.status != TaskStatus::Done) {
             self.parked.borrow_mut().remove(&Parked::Driver);
@@ -279,13 +297,6 @@ impl LoomThreads {
             resume_unwind(Box::new(Unwind::Stopped(Stop::ExceedsLoom(RANDOM))));
         }
     }
-}
-
-/// Runs `code` on the current loom thread alone. It may poll tokio's runtime, which is not reentrant.
-fn without_switching(code: impl FnOnce()) {
-    loom::stop_exploring();
-    code();
-    loom::explore();
 }
 
 /// A clock that stays entered until this value is dropped. The guard has its own stack, because

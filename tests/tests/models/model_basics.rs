@@ -186,6 +186,69 @@ fn tasks_without_a_loom_thread_run_before_the_final_check() {
     assert!(report.unwrap().to_string().contains("only in three tasks"));
 }
 
+fn count_under_a_lock(world: &World) {
+    let count = Rc::new(AtomicU32::new(0));
+    for (name, count) in [("a", Rc::clone(&count)), ("b", Rc::clone(&count))] {
+        world.node(name).spawn(async move |node| {
+            let _writer = node.rw_lock("x").write_owned().await?;
+            count.store(count.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
+            Ok(())
+        });
+    }
+    world.finally(move || assert_eq!(count.load(Ordering::Relaxed), 2));
+}
+
+#[test]
+fn lock_orders_a_loom_atomic_while_a_spawned_task_exists() {
+    Model::new().faults(0).preemptions(1).check(|world| {
+        count_under_a_lock(world);
+        tokio::spawn(std::future::pending::<()>());
+    });
+}
+
+#[test]
+fn lock_orders_a_loom_atomic_between_slow_tasks() {
+    // In this schedule, the tasks are slow from the first sleep on.
+    Model::new().preemptions(1).replay("0e0").check(|world| {
+        for name in ["timer", "other"] {
+            world.node(name).spawn_background(async |_| {
+                loop {
+                    tokio::time::sleep(SECOND).await;
+                }
+            });
+        }
+        count_under_a_lock(world);
+    });
+}
+
+#[test]
+fn spawned_task_keeps_its_loom_atomic_until_it_is_dropped() {
+    struct Ticks(AtomicU32);
+
+    impl Drop for Ticks {
+        fn drop(&mut self) {
+            self.0.store(0, Ordering::Relaxed);
+        }
+    }
+
+    Model::new().faults(0).preemptions(1).check(|world| {
+        for seconds in [2, 3] {
+            world.node("web").spawn(async move |node| {
+                node.sleep(seconds * SECOND).await;
+                Ok(())
+            });
+        }
+        tokio::spawn(async {
+            let ticks = Ticks(AtomicU32::new(0));
+            for tick in 1.. {
+                ticks.0.store(tick, Ordering::Relaxed);
+                tokio::time::sleep(SECOND).await;
+                assert_eq!(ticks.0.load(Ordering::Relaxed), tick);
+            }
+        });
+    });
+}
+
 /// Counts under a write lock in a loom atomic, and returns the report.
 fn count_with_loom(tasks: u32, is_random: bool) -> Report {
     let report = Model::new().time_limit(SECOND / 2).verdict(move |world| {

@@ -159,17 +159,18 @@ impl Runner {
     /// Runs one execution with coroutines.
     pub(super) fn run_once(&self, chooser: Chooser) -> Result<Run, Halt> {
         let (setup, coroutines) = (Rc::clone(&self.setup), Rc::clone(&self.coroutines));
-        let execute = move || coroutines.execute(&setup, chooser);
+        let totals = Rc::clone(&self.totals);
+        let execute = move || totals.add(&coroutines.execute(&setup, chooser));
         if self.engine == Engine::Coroutines {
-            return self.totals.add(&execute());
+            return execute();
         }
 
-        let execution = Rc::new(Cell::new(None));
-        let output = Rc::clone(&execution);
+        // The execution is dropped within loom, because its spawned tasks may own loom's types.
+        let outcome = Rc::new(Cell::new(None));
+        let output = Rc::clone(&outcome);
         let hosted = loom_threads::host(move || output.set(Some(execute())));
         hosted.or_else(|stop| halt(stop, String::new(), None))?;
-        self.totals
-            .add(&*execution.take().ok_or(Halt::BlocksInLoom)?)
+        outcome.take().ok_or(Halt::BlocksInLoom)?
     }
 
     pub(super) fn blocks_in_loom(&self) -> Failure {
