@@ -331,6 +331,7 @@ fn a_resource_at_rest_is_small() {
     println!("additional bytes [peak, afterward] of a lock that moves to a new member: {moved:?}");
     assert!(unknown[1] <= cached[1], "{unknown:?}");
     assert!(moved[0] <= 600 && moved[1] <= 80, "{moved:?}");
+    assert!(cached[0] <= 300, "{cached:?}");
     assert!(left <= 200, "{left}");
     assert!(once <= 250, "{once}");
     assert!(held.iter().all(|&bytes| bytes <= 400), "{held:?}");

@@ -241,6 +241,15 @@ impl<T: ResourceType> Owner<T> {
         self.recovery.is_changing_root() || self.is_inactive()
     }
 
+    /// Returns `true` if the owner has so few loans and claims that each input may compact it.
+    pub(crate) fn is_cheap_to_compact(&self) -> bool {
+        const ENTRIES_MAX: usize = 8;
+
+        let succession = self.recovery.succession.as_ref();
+        let claims = succession.map_or(0, |succession| succession.claims.len());
+        claims <= ENTRIES_MAX && self.loans().nth(ENTRIES_MAX).is_none()
+    }
+
     /// Returns the compact form of the ledger if it is not in use. Returns `None` if there is a
     /// hold, if a recall or a request for credit or fencing tokens is pending, or if the owner can
     /// be evicted instead.

@@ -81,10 +81,6 @@ impl<T: ResourceType> AnyTable for Table<T> {
         match self.find_or_create(from, &item, &is_created) {
             Ok(resource) => {
                 let is_claim = matches!(item.message, Message::Claim(_) | Message::Claimed(_));
-                let ends_use = matches!(
-                    item.message,
-                    Message::Return { .. } | Message::Unwant { .. }
-                );
                 let is_waiting =
                     resource.on_message(now, from, item.message, may_have, item.let_go)?;
                 if is_waiting {
@@ -98,7 +94,7 @@ impl<T: ResourceType> AnyTable for Table<T> {
                 }
 
                 let is_first_request = is_created.get() && is_request;
-                if is_claim || is_first_request || (ends_use && self.has_many_live()) {
+                if is_claim || is_first_request || (!is_waiting && self.is_surplus(&resource)) {
                     // Compact the resource right away. Most resources are requested once and then
                     // stay with that debtor, and a burst outpaces the sweeps.
                     self.compact_again(self.shard(&item.key), SmallVec::from([resource]));

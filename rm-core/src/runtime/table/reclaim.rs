@@ -76,7 +76,7 @@ const VISITS_AT_SWEEP: usize = 256;
 /// resources.
 const LIVE_FEW: u64 = 16;
 
-/// The number of live resources from which a resource is compacted as soon as a debtor has used it.
+/// The number of live resources from which a resource is compacted after each message.
 /// Compacting many resources later would scatter them over a heap that then cannot shrink.
 const LIVE_MANY: u64 = 2_048;
 
@@ -165,9 +165,10 @@ impl<T: ResourceType> Table<T> {
         }
     }
 
-    pub(super) fn has_many_live(&self) -> bool {
+    /// Returns `true` if many resources are live, and no handle needs `resource` to be one of them.
+    pub(super) fn is_surplus(&self, resource: &Arc<Resource<T>>) -> bool {
         // Relaxed: an exact count is not needed.
-        self.live.load(Ordering::Relaxed) >= LIVE_MANY
+        self.live.load(Ordering::Relaxed) >= LIVE_MANY && Arc::strong_count(resource) <= 2
     }
 
     /// Runs one eviction sweep. Returns `true` if any credit was used or transferred since the
@@ -463,7 +464,9 @@ impl<T: ResourceType> Table<T> {
             let is_unused = usage.used != Use::Now;
             (
                 is_unused && may_evict && owner.is_idle(),
-                owner.compact().filter(|_| is_unused),
+                (is_unused && owner.is_cheap_to_compact())
+                    .then(|| owner.compact())
+                    .flatten(),
                 *age,
             )
         });
