@@ -167,10 +167,9 @@ impl<T: ResourceType> Plan<T> {
             changes_lease: kind == Kind::Standalone && random.percent(50),
             // Draw the batch size from a clone of the generator, so that later random values are
             // unaffected.
-            batch: if random.clone().percent(50) {
-                1
-            } else {
-                1 << 12
+            batch: match random.clone().percent(50) {
+                true => 1,
+                false => 1 << 12,
             },
         }
     }

@@ -12,6 +12,7 @@ use rm_rwlock::RwLockType;
 use super::network::Clock;
 
 /// Something that a domain has passed to a session.
+#[expect(clippy::large_enum_variant, reason = "most outputs are items")]
 pub(super) enum Output {
     Item(Item),
     ClaimsSaid { epoch: u32 },

@@ -120,15 +120,16 @@ impl Server {
     pub(super) fn work(&mut self, network: &mut Network) {
         // Batches take CPU time, but no round trip.
         let now = network.now();
-        self.lender.on_tick(now);
-        while !self.lender.is_active() && self.lender.missing().next().is_none() {
+        loop {
             self.lender.on_tick(now);
-        }
-        self.domain.on_deadline(now);
-
-        for id in self.view().members().iter().map(Member::id) {
-            while let Some(body) = self.lender.say(now, id) {
-                self.send(Address::Member(id), body, network);
+            self.domain.on_deadline(now);
+            for id in self.view().members().iter().map(Member::id) {
+                while let Some(body) = self.lender.say(now, id) {
+                    self.send(Address::Member(id), body, network);
+                }
+            }
+            if self.lender.next_tick().is_none_or(|due| due > now) {
+                break;
             }
         }
 

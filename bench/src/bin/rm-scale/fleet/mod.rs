@@ -172,13 +172,17 @@ impl Fleet {
     /// Returns the round trips until every root has confirmed all claims, and withholds nothing.
     fn change_view(&mut self, members: Vec<Member>) -> u64 {
         self.publish(members);
-        self.run_until(|fleet| {
+        let round_trips = self.run_until(|fleet| {
             let (now, epoch) = (fleet.network.now(), fleet.view.epoch());
             let has_recovered =
                 |server: &Server| server.lender.is_active() && server.lender.grace(now).is_zero();
             fleet.servers.iter().all(has_recovered)
                 && fleet.clients.iter().all(|client| client.has_claimed(epoch))
-        })
+        });
+
+        // The borrower lists of the new view belong to its cost.
+        self.pass(Duration::from_secs(2));
+        round_trips
     }
 
     fn publish(&mut self, members: Vec<Member>) {
