@@ -429,8 +429,10 @@ mod tests {
                     acks.push(part);
                 }
             }
-            for part in acks.into_iter().filter(|_| arrives()) {
-                sender.on_ack(id, 0, part, false);
+            for part in acks {
+                if arrives() {
+                    sender.on_ack(id, 0, part, false);
+                }
             }
         }
         panic!("the report never arrives with seed {seed}");
