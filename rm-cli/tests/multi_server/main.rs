@@ -2,6 +2,8 @@
 
 #[cfg(feature = "etcd")]
 mod cluster;
+#[cfg(feature = "etcd")]
+mod connections;
 #[cfg(all(feature = "etcd", feature = "http"))]
 mod http_cluster;
 #[cfg(all(feature = "etcd", feature = "http"))]

@@ -18,13 +18,13 @@ use rustix::process::Signal;
 use tokio::runtime::Runtime;
 
 /// A lease that outlasts every test, so that no loss is caused by its expiry.
-const LONG: &str = "300s";
+pub(crate) const LONG: &str = "300s";
 /// A lease under which members are soon suspended without etcd.
 const SHORT: &str = "5s";
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const REPORT: &str = "another lock service answers";
 
-fn until(what: &str, mut condition: impl FnMut() -> bool) {
+pub(crate) fn until(what: &str, mut condition: impl FnMut() -> bool) {
     let started = Instant::now();
     while !condition() {
         assert!(started.elapsed() < TIMEOUT, "never: {what}");
@@ -32,14 +32,14 @@ fn until(what: &str, mut condition: impl FnMut() -> bool) {
     }
 }
 
-fn member(etcd: &Etcd, name: &str, lease: &str, more: &[&str]) -> Daemon {
+pub(crate) fn member(etcd: &Etcd, name: &str, lease: &str, more: &[&str]) -> Daemon {
     let coordinator = format!("--coordinator=etcd={}", etcd.endpoint());
     Daemon::start_with(&[&[&*coordinator, "--name", name, "--lease", lease], more].concat())
 }
 
 /// A cluster of the members `a` and `b`.
 pub(crate) struct Pair {
-    a: Daemon,
+    pub(crate) a: Daemon,
     pub(crate) b: Daemon,
     etcd: Etcd,
     pub(crate) proxy: Proxy,
@@ -127,7 +127,7 @@ fn state_of(runtime: &Runtime, address: &str) -> Option<MembersView> {
     })
 }
 
-fn is_active(runtime: &Runtime, server: &Daemon, members: usize) -> bool {
+pub(crate) fn is_active(runtime: &Runtime, server: &Daemon, members: usize) -> bool {
     state_of(runtime, &server.address).is_some_and(|state| {
         let count = state.view.map(|view| view.members().len());
         state.standing == NodeState::Active && count == Some(members)
