@@ -75,7 +75,10 @@ impl Inbox {
 
     /// Takes the next packet. Returns `None` if there is none, or if `accepts` rejects it.
     pub(super) fn next_if(&mut self, accepts: impl FnOnce(&Packet) -> bool) -> Option<Packet> {
-        let next = self.remove(0).or_else(|| self.decode())?;
+        let next = match self.packets.is_empty() {
+            true => self.decode()?,
+            false => self.remove(0)?,
+        };
         if !accepts(&next.packet) {
             self.ahead_bytes += next.bytes;
             self.packets.push_front(next);
@@ -143,19 +146,24 @@ impl Inbox {
         self.may_decode
     }
 
-    /// Decodes the next packet of `input`, and estimates its memory size.
+    /// Decodes the next packet of `input`, and estimates its memory size. A packet is large, and
+    /// inlining saves several copies of it.
+    #[inline(always)]
     fn decode(&mut self) -> Option<BufferedPacket> {
-        if !self.may_decode {
+        if !std::mem::take(&mut self.may_decode) {
             return None;
         }
 
         let before = self.input.len();
-        let packet = self.codec.decode(&mut self.input).unwrap_or_else(|error| {
-            self.failure = Some(InputFailure::Violation(error.to_string()));
-            None
-        });
-        self.may_decode = packet.is_some();
-        let packet = packet?;
+        let packet = match self.codec.decode(&mut self.input) {
+            Ok(Some(packet)) => packet,
+            Ok(None) => return None,
+            Err(error) => {
+                self.failure = Some(InputFailure::Violation(error.to_string()));
+                return None;
+            }
+        };
+        self.may_decode = !self.input.is_empty();
 
         let items = match &packet.body {
             Body::Data { items, .. } => items.len() * size_of::<Item>(),
