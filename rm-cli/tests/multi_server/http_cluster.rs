@@ -1,11 +1,13 @@
-//! Tests of the cluster-wide HTTP pages of one member, with a real etcd.
+//! Tests of the cluster-wide HTTP pages and the log of one member, with a real etcd.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use rm_net::testing::Etcd;
 use rm_test_support::cli::Daemon;
-use rm_test_support::cli::http::{self, get};
-use rm_test_support::process::{Running, TIMEOUT};
+use rm_test_support::cli::http::{self, get, request};
+use rm_test_support::process::{Lines, Running, TIMEOUT};
+use rm_test_support::proxy::Proxy;
+use rustix::process::Signal;
 use serde_json::Value;
 
 /// Polls `path` until the response satisfies `wanted`.
@@ -18,8 +20,16 @@ fn until(page: &str, path: &str, wanted: impl Fn(&Value) -> bool) -> Value {
             return answer.json();
         }
         assert!(Instant::now() < end, "{path} stays at {answer:?}");
-        std::thread::sleep(std::time::Duration::from_millis(50));
+        std::thread::sleep(Duration::from_millis(50));
     }
+}
+
+/// Waits until the member at `page` is ready in a cluster of two.
+fn until_ready_pair(page: &str) {
+    until(page, "/status", |status| {
+        let count = status["cluster"]["members"].as_array().map_or(0, Vec::len);
+        count == 2 && status["ready"] == true
+    });
 }
 
 fn names(list: &Value) -> Vec<&str> {
@@ -47,10 +57,7 @@ fn each_member_shows_cluster_wide_locks_and_waits_and_names_unresponsive_members
     let members: Vec<(Daemon, String)> = ["a", "b"].map(member).into();
     let (first, page) = &members[0];
     for (_, page) in &members {
-        until(page, "/status", |status| {
-            let count = status["cluster"]["members"].as_array().map_or(0, Vec::len);
-            count == 2 && status["ready"] == true
-        });
+        until_ready_pair(page);
     }
     // Use enough locks that each member manages some of them.
     let wanted: Vec<String> = (0..16).map(|number| format!("x{number:02}")).collect();
@@ -88,9 +95,32 @@ fn each_member_shows_cluster_wide_locks_and_waits_and_names_unresponsive_members
     }
 
     let (second, _) = &members[1];
-    second.signal(rustix::process::Signal::STOP);
+    second.signal(Signal::STOP);
     // The first member's locks are still listed. By now, that member may also have taken over the
     // remaining locks.
     let told = until(page, path, |told| told["silent"][0] == "b");
     assert!(!names(&told).is_empty(), "{told}");
+}
+
+#[test]
+fn member_that_hears_of_its_own_departure_logs_no_eviction() {
+    let Some(etcd) = Etcd::start() else {
+        return;
+    };
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let proxy = runtime.block_on(Proxy::to(&etcd.endpoint()));
+    let direct = format!("--coordinator=etcd={}", etcd.endpoint());
+    let proxied = format!("--coordinator=etcd={}", proxy.endpoint);
+    let _staying = Daemon::start_with(&[&direct, "--name=a"]);
+    let mut leaving = Daemon::start_with_stderr(&[&proxied, "--name=b", "--http=127.0.0.1:0"]);
+    let page = http::page(&leaving);
+    until_ready_pair(&page);
+
+    let log = Lines::of(leaving.child.stderr.take().expect("piped"));
+    assert_eq!(request(&page, "PUT", "/log", "", "warn").status, 200);
+
+    // The view without `b` now reaches `b` from `a` first.
+    proxy.set_delays(Duration::ZERO, Duration::from_millis(200));
+    leaving.signal(Signal::TERM);
+    assert_eq!(log.find("evicted"), None);
 }

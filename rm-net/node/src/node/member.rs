@@ -89,8 +89,7 @@ pub(crate) struct ClusterMember {
     states: watch::Receiver<State>,
     registration: Mutex<Option<RegisteredLender>>,
     recording: watch::Sender<Recording>,
-    /// Set when the member is leaving and saving its per-resource state, so that no new lender is
-    /// started.
+    /// Set when the member gives up its membership, so that no new lender is started.
     is_retired: AtomicBool,
 }
 
@@ -286,7 +285,10 @@ impl ClusterMember {
             if !was_member && !view.has(registration.me) {
                 registration.server.observe(view);
             } else if registration.server.adopt(view) == Adopted::Evicted {
-                tracing::warn!(target: LOG_TARGET, %view, "evicted: this node discards its ledgers and registers again");
+                // Another member can report this node's own departure before the coordinator does.
+                if !self.is_retired.load(Ordering::Acquire) {
+                    tracing::warn!(target: LOG_TARGET, %view, "evicted: this node discards its ledgers and registers again");
+                }
                 self.end_registration();
             }
             // Update the borrower after the lender. This guarantees that when a debtor learns of a
@@ -391,8 +393,7 @@ impl ClusterMember {
                 None => true,
             };
 
-            self.retire_if_last();
-            self.coordinator.leave().await == Departure::Told && is_handed_over
+            self.retire().await == Departure::Told && is_handed_over
         };
         tokio::time::timeout(within, left).await.unwrap_or(false)
     }
@@ -400,8 +401,15 @@ impl ClusterMember {
     /// Gives up the membership immediately, so that the other members do not have to wait for a
     /// timeout.
     pub(crate) async fn resign(&self, within: Duration) {
-        self.retire_if_last();
-        let _ = tokio::time::timeout(within, self.coordinator.leave()).await;
+        let _ = tokio::time::timeout(within, self.retire()).await;
+    }
+
+    /// Gives up the membership permanently, and waits for the coordinator's confirmation.
+    async fn retire(&self) -> Departure {
+        // Release pairs with the acquires in `follow`, which would otherwise start a new lender.
+        self.is_retired.store(true, Ordering::Release);
+        self.keep_ledgers_if_last();
+        self.coordinator.leave().await
     }
 
     /// Waits until `lender` is no longer the root of any resource and the other members have taken

@@ -1,7 +1,6 @@
 //! Shuts down the last member of a cluster. That member saves its ledgers (per-resource state) to
 //! disk, because no other member can take them over.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rm_core::runtime::Scope;
@@ -38,14 +37,12 @@ impl ClusterMember {
 
     /// If the view has no other member, stops the lender and retains its ledgers so that they can
     /// be written to disk.
-    pub(super) fn retire_if_last(&self) {
+    pub(super) fn keep_ledgers_if_last(&self) {
         let Some(registration) = self.registration() else {
             return;
         };
         let view = registration.server.view();
         if view.is_none_or(|view| view.members().len() == 1) {
-            // Release pairs with the acquire in `follow`, which would otherwise start a new lender.
-            self.is_retired.store(true, Ordering::Release);
             self.keep_ledgers(&registration);
         }
     }
