@@ -144,6 +144,13 @@ pub(crate) async fn run(
             (DrainStatus::Listed, _) => Some(LocksLeft::of_stopped(&args.node)),
             // The server is still running, because its session is open.
             (DrainStatus::Left(_) | DrainStatus::Gone, None) => None,
+            // The remaining member's evidence is incomplete until it serves the new view.
+            (DrainStatus::Left(other), Some(false))
+                if other.standing == NodeState::Gathering
+                    && status.as_ref().is_some_and(cannot_confirm) =>
+            {
+                None
+            }
             (end, Some(is_confirmed)) => {
                 let clean = is_confirmed
                     || status
@@ -181,7 +188,12 @@ fn looks_clean(last: &StatusView, end: &DrainStatus) -> bool {
             loans == 0 && holds == 0 && last.grace.is_zero()
         }
     };
-    is_clean && SILENT_RELEASES.contains(&last.software.as_str())
+    is_clean && cannot_confirm(last)
+}
+
+/// Returns `true` if the server's release does not confirm a drain.
+fn cannot_confirm(server: &StatusView) -> bool {
+    SILENT_RELEASES.contains(&server.software.as_str())
 }
 
 /// Returns an event that lists the objects on the server `node`. Returns `None` if the server has
@@ -303,7 +315,7 @@ impl DrainEvent {
             }
             Self::Drained { node, last, .. } => format!(
                 "{}: stopped or became unreachable without confirming the drain (last seen: {}); \
-                 locks that are still in use expire with their leases",
+                 locks that are still in use may expire with their leases",
                 escape_text(node),
                 last.as_ref()
                     .map_or_else(|| "no status".into(), LocksLeft::counts)

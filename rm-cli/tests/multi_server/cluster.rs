@@ -10,6 +10,8 @@ use rm_test_support::process::{Running, TIMEOUT, code, finish, stderr, stdout};
 use rustix::process::Signal;
 use serde_json::Value;
 
+use crate::other_services::{LONG, Pair, until};
+
 /// A cluster of three servers, each of which has all three in its membership view.
 struct Cluster {
     servers: Vec<Daemon>,
@@ -426,6 +428,21 @@ fn drained_server_leaves_and_held_locks_survive() {
     assert_ne!(holder.end().code(), Some(113), "the holder lost its locks");
     let free = cluster.servers[1].run(&["lock", "-w", "20", "lock/3", "--", "true"]);
     assert_eq!(code(&free), Some(0), "{}", stderr(&free));
+}
+
+#[test]
+fn drain_counts_the_loans_that_are_not_handed_over_yet() {
+    let Some(pair) = Pair::start(LONG) else {
+        return;
+    };
+    let _holder = pair.b.hold(&[&pair.lock_of("b", 0)], "read line");
+    pair.a.signal(Signal::STOP);
+
+    let _drain = Running::start(pair.b.rmctl(&["drain", "b"]));
+    let status = || objects(&pair.b.run(&["--json", "status"])).remove(0);
+    until("b has given up the lock", || status()["resources"] == 0);
+
+    assert_eq!(status()["counters"]["loans"], 1);
 }
 
 #[test]

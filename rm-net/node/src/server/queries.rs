@@ -8,8 +8,8 @@ use std::time::Duration;
 use rm_core::error::LostReason;
 use rm_core::id::{Incarnation, NodeId, Order, PeerId, ResourceKey};
 use rm_core::inspect::{
-    Answer, EDGES_MAX, ENTRIES_MAX, Entry, EntryKind, NodeRef, NodeRole, Query, ResourceView,
-    StatusView,
+    Answer, EDGES_MAX, ENTRIES_MAX, Entry, EntryKind, NodeRef, NodeRole, NodeState, Query,
+    ResourceView, StatusView,
 };
 use rm_core::policy::Decision;
 use rm_core::runtime::{Domain, Host as _};
@@ -217,10 +217,15 @@ impl Server {
     }
 
     pub(crate) fn status(&self, domain: &Domain) -> StatusView {
-        let totals = domain.totals();
+        // A member that is leaving remains responsible for a loan until the new root has it.
+        let members = self.members();
+        let mut totals = domain.totals();
+        if members.standing == NodeState::Leaving {
+            totals.loans += self.lender().map_or(0, |lender| lender.moving_loans());
+        }
+
         let now = self.context.now();
         let sessions = self.sessions().len();
-        let members = self.members();
         let view_epoch = members.view.as_ref().map_or(0, |view| view.epoch());
         let mut counters = totals_by_name(&totals);
         counters.extend(self.context.operators.counters());
