@@ -163,6 +163,20 @@ fn client(value_bytes: usize) -> (Domain, Arc<Narrow>) {
     (client, host)
 }
 
+/// Delivers a debtor's request to read a lock.
+fn lend(creditor: &Domain, number: usize) {
+    let want = Message::Want(Want {
+        order: order(),
+        version: Version(1),
+        level: Opaque::of(&READ),
+        try_only: false,
+        deadline: None,
+        note: None,
+    });
+    let delivered = creditor.deliver(DEBTOR, item(number, want));
+    delivered.expect("a correct debtor");
+}
+
 /// Simulates a server restart by connecting the client to a new server process.
 fn restart(client: &Domain) {
     let (second, root) = view(2);
@@ -232,6 +246,26 @@ fn after_a_restart_locks_are_claimed_in_batches_and_held_locks_first() {
     host.wait();
     client.on_deadline(host.now());
     assert_eq!(client.next_deadline(), None, "nothing is left to do");
+}
+
+#[test]
+fn relay_claims_held_locks_and_then_lent_locks_before_idle_ones() {
+    let (relay, host) = client(0);
+    let lent = [11, 97, 153, 208, 299];
+    lent.iter().for_each(|&number| lend(&relay, number));
+    let _hold = Held::try_cached(lock(&relay, 42), &READ, None, None).expect("cached credit");
+    host.hear();
+
+    restart(&relay);
+    let said = host.hear();
+    let claimed: Vec<_> = claims(&said).into_iter().map(|(key, _)| key).collect();
+    assert_eq!(*claimed[0], key(42));
+    for number in lent {
+        assert!(
+            claimed[1..=lent.len()].contains(&&key(number)),
+            "{claimed:?}"
+        );
+    }
 }
 
 #[test]
@@ -340,16 +374,7 @@ fn new_rules_revoke_forbidden_loans_in_batches() {
         grace: false,
     });
     for number in 0..LOCKS {
-        let want = Message::Want(Want {
-            order: order(),
-            version: Version(1),
-            level: Opaque::of(&READ),
-            try_only: false,
-            deadline: None,
-            note: None,
-        });
-        let delivered = root.deliver(DEBTOR, item(number, want));
-        delivered.expect("a correct debtor");
+        lend(&root, number);
     }
     host.hear();
     host.generation.store(1, Ordering::Relaxed);

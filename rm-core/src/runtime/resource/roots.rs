@@ -17,6 +17,7 @@ use crate::id::{PeerId, ResourceKey};
 use crate::owner::Owner;
 use crate::resource::{Lending, ResourceType};
 use crate::runtime::context::DomainContext;
+use crate::runtime::routing::connect_queue::Urgency;
 use crate::runtime::routing::routes::{Adoption, Connect, CreditorLink, OpenClaim};
 use crate::sync::Ordering;
 use crate::time::Time;
@@ -48,12 +49,12 @@ impl<T: ResourceType> Resource<T> {
         }
 
         let inner = self.lock();
-        let is_used = inner.is_used();
+        let urgency = inner.urgency();
         let is_disconnected = inner.is_disconnected();
         self.unlock(inner);
 
         if is_disconnected {
-            link.connects.add(self.own.clone(), is_used);
+            link.connects.add(self.own.clone(), urgency);
         }
     }
 
@@ -126,7 +127,7 @@ impl<T: ResourceType> Resource<T> {
 
             // Without a session to the new root, `enqueue` adds the resource once there is one.
             if let Some(link) = routes.find(self.kind_id(), &self.key) {
-                link.connects.add(self.own.clone(), inner.is_used());
+                link.connects.add(self.own.clone(), inner.urgency());
             }
         });
     }
@@ -168,9 +169,15 @@ impl<T: ResourceType> ResourceState<T> {
         !self.owner.is_root() && self.owner.creditor().is_none()
     }
 
-    /// Returns `true` if the resource has a holder or a waiter. The fast path must be closed.
-    fn is_used(&self) -> bool {
-        self.owner.holds().next().is_some() || self.owner.waiting().next().is_some()
+    /// Returns how urgently the resource must be connected. The fast path must be closed.
+    fn urgency(&self) -> Urgency {
+        if self.owner.holds().next().is_some() || self.owner.waiting().next().is_some() {
+            Urgency::Used
+        } else if self.owner.loans().next().is_some() {
+            Urgency::Lent
+        } else {
+            Urgency::Idle
+        }
     }
 
     /// Connects the resource if it is unconnected and a session with its root exists. If `over` is

@@ -16,11 +16,21 @@ pub(in crate::runtime) struct ConnectQueue<R> {
     pub(super) claims: AtomicU64,
 }
 
+/// The use of a queued resource, from the most to the least urgent. A loan is not renewed until its
+/// claim is confirmed, so the loans at the end of a long queue may expire.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::runtime) enum Urgency {
+    /// The resource has a holder or a waiter.
+    Used,
+    /// A relay has lent the credit, so a debtor may hold it.
+    Lent,
+    /// The credit is only cached.
+    Idle,
+}
+
 struct ConnectList<R> {
-    /// Resources with a holder or a waiter.
-    used: VecDeque<R>,
-    /// Resources that only have cached credit.
-    unused: VecDeque<R>,
+    /// One queue for each [`Urgency`].
+    queues: [VecDeque<R>; 3],
     /// Whether the job that connects the queued resources has started and not yet finished.
     is_job_running: bool,
     /// The number of table scans that are still adding resources to this queue.
@@ -30,11 +40,16 @@ struct ConnectList<R> {
     queued_epoch: Option<u32>,
 }
 
+impl<R> ConnectList<R> {
+    fn is_empty(&self) -> bool {
+        self.queues.iter().all(VecDeque::is_empty)
+    }
+}
+
 impl<R> Default for ConnectQueue<R> {
     fn default() -> Self {
         let list = ConnectList {
-            used: VecDeque::new(),
-            unused: VecDeque::new(),
+            queues: Default::default(),
             is_job_running: false,
             scans: 0,
             queued_epoch: None,
@@ -47,11 +62,8 @@ impl<R> Default for ConnectQueue<R> {
 }
 
 impl<R> ConnectQueue<R> {
-    pub(in crate::runtime) fn add(&self, resource: R, is_used: bool) {
-        let mut list = self.list.lock();
-        let ConnectList { used, unused, .. } = &mut *list;
-        let queue = if is_used { used } else { unused };
-        queue.push_back(resource);
+    pub(in crate::runtime) fn add(&self, resource: R, urgency: Urgency) {
+        self.list.lock().queues[urgency as usize].push_back(resource);
     }
 
     /// Registers the start of a scan of the resource tables that adds resources to this queue.
@@ -75,15 +87,14 @@ impl<R> ConnectQueue<R> {
     /// there is work and no job is running.
     pub(in crate::runtime) fn begin(&self) -> bool {
         let mut list = self.list.lock();
-        let has_work =
-            list.queued_epoch.is_some() || !list.used.is_empty() || !list.unused.is_empty();
+        let has_work = list.queued_epoch.is_some() || !list.is_empty();
         has_work && !core::mem::replace(&mut list.is_job_running, true)
     }
 
-    /// Takes the next resource, preferring those in use.
+    /// Takes the most urgent resource.
     pub(in crate::runtime) fn next(&self) -> Option<R> {
         let mut list = self.list.lock();
-        list.used.pop_front().or_else(|| list.unused.pop_front())
+        list.queues.iter_mut().find_map(VecDeque::pop_front)
     }
 
     /// Ends the job that connects the queued resources, if it is done. It is done when the queue is
@@ -98,7 +109,7 @@ impl<R> ConnectQueue<R> {
         // A claim counts only once it is answered, because it may have to be sent again. Acquire
         // pairs with the release when the last claim is answered.
         let has_claims = !is_over && self.claims.load(Ordering::Acquire) > 0;
-        if has_claims || !list.used.is_empty() || !list.unused.is_empty() {
+        if has_claims || !list.is_empty() {
             return None;
         }
 
@@ -134,7 +145,7 @@ mod tests {
         let queue = ConnectQueue::<u8>::default();
         queue.begin_listing();
         queue.begin_listing();
-        queue.add(1, true);
+        queue.add(1, Urgency::Used);
         queue.end_listing(7);
         assert!(queue.begin());
         assert_eq!(queue.finish(false), None, "one resource is not connected");

@@ -4,7 +4,7 @@
 //! [`connect_queue`] of resources to attach. [`node_event`] describes changes that affect many
 //! resources, and [`mismatch`] detects peers whose resource types differ from this node's.
 
-mod connect_queue;
+pub(super) mod connect_queue;
 pub(super) mod fragments;
 pub(super) mod lease_deadline;
 pub(super) mod mismatch;
