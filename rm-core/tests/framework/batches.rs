@@ -16,6 +16,7 @@ use rm_core::owner::Settings;
 use rm_core::resource::ResourceType as _;
 use rm_core::runtime::{Domain, DomainSettings, Handle, Held, Host, LeaseDeadline, Role};
 use rm_core::session::packet::Item;
+use rm_core::session::sequence::IN_FLIGHT;
 use rm_core::time::Time;
 use rm_core::value::{Value, ValueState};
 use rm_core::view::{Member, MemberState, RootId, View};
@@ -132,16 +133,28 @@ fn lock(domain: &Domain, number: usize) -> Handle<RwLockType> {
 
 /// Creates a client that caches many locks of one server, each with a value of `value_bytes` bytes.
 fn client(value_bytes: usize) -> (Domain, Arc<Narrow>) {
+    client_with(
+        LOCKS,
+        value_bytes,
+        Arc::new(LeaseDeadline::until(Time::MAX)),
+    )
+}
+
+fn client_with(
+    locks: usize,
+    value_bytes: usize,
+    lease: Arc<LeaseDeadline>,
+) -> (Domain, Arc<Narrow>) {
     let (client, host) = domain(Role::Debtor);
     let (first, root) = view(1);
     assert!(client.adopt(&first).is_some());
-    client.on_root_up(root, FORMER, Arc::new(LeaseDeadline::until(Time::MAX)));
+    client.on_root_up(root, FORMER, lease);
     let value = Value {
         version: 1,
         state: ValueState::Sure,
         bytes: vec![7; value_bytes].into(),
     };
-    for number in 0..LOCKS {
+    for number in 0..locks {
         let grant = Message::Grant(Grant {
             loan: LoanId {
                 epoch: 1,
@@ -309,6 +322,52 @@ fn outstanding_claims_are_limited_to_what_the_root_can_answer() {
         said.extend(host.hear());
     }
     assert_eq!(claims(&said).len(), LOCKS, "each lock is claimed once");
+}
+
+#[test]
+fn claims_of_idle_locks_form_no_backlog_in_the_session() {
+    let locks = IN_FLIGHT.items + 100;
+    let (client, host) = client_with(locks, 0, Arc::new(LeaseDeadline::until(Time::MAX)));
+    restart(&client);
+
+    let mut unanswered = 0;
+    for _ in 0..=locks / ROOM {
+        unanswered += claims(&host.hear()).len();
+        host.wait();
+        client.on_deadline(host.now());
+    }
+    assert_eq!(unanswered, IN_FLIGHT.items);
+}
+
+#[test]
+fn loan_keeps_its_deadline_while_claims_of_an_earlier_view_are_pending() {
+    let [early, late] = [100, 200].map(Time::from_nanos);
+    let lease = Arc::new(LeaseDeadline::until(early));
+    let (client, host) = client_with(LOCKS, 0, Arc::clone(&lease));
+
+    // A member joins, and confirms none of the loans that move to it.
+    let former = view(1).0.members()[0].clone();
+    let joined = Member {
+        name: "joined".into(),
+        reg: 2,
+        ..former.clone()
+    };
+    let view_of = |epoch, members| {
+        Arc::new(View::new(epoch, Duration::from_secs(15), members).expect("a view"))
+    };
+    client.adopt(&view_of(2, vec![former, joined.clone()]));
+
+    // The former member renews the other loans, and then leaves.
+    let stays = |&number: &usize| client.creditor_of(RwLockType::ID, &key(number)) == Some(FORMER);
+    let number = (0..LOCKS).find(stays).expect("half of the locks stay");
+    assert!(lease.extend(late));
+    let hold = Held::try_cached(lock(&client, number), &READ, None, None).expect("cached credit");
+    client.adopt(&view_of(3, vec![joined]));
+
+    host.fake_host.clock.set(early);
+    assert!(hold.is_valid());
+    host.fake_host.clock.set(late);
+    assert!(!hold.is_valid());
 }
 
 #[test]

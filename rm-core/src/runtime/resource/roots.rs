@@ -216,7 +216,8 @@ impl<T: ResourceType> ResourceState<T> {
 
         if self.owner.has_claim() {
             let value_len = self.owner.value().map_or(0, |value| value.bytes.len());
-            self.open_claim = Some(Box::new(OpenClaim::new(Arc::clone(&link), value_len)));
+            let claim = OpenClaim::new(Arc::clone(&link), self.urgency(), value_len);
+            self.open_claim = Some(Box::new(claim));
         }
 
         // The new session's lease does not cover an orphaned loan until the root has confirmed it.

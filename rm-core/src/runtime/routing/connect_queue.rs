@@ -3,6 +3,7 @@
 
 use std::collections::VecDeque;
 
+use crate::session::sequence::IN_FLIGHT;
 use crate::sync::{AtomicU64, Mutex, Ordering};
 
 /// Maximum total size of the unanswered claims on one session. The answers have about the same
@@ -26,6 +27,18 @@ pub(in crate::runtime) enum Urgency {
     Lent,
     /// The credit is only cached.
     Idle,
+}
+
+impl Urgency {
+    /// Returns the bytes that a claim counts toward [`CLAIMS_BYTES_MAX`], without its value.
+    pub(super) const fn claim_weight(self) -> u64 {
+        match self {
+            Self::Used | Self::Lent => 1 << 10,
+            // A session sends in order. A backlog of these claims would delay the urgent claims of
+            // the next view, so they are limited to the messages of one round trip.
+            Self::Idle => CLAIMS_BYTES_MAX / IN_FLIGHT.items as u64,
+        }
+    }
 }
 
 struct ConnectList<R> {

@@ -27,17 +27,13 @@ use std::sync::{Arc, Weak};
 
 use smallvec::SmallVec;
 
-use super::connect_queue::ConnectQueue;
+use super::connect_queue::{ConnectQueue, Urgency};
 use super::lease_deadline::{EndedSessions, LeaseDeadline, SessionNumbers};
 use super::onward::OnwardLending;
 use crate::id::{PeerId, ResourceKey, TypeId};
 use crate::sync::{Mutex, Ordering};
 use crate::time::Time;
 use crate::view::{RootId, View};
-
-/// The fixed overhead of each claim in bytes. It counts toward the size limit for unanswered
-/// claims, along with the size of the claim's value.
-const CLAIM_WEIGHT: u64 = 1 << 10;
 
 /// The type-erased interface through which a creditor session accesses a resource.
 pub(in crate::runtime) trait Connect: Send + Sync {
@@ -75,8 +71,12 @@ pub(in crate::runtime) struct OpenClaim {
 
 impl OpenClaim {
     /// Registers a claim on `link` that carries a value of `value_bytes` bytes.
-    pub(in crate::runtime) fn new(link: Arc<CreditorLink>, value_bytes: usize) -> Self {
-        let weight = CLAIM_WEIGHT + value_bytes as u64;
+    pub(in crate::runtime) fn new(
+        link: Arc<CreditorLink>,
+        urgency: Urgency,
+        value_bytes: usize,
+    ) -> Self {
+        let weight = urgency.claim_weight() + value_bytes as u64;
         // Relaxed: slightly exceeding the limit is harmless.
         link.connects.claims.fetch_add(weight, Ordering::Relaxed);
         Self { link, weight }
@@ -138,9 +138,12 @@ pub(in crate::runtime) struct Routes {
     is_closed: bool,
 }
 
-/// The loans that move from one session to the same new root, and therefore share a lease.
+/// The loans that one view moves from one session to the same new root. They share a lease.
 #[derive(Debug)]
 struct OrphanGroup {
+    /// The epoch of that view. The loans that a later view moves may have a later deadline, on
+    /// which their holders rely.
+    epoch: u32,
     /// The number of the session over which the loans were borrowed.
     former_session: u64,
     new_root: RootId,
@@ -386,8 +389,10 @@ impl Routes {
         root: RootId,
         ended: &Arc<EndedSessions>,
     ) -> Arc<CreditorLink> {
-        let is_same =
-            |group: &&OrphanGroup| group.former_session == former.session && group.new_root == root;
+        let epoch = self.epoch();
+        let is_same = |group: &&OrphanGroup| {
+            group.epoch == epoch && group.former_session == former.session && group.new_root == root
+        };
         if let Some(group) = self.orphans.iter().find(is_same) {
             // The additional loan may have debtors that a relay's last scan did not find.
             group.link.onward.forget_debtors();
@@ -404,6 +409,7 @@ impl Routes {
         }
 
         self.orphans.push(OrphanGroup {
+            epoch,
             former_session: former.session,
             new_root: root,
             link: orphan.clone(),

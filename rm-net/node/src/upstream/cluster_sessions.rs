@@ -422,6 +422,8 @@ impl ClusterSessions {
         self.context.node_state.set_epoch(view.epoch());
         if domain.adopt(view).is_some() {
             tracing::info!(target: LOG_TARGET, %view, "adopted a new cluster view");
+            // Until a relay's next review, each moved loan limits the leases of all its debtors.
+            self.context.lease_review.notify_one();
         }
         self.context.node_state.set_adopted(view.epoch());
     }
