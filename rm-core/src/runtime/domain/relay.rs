@@ -17,12 +17,11 @@
 //! therefore ends only the proxy's loans under that lease.
 
 use core::time::Duration;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::Domain;
 use crate::id::{LoanId, PeerId, ResourceKey, TypeId};
-use crate::runtime::routing::routes::CreditorLink;
+use crate::runtime::routing::routes::{CreditorLink, LeaseReview};
 use crate::runtime::settings::Role;
 use crate::session::packet::Item;
 use crate::time::Time;
@@ -38,13 +37,6 @@ pub struct SavedDomain {
     pub last_loan: LoanId,
     /// The latest time until which any debtor's lease may be valid.
     pub promised: Time,
-}
-
-/// A lease whose credit is withheld, or was withheld until this review.
-struct AffectedLease {
-    link: Arc<CreditorLink>,
-    /// Whether the lease lags, or the host has [stopped lending](Domain::stop_lending) its credit.
-    is_at_risk: bool,
 }
 
 #[doc(hidden)]
@@ -106,22 +98,26 @@ impl Domain {
     ///
     /// Returns `true` if any credit is or was withheld. Only then does it visit the resources.
     pub fn review_leases(&self) -> bool {
-        let affected = self.update_withholding();
+        let mut affected = self.update_withholding();
+        if affected.is_empty() {
+            return false;
+        }
 
-        // The review locks resources, so it runs after the routes have been unlocked.
-        for AffectedLease { link, is_at_risk } in &affected {
-            if *is_at_risk {
-                link.onward.learn_debtors(|| self.review_loans(link));
-            } else {
-                self.review_loans(link);
+        // The review locks resources, so it runs after the routes have been unlocked. One pass
+        // serves all leases, because each view change adds several.
+        self.each(|table| table.review_loans(&mut affected));
+
+        for LeaseReview { link, scan } in affected {
+            if let Some(scan) = scan {
+                link.onward.learn_debtors(scan);
             }
         }
-        !affected.is_empty()
+        true
     }
 
     /// Decides for each lease whether its credit is withheld. Returns the leases whose credit is
     /// or was withheld.
-    fn update_withholding(&self) -> Vec<AffectedLease> {
+    fn update_withholding(&self) -> Vec<LeaseReview> {
         let mut routes = self.context().routes();
         let now = self.context().host.now();
         let promised = routes.promised;
@@ -147,8 +143,9 @@ impl Domain {
                 continue;
             }
 
+            let scan = is_at_risk.then(|| link.onward.begin_scan());
             let link = Arc::clone(link);
-            affected.push(AffectedLease { link, is_at_risk });
+            affected.push(LeaseReview { link, scan });
         }
         affected
     }
@@ -260,15 +257,10 @@ impl Domain {
             // If the lease has expired, this check records expiry as the reason for the loss.
             link.lease.is_good(self.context().host.now());
             link.lease.end();
-            self.review_loans(&link);
-        }
-    }
 
-    /// Applies the state of `link` to the resources. Returns the debtors that depend on its lease.
-    fn review_loans(&self, link: &Arc<CreditorLink>) -> BTreeSet<PeerId> {
-        let mut debtors = BTreeSet::new();
-        self.each(|table| table.review_loans(link, &mut debtors));
-        debtors
+            let mut ended = [LeaseReview { link, scan: None }];
+            self.each(|table| table.review_loans(&mut ended));
+        }
     }
 }
 

@@ -2,7 +2,6 @@
 //! and what depends on the lease.
 
 use core::time::Duration;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::transition::ClockPrecision;
@@ -10,7 +9,7 @@ use super::{Resource, ResourceState};
 use crate::id::{LoanId, PeerId};
 use crate::owner::Owner;
 use crate::resource::ResourceType;
-use crate::runtime::routing::routes::CreditorLink;
+use crate::runtime::routing::routes::{CreditorLink, LeaseReview};
 use crate::time::Time;
 
 impl<T: ResourceType> Resource<T> {
@@ -53,21 +52,22 @@ impl<T: ResourceType> Resource<T> {
             .unwrap_or_else(|| self.with_owner(needs))
     }
 
-    /// Applies any change in the state of the resource's lease. Then adds the debtors whose credit
-    /// was borrowed or claimed over `link` to `debtors`.
-    pub(in crate::runtime) fn review_loans(
-        &self,
-        link: &Arc<CreditorLink>,
-        debtors: &mut BTreeSet<PeerId>,
-    ) {
+    /// Applies any change in the state of the resource's lease. Then adds the resource's debtors to
+    /// the scan of each lease under which their credit was borrowed or claimed.
+    pub(in crate::runtime) fn review_loans(&self, leases: &mut [LeaseReview]) {
         // Avoid expanding a compact ledger that has no debtors to report.
         if self.read_compact(|compact| compact.owner().debtors()) == Some(0) {
             return;
         }
 
         self.input_unused(|inner, _| {
-            if inner.links().any(|own| Arc::ptr_eq(own, link)) {
-                debtors.extend(inner.owner.loans().map(|(debtor, _)| debtor));
+            for LeaseReview { link, scan } in leases {
+                if let Some(scan) = scan
+                    && inner.links().any(|own| Arc::ptr_eq(own, link))
+                {
+                    scan.found
+                        .extend(inner.owner.loans().map(|(debtor, _)| debtor));
+                }
             }
         });
     }

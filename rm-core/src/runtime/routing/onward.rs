@@ -30,6 +30,12 @@ struct DependentDebtors {
     generation: u64,
 }
 
+/// A search for the debtors that depend on one lease.
+pub(in crate::runtime) struct DebtorScan {
+    generation: u64,
+    pub(in crate::runtime) found: BTreeSet<PeerId>,
+}
+
 impl OnwardLending {
     pub(in crate::runtime) fn is_withheld(&self) -> bool {
         self.is_withheld.load(Ordering::Relaxed)
@@ -66,17 +72,20 @@ impl OnwardLending {
         dependents.generation += 1;
     }
 
-    /// Records the debtors that `scan` finds, unless loans moved to this lease during the scan.
-    /// The credit must be withheld.
-    pub(in crate::runtime) fn learn_debtors(&self, scan: impl FnOnce() -> BTreeSet<PeerId>) {
-        let generation = self.dependents().generation;
+    /// Starts a search for the debtors that depend on the lease.
+    pub(in crate::runtime) fn begin_scan(&self) -> DebtorScan {
+        DebtorScan {
+            generation: self.dependents().generation,
+            found: BTreeSet::new(),
+        }
+    }
 
-        // The scan locks resources, which take this mutex, so the mutex must be free meanwhile.
-        let found = scan();
-
+    /// Records the debtors that `scan` has found, unless loans moved to this lease during the scan.
+    /// The credit must have been withheld throughout.
+    pub(in crate::runtime) fn learn_debtors(&self, scan: DebtorScan) {
         let mut dependents = self.dependents();
-        if dependents.generation == generation {
-            dependents.known = Some(found);
+        if dependents.generation == scan.generation {
+            dependents.known = Some(scan.found);
         }
     }
 

@@ -29,7 +29,7 @@ use smallvec::SmallVec;
 
 use super::connect_queue::{ConnectQueue, Urgency};
 use super::lease_deadline::{EndedSessions, LeaseDeadline, SessionNumbers};
-use super::onward::OnwardLending;
+use super::onward::{DebtorScan, OnwardLending};
 use crate::id::{PeerId, ResourceKey, TypeId};
 use crate::sync::{Mutex, Ordering};
 use crate::time::Time;
@@ -60,6 +60,13 @@ pub(in crate::runtime) struct CreditorLink {
     pub(in crate::runtime) held: HeldResource,
     /// At a relay, the debtors that depend on this lease.
     pub(in crate::runtime) onward: OnwardLending,
+}
+
+/// A lease whose state a relay applies to its resources.
+pub(in crate::runtime) struct LeaseReview {
+    pub(in crate::runtime) link: Arc<CreditorLink>,
+    /// The search for the lease's debtors, if the lease is at risk.
+    pub(in crate::runtime) scan: Option<DebtorScan>,
 }
 
 /// An unanswered claim.

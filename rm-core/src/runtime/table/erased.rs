@@ -20,7 +20,7 @@ use crate::runtime::context::transaction_state::TransactionState;
 use crate::runtime::request::hold_check::HoldState;
 use crate::runtime::resource::loans::Lent;
 use crate::runtime::routing::node_event::NodeEvent;
-use crate::runtime::routing::routes::{Connect, CreditorLink};
+use crate::runtime::routing::routes::{Connect, LeaseReview};
 use crate::runtime::stats::totals::Totals;
 use crate::session::packet::Item;
 use crate::time::Time;
@@ -170,9 +170,8 @@ pub(in crate::runtime) trait AnyLeases {
     fn needs(&self, creditor: PeerId) -> bool;
     /// Returns idle credit until a send queue is full. Returns `true` if no idle credit remains.
     fn return_idle(&self) -> bool;
-    /// Applies the state of `link` to a relay's resources, and collects the debtors that depend on
-    /// that link.
-    fn review_loans(&self, link: &Arc<CreditorLink>, debtors: &mut BTreeSet<PeerId>);
+    /// Applies the state of `leases` to a relay's resources, and collects each lease's debtors.
+    fn review_loans(&self, leases: &mut [LeaseReview]);
     /// Returns the ID of the loan under which this node has credit of the resource `key`.
     fn borrowed_loan(&self, key: &ResourceKey) -> Option<LoanId>;
     /// Returns the deadline of the lease that covers the loan `loan` to a relay's debtor.

@@ -18,7 +18,6 @@
 //! This file also returns idle credit on request, and saves and loads a relay's resources for a
 //! handover to its successor.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::Table;
@@ -31,7 +30,7 @@ use crate::owner::{CompactOwner, Owner};
 use crate::resource::{Lending, ResourceType};
 use crate::runtime::resource::Resource;
 use crate::runtime::resource::debtor_index::DebtorRelation;
-use crate::runtime::routing::routes::CreditorLink;
+use crate::runtime::routing::routes::LeaseReview;
 use crate::runtime::table::erased::AnyTable as _;
 use crate::session::packet::Item;
 use crate::sync::Mutex;
@@ -77,16 +76,17 @@ impl<T: ResourceType> AnyLeases for Table<T> {
         has_capacity && !has_orphans
     }
 
-    fn review_loans(&self, link: &Arc<CreditorLink>, debtors: &mut BTreeSet<PeerId>) {
+    fn review_loans(&self, leases: &mut [LeaseReview]) {
+        let creditors: Vec<_> = leases.iter().map(|lease| Some(lease.link.peer)).collect();
         let is_lent = |owner: &CompactOwner<T::Credit>| {
-            owner.creditor() == Some(link.peer) && owner.debtors() > 0
+            owner.debtors() > 0 && creditors.contains(&owner.creditor())
         };
 
-        // A compact resource must be expanded if it has lent credit from this session, because its
+        // A compact resource must be expanded if it has lent credit from such a session, because its
         // debtors depend on the lease too.
         for shard in &self.shards {
             for resource in self.live_or_expanded(shard, &is_lent) {
-                resource.review_loans(link, debtors);
+                resource.review_loans(leases);
             }
         }
     }
