@@ -460,7 +460,12 @@ impl Lender {
     /// a view change, it keeps granting the resources that it had before.
     #[must_use]
     pub fn is_granting(&self, now: Time) -> bool {
-        !self.is_over && now < self.good_until && self.history.has_recovered(now)
+        // A rolling restart waits for this result before it moves more resources.
+        let is_joining = self
+            .pending
+            .as_ref()
+            .is_some_and(|pending| pending.is_first);
+        !self.is_over && !is_joining && now < self.good_until && self.history.has_recovered(now)
     }
 
     /// Returns `true` if this lender is running, and is the resource's root in the current view.

@@ -34,6 +34,9 @@ pub(super) fn of(
     match members.standing {
         NodeState::Active => {}
         NodeState::Gathering if is_granting => {}
+        NodeState::Gathering if members.missing.is_empty() => {
+            reasons.push("it is restoring locks from the other members' reports".into());
+        }
         NodeState::Gathering => reasons.push(format!(
             "it is waiting for reports from other members: {} missing",
             members.missing.len()

@@ -36,6 +36,8 @@ pub(super) struct PendingActivation {
     lease: Duration,
     /// The time at which to restore the next batch of ledgers.
     pub(super) due: Time,
+    /// Whether the member has no earlier view in which it could lend.
+    pub(super) is_first: bool,
 }
 
 impl PendingActivation {
@@ -104,6 +106,7 @@ impl Lender {
         let Some(view) = self.view().cloned() else {
             return;
         };
+        let is_first = !self.history.has_recovered(now);
         self.closed.share(now, self.me, &view);
         self.close_non_borrowers(now);
 
@@ -130,6 +133,7 @@ impl Lender {
             peers: BTreeMap::new(),
             lease,
             due: now,
+            is_first,
         });
     }
 

@@ -397,3 +397,21 @@ fn last_claim_at_a_former_root_does_not_free_a_lock_that_has_moved() {
     cluster.pass(MOMENT);
     assert!(!cluster.is_free(&held));
 }
+
+#[test]
+fn joining_member_is_not_granting_until_it_has_restored_its_ledgers() {
+    let mut cluster = Cluster::new();
+    cluster.change_to(&[0]);
+    let session = cluster.connect(0, CLIENT);
+    for key in cluster.names_at(0, "many/", 8_000) {
+        cluster.borrow(session, &key);
+    }
+
+    cluster.change_to(&[0, 1]);
+    let now = cluster.network.now();
+    assert!(!cluster.lender(1).is_active(), "more batches remain");
+    assert!(!cluster.lender(1).is_granting(now));
+
+    (0..16).for_each(|_| cluster.exchange());
+    assert!(cluster.lender(1).is_granting(now));
+}
