@@ -44,8 +44,9 @@ fn the_page_yields_a_monitored_cluster_whose_holders_survive_maintenance() {
         return;
     };
     site.install();
-    // Three members, their etcd servers and two agents.
-    site.wait_for_metric("sum(up)", 8);
+    // Three members, their etcd servers and two agents. The jobs of Debian's default settings keep
+    // their last samples for five minutes.
+    site.wait_for_metric(r#"sum(up{job=~"rmd|etcd"})"#, 8);
     keys_are_private_and_the_group_can_lock(&site);
     site.wait_for_metric("sum(rmd_ready)", 5);
     site.wait_for_metric("count(ALERTS) or vector(0)", 0);
