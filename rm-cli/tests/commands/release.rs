@@ -340,6 +340,15 @@ fn draining_unknown_server_lists_the_members() {
     );
 }
 
+#[test]
+fn draining_a_member_through_a_relay_asks_for_its_endpoint() {
+    let root = Daemon::start_with(&["--name", "solo"]);
+    let relay = Daemon::start_with(&["--creditor", &root.address, "--name", "rack"]);
+    let output = relay.run(&["drain", "solo"]);
+    assert_eq!(code(&output), Some(75));
+    assert!(stderr(&output).contains("specify a member"), "{output:?}");
+}
+
 /// A custom type that names no modes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Quota;

@@ -128,6 +128,9 @@ impl Server {
         let members = view.as_ref().map_or(&[][..], |view| view.members());
         match members.iter().find(|member| member.name == node.as_bytes()) {
             Some(member) => elsewhere(member),
+            None if members.is_empty() => refused(&format!(
+                "this server is not {node} and lists no members: specify a member with --endpoints"
+            )),
             None => {
                 let names = members.iter().map(|member| readable(&member.name));
                 let names = names.collect::<Vec<_>>().join(", ");
