@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use rm_net::dlm::CounterError;
-use rm_net::{AcquireError, Client, ConnectError, LostReason, Node, NodeBuilder};
+use rm_net::{AcquireError, Client, ConnectError, LostReason, Node, NodeBuilder, RwLock};
 use rm_node::internal::ClientExt as _;
 use rm_test_support::net::{Cluster, connect, until, within};
 use rm_test_support::proxy::{Cable, Proxy};
@@ -226,6 +226,60 @@ async fn client_refuses_two_servers_with_the_same_name() {
         matches!(error, ConnectError::SeveralClusters { .. }),
         "{error}"
     );
+}
+
+/// Two services behind proxies. The second answers too late for a client that is connecting.
+async fn near_and_distant() -> ([Service; 2], [Proxy; 2]) {
+    let services = [Service::start().await, Service::start().await];
+    let near = Proxy::to(&services[0].endpoint()).await;
+    let distant = Proxy::to(&services[1].endpoint()).await;
+    distant.set_delays(Duration::from_millis(500), Duration::ZERO);
+    (services, [near, distant])
+}
+
+async fn relay_of([first, second]: &[Proxy; 2]) -> Node {
+    let relay = Node::builder().listen("127.0.0.1:0").lease(LEASE);
+    let relay = relay.creditor(&first.endpoint).creditor(&second.endpoint);
+    relay.start().await.expect("started")
+}
+
+/// Waits until `lock` is lost, or cannot be acquired at all.
+async fn assert_cannot_keep(lock: RwLock) {
+    match lock.write().timeout(Duration::from_secs(3)).await {
+        Ok(guard) => assert_eq!(within("the loss", guard.lost()).await, LostReason::Revoked),
+        Err(error) => assert_eq!(error, AcquireError::Unavailable),
+    }
+}
+
+#[tokio::test]
+async fn new_client_gives_up_its_lock_if_a_second_service_answers_late() {
+    let (_services, [near, distant]) = near_and_distant().await;
+    let builder = Client::builder().endpoint(&near.endpoint);
+    match builder.endpoint(&distant.endpoint).connect().await {
+        Ok(client) => assert_cannot_keep(client.rw_lock("x")).await,
+        // A busy machine may be slower than the link.
+        Err(error) => assert!(matches!(error, ConnectError::SeveralClusters { .. })),
+    }
+}
+
+#[tokio::test]
+async fn new_relay_gives_up_its_lock_if_a_second_service_answers_late() {
+    let (_services, proxies) = near_and_distant().await;
+    let relay = relay_of(&proxies).await;
+    assert_cannot_keep(relay.rw_lock("x")).await;
+}
+
+#[tokio::test]
+async fn relay_that_starts_during_an_outage_checks_its_endpoints_afterward() {
+    let (_services, proxies) = near_and_distant().await;
+    proxies.iter().for_each(|proxy| proxy.set(Cable::Cut));
+    let relay = relay_of(&proxies).await;
+    let lock = relay.rw_lock("x");
+    assert!(lock.write().timeout(Duration::from_secs(1)).await.is_err());
+
+    proxies[1].set_delays(Duration::ZERO, Duration::ZERO);
+    proxies.iter().for_each(|proxy| proxy.set(Cable::Good));
+    assert_cannot_keep(lock).await;
 }
 
 #[tokio::test]

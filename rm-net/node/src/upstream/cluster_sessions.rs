@@ -43,6 +43,7 @@ mod evictions;
 mod refusals;
 mod services;
 mod startup;
+mod survey;
 mod withdrawal;
 
 const LOG_TARGET: &str = "rm_net::cluster_sessions";
@@ -221,7 +222,11 @@ impl ClusterSessions {
     /// Like [`run`](Self::run), but starts with the sessions of this relay's predecessor.
     pub(crate) async fn resume(self: Arc<Self>, restored: Vec<RestoredSession>) {
         let _end = EndOfSessions(&self);
-        let has_restored_view = self.newest.borrow().is_some();
+
+        // A client's builder starts this check. A restored relay already knows its service.
+        if self.below.is_some() && self.newest.borrow().is_none() {
+            self.check_services_once_connected();
+        }
 
         let mut tasks = TaskSet::default();
         let first = || Supervisor::first(&self, self.endpoints.clone(), self.phase.clone());
@@ -242,7 +247,7 @@ impl ClusterSessions {
         // This runs until the node is asked to stop.
         tokio::select! {
             () = self.follow_views(&mut tasks) => {}
-            () = self.watch_services(has_restored_view) => {}
+            () = self.watch_services() => {}
         }
 
         // The supervisors disconnect on their own.

@@ -136,8 +136,7 @@ impl ClientBuilder {
         };
 
         if startup == ClientStartup::FromEnvironment && !outcome.is_decided() {
-            let cluster = Arc::clone(&sessions.cluster);
-            executor.spawn(cluster.check_services_once_connected(sessions.phase.clone()));
+            sessions.cluster.check_services_once_connected();
             return Ok(client);
         }
 

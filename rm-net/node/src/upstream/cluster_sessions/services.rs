@@ -8,7 +8,7 @@
 //! client of the oldest service behind a single endpoint. That client only reports the error, so
 //! that a replica that is added by mistake does not stop all new clients.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -18,17 +18,18 @@ use rm_core::view::{RootId, Silence, SurveyVerdict, View};
 use rm_process::Unpoisoned as _;
 use tokio::sync::watch;
 
+use super::survey::Survey;
 use super::{ASK_AFTER_MAX, ASK_AFTER_MIN, ClusterSessions, LOG_TARGET};
 use crate::error::ConnectError;
 use crate::sys::backoff::Backoff;
-use crate::sys::task::TaskSet;
 use crate::upstream::supervisor::ClientPhase;
 use crate::upstream::view_query::{ask_each, ask_for_view};
 
-/// How long to wait for endpoints to report which service they belong to.
+/// How long a new client waits for its endpoints to report their services. A dead endpoint delays
+/// every new client by this time.
 const SURVEY_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// The same timeout in a survey that has cause to suspect a second service.
+/// How long a survey in the background waits for answers.
 const THOROUGH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Number of connections per address in a survey that has cause to suspect a second service. A
@@ -142,18 +143,9 @@ impl ClusterSessions {
     }
 
     /// Handles the views of other services. Never returns.
-    pub(super) async fn watch_services(self: &Arc<Self>, has_restored_view: bool) {
+    pub(super) async fn watch_services(self: &Arc<Self>) {
         let mut met = self.others.met.subscribe();
         met.mark_changed();
-
-        // A client's builder makes the first check. A restored relay already knows its service.
-        if self.below.is_some()
-            && !has_restored_view
-            && self.survey(1, SURVEY_TIMEOUT).await.conflict().is_some()
-        {
-            let survey = self.survey(SURVEY_CONNECTIONS, THOROUGH_TIMEOUT).await;
-            self.wait_out_conflict(&survey).await;
-        }
 
         let mut reported = None;
         let mut backoff = Backoff::new(ASK_AFTER_MIN, ASK_AFTER_MAX);
@@ -287,12 +279,14 @@ impl ClusterSessions {
         tracing::error!(target: LOG_TARGET, %error, "disconnecting until only one lock service responds");
         *self.others.conflict.lock().unpoisoned() = Some(error.clone());
         self.context.warnings.push(error.to_string());
-        self.give_up_loans(&error.to_string());
 
-        // Each service grants the same locks, so no loan from either is safe.
+        // Each service grants the same locks, so no loan from either is safe. A connection that was
+        // still opening can deliver another loan, so each round gives up the loans again.
         loop {
             let peers = self.context.peers.all();
             (peers.iter().filter(|peer| !peer.is_creditor())).for_each(|peer| peer.hang_up());
+            self.give_up_loans(&error.to_string());
+
             tokio::time::sleep(ASK_AFTER_MAX).await;
             let survey = self.survey(SURVEY_CONNECTIONS, THOROUGH_TIMEOUT).await;
             if survey.conflict().is_none() {
@@ -310,128 +304,62 @@ impl ClusterSessions {
         }
     }
 
-    /// Checks that a newly connected client may use its lock service.
+    /// Checks that a newly connected client may use its lock service. The check of slow endpoints
+    /// continues in the background.
     pub(crate) async fn check_services(self: Arc<Self>) -> Result<(), ConnectError> {
         let survey = self.survey(1, SURVEY_TIMEOUT).await;
+        if survey.conflict().is_some() {
+            return self.check_answers(&survey);
+        }
+
+        let cluster = Arc::clone(&self);
+        self.spawn_check(async move { cluster.finish_check(survey).await });
+        Ok(())
+    }
+
+    /// Makes that check in the background, for a borrower that starts without waiting for a server.
+    pub(crate) fn check_services_once_connected(self: &Arc<Self>) {
+        let (cluster, mut phase) = (Arc::clone(self), self.phase.subscribe());
+        self.spawn_check(async move {
+            // This cannot fail, because `cluster` owns the sender.
+            let is_connected = |phase: &ClientPhase| matches!(phase, ClientPhase::Connected { .. });
+            let _ = phase.wait_for(is_connected).await;
+
+            let survey = cluster.survey(1, SURVEY_TIMEOUT).await;
+            cluster.finish_check(survey).await;
+        });
+    }
+
+    fn spawn_check(&self, check: impl Future<Output = ()> + Send + 'static) {
+        let check = self.context.ended.clone().run_until_cancelled_owned(check);
+        self.context.executor.spawn(check);
+    }
+
+    /// Waits for the late answers to a new borrower's survey. The borrower cannot fail to connect
+    /// any more, so it stays disconnected while two services respond.
+    async fn finish_check(self: &Arc<Self>, mut survey: Survey) {
+        let has_conflict = |survey: &Survey| survey.conflict().is_some();
+        survey.receive_until(THOROUGH_TIMEOUT, has_conflict).await;
+
+        if self.check_answers(&survey).is_err() {
+            self.wait_out_conflict(&survey).await;
+        }
+    }
+
+    /// Returns an error if the answers forbid a new borrower to use its lock service.
+    fn check_answers(&self, survey: &Survey) -> Result<(), ConnectError> {
         let Some(error) = survey.conflict() else {
             return Ok(());
         };
 
-        let own = self.newest.borrow().clone();
-        let has_oldest = (own.zip(survey.0.first()))
-            .is_some_and(|(own, oldest)| !own.is_of_other_service(&oldest.view));
-        if self.endpoints.len() > 1 || !has_oldest {
+        let has_oldest = (self.newest.borrow().as_ref()).is_some_and(|own| survey.is_oldest(own));
+        let is_relay = self.below.is_some();
+        if self.endpoints.len() > 1 || is_relay || !has_oldest {
             return Err(error);
         }
 
         tracing::error!(target: LOG_TARGET, %error, "using the oldest of several lock services");
         self.context.warnings.push(error.to_string());
         Ok(())
-    }
-
-    /// Makes that check for a client that has started without a server. The client cannot fail any
-    /// more, so it stays disconnected while two services respond, as a relay does.
-    pub(crate) async fn check_services_once_connected(
-        self: Arc<Self>,
-        mut phase: watch::Receiver<ClientPhase>,
-    ) {
-        let check = async {
-            let is_connected = |phase: &ClientPhase| matches!(phase, ClientPhase::Connected { .. });
-            let has_connected = phase.wait_for(is_connected).await.is_ok();
-            if has_connected && Arc::clone(&self).check_services().await.is_err() {
-                let survey = self.survey(SURVEY_CONNECTIONS, THOROUGH_TIMEOUT).await;
-                self.wait_out_conflict(&survey).await;
-            }
-        };
-        self.context.ended.run_until_cancelled(check).await;
-    }
-
-    /// Makes `connections` connections to each address of each endpoint, unless that would be only
-    /// one connection. Returns the views of the servers that respond within `timeout`.
-    async fn survey(self: &Arc<Self>, connections: usize, timeout: Duration) -> Survey {
-        let mut answers = Vec::new();
-        let collect = async {
-            let mut routes = Vec::new();
-            for endpoint in &self.endpoints {
-                let found = self.transport.routes_to(endpoint).await;
-                routes.extend(found.into_iter().map(|route| (endpoint.clone(), route)));
-            }
-            let count = routes.len() * connections;
-            if count <= 1 {
-                return;
-            }
-
-            let mut queries = TaskSet::default();
-            for (endpoint, (route, transport)) in routes.into_iter().cycle().take(count) {
-                let cluster = Arc::clone(self);
-                queries.spawn(async move {
-                    let view = if connections == 1 && route == endpoint {
-                        cluster.first_view_at(&endpoint, &transport).await?
-                    } else {
-                        ask_for_view(&cluster.context, &transport, &endpoint)
-                            .await
-                            .ok()??
-                    };
-                    Some(SurveyAnswer {
-                        endpoint,
-                        route,
-                        view,
-                    })
-                });
-            }
-            while let Some(answer) = queries.join_next().await {
-                answers.extend(answer.ok().flatten());
-            }
-        };
-        let _ = tokio::time::timeout(timeout, collect).await;
-
-        answers.sort_by_cached_key(|answer| {
-            let founded = answer.view.origin().map(|origin| origin.epoch);
-            (founded, answer.route.clone())
-        });
-        Survey(answers)
-    }
-}
-
-/// The answers to a survey, starting with those of the oldest service. Every client sorts them in
-/// the same way.
-struct Survey(Vec<SurveyAnswer>);
-
-struct SurveyAnswer {
-    endpoint: String,
-    /// The endpoint, and its IP address if it has several.
-    route: String,
-    view: Arc<View>,
-}
-
-impl Survey {
-    /// Returns the newest view of each service at each endpoint.
-    fn newest_views(&self) -> Vec<Arc<View>> {
-        let mut newest = BTreeMap::new();
-        for SurveyAnswer { endpoint, view, .. } in &self.0 {
-            let service = view.origin().map(|origin| origin.run);
-            let known = newest.entry((endpoint, service)).or_insert(view);
-            if view.epoch() > known.epoch() {
-                *known = view;
-            }
-        }
-        newest.into_values().cloned().collect()
-    }
-
-    /// Returns an error if the answers come from more than one lock service.
-    fn conflict(&self) -> Option<ConnectError> {
-        let one = self.0.first()?;
-        let other =
-            (self.0[1..].iter()).find(|answer| answer.view.is_of_other_service(&one.view))?;
-        let describe = |answer: &SurveyAnswer| match answer.view.members().first() {
-            // A proxy hides both servers behind one address.
-            Some(member) if one.route == other.route => {
-                let name = String::from_utf8_lossy(&member.name);
-                format!("{} (server {name:?})", answer.route)
-            }
-            _ => answer.route.clone(),
-        };
-        let (endpoint, other) = (describe(one), describe(other));
-        Some(ConnectError::SeveralClusters { endpoint, other })
     }
 }
