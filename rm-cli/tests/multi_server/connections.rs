@@ -22,13 +22,18 @@ struct ProxiedCluster {
 
 impl ProxiedCluster {
     fn start() -> Option<Self> {
+        Self::advertising("127.0.0.1")
+    }
+
+    fn advertising(host: &str) -> Option<Self> {
         let etcd = Etcd::start()?;
         let runtime = Runtime::new().expect("a runtime");
         let proxies = MEMBERS.map(|_| runtime.block_on(Proxy::bind()).expect("a port"));
 
         let mut members = Vec::new();
         for (name, proxy) in MEMBERS.iter().zip(&proxies) {
-            let server = member(&etcd, name, LONG, &["--advertise", &proxy.endpoint]);
+            let address = proxy.endpoint.replace("127.0.0.1", host);
+            let server = member(&etcd, name, LONG, &["--advertise", &address]);
             proxy.lead_to(&server.address);
             members.push(server);
             until("all members are active", || {
@@ -101,6 +106,46 @@ fn long_job_connects_to_every_member() {
 
     let endpoint = &cluster.proxies[0].endpoint;
     let _job = Running::start(rmctl(&["--endpoints", endpoint, "lock", "x", "--", "cat"]));
+    for (proxy, before) in cluster.proxies.iter().zip(counts) {
+        until("the job has connected", || proxy.connections() > before);
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+#[expect(clippy::print_stderr, reason = "a skipped test prints a notice")]
+fn job_connects_to_every_member_if_names_fail_after_its_start() {
+    use rm_test_support::cli::RMCTL;
+    use rm_test_support::process::program;
+
+    // The job has its own hosts file. Its command waits for the lookups that have begun, and then
+    // maps the name to an address without a listener.
+    const SCRIPT: &str = r#"
+        echo 127.0.0.1 localhost >"$1"
+        mount --bind "$1" /etc/hosts
+        exec "$2" --endpoints "$3" lock x -c "
+            while grep -qs rm-resolve /proc/$$/task/*/comm; do :; done
+            echo 127.0.0.9 localhost >'$1'
+            cat"
+    "#;
+    let isolated = |script: &str| {
+        let mut command = program("unshare");
+        command.args(["--map-root-user", "--mount", "sh", "-ec", script, "sh"]);
+        command
+    };
+    if !finish(isolated("true")).status.success() {
+        return eprintln!("skipped: this user cannot create namespaces");
+    }
+    let Some(cluster) = ProxiedCluster::advertising("localhost") else {
+        return;
+    };
+    let counts = cluster.proxies.each_ref().map(Proxy::connections);
+
+    let hosts = tempfile::NamedTempFile::new().expect("a file");
+    let mut job = isolated(SCRIPT);
+    job.arg(hosts.path()).arg(&*RMCTL);
+    job.arg(&cluster.proxies[0].endpoint);
+    let _job = Running::start(job);
     for (proxy, before) in cluster.proxies.iter().zip(counts) {
         until("the job has connected", || proxy.connections() > before);
     }

@@ -32,6 +32,8 @@ static NAMES: ProcessLocal<Mutex<HashMap<String, KnownName>>> = ProcessLocal::ne
 struct KnownName {
     /// The most recent lookup, which has no result while it is running.
     lookup: Option<watch::Receiver<Option<LookupResult>>>,
+    /// Until this time, the next attempt uses `lookup` regardless of its age.
+    reserved_until: Option<Instant>,
     last: Option<LastAddress>,
     /// The address at which the expected service most recently answered.
     confirmed: Option<SocketAddr>,
@@ -75,8 +77,10 @@ fn with_name<R>(address: &HostPort, f: impl FnOnce(&mut KnownName) -> R) -> Opti
 pub(super) async fn resolve(address: &HostPort) -> io::Result<Vec<SocketAddr>> {
     let text = address.as_str();
     let joined = with_name(address, |name| {
+        let now = Instant::now();
+        let is_reserved = name.reserved_until.take().is_some_and(|end| now < end);
         let is_usable = |lookup: &watch::Receiver<Option<LookupResult>>| {
-            (lookup.borrow().as_ref()).is_none_or(|it| Instant::now() < it.reusable_until)
+            is_reserved || (lookup.borrow().as_ref()).is_none_or(|it| now < it.reusable_until)
         };
         name.lookup = name.lookup.take().filter(is_usable).or_else(|| start(text));
         name.lookup.clone()
@@ -89,6 +93,14 @@ pub(super) async fn resolve(address: &HostPort) -> io::Result<Vec<SocketAddr>> {
         Some(result) => (result.sockets).map_err(|error| io::Error::new(error.kind(), error)),
         None => Err(io::Error::other("the host name lookup failed")),
     }
+}
+
+/// Starts the lookup for one attempt that will begin within `delay_max`.
+pub(super) fn resolve_ahead(address: &HostPort, delay_max: Duration) {
+    with_name(address, |name| {
+        name.lookup = start(address.as_str());
+        name.reserved_until = Some(Instant::now() + delay_max);
+    });
 }
 
 /// Starts a lookup. Returns `None` if no thread is available.

@@ -44,6 +44,13 @@ impl Transport {
         }
     }
 
+    /// Looks up `endpoint` now, for a connection that will be opened within `delay_max`.
+    pub(crate) fn resolve_ahead(endpoint: &str, delay_max: Duration) {
+        if let Some(host) = host_of(endpoint) {
+            resolve::resolve_ahead(&host, delay_max);
+        }
+    }
+
     /// Runs staggered attempts over `routes`, which come from [`routes_to`](Self::routes_to), and
     /// returns the first success. The winner becomes the first route of the next call. If all
     /// attempts fail, a refusal is preferred to other errors. Cancel safe.

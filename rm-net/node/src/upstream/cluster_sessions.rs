@@ -395,7 +395,7 @@ impl ClusterSessions {
             let view = views.borrow_and_update().clone();
             if let Some(view) = view {
                 deferred = match std::mem::take(&mut is_first_view) {
-                    true => self.deferred_members(&view),
+                    true => self.defer_sessions(&view),
                     false => BTreeSet::new(),
                 };
                 self.adopt(&view);

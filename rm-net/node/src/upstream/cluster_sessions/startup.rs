@@ -64,14 +64,20 @@ impl ClusterSessions {
         });
     }
 
-    /// Returns the members of a client's first view whose sessions are deferred.
-    pub(super) fn deferred_members(&self, view: &View) -> BTreeSet<RootId> {
+    /// Defers the sessions that a client does not need in its first view. Returns their members.
+    pub(super) fn defer_sessions(&self, view: &View) -> BTreeSet<RootId> {
         let client = self.context.client.get();
         let Some(mut needed) = client.and_then(|client| client.only_roots(view)) else {
             return BTreeSet::new();
         };
         needed.extend(self.members.lock().unpoisoned().keys());
-        unneeded_members(view, needed, &self.endpoints)
+        let deferred = unneeded_members(view, needed, &self.endpoints);
+
+        // Any of these members may take over a held lock, and the name servers may fail until then.
+        for member in deferred.iter().filter_map(|&root| view.member(root)) {
+            Transport::resolve_ahead(&member.address, 2 * STARTUP_MAX);
+        }
+        deferred
     }
 
     /// Returns the view of the server at `endpoint`, which has the single address `route`. Uses the
