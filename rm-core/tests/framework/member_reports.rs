@@ -17,6 +17,7 @@ use crate::single_node;
 
 mod closed_borrowers;
 mod cluster;
+mod idle_locks;
 mod other_types;
 mod relay;
 mod summaries;

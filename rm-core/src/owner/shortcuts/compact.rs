@@ -130,6 +130,12 @@ impl<C: Credit> CompactOwner<C> {
         matches!(self.source, CompactUpstream::Recovering(_))
     }
 
+    /// Returns `true` if the owner is a root that has neither a loan nor a written value.
+    pub(crate) fn is_empty_root(&self) -> bool {
+        matches!(&self.source, CompactUpstream::Root { value, .. }
+            if self.loans.is_none() && value.iter().all(|value| value.bytes.is_empty()))
+    }
+
     /// Returns each debtor with its borrowed credit.
     fn loans(&self) -> impl Iterator<Item = (PeerId, &C)> {
         let listed = self.listed().iter().map(|loan| (loan.peer, &loan.credit));
@@ -251,8 +257,8 @@ impl<T: ResourceType> Owner<T> {
     }
 
     /// Returns the compact form of the ledger if it is not in use. Returns `None` if there is a
-    /// hold, if a recall or a request for credit or fencing tokens is pending, or if the owner can
-    /// be evicted instead.
+    /// hold, if a recall or a request for credit or fencing tokens is pending, or if the owner is
+    /// an idle debtor.
     pub(crate) fn compact(&self) -> Option<CompactOwner<T::Credit>> {
         self.holds.is_empty().then(|| self.compact_but_holds())?
     }
@@ -336,13 +342,9 @@ impl<T: ResourceType> Owner<T> {
         // Consumable credit outlives its session and its loan, so its ledger has no compact form.
         let is_lasting = T::LENDING == Lending::UsedUp;
         let is_ending = shutdown.is_closing() || recovery.is_revoked;
-        if is_busy
-            || needs_tokens
-            || is_ending
-            || is_lasting
-            || self.needs_epoch()
-            || self.is_idle()
-        {
+        // An idle root needs a compact form, because it cannot be evicted during a grace period.
+        let is_spent = !self.is_root() && self.is_idle();
+        if is_busy || needs_tokens || is_ending || is_lasting || self.needs_epoch() || is_spent {
             return None;
         }
 

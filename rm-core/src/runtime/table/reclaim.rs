@@ -4,7 +4,8 @@
 //! A cursor (the *clock hand*) cycles through the resources of each shard. At each resource, it
 //! applies these rules:
 //!
-//! * An unused resource with no loans is **evicted**. The shard keeps its high-water marks.
+//! * An unused resource with no loans is **evicted**. The shard keeps its high-water marks. During a
+//!   grace period, a root compacts such a resource instead.
 //! * A debtor **returns** credit that has not been used for
 //!   [`idle_time`](crate::runtime::DomainSettings::idle_time). A client returns credit that was
 //!   used only once much sooner, because it saves little and delays others after a crash.
@@ -156,8 +157,8 @@ impl<T: ResourceType> Table<T> {
         self.reclaim(shard, visits, &mut round);
     }
 
-    /// Runs a short eviction pass after a compact resource was inserted into `shard`. A root can
-    /// evict only uncompacted resources, so this does nothing while there are few of them.
+    /// Runs a short eviction pass after a compact resource was inserted into `shard`. Most of a
+    /// root's compact resources have loans, so this does nothing while few resources are live.
     pub(super) fn on_insert_compact(&self, shard: &Mutex<Shard<T>>) {
         // Relaxed: exact counts are not needed.
         if self.live.load(Ordering::Relaxed) > self.count.load(Ordering::Relaxed) / LIVE_FEW {
@@ -241,6 +242,14 @@ impl<T: ResourceType> Table<T> {
             let Some(entry) = locked.next(STEPS_PER_VISIT) else {
                 continue;
             };
+
+            // A root is evicted in its live form, which has the high-water marks.
+            if let ShardEntry::Compact(compact, _) = entry
+                && round.may_evict
+                && compact.ledger.owner.is_empty_root()
+            {
+                self.wake(entry, view_epoch);
+            }
 
             let verdict = Self::judge(entry, round, &creditors);
             round.is_busy |= !matches!(verdict, EvictionVerdict::Stay);
@@ -328,8 +337,7 @@ impl<T: ResourceType> Table<T> {
     ) -> EvictionVerdict<T::Credit> {
         match entry {
             ShardEntry::Live(resource, _) => Self::judge_live(resource, round),
-            // At a root, a compact resource always has a loan or a claim, and nothing to return, so
-            // it stays. Inspecting it would only cost a CPU cache miss.
+            // A root has no credit to return.
             ShardEntry::Compact(..) if round.is_root => EvictionVerdict::Stay,
             ShardEntry::Compact(compact, _) => {
                 let creditor = compact.ledger.owner.creditor();
@@ -387,8 +395,8 @@ impl<T: ResourceType> Table<T> {
             // lookup would create a second owner of the same credit.
             match owner.compact() {
                 Some(compact) if is_unshared => EvictionVerdict::CompactInShard(compact, *age),
-                Some(_) => EvictionVerdict::CompactInCell,
-                None => EvictionVerdict::Stay,
+                Some(_) if !owner.is_idle() => EvictionVerdict::CompactInCell,
+                Some(_) | None => EvictionVerdict::Stay,
             }
         })
     }
