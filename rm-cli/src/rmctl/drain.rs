@@ -141,9 +141,9 @@ pub(crate) async fn run(
         is_confirmed = is_confirmed.or_else(|| confirmation.try_join_next()?.ok());
         let progress = match (observed, is_confirmed) {
             (DrainStatus::There(now), _) => Some(LocksLeft::of(status.insert(now))),
-            (DrainStatus::Listed, _) => Some(LocksLeft::of_stopped(&args.node)),
             // The server is still running, because its session is open.
-            (DrainStatus::Left(_) | DrainStatus::Gone, None) => None,
+            (_, None) => None,
+            (DrainStatus::Listed, Some(_)) => Some(LocksLeft::of_stopped(&args.node)),
             // The remaining member's evidence is incomplete until it serves the new view.
             (DrainStatus::Left(other), Some(false))
                 if other.standing == NodeState::Gathering

@@ -446,6 +446,23 @@ fn drain_counts_the_loans_that_are_not_handed_over_yet() {
 }
 
 #[test]
+fn drain_does_not_report_a_silent_member_as_stopped() {
+    let Some(pair) = Pair::start(LONG) else {
+        return;
+    };
+
+    // The handover cannot finish while either member is paused.
+    pair.a.signal(Signal::STOP);
+    let drain = Running::start(pair.b.rmctl(&["--json", "drain", "b", "--timeout", "8s"]));
+    drain.lines.next().expect("the drain starts");
+    pair.b.signal(Signal::STOP);
+    pair.a.signal(Signal::CONT);
+
+    let report = drain.lines.find("not_drained").expect("a timeout");
+    assert!(!report.contains("gone"), "{report}");
+}
+
+#[test]
 fn locks_of_dead_member_are_not_reported_free_before_takeover() {
     // The first queries must finish before the eviction, even on a busy machine.
     let Some(mut cluster) = Cluster::start_with_lease("12s") else {
