@@ -127,6 +127,23 @@ async fn prefetch_reaches_its_root_over_an_early_connection() {
 }
 
 #[tokio::test]
+async fn new_relay_with_a_client_skips_silent_endpoints() {
+    let cluster = Cluster::new(LEASE).await;
+    let silent = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let silent = silent.local_addr().expect("bound").to_string();
+
+    // Trying these endpoints in turn would take longer than the test waits.
+    let relay = Node::builder().name("relay").listen("127.0.0.1:0");
+    let relay = (0..12).fold(relay, |relay, _| relay.creditor(&silent));
+    let relay = relay.creditor(&cluster.endpoint).start().await;
+    let relay = relay.expect("started");
+
+    let mut client = Raw::connect(&relay.addresses()[0].to_string()).await;
+    client.say(Body::Hello(hello(b"web-1"))).await;
+    until("the relay has connected", || relay.is_connected()).await;
+}
+
+#[tokio::test]
 async fn prefetch_of_a_held_lock_leaves_no_waiter() {
     let cluster = Cluster::new(LEASE).await;
     let holder = cluster.client("holder").await;

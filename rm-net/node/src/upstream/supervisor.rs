@@ -336,7 +336,10 @@ impl Supervisor {
         async move {
             if is_first {
                 tokio::time::sleep(HEAD_START).await;
-                if !cluster.context().has_session() {
+
+                // A relay's sessions with its own debtors do not count.
+                let is_upstream = |peer: &Arc<Peer>| !peer.is_creditor() && peer.can_resume();
+                if !cluster.context().peers.all().iter().any(is_upstream) {
                     return cluster.responsive_endpoint().await;
                 }
             }
