@@ -79,8 +79,9 @@ pub(super) async fn resolve(address: &HostPort) -> io::Result<Vec<SocketAddr>> {
     let joined = with_name(address, |name| {
         let now = Instant::now();
         let is_reserved = name.reserved_until.take().is_some_and(|end| now < end);
+        let is_fresh = |result: &LookupResult| now < result.reusable_until;
         let is_usable = |lookup: &watch::Receiver<Option<LookupResult>>| {
-            is_reserved || (lookup.borrow().as_ref()).is_none_or(|it| now < it.reusable_until)
+            is_reserved || lookup.borrow().as_ref().is_none_or(is_fresh)
         };
         name.lookup = name.lookup.take().filter(is_usable).or_else(|| start(text));
         name.lookup.clone()
