@@ -1,11 +1,19 @@
-"""Logging of the library's events, and of mistakes that would otherwise go unnoticed."""
+"""Logging of the library's events, and of mistakes that would otherwise go unnoticed.
 
+The background thread must not be the first to import a module. Before Python 3.13, `threading`
+takes its importer for the main thread, and the interpreter waits for that thread at exit.
+"""
+
+import linecache
+import logging
 import sys
+import tokenize  # noqa: F401 (`linecache` imports this module on demand)
+import traceback
 import warnings
+from types import FrameType
 
 from ._native import take_events, take_self_waits
 
-_WARNING = 30
 # Number of frames that the report of a self-wait shows.
 _FRAMES = 12
 
@@ -18,12 +26,19 @@ def flush() -> None:
 
 def report_self_waits() -> None:
     for thread, text in take_self_waits():
-        import traceback
+        innermost = sys._current_frames().get(thread)
+        stack = list(traceback.walk_stack(innermost)) if innermost else []
 
-        frame = sys._current_frames().get(thread)
-        frames = traceback.extract_stack(frame) if frame else traceback.StackSummary()
-        own = [it for it in frames if not _is_ours(it.filename)][-_FRAMES:]
-        _log(_WARNING, "\n".join([text, "".join(traceback.format_list(own))]).rstrip())
+        own = [(frame, line) for frame, line in stack if not _is_ours(frame.f_code.co_filename)]
+        calls = [_describe(frame, line) for frame, line in reversed(own[:_FRAMES])]
+        _log(logging.WARNING, "\n".join([text, *calls]))
+
+
+def _describe(frame: FrameType, line: int | None) -> str:
+    """Formats a frame. The formatters of `traceback` import modules on demand."""
+    code = frame.f_code
+    source = linecache.getline(code.co_filename, line or 0).strip()
+    return f'  File "{code.co_filename}", line {line}, in {code.co_name}\n    {source}'.rstrip()
 
 
 def dropped_guard(name: str) -> None:
@@ -46,7 +61,7 @@ def _report(text: str) -> None:
     frame = sys._getframe()
     while frame.f_back and _is_ours(frame.f_code.co_filename):
         frame = frame.f_back
-    _log(_WARNING, f"{frame.f_code.co_filename}:{frame.f_lineno}: {text}")
+    _log(logging.WARNING, f"{frame.f_code.co_filename}:{frame.f_lineno}: {text}")
 
 
 def _is_ours(filename: str) -> bool:
@@ -54,7 +69,4 @@ def _is_ours(filename: str) -> bool:
 
 
 def _log(level: int, text: str) -> None:
-    # Most programs should not pay for this import.
-    import logging
-
     logging.getLogger("rmlock").log(level, "%s", text)
