@@ -9,9 +9,8 @@ use rm_core::id::{BadName, TypeId};
 use rm_core::modes::{DeclaredType, ModeDescription, ModeTable};
 use rm_core::resource::FIRST_CUSTOM_ID;
 use rm_core::session::lease::{LEASE_MAX, LEASE_MIN};
-use rm_node::internal::ClientBuilderExt as _;
 use rm_node::internal::mask_password;
-use rm_node::{Address, Client, ConnectError, Transport};
+use rm_node::{Address, Client, ConnectError};
 
 use crate::arguments::{self, checked, optional_seconds, seconds};
 use crate::connection::{DISCONNECT_TIMEOUT, LazyClient};
@@ -61,17 +60,9 @@ impl PyConnector {
             endpoint.parse::<Address>().map_err(invalid)?;
         }
         let connect_timeout = arguments::duration("connect_timeout", connect_timeout)?;
-        // This lets a blocked thread read its own answer. Python's threads have no tokio runtime.
-        let builder = Client::builder().read_on_runtime(true);
-        // The package has its own exit handler, which runs while the interpreter is still alive.
-        let mut builder = builder
-            .without_exit_handler()
-            .reclaim_on_exit(reclaim_on_exit);
-        if let Some(name) = name {
+        if let Some(name) = &name {
             BadName::check(name.as_bytes()).map_err(|why| invalid(ConnectError::from(why)))?;
-            builder = builder.name(name);
         }
-        let transport = Transport::default();
         let lease = lease
             .map(|it| arguments::duration("lease", it))
             .transpose()?;
@@ -80,15 +71,12 @@ impl PyConnector {
             if !(least..=most).contains(&given) {
                 return Err(invalid(ConnectError::BadLease { given, least, most }));
             }
-            builder = builder.lease(given);
         }
+
         let server = ServerSettings::Remote(Box::new(RemoteSettings {
-            builder,
-            transport: if insecure {
-                transport.insecure()
-            } else {
-                transport
-            },
+            name,
+            is_insecure: insecure,
+            reclaims_on_exit: reclaim_on_exit,
             endpoints,
             tls: tls.map(|tls| tls.get().0.clone()),
             cache: cache.or((!reclaim_on_exit).then_some(false)),

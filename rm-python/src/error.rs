@@ -38,6 +38,14 @@ const FLAGS: [(&str, &str); 5] = [
     ("--tls-server-name", "Tls(server_name=...)"),
 ];
 
+/// Replaces the flags in a message of the library.
+pub(crate) fn with_python_arguments(mut message: String) -> String {
+    for (flag, argument) in FLAGS {
+        message = message.replace(flag, argument);
+    }
+    message
+}
+
 /// The text and the attributes of an exception. It is built only when Python raises it, because the
 /// caller may hold a mutex.
 struct Detailed(String, ErrorDetails);
@@ -107,15 +115,15 @@ pub(crate) struct ConnectFailure {
 
 impl ConnectFailure {
     fn new(exception: fn(String) -> PyErr, cause: impl ToString) -> Self {
-        let mut message = cause.to_string();
-        for (flag, argument) in FLAGS {
-            message = message.replace(flag, argument);
-        }
         Self {
             exception,
-            message,
+            message: with_python_arguments(cause.to_string()),
             is_temporary: false,
         }
+    }
+
+    pub(crate) fn invalid(cause: impl ToString) -> Self {
+        Self::new(InvalidArgument::new_err, cause)
     }
 
     pub(crate) fn closed() -> Self {
@@ -178,7 +186,7 @@ impl From<ConnectError> for ConnectFailure {
 
 impl From<TlsError> for ConnectFailure {
     fn from(error: TlsError) -> Self {
-        Self::new(InvalidArgument::new_err, error)
+        Self::invalid(error)
     }
 }
 

@@ -11,6 +11,7 @@ use tracing::level_filters::LevelFilter;
 use tracing::{Event, Level, Metadata, Subscriber, span};
 
 use crate::descriptors::install_panic_hook;
+use crate::error::with_python_arguments;
 
 /// Maximum number of queued events. Further events are only counted.
 const QUEUED_MAX: usize = 1_024;
@@ -69,7 +70,9 @@ impl Subscriber for QueueSubscriber {
 
         let mut queue = QUEUE.lock().unpoisoned();
         if queue.events.len() < QUEUED_MAX {
-            queue.events.push((level, fields.text));
+            queue
+                .events
+                .push((level, with_python_arguments(fields.text)));
         } else {
             queue.dropped += 1;
         }

@@ -8,7 +8,9 @@ use pyo3::prelude::*;
 use rm_core::inspect::{Answer, NodeRole, Query};
 use rm_core::modes::DeclaredType;
 use rm_node::internal::any_lock::declare_tables;
-use rm_node::internal::{ClientExt as _, OperatorExt as _, discover_endpoints};
+use rm_node::internal::{
+    ClientBuilderExt as _, ClientExt as _, OperatorExt as _, TlsConfigExt as _, discover_endpoints,
+};
 use rm_node::{Address, Client, ClientBuilder, Operator, TlsConfig, TlsFiles, Transport};
 
 use crate::arguments::checked;
@@ -27,11 +29,11 @@ pub(crate) enum ServerSettings {
     Local(LocalServer),
 }
 
+#[derive(Clone, PartialEq, Eq)]
 pub(crate) struct RemoteSettings {
-    /// The settings that are not listed below.
-    pub(crate) builder: ClientBuilder,
-    /// The transport without TLS.
-    pub(crate) transport: Transport,
+    pub(crate) name: Option<String>,
+    pub(crate) is_insecure: bool,
+    pub(crate) reclaims_on_exit: bool,
     /// The server addresses. If there are none, each connection attempt discovers them.
     pub(crate) endpoints: Vec<String>,
     /// Each process loads the files itself, because a loaded configuration contains mutexes.
@@ -51,9 +53,7 @@ impl ConnectSettings {
         is_exiting: bool,
     ) -> Result<ConnectedClient, ConnectFailure> {
         match &self.server {
-            ServerSettings::Remote(remote) => {
-                remote.connect(self.endpoints(), timeout, is_exiting).await
-            }
+            ServerSettings::Remote(remote) => remote.resolve()?.connect(timeout, is_exiting).await,
             ServerSettings::Local(server) => {
                 let session = server
                     .connect()
@@ -90,25 +90,65 @@ impl ConnectSettings {
 }
 
 impl RemoteSettings {
+    /// Returns these settings with the endpoints and certificates that the environment supplies.
+    pub(crate) fn resolve(&self) -> Result<Arc<Self>, ConnectFailure> {
+        let mut resolved = self.clone();
+        if !self.endpoints.is_empty() {
+            return Ok(Arc::new(resolved));
+        }
+
+        resolved.endpoints = discover_endpoints();
+        if resolved.endpoints.is_empty() {
+            return Err(ConnectFailure::no_endpoint());
+        }
+
+        if self.tls.is_none() && !self.is_insecure && !are_unix_sockets(&resolved.endpoints) {
+            resolved.tls = TlsConfig::files_from_env().map_err(ConnectFailure::invalid)?;
+        }
+        Ok(Arc::new(resolved))
+    }
+
+    fn transport(&self) -> Result<Transport, ConnectFailure> {
+        let mut transport = Transport::default();
+        if self.is_insecure {
+            transport = transport.insecure();
+        }
+        if let Some(files) = &self.tls {
+            transport = transport.tls(TlsConfig::load(files.clone())?);
+        }
+        Ok(transport)
+    }
+
+    fn builder(&self) -> ClientBuilder {
+        // This lets a blocked thread read its own answer. Python's threads have no tokio runtime.
+        let builder = Client::builder().read_on_runtime(true);
+        // The package has its own exit handler, which runs while the interpreter is still alive.
+        let mut builder = builder
+            .without_exit_handler()
+            .reclaim_on_exit(self.reclaims_on_exit);
+
+        if let Some(name) = &self.name {
+            builder = builder.name(name.clone());
+        }
+        if let Some(lease) = self.lease {
+            builder = builder.lease(lease);
+        }
+        self.endpoints.iter().fold(builder, ClientBuilder::endpoint)
+    }
+
+    /// Connects with resolved settings.
     async fn connect(
-        &self,
-        endpoints: Vec<String>,
+        self: Arc<Self>,
         timeout: Duration,
         is_exiting: bool,
     ) -> Result<ConnectedClient, ConnectFailure> {
-        if endpoints.is_empty() {
-            return Err(ConnectFailure::no_endpoint());
-        }
-        let transport = match &self.tls {
-            Some(files) => self.transport.clone().tls(TlsConfig::load(files.clone())?),
-            None => self.transport.clone(),
-        };
+        let endpoints = &self.endpoints;
+        let transport = self.transport()?;
         let builder = self
-            .builder
-            .clone()
+            .builder()
             .connect_timeout(timeout)
             .transport(transport.clone());
-        let builder = endpoints.iter().fold(builder, ClientBuilder::endpoint);
+
         let declared = if self.learns_types {
             // Only a client waits for a server that is starting, and tries several addresses.
             let probe = builder.clone().connect().await?;
@@ -123,8 +163,9 @@ impl RemoteSettings {
             .iter()
             .copied()
             .fold(builder, ClientBuilder::register);
+
         let connected = |client, caches| {
-            self.warn_of_idle_settings(&client, &endpoints);
+            self.warn_of_idle_settings(&client);
             let backend = Backend::Remote(client);
             Ok(ConnectedClient {
                 backend,
@@ -132,7 +173,7 @@ impl RemoteSettings {
                 declared,
             })
         };
-        if !is_exiting && self.cache.unwrap_or_else(|| can_prove_exit(&endpoints)) {
+        if !is_exiting && self.cache.unwrap_or_else(|| can_prove_exit(endpoints)) {
             let client = builder.clone().connect().await?;
             // In a cluster, only the member on the Unix socket would notice the exit.
             if self.cache.is_some() || !is_cluster(&client).await {
@@ -143,13 +184,13 @@ impl RemoteSettings {
         connected(builder.cache_for(Duration::ZERO).connect().await?, false)
     }
 
-    fn warn_of_idle_settings(&self, client: &Client, endpoints: &[String]) {
+    fn warn_of_idle_settings(&self, client: &Client) {
         if let Some((wanted, granted)) = self.lease.zip(client.lease()).filter(|it| it.0 > it.1) {
             tracing::warn!(
                 "the lease is {granted:?} instead of {wanted:?}, because a client cannot exceed the server's lease: raise `rmd --lease`"
             );
         }
-        if self.tls.is_some() && are_unix_sockets(endpoints) {
+        if self.tls.is_some() && are_unix_sockets(&self.endpoints) {
             tracing::warn!(
                 "`tls` has no effect on a Unix socket, where the server identifies the client by its user ID"
             );

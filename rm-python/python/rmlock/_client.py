@@ -24,8 +24,8 @@ class Client:
     """A client of a lock server, a cluster or the host's agent.
 
     Each process connects at its first request, so a client can be created before a fork. Threads
-    and asyncio tasks can share one client. Without endpoints, the client uses `RM_ENDPOINTS` or
-    else the host's agent. A name has 1 to 255 bytes.
+    and asyncio tasks can share one client. Without endpoints, the client uses `RM_ENDPOINTS` and
+    `RM_TLS_*`, or else the host's agent. A name has 1 to 255 bytes.
     """
 
     __module__ = "rmlock"

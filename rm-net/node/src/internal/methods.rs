@@ -275,6 +275,14 @@ impl TransportExt for Transport {
 /// Internal methods of [`TlsConfig`](crate::TlsConfig).
 #[cfg(feature = "tls")]
 pub trait TlsConfigExt {
+    /// Returns the files that the `RM_TLS_*` variables name. A lone `RM_TLS_KEY` is ignored, because
+    /// it may complete the configuration file of `rmd`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the variables name only half of an identity.
+    fn files_from_env() -> Result<Option<crate::TlsFiles>, String>;
+
     /// Logs any warnings about the loaded files. The warnings are logged only once per load.
     fn remark(&self);
 
@@ -290,6 +298,10 @@ pub trait TlsConfigExt {
 
 #[cfg(feature = "tls")]
 impl TlsConfigExt for crate::TlsConfig {
+    fn files_from_env() -> Result<Option<crate::TlsFiles>, String> {
+        Self::files_from_env()
+    }
+
     fn remark(&self) {
         Self::remark(self)
     }

@@ -50,21 +50,9 @@ impl ClientBuilder {
             return Ok(());
         }
 
-        let mut files = match (variable(CERT), variable(KEY)) {
-            (Some(cert), Some(key)) => TlsFiles::default().identity(cert, key),
-            (None, None) => TlsFiles::default(),
-            _ => return Err(format!("set both {CERT} and {KEY}, or neither")),
-        };
-        if let Some(ca) = variable(CA) {
-            files = files.ca(ca);
-        }
-        if files == TlsFiles::default() {
+        let Some(files) = tls_files()? else {
             return Ok(());
-        }
-        if let Some(name) = variable("RM_TLS_SERVER_NAME") {
-            files = files.server_name(name.to_string_lossy());
-        }
-
+        };
         let config = TlsConfig::load(files).map_err(|error| error.to_string())?;
         self.transport = self.transport.clone().tls(config);
         Ok(())
@@ -83,6 +71,38 @@ impl ClientBuilder {
             None => Ok(()),
         }
     }
+}
+
+#[cfg(feature = "tls")]
+impl TlsConfig {
+    /// See [`TlsConfigExt::files_from_env`](crate::internal::TlsConfigExt::files_from_env).
+    pub(crate) fn files_from_env() -> Result<Option<TlsFiles>, String> {
+        if variable(CA).is_none() && variable(CERT).is_none() {
+            return Ok(None);
+        }
+        tls_files()
+    }
+}
+
+/// Returns the files that the variables name, if there are any.
+#[cfg(feature = "tls")]
+fn tls_files() -> Result<Option<TlsFiles>, String> {
+    let mut files = match (variable(CERT), variable(KEY)) {
+        (Some(cert), Some(key)) => TlsFiles::default().identity(cert, key),
+        (None, None) => TlsFiles::default(),
+        _ => return Err(format!("set both {CERT} and {KEY}, or neither")),
+    };
+    if let Some(ca) = variable(CA) {
+        files = files.ca(ca);
+    }
+    if files == TlsFiles::default() {
+        return Ok(None);
+    }
+
+    if let Some(name) = variable("RM_TLS_SERVER_NAME") {
+        files = files.server_name(name.to_string_lossy());
+    }
+    Ok(Some(files))
 }
 
 /// Returns the value of a variable. An empty variable counts as unset.
