@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::future::{AbortHandle, BoxFuture, FutureExt as _, Shared, abortable, select};
 use pyo3::prelude::*;
 use rm_core::inspect::Query;
-use rm_process::{ProcessBound, Unpoisoned as _};
+use rm_process::{ProcessBound, ProcessLocal, Unpoisoned as _};
 
 use crate::backend::ConnectedClient;
 use crate::descriptors::check_descriptors;
@@ -24,6 +24,10 @@ const RETRY_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 pub(crate) const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 static CLIENTS: Mutex<Vec<Weak<LazyClient>>> = Mutex::new(Vec::new());
+
+/// The connections with `reclaim_on_exit`, including those that only a guard still uses.
+static RECLAIMABLE: ProcessLocal<Mutex<Vec<Weak<ProcessConnection>>>> =
+    ProcessLocal::new(Mutex::default);
 
 /// A client that connects when it is first needed, and again after a `fork`.
 pub(crate) struct LazyClient {
@@ -93,8 +97,18 @@ impl LazyClient {
             abortable(Arc::clone(&self.settings).connect(timeout, state.is_exiting));
         let attempt = attempt.map(|it| it.unwrap_or_else(|_| Err(ConnectFailure::closed())));
         let attempt = ProcessBound::new(attempt.boxed().shared());
-        let connection = ProcessConnection { attempt, abort };
-        Ok(Arc::clone(state.connection.insert(Arc::new(connection))))
+        let connection = Arc::new(ProcessConnection { attempt, abort });
+
+        if self
+            .settings
+            .remote()
+            .is_some_and(|remote| remote.reclaims_on_exit)
+        {
+            let mut reclaimable = RECLAIMABLE.lock().unpoisoned();
+            reclaimable.retain(|known| known.strong_count() > 0);
+            reclaimable.push(Arc::downgrade(&connection));
+        }
+        Ok(Arc::clone(state.connection.insert(connection)))
     }
 
     /// Fails if the client was closed.
@@ -196,6 +210,12 @@ impl LazyClient {
 }
 
 impl ProcessConnection {
+    /// Returns the connections whose locks end with this process.
+    pub(crate) fn reclaimable() -> Vec<Arc<Self>> {
+        let reclaimable = RECLAIMABLE.lock().unpoisoned();
+        reclaimable.iter().filter_map(Weak::upgrade).collect()
+    }
+
     /// Returns the client if the attempt has succeeded in this process.
     pub(crate) fn connected(&self) -> Option<&ConnectedClient> {
         self.attempt()?.peek()?.as_ref().ok()

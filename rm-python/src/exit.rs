@@ -1,7 +1,8 @@
-//! The disconnect of a process that must stop its work immediately.
+//! The disconnect of a process that must stop its work immediately, or whose interpreter has ended.
 //!
 //! This is the only native code that waits. It keeps the GIL, so that no other thread, green thread
-//! or signal handler runs Python code. It never waits for a guard, and never releases one.
+//! or signal handler runs Python code. It never waits for a guard, and frees a held lock only after
+//! the interpreter has ended.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -14,7 +15,8 @@ use futures_util::future::join_all;
 use pyo3::prelude::*;
 use rm_process::ProcessLocal;
 
-use crate::connection::{DISCONNECT_TIMEOUT, LazyClient};
+use crate::connection::{DISCONNECT_TIMEOUT, LazyClient, ProcessConnection};
+use crate::descriptors::check_descriptors;
 use crate::self_waits::has_guards;
 
 /// How long to wait for the server if native code, which needs no GIL, may be using a lock.
@@ -60,6 +62,38 @@ pub(crate) fn disconnect_and_exit(
     // Not even a panic may keep the process alive.
     let _ = std::panic::catch_unwind(disconnect_now);
     exit.call1((status,)).map(drop)
+}
+
+/// Arranges to free the remaining locks when the interpreter has ended. Until then, destructors
+/// and buffered files may still write under those locks.
+///
+/// An exit handler of the C library would not run after Ctrl-C, when Python ends by a signal.
+#[pyfunction]
+#[expect(unsafe_code, reason = "`Py_AtExit` is a C function")]
+pub(crate) fn release_after_finalization() {
+    if check_descriptors().is_ok() {
+        // SAFETY: The caller is attached to the interpreter. The handler uses no Python object, and
+        // cannot unwind. If the registration fails, the locks end with their lease.
+        unsafe { pyo3::ffi::Py_AtExit(Some(on_finalized)) };
+    }
+}
+
+extern "C" fn on_finalized() {
+    // A panic must not turn the exit into an abort.
+    let _ = std::panic::catch_unwind(|| {
+        let timeout = if has_seen_loss() {
+            URGENT_TIMEOUT
+        } else {
+            DISCONNECT_TIMEOUT
+        };
+
+        let connections = ProcessConnection::reclaimable();
+        let clients = connections
+            .iter()
+            .filter_map(|connection| connection.connected());
+        let disconnects = clients.map(|client| client.backend.close());
+        block_until(Instant::now() + timeout, join_all(disconnects));
+    });
 }
 
 /// Polls `future` at least once, and then until it finishes or `deadline` passes.

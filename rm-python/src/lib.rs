@@ -37,7 +37,9 @@ mod _native {
     #[pymodule_export]
     use crate::connector::{PyConnector, connectors};
     #[pymodule_export]
-    use crate::exit::{disconnect_and_exit, disconnect_now, has_seen_loss};
+    use crate::exit::{
+        disconnect_and_exit, disconnect_now, has_seen_loss, release_after_finalization,
+    };
     #[pymodule_export]
     use crate::guard::PyGuard;
     #[pymodule_export]

@@ -67,6 +67,13 @@ impl ConnectSettings {
         }
     }
 
+    pub(crate) fn remote(&self) -> Option<&RemoteSettings> {
+        match &self.server {
+            ServerSettings::Remote(remote) => Some(remote),
+            ServerSettings::Local(_) => None,
+        }
+    }
+
     pub(crate) const fn is_local(&self) -> bool {
         matches!(self.server, ServerSettings::Local(..))
     }

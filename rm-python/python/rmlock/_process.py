@@ -8,16 +8,26 @@ import contextlib
 import functools
 import os
 import signal
+import sys
+import threading
 import time
 
 # Both functions are either native or green, depending on whether they were patched before.
 from _thread import start_new_thread
 from collections.abc import Callable
 from time import sleep
+from types import FrameType
 from typing import NoReturn
 
 from . import _log
-from ._native import capture_events, connectors, disconnect_and_exit, disconnect_now, has_seen_loss
+from ._native import (
+    capture_events,
+    connectors,
+    disconnect_and_exit,
+    disconnect_now,
+    has_seen_loss,
+    release_after_finalization,
+)
 from ._wait import wait
 
 # How long an exiting process waits for daemon threads to release their locks, in seconds.
@@ -34,7 +44,7 @@ _exiting: set[int] = set()
 def install() -> None:
     """Registers the exit handler for this process and its forked children."""
     capture_events()
-    atexit.register(_on_exit)
+    atexit.register(_ExitHandler())
     os.register_at_fork(after_in_child=_started.clear)
 
 
@@ -83,10 +93,40 @@ def _wrap_exit() -> None:
     os._exit = wrapper
 
 
-def _on_exit() -> None:
-    _exiting.add(os.getpid())
-    _disconnect()
-    _log.flush()
+class _ExitHandler:
+    """The exit handler, which `atexit` drops only after it has called all other handlers."""
+
+    _has_run = False
+
+    def __call__(self) -> None:
+        self._has_run = True
+        _exiting.add(os.getpid())
+        _disconnect()
+        _log.flush()
+
+    def __del__(self) -> None:
+        if self._has_run and not _has_other_threads():
+            release_after_finalization()
+
+
+def _has_other_threads() -> bool:
+    """Returns `True` if another thread of the application may still be working under a lock."""
+    if sum(map(_runs_application, sys._current_frames().values())) > 1:
+        return True
+
+    # Only `threading` lists green threads. Its dummies stand for threads that it has not started.
+    others = set(threading.enumerate()) - {threading.current_thread()}
+    return any(thread.daemon and type(thread).__name__ != "_DummyThread" for thread in others)
+
+
+def _runs_application(frame: FrameType) -> bool:
+    """Returns `False` for the frame of the logging thread, or of an idle worker of gevent."""
+    if frame.f_globals.get("__name__") == "gevent._threading":
+        return False
+
+    while frame.f_back:
+        frame = frame.f_back
+    return frame.f_code is not _log_events.__code__
 
 
 def _disconnect() -> None:
