@@ -10,11 +10,14 @@ use rm_core::runtime::{AcquireError, Domain, Scope};
 use rm_node::{Client, ConnectError};
 
 use crate::local::LocalSession;
+use crate::settings::RemoteSettings;
 
 /// A client that has connected.
 #[derive(Clone)]
 pub(crate) struct ConnectedClient {
     pub(crate) backend: Backend,
+    /// The resolved settings of a remote client.
+    pub(crate) settings: Option<Arc<RemoteSettings>>,
     pub(crate) caches: bool,
     /// The custom lock types that are registered.
     pub(crate) declared: Arc<[DeclaredType]>,

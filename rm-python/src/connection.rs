@@ -15,7 +15,7 @@ use rm_process::{ProcessBound, ProcessLocal, Unpoisoned as _};
 use crate::backend::ConnectedClient;
 use crate::descriptors::check_descriptors;
 use crate::error::ConnectFailure;
-use crate::settings::ConnectSettings;
+use crate::settings::{ConnectSettings, RemoteSettings};
 
 /// Minimum timeout of a repeated attempt, so that a tiny `connect_timeout` causes no busy loop.
 const RETRY_TIMEOUT_MIN: Duration = Duration::from_secs(1);
@@ -131,6 +131,14 @@ impl LazyClient {
     pub(crate) fn connected(&self) -> Option<ConnectedClient> {
         let state = self.state.lock().unpoisoned();
         state.connection.as_ref()?.connected().cloned()
+    }
+
+    /// Returns the remote settings with which this process has connected, or would connect now.
+    pub(crate) fn resolved_settings(&self) -> Option<Arc<RemoteSettings>> {
+        match self.connected() {
+            Some(connected) => connected.settings,
+            None => self.settings.remote()?.resolve().ok(),
+        }
     }
 
     /// Rejects further requests, and disconnects if all guards are released `within` the given time.

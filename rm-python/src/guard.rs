@@ -19,7 +19,7 @@ use tokio::sync::watch;
 
 use crate::arguments::{self, optional_seconds};
 use crate::backend::Backend;
-use crate::connection::ProcessConnection;
+use crate::connection::{LazyClient, ProcessConnection};
 use crate::error::{UsageError, inherited, invalid, lost, not_acquired, report_misuse};
 use crate::exit::on_loss;
 use crate::granted::GrantedAccess;
@@ -143,6 +143,17 @@ impl PyGuard {
         Some(state.lost.map_or(Ok(()), |why| Err(self.loss(&hold, why))))
     }
 
+    pub(crate) fn client(&self) -> &LazyClient {
+        &self.resource.client
+    }
+
+    /// Returns `true` if the hold was granted to a remote client with the settings of `other`.
+    pub(crate) fn has_settings_of(&self, other: &LazyClient) -> bool {
+        let own = self.with_hold(|hold| hold.connection.connected()?.settings.clone());
+        own.is_ok_and(|own| own.is_some() && own == other.resolved_settings())
+            && self.client().settings.connect_timeout == other.settings.connect_timeout
+    }
+
     fn loss(&self, hold: &PyGuardHold, why: LostReason) -> PyErr {
         let note = hold.granted.guard().release_reason();
         lost(
@@ -249,7 +260,7 @@ impl PyGuard {
 impl PyGuard {
     /// The fencing token, which is higher than that of every earlier conflicting holder.
     #[getter]
-    fn fence(&self) -> u64 {
+    pub(crate) fn fence(&self) -> u64 {
         self.fence.load(Ordering::Relaxed)
     }
 

@@ -20,7 +20,7 @@ use crate::resource::{NamedResource, RequestedAccess};
 
 /// The base class of all locks.
 #[pyclass(frozen, subclass, weakref, name = "Handle", module = "rmlock._native")]
-pub(crate) struct PyHandle(Arc<NamedResource>);
+pub(crate) struct PyHandle(pub(crate) Arc<NamedResource>);
 
 #[pymethods]
 impl PyHandle {

@@ -13,12 +13,22 @@ use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 use rm_process::{Process, ProcessLocal, Unpoisoned as _};
 
+use crate::connection::LazyClient;
 use crate::error::{UsageError, inherited};
 use crate::guard::PyGuard;
+use crate::locks::PyHandle;
 
 /// The acquisitions for each key, oldest first.
-static TABLE: ProcessLocal<Mutex<BTreeMap<Vec<u8>, Vec<MutexEntry>>>> =
+static TABLE: ProcessLocal<Mutex<BTreeMap<MutexKey, Vec<MutexEntry>>>> =
     ProcessLocal::new(Mutex::default);
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct MutexKey {
+    /// The kind and the name of the lock.
+    lock: Vec<u8>,
+    /// The token that the copies of a client share.
+    client: Vec<u8>,
+}
 
 /// One acquisition. A reentrant acquisition repeats the guard of the first.
 struct MutexEntry {
@@ -30,6 +40,13 @@ struct MutexEntry {
 
 /// The identifier of a thread or task, and the object that keeps it unique.
 struct MutexOwner(usize, Py<PyAny>);
+
+/// An acquisition through another client, whose lock object was garbage collected.
+struct StrandedHold {
+    key: MutexKey,
+    owner: MutexOwner,
+    guard: Py<PyGuard>,
+}
 
 /// The way in which a caller ends an acquisition.
 #[derive(Clone, Copy)]
@@ -44,7 +61,8 @@ enum ReleaseKind {
 /// same `key` can release the holds of those that were garbage collected.
 #[pyclass(frozen, subclass, name = "Mutex", module = "rmlock._native")]
 pub(crate) struct PyMutex {
-    key: Vec<u8>,
+    key: MutexKey,
+    client: Option<Arc<LazyClient>>,
     identity: Arc<()>,
     /// Whether an owner can acquire again. Otherwise, any caller can release.
     is_reentrant: bool,
@@ -80,12 +98,18 @@ impl PyMutex {
             let MutexOwner(id, task) = &entries.get(own.or(entries.len().checked_sub(1))?)?.owner;
             Some(MutexOwner(*id, task.clone_ref(py)))
         });
-        let Some(holder) = holder.filter(|holder| !holder.1.is_none(py)) else {
-            return Ok(caller);
-        };
+        match holder {
+            Some(holder) if self.has_ended(py, &holder)? => Ok(holder),
+            _ => Ok(caller),
+        }
+    }
 
-        let has_ended = holder.1.call_method0(py, "done")?.is_truthy(py)?;
-        Ok(if has_ended { holder } else { caller })
+    /// Returns `true` if `owner` is a task that has ended.
+    fn has_ended(&self, py: Python<'_>, owner: &MutexOwner) -> PyResult<bool> {
+        if self.current_task.is_none() || owner.1.is_none(py) {
+            return Ok(false);
+        }
+        owner.1.call_method0(py, "done")?.is_truthy(py)
     }
 
     /// Calls `read`, which must not run Python code, with the entries of this object's key.
@@ -158,9 +182,80 @@ impl PyMutex {
         Ok(Some(if is_nested { Vec::new() } else { entry.guards }))
     }
 
+    /// Returns the stranded holds of this lock, oldest first.
+    fn stranded_holds(&self, py: Python<'_>) -> Vec<StrandedHold> {
+        let table = TABLE.lock().unpoisoned();
+        let is_other_client = |key: &MutexKey| key.lock == self.key.lock && *key != self.key;
+        let is_collected = |entry: &MutexEntry| entry.object.strong_count() == 0;
+
+        let mut holds = Vec::new();
+        for (key, entries) in table.iter().filter(|(key, _)| is_other_client(key)) {
+            if self.is_reentrant && !entries.iter().all(is_collected) {
+                continue;
+            }
+            for entry in entries.iter().filter(|entry| is_collected(entry)) {
+                holds.extend(entry.guards.first().map(|guard| StrandedHold {
+                    key: key.clone(),
+                    owner: MutexOwner(entry.owner.0, entry.owner.1.clone_ref(py)),
+                    guard: guard.clone_ref(py),
+                }));
+            }
+        }
+
+        holds.sort_by_key(|hold| hold.guard.get().fence());
+        holds
+    }
+
+    fn may_release(&self, py: Python<'_>, hold: &StrandedHold) -> PyResult<bool> {
+        let guard = hold.guard.get();
+        let client = self.client.as_deref();
+        if !client.is_some_and(|client| guard.has_settings_of(client)) {
+            return Ok(false);
+        }
+        if !self.is_reentrant {
+            return Ok(true);
+        }
+
+        // A reentrant hold belongs to its client, and not only to its object.
+        let is_owner = hold.owner.0 == self.owner(py)?.0 || self.has_ended(py, &hold.owner)?;
+        let has_client = guard.client().recipe.call_method0(py, "has_client")?;
+        Ok(is_owner && !has_client.is_truthy(py)?)
+    }
+
+    /// Like [`remove`](Self::remove), for a hold of an equal client. A notebook cell leaves such a
+    /// hold behind when it runs again. This method may run Python code.
+    fn remove_stranded(&self, py: Python<'_>) -> PyResult<Option<Vec<Py<PyGuard>>>> {
+        for hold in self.stranded_holds(py) {
+            if !self.may_release(py, &hold)? {
+                continue;
+            }
+
+            let mut table = TABLE.lock().unpoisoned();
+            let entries = table.remove(&hold.key).unwrap_or_default();
+            let (removed, kept): (Vec<_>, Vec<_>) = entries
+                .into_iter()
+                .partition(|entry| entry.guards.iter().any(|guard| guard.is(&hold.guard)));
+            if !kept.is_empty() {
+                table.insert(hold.key, kept);
+            }
+            // Dropping a task can run Python code.
+            drop(table);
+
+            if !removed.is_empty() {
+                return Ok(Some(vec![hold.guard]));
+            }
+        }
+        Ok(None)
+    }
+
     /// Releases one acquisition. Returns `false` if it belongs to the parent process.
     fn leave(&self, how: ReleaseKind, kind: &Bound<'_, PyAny>) -> PyResult<bool> {
-        match self.remove(kind.py(), how)? {
+        let mut guards = self.remove(kind.py(), how)?;
+        if guards.is_none() && matches!(how, ReleaseKind::Call) {
+            guards = self.remove_stranded(kind.py())?;
+        }
+
+        match guards {
             Some(guards) => {
                 let outcomes: Vec<_> = guards.iter().map(|it| it.get().leave_block(kind)).collect();
                 outcomes
@@ -179,15 +274,30 @@ impl PyMutex {
 #[pymethods]
 impl PyMutex {
     #[new]
-    fn new(key: Vec<u8>, is_reentrant: bool, current_task: Option<Py<PyAny>>) -> Self {
-        let process = Mutex::new(Process::current());
-        Self {
-            key,
+    fn new(
+        py: Python<'_>,
+        key: Vec<u8>,
+        handle: Option<&Bound<'_, PyHandle>>,
+        is_reentrant: bool,
+        current_task: Option<Py<PyAny>>,
+    ) -> PyResult<Self> {
+        let client = handle.map(|handle| Arc::clone(&handle.get().0.client));
+        let token = match &client {
+            Some(client) => client.recipe.getattr(py, "token")?.extract(py)?,
+            None => Vec::new(),
+        };
+
+        Ok(Self {
+            key: MutexKey {
+                lock: key,
+                client: token,
+            },
+            client,
             identity: Arc::default(),
             is_reentrant,
             current_task,
-            process,
-        }
+            process: Mutex::new(Process::current()),
+        })
     }
 
     /// Records an acquisition by the caller. If a previous holder has yet to release its lost hold,

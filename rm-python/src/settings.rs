@@ -60,6 +60,7 @@ impl ConnectSettings {
                     .ok_or_else(ConnectFailure::local_in_child)?;
                 Ok(ConnectedClient {
                     backend: Backend::Local(session),
+                    settings: None,
                     caches: true,
                     declared: Arc::clone(&server.declared),
                 })
@@ -176,6 +177,7 @@ impl RemoteSettings {
             let backend = Backend::Remote(client);
             Ok(ConnectedClient {
                 backend,
+                settings: Some(Arc::clone(&self)),
                 caches,
                 declared,
             })

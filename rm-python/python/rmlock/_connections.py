@@ -37,6 +37,10 @@ class Recipe:
             raise TypeError("a local client cannot leave its process: connect to a server instead")
         return Recipe, (self.arguments, self.token)
 
+    def has_client(self) -> bool:
+        """Returns `False` if all copies of the client were garbage collected."""
+        return self.token in _alive
+
     def handle(self, method: str, *arguments: object) -> Handle:
         """Recreates the handle that a method of the client has returned."""
         connections = _restore(self)

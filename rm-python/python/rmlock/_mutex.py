@@ -49,8 +49,9 @@ class _NamedMutex(Mutex):
 
     def __new__(cls, lock: RwLock, label: str | None = None) -> Self:
         is_async = issubclass(cls, _ForTasks)
-        key = b"%b%d%d%b" % (lock._recipe.token, is_async, cls._IS_REENTRANT, lock.name)
-        return super().__new__(cls, key, cls._IS_REENTRANT, _task_or_none if is_async else None)
+        key = b"%d%d%b" % (is_async, cls._IS_REENTRANT, lock.name)
+        owner = _task_or_none if is_async else None
+        return super().__new__(cls, key, lock, cls._IS_REENTRANT, owner)
 
     def __init__(self, lock: RwLock, label: str | None = None) -> None:
         self._lock, self._label = lock, label

@@ -208,7 +208,11 @@ class Guard:
 @disjoint_base
 class Mutex:
     def __new__(
-        cls, key: bytes, is_reentrant: bool, current_task: Callable[[], object] | None
+        cls,
+        key: bytes,
+        handle: Handle | None,
+        is_reentrant: bool,
+        current_task: Callable[[], object] | None,
     ) -> Self: ...
     def release(self) -> None:
         """Releases the lock. Raises `Lost` if the lock was lost while it was held."""
