@@ -36,6 +36,8 @@ struct MutexEntry {
     /// The identity of the lock object, which is dead if the object was garbage collected.
     object: Weak<()>,
     guards: Vec<Py<PyGuard>>,
+    /// The `TaskHold`, if a task has acquired the reentrant lock of its thread.
+    task_hold: Option<Py<PyAny>>,
 }
 
 /// The identifier of a thread or task, and the object that keeps it unique.
@@ -68,6 +70,8 @@ pub(crate) struct PyMutex {
     is_reentrant: bool,
     /// The function that returns the current task, if tasks own the holds instead of threads.
     current_task: Option<Py<PyAny>>,
+    /// The native function that returns weak references to the caller's `TaskHold` objects.
+    context_holds: Option<Py<PyAny>>,
     /// The process that last acquired through this object.
     process: Mutex<Process>,
 }
@@ -110,6 +114,15 @@ impl PyMutex {
             return Ok(false);
         }
         owner.1.call_method0(py, "done")?.is_truthy(py)
+    }
+
+    /// Returns the `TaskHold` objects that the caller has acquired or inherited.
+    fn context_holds<'py>(&self, py: Python<'py>) -> PyResult<Vec<Bound<'py, PyAny>>> {
+        let Some(context_holds) = &self.context_holds else {
+            return Ok(Vec::new());
+        };
+        let references = context_holds.bind(py).call0()?.try_iter()?;
+        references.map(|reference| reference?.call0()).collect()
     }
 
     /// Calls `read`, which must not run Python code, with the entries of this object's key.
@@ -163,11 +176,18 @@ impl PyMutex {
 
     /// Removes an entry, and returns the guards to release. Returns `None` if there is no entry.
     fn remove(&self, py: Python<'_>, how: ReleaseKind) -> PyResult<Option<Vec<Py<PyGuard>>>> {
+        let context_holds = self.context_holds(py)?;
         let (owner, mut table) = (self.releasing_owner(py)?, TABLE.lock().unpoisoned());
         let Some(entries) = table.get_mut(&self.key) else {
             return Ok(None);
         };
-        let own = self.find(entries, &owner);
+
+        // The tasks of a thread can leave in any order, and each must remove its own entry.
+        let of_task = entries.iter().rposition(|entry| {
+            let is_in_context = |hold| context_holds.iter().any(|own| own.is(hold));
+            self.is_owned_by(entry, &owner) && entry.task_hold.as_ref().is_some_and(is_in_context)
+        });
+        let own = of_task.or_else(|| self.find(entries, &owner));
         let Some(index) = own.or_else(|| self.find_foreign(entries, how)) else {
             return Ok(None);
         };
@@ -280,6 +300,7 @@ impl PyMutex {
         handle: Option<&Bound<'_, PyHandle>>,
         is_reentrant: bool,
         current_task: Option<Py<PyAny>>,
+        context_holds: Option<Py<PyAny>>,
     ) -> PyResult<Self> {
         let client = handle.map(|handle| Arc::clone(&handle.get().0.client));
         let token = match &client {
@@ -296,13 +317,20 @@ impl PyMutex {
             identity: Arc::default(),
             is_reentrant,
             current_task,
+            context_holds,
             process: Mutex::new(Process::current()),
         })
     }
 
     /// Records an acquisition by the caller. If a previous holder has yet to release its lost hold,
     /// this releases `guards` instead, and returns the guard of that holder.
-    fn _add(&self, py: Python<'_>, guards: Vec<Py<PyGuard>>) -> PyResult<Option<Py<PyGuard>>> {
+    #[pyo3(signature = (guards, task_hold = None))]
+    fn _add(
+        &self,
+        py: Python<'_>,
+        guards: Vec<Py<PyGuard>>,
+        task_hold: Option<Py<PyAny>>,
+    ) -> PyResult<Option<Py<PyGuard>>> {
         let (owner, mut table) = (self.owner(py)?, TABLE.lock().unpoisoned());
         let entries = table.entry(self.key.clone()).or_default();
 
@@ -322,6 +350,7 @@ impl PyMutex {
             owner,
             object: Arc::downgrade(&self.identity),
             guards,
+            task_hold,
         });
         Ok(None)
     }
@@ -345,6 +374,12 @@ impl PyMutex {
         let owner = self.owner(py)?;
         let is_own = |entry: &&MutexEntry| self.is_owned_by(entry, &owner);
         Ok(self.with_entries(|entries| entries.iter().filter(is_own).count()))
+    }
+
+    /// Returns the `TaskHold` of each acquisition, or `None` for one outside a task.
+    fn _task_holds(&self, py: Python<'_>) -> Vec<Option<Py<PyAny>>> {
+        let task_hold = |entry: &MutexEntry| Some(entry.task_hold.as_ref()?.clone_ref(py));
+        self.with_entries(|entries| entries.iter().map(task_hold).collect())
     }
 
     /// Releases the lock. Raises `Lost` if the lock was lost while it was held.

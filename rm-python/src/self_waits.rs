@@ -183,9 +183,10 @@ pub(crate) fn has_guards() -> bool {
     !CLAIMS.lock().unpoisoned().holds.is_empty()
 }
 
-/// Returns a message for each wait that has just proved suspicious, with the waiting thread.
+/// Returns the waits that have just proved suspicious. Each has its thread, whether the wait is
+/// asynchronous, and a description.
 #[pyfunction]
-pub(crate) fn take_self_waits() -> Vec<(u64, String)> {
+pub(crate) fn take_self_waits() -> Vec<(u64, bool, String)> {
     let mut claims = CLAIMS.lock().unpoisoned();
     let is_due =
         |(key, wait): (&ClaimKey, &(_, Instant, _))| (wait.1.elapsed() >= PATIENCE).then_some(*key);
@@ -195,13 +196,11 @@ pub(crate) fn take_self_waits() -> Vec<(u64, String)> {
         let (wanted, _, upgraded) = claims.waits.remove(&key)?;
         let held = claims.blocker(caller, &wanted, upgraded)?;
         let text = format!(
-            "possible deadlock: a {} waits for {} while it holds {}. Acquire it only once, or nest \
-             exclusive locks with client.rlock(name) and read locks with guard.read_again()",
-            if task == 0 { "thread" } else { "task" },
+            "waits for {} while it holds {}",
             wanted.describe(),
             held.describe(),
         );
-        Some((thread, text))
+        Some((thread, task != 0, text))
     };
     due.into_iter().filter_map(report).collect()
 }

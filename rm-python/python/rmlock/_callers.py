@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import opcode
 import sys
@@ -55,6 +56,36 @@ def caller_of_wait_for(task: Any) -> object:
             for resume in _callbacks(callback.args[0]):
                 return getattr(resume, "__self__", task)
     return task
+
+
+def is_awaited_by(task: object, waiter: object) -> bool:
+    """Returns `True` if `waiter` is `task`, or waits for it through any number of futures."""
+    pending = [task]
+    visited = set()
+    while pending:
+        future = pending.pop()
+        if future is waiter:
+            return True
+
+        if id(future) not in visited:
+            visited.add(id(future))
+            for callback in _callbacks(future):
+                pending += _futures_woken_by(callback)
+    return False
+
+
+def _futures_woken_by(callback: object) -> list[object]:
+    """Reads the callbacks of `await`, `TaskGroup`, `wait_for`, `wait`, `gather` and `shield`."""
+    target = getattr(callback, "__self__", None)
+    candidates = [target, getattr(target, "_parent_task", None)]
+    if isinstance(callback, functools.partial):
+        candidates += callback.args
+
+    for cell in getattr(callback, "__closure__", None) or ():
+        # A cell is empty if its variable is unbound.
+        with contextlib.suppress(ValueError):
+            candidates.append(cell.cell_contents)
+    return list(filter(sys.modules["asyncio"].isfuture, candidates))
 
 
 def _callbacks(future: object) -> list[object]:

@@ -62,7 +62,7 @@ class GroupRequest(Mutex):
     """
 
     def __new__(cls, *arguments: object) -> Self:
-        return super().__new__(cls, b"%d" % next(_serials), None, False, None)
+        return super().__new__(cls, b"%d" % next(_serials), None, False, None, None)
 
     def __init__(
         self,

@@ -16,6 +16,17 @@ from ._native import take_events, take_self_waits
 
 # Number of frames that the report of a self-wait shows.
 _FRAMES = 12
+# `CO_COROUTINE` and `CO_ASYNC_GENERATOR` of the module `inspect`, which is slow to import.
+_ASYNC_FLAGS = 0x80 | 0x200
+
+_THREAD_ADVICE = (
+    "Acquire it only once, or nest exclusive locks with client.rlock(name) and read locks with "
+    "guard.read_again()"
+)
+_TASK_ADVICE = (
+    "In a task, use `async with`, because `with` blocks the other tasks. Nest exclusive locks with "
+    "client.async_rlock(name) and read locks with guard.read_again()"
+)
 
 
 def flush() -> None:
@@ -25,9 +36,13 @@ def flush() -> None:
 
 
 def report_self_waits() -> None:
-    for thread, text in take_self_waits():
+    for thread, is_async, wait in take_self_waits():
         innermost = sys._current_frames().get(thread)
         stack = list(traceback.walk_stack(innermost)) if innermost else []
+
+        is_in_task = is_async or any(frame.f_code.co_flags & _ASYNC_FLAGS for frame, _ in stack)
+        advice = _TASK_ADVICE if is_in_task else _THREAD_ADVICE
+        text = f"possible deadlock: a {'task' if is_async else 'thread'} {wait}. {advice}"
 
         own = [(frame, line) for frame, line in stack if not _is_ours(frame.f_code.co_filename)]
         calls = [_describe(frame, line) for frame, line in reversed(own[:_FRAMES])]

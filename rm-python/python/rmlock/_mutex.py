@@ -10,12 +10,12 @@ import sys
 import time
 from typing import TYPE_CHECKING, Any, ClassVar
 
-from . import _process
+from . import _process, _reentry
 from ._callers import caller_of_wait_for, result_enters_with
 from ._decorate import F, decorate
 from ._errors import InvalidArgument, Timeout, UsageError
 from ._native import Mutex
-from ._wait import current_task, time_left, wait, wait_async
+from ._wait import running_task, time_left, wait, wait_async
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -25,11 +25,7 @@ if TYPE_CHECKING:
 
 def _task_or_none() -> object:
     """Returns the task that owns the caller's acquisitions."""
-    try:
-        task = current_task()
-    except UsageError:
-        return None
-
+    task = running_task()
     if sys.version_info < (3, 12) and task:
         only_acquires = getattr(task.get_coro(), "cr_code", None) is _ForTasks.acquire.__code__
         if only_acquires:
@@ -51,7 +47,8 @@ class _NamedMutex(Mutex):
         is_async = issubclass(cls, _ForTasks)
         key = b"%d%d%b" % (is_async, cls._IS_REENTRANT, lock.name)
         owner = _task_or_none if is_async else None
-        return super().__new__(cls, key, lock, cls._IS_REENTRANT, owner)
+        holds = _reentry.context_holds.get if issubclass(cls, RLock) else None
+        return super().__new__(cls, key, lock, cls._IS_REENTRANT, owner, holds)
 
     def __init__(self, lock: RwLock, label: str | None = None) -> None:
         self._lock, self._label = lock, label
@@ -108,8 +105,17 @@ class _ForThreads(_NamedMutex):
 
         request, count = self._request(blocking, timeout), self._recursion_count()
         limit, started = request._timeout, time.monotonic()
+        if count and self._IS_REENTRANT and not _reentry.admits_caller(self._task_holds()):
+            if limit == 0:
+                return False
+            raise UsageError(
+                f"cannot acquire {self.name!r}: another task of this thread holds it, and waiting "
+                "would block the event loop; use `async with client.async_rlock(name)`"
+            )
+
+        task_hold = _reentry.new_hold() if self._IS_REENTRANT else None
         try:
-            while lost := self._add([self._own_guard() or request.acquire()]):
+            while lost := self._add([self._own_guard() or request.acquire()], task_hold):
                 if not wait(lost._released(time_left(limit, started))):
                     return False
                 request = self._request(True, time_left(limit, started))
@@ -179,7 +185,10 @@ class Lock(_ForThreads):
 
 
 class RLock(_ForThreads):
-    """An exclusive lock like `threading.RLock`. Only the thread that holds it can release it."""
+    """An exclusive lock like `threading.RLock`. Only the thread that holds it can release it.
+
+    While an asyncio task holds the lock, unrelated tasks of its thread cannot acquire it.
+    """
 
     _IS_REENTRANT = True
 

@@ -88,6 +88,13 @@ def current_task() -> asyncio.Task[Any] | None:
     return task
 
 
+def running_task() -> asyncio.Task[Any] | None:
+    """Returns the current task, or `None` outside asyncio."""
+    # Another thread may be importing the module.
+    running_loop = getattr(sys.modules.get("asyncio"), "_get_running_loop", None)
+    return current_task() if running_loop and running_loop() else None
+
+
 async def wait_async(operation: Operation[_T]) -> _T:
     """Suspends the current asyncio task."""
     with operation:
