@@ -1,9 +1,13 @@
 """Shared fixtures. The server's lease outlasts each test, so an expiry cannot hide a leak."""
 
+import os
+import shutil
 import socket
+import subprocess
 import tempfile
 import textwrap
 import uuid
+from pathlib import Path
 
 import pytest
 
@@ -15,6 +19,24 @@ from processes import python, rmd
 def address():
     with rmd("--lease", "5m") as server:
         yield server.address
+
+
+@pytest.fixture(scope="session", params=["python3.10", "python3.15"])
+def bare(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The oldest or the newest supported interpreter, with no package other than `rmlock`."""
+    if not shutil.which(request.param) and "CI" not in os.environ:
+        pytest.skip(f"{request.param} is not installed: run `.ci/install python`")
+
+    home = tmp_path_factory.mktemp("bare")
+    program = os.path.realpath(shutil.which(request.param) or request.param)
+    subprocess.run([program, "-m", "venv", "--without-pip", home], check=True)
+    (packages,) = home.glob("lib/*/site-packages")
+    (packages / "rmlock").symlink_to(Path(rmlock.__file__).parent)
+
+    interpreter = home / "bin/python"
+    probe = "import sys; assert 'threading' not in sys.modules"
+    subprocess.run([interpreter, "-c", probe], check=True)
+    return interpreter
 
 
 @pytest.fixture

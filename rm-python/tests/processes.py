@@ -32,7 +32,7 @@ def running(*command, **options):
 @contextlib.contextmanager
 def rmd(*flags, listen="127.0.0.1:0"):
     with tempfile.TemporaryDirectory() as folder:
-        if "--creditor" not in flags:
+        if "--creditor" not in flags and "--data-dir" not in flags:
             flags += ("--data-dir", folder)
         with running("rmd", "--json", "--log", "error", "--listen", listen, *flags) as server:
             server.address = json.loads(server.stdout.readline())["address"]
@@ -44,9 +44,9 @@ def rmctl(address, *arguments):
     return subprocess.run(command, stdout=subprocess.PIPE, text=True, check=False).stdout
 
 
-def python(code, *arguments):
+def python(code, *arguments, interpreter=sys.executable):
     """Starts a script. Its standard error is merged into its output."""
-    command = [sys.executable, "-u", "-c", textwrap.dedent(code), *arguments]
+    command = [interpreter, "-u", "-c", textwrap.dedent(code), *arguments]
     return running(*command, stderr=subprocess.STDOUT)
 
 

@@ -212,6 +212,61 @@ def test_tooz_url_configures_tls(tls_address):
     driver.stop()
 
 
+@pytest.fixture
+def environment(tls_address: str, monkeypatch: pytest.MonkeyPatch) -> pytest.MonkeyPatch:
+    """The variables with which `rmctl` connects to the server with TLS."""
+    monkeypatch.setenv("RM_ENDPOINTS", tls_address)
+    monkeypatch.setenv("RM_TLS_SERVER_NAME", "locks.test")
+    for file in ("ca", "cert", "key"):
+        monkeypatch.setenv(f"RM_TLS_{file.upper()}", file)
+    return monkeypatch
+
+
+def connects(client: rmlock.Client) -> bool:
+    with client:
+        return client.is_connected()
+
+
+def test_certificates_come_from_the_environment(environment: pytest.MonkeyPatch) -> None:
+    assert connects(rmlock.Client())
+
+
+def test_tooz_takes_certificates_from_the_environment(environment: pytest.MonkeyPatch) -> None:
+    driver = coordination.get_coordinator("rm://", b"test")
+    driver.start()
+    assert driver.get_lock(b"open/a").acquire()
+    driver.stop()
+
+
+def test_arguments_override_tls_variables(environment: pytest.MonkeyPatch, address: str) -> None:
+    environment.setenv("RM_TLS_CA", "missing")
+    assert connects(rmlock.Client(tls=rmlock.Tls("ca", "cert", "key", "locks.test")))
+    assert connects(rmlock.Client(address))
+
+    environment.setenv("RM_ENDPOINTS", address)
+    assert connects(rmlock.Client(insecure=True))
+
+
+def test_unix_socket_ignores_tls_variables(monkeypatch: pytest.MonkeyPatch, folder: str) -> None:
+    with rmd(listen=f"unix:{folder}/s") as server:
+        monkeypatch.setenv("RM_ENDPOINTS", server.address)
+        monkeypatch.setenv("RM_TLS_CA", "missing")
+        assert connects(rmlock.Client())
+
+
+def test_lone_key_variable_is_ignored(monkeypatch: pytest.MonkeyPatch, address: str) -> None:
+    monkeypatch.setenv("RM_ENDPOINTS", address)
+    monkeypatch.setenv("RM_TLS_KEY", "missing")
+    assert connects(rmlock.Client())
+
+
+@pytest.mark.parametrize(("key", "text"), [("", "set both"), ("missing", "missing")])
+def test_bad_key_variable_is_reported(environment: pytest.MonkeyPatch, key: str, text: str) -> None:
+    environment.setenv("RM_TLS_KEY", key)
+    with pytest.raises(rmlock.InvalidArgument, match=text):
+        rmlock.Client().connect()
+
+
 def test_request_that_close_interrupts_reports_the_closed_client(client, lock, other):
     async def main():
         waiter = asyncio.create_task(lock.write().acquire_async())

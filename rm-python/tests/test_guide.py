@@ -20,14 +20,16 @@ def blocks(language):
 
 
 @pytest.mark.parametrize("code", blocks("python"), ids=range(len(blocks("python"))))
-def test_python_program(address, code):
-    with python(code.replace("127.0.0.1:7600", address)) as child:
+def test_python_program(bare: Path, address: str, code: str) -> None:
+    # Only the environment of the tests has tooz.
+    interpreter = sys.executable if "from tooz" in code else bare
+    with python(code.replace("127.0.0.1:7600", address), interpreter=interpreter) as child:
         if "input(" in code:
             child.stdin.write("\n")
         finish(child)
 
 
-def test_snapshot_is_deleted_after_parallel_creates(address):
-    with running(sys.executable, PACKAGE / "examples/snapshot.py", address) as example:
+def test_snapshot_is_deleted_after_parallel_creates(bare: Path, address: str) -> None:
+    with running(bare, PACKAGE / "examples/snapshot.py", address) as example:
         events = [line.split()[0] for line in finish(example).splitlines()]
     assert events == ["creating"] * 4 + ["created"] * 4 + ["deleted"]

@@ -13,7 +13,8 @@ from processes import DEADLINE, finish, is_granted, until
     ["import eventlet; eventlet.monkey_patch()", "from gevent import monkey; monkey.patch_all()"],
     ids=["eventlet", "gevent"],
 )
-def test_only_the_green_thread_waits(script, patch):
+@pytest.mark.parametrize("first", ["pass", "import rmlock"])
+def test_only_the_green_thread_waits(script, first, patch):
     code = """
         total, native_threads = [0], set()
         def increment():
@@ -29,7 +30,7 @@ def test_only_the_green_thread_waits(script, patch):
             thread.join()
         print(total[0], len(native_threads))
     """
-    with script(code, settings="", before=patch) as child:
+    with script(code, settings="", before=f"{first}; {patch}") as child:
         assert finish(child).splitlines()[-1] == "100 1"
 
 

@@ -2,6 +2,8 @@
 
 import asyncio
 import contextlib
+from collections.abc import Callable
+from typing import Any
 
 import pytest
 
@@ -47,6 +49,20 @@ def test_thread_that_waits_for_itself_is_reported(script, request_):
         line = child.stdout.readline()
     assert "possible deadlock" in line
     assert "outer" in line.partition("holds")[2]
+
+
+@pytest.mark.parametrize("keyword", ["with", "async with"])
+def test_task_is_advised_to_use_async_with(script: Callable[..., Any], keyword: str) -> None:
+    code = f"""
+        import asyncio
+        async def main():
+            {keyword} lock.write(), lock.write(): pass
+        asyncio.run(main())
+    """
+    with script(code) as child:
+        line = child.stdout.readline()
+    assert "`async with`" in line
+    assert "client.rlock" not in line
 
 
 def test_only_the_task_that_holds_the_lock_is_reported(caplog):
