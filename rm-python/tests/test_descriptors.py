@@ -18,7 +18,8 @@ def test_killed_greenlet_closes_its_descriptor(script):
     code = """
         with lock.write():
             before = len(os.listdir("/dev/fd"))
-            waiters = [gevent.spawn(lock.write().acquire) for _ in range(10)]
+            # The native thread may not have closed the descriptor of the first wait yet.
+            waiters = [gevent.spawn(lock.write().acquire) for _ in range(11)]
             while len(os.listdir("/dev/fd")) < before + 10:
                 gevent.sleep(0)
             gevent.killall(waiters)
