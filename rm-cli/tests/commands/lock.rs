@@ -73,14 +73,7 @@ fn missing_server_exits_with_75_and_gives_remedy() {
 
 /// Reruns a command until its output contains `part`.
 fn until_output_contains(daemon: &Daemon, args: &[&str], part: &str) {
-    let start = Instant::now();
-    loop {
-        let text = stdout(&daemon.run(args));
-        if text.contains(part) {
-            return;
-        }
-        assert!(start.elapsed() < TIMEOUT, "no {part} in {text}");
-    }
+    daemon.until_output(args, |output| stdout(output).contains(part));
 }
 
 #[test]

@@ -7,8 +7,7 @@
 //! lists them).
 
 use std::process::Command;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rm_core::credit::Credit as _;
 use rm_core::id::ResourceKey;
@@ -16,7 +15,8 @@ use rm_core::runtime::Handle;
 use rm_net::Node;
 use rm_rwlock::{RwCredit, RwLockType};
 use rm_test_support::cli::{objects, rmctl};
-use rm_test_support::process::{Running, TIMEOUT, code, finish, stderr};
+use rm_test_support::process::{Running, code, finish, stderr};
+use rm_test_support::wait::wait_until;
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
@@ -109,7 +109,7 @@ impl Server {
     /// Waits until `count` requests are waiting at the server.
     #[track_caller]
     fn until_waiting(&self, count: u64) {
-        until("the requests wait", || self.node.totals().waiting == count);
+        wait_until("the requests wait", || self.node.totals().waiting == count);
     }
 
     /// Returns the sorted labels of the holders and of the waiters that `rmctl show` reports.
@@ -137,7 +137,7 @@ impl Server {
     /// Asserts that all credit is returned and that the server stops without outstanding loans.
     #[track_caller]
     fn end(self) {
-        until("all credit is returned", || self.node.totals().loans == 0);
+        wait_until("all credit is returned", || self.node.totals().loans == 0);
         assert_eq!(self.ledgers(), (Vec::new(), self.capital()));
         assert_eq!(self.node.totals().waiting, 0);
         let report = self.runtime.block_on(self.node.stop());
@@ -164,16 +164,6 @@ impl Holder {
         self.0.close_stdin();
         assert!(self.0.lines.find("released").is_some());
         assert_eq!(self.0.end().code(), Some(0));
-    }
-}
-
-/// Waits until `condition` holds, and panics on timeout.
-#[track_caller]
-fn until(what: &str, condition: impl Fn() -> bool) {
-    let start = Instant::now();
-    while !condition() {
-        assert!(start.elapsed() < TIMEOUT, "timed out waiting until {what}");
-        thread::yield_now();
     }
 }
 

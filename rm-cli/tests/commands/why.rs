@@ -3,31 +3,12 @@
 
 use std::future::IntoFuture as _;
 use std::process::Output;
-use std::time::Instant;
 
 use rm_net::Client;
 use rm_test_support::cli::{Daemon, objects};
-use rm_test_support::process::{Running, TIMEOUT, code, stderr, stdout};
+use rm_test_support::process::{Running, code, stderr, stdout};
 use rustix::process::Signal;
 use serde_json::Value;
-
-/// Reruns `rmctl` until the JSON object that it prints satisfies `is_it`.
-fn until(daemon: &Daemon, args: &[&str], is_it: impl Fn(&Value) -> bool) -> Value {
-    let start = Instant::now();
-    loop {
-        let output = daemon.run(args);
-        let object = objects(&output).into_iter().next();
-        if let Some(object) = object.filter(|object| is_it(object)) {
-            return object;
-        }
-        assert!(
-            start.elapsed() < TIMEOUT,
-            "timed out; last output: {}{}",
-            stdout(&output),
-            stderr(&output)
-        );
-    }
-}
 
 fn count(value: &Value) -> usize {
     value.as_array().map_or(0, Vec::len)
@@ -52,9 +33,9 @@ fn night() -> WaitChain {
     let why = ["--json", "why", "volumes/42"];
     let holder = daemon.hold(&["-s", "--label", "nightly", "volumes/42"], "read line");
     let writer = asks(&daemon, &["--label", "resize job 7", "volumes/42"]);
-    until(&daemon, &why, |told| count(&told["waits"]) == 1);
+    daemon.until_object(&why, |told| count(&told["waits"]) == 1);
     let reader = asks(&daemon, &["-s", "--label", "report", "volumes/42"]);
-    until(&daemon, &why, |told| count(&told["waits"]) == 2);
+    daemon.until_object(&why, |told| count(&told["waits"]) == 2);
     WaitChain {
         daemon,
         _parties: [holder, writer, reader],
@@ -129,9 +110,7 @@ fn holder_below_relay_is_shown_with_its_route_from_any_server() {
     let _waits = asks(&root, &["--label", "above", "x"]);
     let _behind = asks(&rack, &["--label", "below", "x"]);
     for server in [&root, &rack] {
-        let told = until(server, &["--json", "why", "x"], |told| {
-            count(&told["waits"]) == 2
-        });
+        let told = server.until_object(&["--json", "why", "x"], |told| count(&told["waits"]) == 2);
         assert_eq!(told["holders"][0]["label"], "deep", "{told}");
         assert_eq!(told["holders"][0]["via"], "rack", "{told}");
         let below = if told["waits"][0]["label"] == "below" {
@@ -161,7 +140,7 @@ fn unresponsive_holder_does_not_hide_other_holders_below_its_relay() {
     let _deep = rack.hold(&["-s", "--label", "deep", "x"], "read line");
     let _waits = asks(&root, &["x"]);
     silent.signal(Signal::STOP);
-    let told = until(&root, &["--json", "why", "x"], |told| {
+    let told = root.until_object(&["--json", "why", "x"], |told| {
         let holders = told["holders"].as_array().into_iter().flatten();
         holders.clone().any(|holder| holder["kind"] == "silent")
             && holders.clone().any(|holder| holder["label"] == "deep")
@@ -178,9 +157,7 @@ fn why_reports_paused_holder_as_unresponsive_not_unreachable() {
     let holder = daemon.hold(&["x"], "read line");
     holder.signal(Signal::STOP);
     let _waits = asks(&daemon, &["x"]);
-    let told = until(&daemon, &["--json", "why", "x"], |told| {
-        count(&told["waits"]) == 1
-    });
+    let told = daemon.until_object(&["--json", "why", "x"], |told| count(&told["waits"]) == 1);
     assert_eq!(told["holders"][0]["kind"], "silent", "{told}");
     // The unresponsive holder is still connected and could renew its lease, so no expiry is
     // reported.
@@ -207,7 +184,7 @@ fn cycle_over_two_locks_is_reported_as_deadlock() {
         runtime.spawn(a.rw_lock("y").write_owned().label("move").into_future()),
         runtime.spawn(b.rw_lock("x").write_owned().label("copy").into_future()),
     );
-    let told = until(&daemon, &["--json", "why", "x"], |told| {
+    let told = daemon.until_object(&["--json", "why", "x"], |told| {
         told["paths"][0]["deadlock"] == true
     });
     let links = &told["paths"][0]["links"];
@@ -238,9 +215,7 @@ fn why_follows_a_holder_that_waits_for_another_lock() {
     );
     let _holder = daemon.hold(&["--label", "job", "x"], &script);
     let _waits = asks(&daemon, &["--label", "late", "x"]);
-    let told = until(&daemon, &["--json", "why", "x"], |told| {
-        count(&told["paths"]) == 1
-    });
+    let told = daemon.until_object(&["--json", "why", "x"], |told| count(&told["paths"]) == 1);
     assert_eq!(told["paths"][0]["deadlock"], false);
     assert_eq!(told["paths"][0]["links"][0]["waits_for"], "y");
     let advice = told["advice"].to_string();
@@ -319,8 +294,8 @@ fn nodes_with_the_same_name_are_told_apart() {
     let _held = [hold_x, hold_y].map(|hold| runtime.block_on(hold).expect("free"));
     let _waits = [wait_x, wait_y].map(|wait| runtime.spawn(wait));
     let is_blocked = |told: &Value| count(&told["waits"][0]["holders"]) == 1;
-    until(&daemon, &["--json", "why", "y"], is_blocked);
-    let told = until(&daemon, &["--json", "why", "x"], is_blocked);
+    daemon.until_object(&["--json", "why", "y"], is_blocked);
+    let told = daemon.until_object(&["--json", "why", "x"], is_blocked);
     assert_eq!(count(&told["paths"]), 0, "{told}");
     let tree = objects(&daemon.run(&["--json", "tree"]));
     let twins = tree.iter().filter(|branch| branch["node"] == "twin");

@@ -8,25 +8,9 @@ use std::time::{Duration, Instant};
 
 use rm_test_support::cli::http::{self, get, request, send};
 use rm_test_support::cli::{Daemon, objects};
-use rm_test_support::process::{Lines, Running, TIMEOUT, code, pid, stderr};
+use rm_test_support::process::{Lines, Running, code, pid, stderr};
 use rustix::process::{Resource, Rlimit, Signal, prlimit};
 use serde_json::Value;
-
-/// The polling interval.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
-
-/// Polls `path` until the response satisfies `wanted`.
-fn until(address: &str, path: &str, wanted: impl Fn(&http::Answer) -> bool) -> http::Answer {
-    let end = Instant::now() + TIMEOUT;
-    loop {
-        let answer = get(address, path);
-        if wanted(&answer) {
-            return answer;
-        }
-        assert!(Instant::now() < end, "the response is still {answer:?}");
-        std::thread::sleep(POLL_INTERVAL);
-    }
-}
 
 fn keys(object: &Value) -> BTreeSet<String> {
     object
@@ -94,7 +78,7 @@ fn resource_shows_holders_waiters_and_blockers() {
             front.is_some_and(|place| shown["entries"][place as usize]["label"] != "")
         }
     };
-    let shown = until(&page, path, waits).json();
+    let shown = http::get_until(&page, path, waits).json();
     let entry =
         |place: &Value| &shown["entries"][usize::try_from(place.as_u64().unwrap()).unwrap()];
     let front = &shown["fronts"][0];
@@ -117,9 +101,9 @@ fn waits_are_sorted_longest_first_and_explained() {
     let waiter =
         |label| Running::start(daemon.rmctl(&["lock", "--label", label, "a", "--", "true"]));
     let _first = waiter("first");
-    until(&page, "/waits", count(1));
+    http::get_until(&page, "/waits", count(1));
     let _second = waiter("second");
-    let waits = until(&page, "/waits", count(2)).json();
+    let waits = http::get_until(&page, "/waits", count(2)).json();
     let labels = [0, 1].map(|place| waits["waits"][place]["label"].clone());
     assert_eq!(labels, ["first", "second"]);
     assert_eq!(get(&page, "/waits?limit=1").json()["omitted"], 1);
@@ -215,7 +199,7 @@ fn draining_server_is_not_ready_and_second_signal_stops_it() {
     let (mut daemon, page) = http::daemon(&["--drain-timeout", "1h"]);
     let _holder = daemon.hold(&["a"], "sleep 600");
     daemon.signal(Signal::TERM);
-    let answer = until(&page, "/readyz", |answer| answer.status == 503);
+    let answer = http::get_until(&page, "/readyz", |answer| answer.status == 503);
     assert!(answer.body.contains("is shutting down"), "{}", answer.body);
     daemon.signal(Signal::TERM);
     let stopped: Value = serde_json::from_str(&daemon.line().expect("the server stops")).unwrap();
@@ -473,7 +457,7 @@ fn stopping_server_is_routable() {
     let (daemon, page) = http::daemon(&["--drain-timeout", "1h"]);
     let _holder = daemon.hold(&["a"], "sleep 600");
     daemon.signal(Signal::TERM);
-    until(&page, "/readyz", |answer| answer.status == 503);
+    http::get_until(&page, "/readyz", |answer| answer.status == 503);
     assert_eq!(get(&page, "/routez").status, 200);
 }
 

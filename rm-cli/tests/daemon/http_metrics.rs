@@ -8,13 +8,10 @@
 use std::env;
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
 
 use rm_test_support::cli::http::{self, get};
-use rm_test_support::process::{Running, TIMEOUT, code, finish};
-
-/// The polling interval.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
+use rm_test_support::process::{Running, code, finish};
+use rm_test_support::wait::wait_until;
 
 /// Returns the value of a metric, given its name and labels.
 fn value(page: &str, metric: &str) -> f64 {
@@ -27,16 +24,12 @@ fn value(page: &str, metric: &str) -> f64 {
 }
 
 /// Waits until a metric has the value `wanted`.
-fn until(page: &str, metric: &str, wanted: f64) {
-    let end = Instant::now() + TIMEOUT;
-    loop {
+fn until_metric(page: &str, metric: &str, wanted: f64) {
+    wait_until(&format!("{metric} is {wanted}"), || {
         let value = value(page, metric);
-        if (value - wanted).abs() < f64::EPSILON {
-            return;
-        }
-        assert!(Instant::now() < end, "{metric} stays at {value}");
-        std::thread::sleep(POLL_INTERVAL);
-    }
+        let is_wanted = (value - wanted).abs() < f64::EPSILON;
+        is_wanted.then_some(()).ok_or(value)
+    });
 }
 
 #[test]
@@ -44,12 +37,12 @@ fn crashed_holder_counts_as_lost_lease_but_clean_release_does_not() {
     let (daemon, page) = http::daemon(&["--lease", "1s"]);
     assert_eq!(code(&daemon.run(&["lock", "other", "--", "true"])), Some(0));
     let mut holder = daemon.hold(&["a"], "exec sleep 600");
-    until(&page, "rmd_leases_lost_total", 0.0);
+    until_metric(&page, "rmd_leases_lost_total", 0.0);
     holder.child.kill().expect("killed");
-    until(&page, "rmd_leases_lost_total", 1.0);
+    until_metric(&page, "rmd_leases_lost_total", 1.0);
     // The sessions of both clients have ended.
-    until(&page, "rmd_sessions", 0.0);
-    until(&page, "rmd_leases_lost_total", 1.0);
+    until_metric(&page, "rmd_sessions", 0.0);
+    until_metric(&page, "rmd_leases_lost_total", 1.0);
 }
 
 #[test]
@@ -57,16 +50,16 @@ fn a_forced_release_and_the_wait_that_it_ends_are_counted() {
     let (daemon, page) = http::daemon(&[]);
     let _holder = daemon.hold(&["a"], "exec sleep 600");
     let mut waiter = Running::start(daemon.rmctl(&["lock", "a", "--", "true"]));
-    until(&page, "rm_lock_waiting{type=\"rw-lock\"}", 1.0);
+    until_metric(&page, "rm_lock_waiting{type=\"rw-lock\"}", 1.0);
     // Only the holder's wait is counted, because the waiter has not been granted the lock yet.
-    until(&page, "rmd_wait_seconds_count", 1.0);
-    until(&page, "rmd_wait_seconds_sum", 0.0);
+    until_metric(&page, "rmd_wait_seconds_count", 1.0);
+    until_metric(&page, "rmd_wait_seconds_sum", 0.0);
     let release = ["release", "--force", "--reason", "a test", "a"];
     assert_eq!(code(&daemon.run(&release)), Some(0));
     assert!(waiter.end().success());
-    until(&page, "rmd_forced_releases_total", 1.0);
-    until(&page, "rmd_grants_total", 2.0);
-    until(&page, "rmd_wait_seconds_count", 2.0);
+    until_metric(&page, "rmd_forced_releases_total", 1.0);
+    until_metric(&page, "rmd_grants_total", 2.0);
+    until_metric(&page, "rmd_wait_seconds_count", 2.0);
     assert!(value(&page, "rmd_wait_seconds_sum") > 0.0);
 }
 
@@ -117,9 +110,9 @@ fn transaction_outcomes_are_counted() {
     }
     for outcome in ["committed", "changed"] {
         let metric = format!("rm_txn_outcomes_total{{outcome=\"{outcome}\"}}");
-        until(&page, &metric, 1.0);
+        until_metric(&page, &metric, 1.0);
     }
-    until(&page, "rm_txn_pending", 0.0);
+    until_metric(&page, "rm_txn_pending", 0.0);
 }
 
 #[test]

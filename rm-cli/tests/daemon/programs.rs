@@ -190,10 +190,8 @@ fn relay_lends_borrowed_credit_and_returns_it_on_shutdown() {
 
 /// Waits until the server stops granting locks. New requests then wait for a replacement server.
 fn until_it_grants_nothing(daemon: &Daemon) {
-    let start = std::time::Instant::now();
-    while code(&daemon.run(&["lock", "-w", "0.2", "y", "--", "true"])) == Some(0) {
-        assert!(start.elapsed() < TIMEOUT, "the server keeps granting locks");
-    }
+    let lock = ["lock", "-w", "0.2", "y", "--", "true"];
+    daemon.until_output(&lock, |output| code(output) != Some(0));
 }
 
 #[test]

@@ -6,10 +6,11 @@ use rm_test_support::cli::agent::Agent;
 use rm_test_support::cli::library::{Library, run_at};
 use rm_test_support::cli::{Daemon, objects};
 use rm_test_support::process::{code, finish, stdout};
+use rm_test_support::wait::wait_until;
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 
 use crate::host;
-use crate::program::{CONVERT, PERSISTENT, Program, WAIT, eventually, rmctl_dlm};
+use crate::program::{CONVERT, PERSISTENT, Program, WAIT, rmctl_dlm};
 
 const ORPHAN: u32 = 0x4000;
 
@@ -107,11 +108,11 @@ fn adopted_lock_shows_its_new_owner() {
     let host = host(&server);
     drop(Program::holding(&host, PERSISTENT));
     let mut adopter = Program::join(&host);
-    eventually("the lock is adopted", || {
+    wait_until("the lock is adopted", || {
         adopter.lock(0, ORPHAN, Mode::Ex) == "granted"
     });
     let label = format!("process {} ", adopter.0.child.id());
-    eventually("the new owner is shown", || why(&server).contains(&label));
+    wait_until("the new owner is shown", || why(&server).contains(&label));
 }
 
 #[test]
@@ -123,7 +124,7 @@ fn queued_conversion_is_shown_as_a_conversion() {
         assert_eq!(program.lock(0, WAIT, Mode::Pr), "granted");
     }
     assert_eq!(programs[0].lock(0, CONVERT, Mode::Ex), "pending");
-    eventually("the conversion is shown", || {
+    wait_until("the conversion is shown", || {
         why(&server).contains("waits to convert")
     });
 }
@@ -141,7 +142,7 @@ fn lost_lockspace_is_neither_listed_nor_in_the_files() {
     server.run(&[
         "release", "--force", "--type", "dlm", "--reason", "test", "default/",
     ]);
-    eventually("the files are removed", || !files.exists());
+    wait_until("the files are removed", || !files.exists());
     assert!(objects(&rmctl_dlm(&host, &["ls"])).is_empty());
 }
 

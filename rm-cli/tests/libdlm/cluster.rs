@@ -7,9 +7,10 @@ use rm_net::testing::Etcd;
 use rm_test_support::cli::agent::Agent;
 use rm_test_support::cli::{Daemon, objects};
 use rm_test_support::proxy::{Cable, Proxy};
+use rm_test_support::wait::wait_until;
 use rustix::process::Signal;
 
-use crate::program::{self, Program, WAIT, eventually};
+use crate::program::{self, Program, WAIT};
 
 #[test]
 fn program_is_terminated_when_server_of_some_of_its_locks_is_unreachable() {
@@ -26,7 +27,7 @@ fn program_is_terminated_when_server_of_some_of_its_locks_is_unreachable() {
     let distant = member(&["--name", "n1", "--advertise", &proxy.endpoint]);
     proxy.lead_to(&distant.address);
     let near = member(&["--name", "n2"]);
-    eventually("both members are active", || {
+    wait_until("both members are active", || {
         let status = objects(&near.run(&["--json", "status"]));
         let mut lines = status.iter();
         lines.any(|line| line["members"] == 2 && line["standing"] == "active")

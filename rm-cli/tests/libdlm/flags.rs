@@ -6,10 +6,11 @@ use std::time::Duration;
 use rm_dlm::Mode;
 use rm_test_support::cli::Daemon;
 use rm_test_support::cli::library::Library;
+use rm_test_support::wait::wait_until;
 use rustix::io::Errno;
 
 use crate::host;
-use crate::program::{NOQUEUE, Program, WAIT, eventually};
+use crate::program::{NOQUEUE, Program, WAIT};
 
 const EXPEDITE: u32 = 0x400;
 const HEADQUE: u32 = 0x1000;
@@ -64,7 +65,7 @@ fn lkf_noorder_and_lkf_headque_pass_a_request_that_has_waited_long_at_another_ho
     let (mut reader, mut writer) = (Program::join(&one), Program::join(&other));
     assert_eq!(reader.lock(0, WAIT, Mode::Pr), "granted");
     assert_eq!(writer.lock(0, 0, Mode::Ex), "pending");
-    eventually("the writer blocks new readers", || {
+    wait_until("the writer blocks new readers", || {
         reader.lock(1, WAIT | NOQUEUE, Mode::Pr) == "busy"
     });
     // `LKF_HEADQUE` must overtake even a writer that has waited for over a second, which is the

@@ -9,10 +9,11 @@ use rm_test_support::cli::Daemon;
 use rm_test_support::cli::agent::Agent;
 use rm_test_support::cli::library::Library;
 use rm_test_support::process::send;
+use rm_test_support::wait::wait_until;
 use rustix::process::Signal;
 
 use crate::host;
-use crate::program::{self, Program, eventually};
+use crate::program::{self, Program};
 
 /// Counts the hosts in the lockspace as `lvmlockd` does.
 fn hosts(host: &Agent) -> usize {
@@ -40,7 +41,7 @@ fn a_leave_reaches_the_files_of_the_other_host_before_its_periodic_check() {
     let started = Instant::now();
     first.ok("leave");
     assert_eq!(hosts(&one), 0);
-    eventually("the other host is alone", || hosts(&other) == 1);
+    wait_until("the other host is alone", || hosts(&other) == 1);
     assert!(started.elapsed() < Duration::from_secs(7));
 }
 
@@ -55,7 +56,7 @@ fn a_join_outlasts_the_lease_of_a_paused_host_that_believes_it_is_alone() {
     let _second = Program::join(&other);
     assert_eq!(hosts(&other), 1, "the paused host has lost the lockspace");
     send(&paused.child, Signal::CONT);
-    eventually("the paused host stops claiming to be alone", || {
+    wait_until("the paused host stops claiming to be alone", || {
         hosts(&paused) != 1
     });
     assert_ne!(first.try_lock(), "granted");

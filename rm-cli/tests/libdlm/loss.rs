@@ -8,11 +8,12 @@ use rm_dlm::Mode;
 use rm_test_support::cli::agent::Agent;
 use rm_test_support::cli::{Daemon, objects};
 use rm_test_support::process::{code, stderr};
+use rm_test_support::wait::wait_until;
 use rustix::io::Errno;
 use rustix::process::{Signal, geteuid};
 
 use crate::host;
-use crate::program::{self, CONVERT, PERSISTENT, Program, WAIT, eventually, listed_locks};
+use crate::program::{self, CONVERT, PERSISTENT, Program, WAIT, listed_locks};
 
 fn short_lease() -> Daemon {
     program::prepare();
@@ -110,7 +111,7 @@ fn the_on_lost_command_runs_when_an_orphaned_lock_is_revoked() {
     let host = Agent::with(&server, "15s", &["--dlm", "--dlm-on-lost", &command]);
     drop(Program::holding(&host, PERSISTENT));
     revoke_disk(&server);
-    eventually("the command runs", || reset.exists());
+    wait_until("the command runs", || reset.exists());
 }
 
 #[test]
@@ -123,7 +124,7 @@ fn the_on_lost_command_runs_when_the_lock_of_a_lockspace_is_revoked() {
         let host = Agent::with(&server, "15s", &["--dlm", "--dlm-on-lost", &command]);
         let holder = Some(Program::holding(&host, PERSISTENT)).filter(|_| !is_orphan);
         revoke(&server, "default/");
-        eventually("the command runs", || reset.exists());
+        wait_until("the command runs", || reset.exists());
         holder.into_iter().for_each(assert_killed);
     }
 }
@@ -138,7 +139,7 @@ fn a_lockspace_whose_lock_is_revoked_keeps_no_orphan() {
     assert_eq!(holder.lock(1, CONVERT | PERSISTENT, Mode::Ex), "pending");
     revoke(&server, "default/");
     assert_killed(holder);
-    eventually("the host has no lock", || listed_locks(&host) == 0);
+    wait_until("the host has no lock", || listed_locks(&host) == 0);
 }
 
 /// Checks each way in which a forked child can use an inherited handle. The child runs `prelude`
@@ -205,7 +206,7 @@ fn a_child_cannot_start_using_a_handle_whose_locks_are_lost() {
     daemon.ok("daemonize");
     revoke_disk(&server);
     // Each attempt forks a new child, which uses the handle for the first time.
-    eventually("the handle is unusable", || {
+    wait_until("the handle is unusable", || {
         daemon.ask("child-get-fd") != "ok"
     });
     let not_connected = format!("error {}", Errno::NOTCONN.raw_os_error());

@@ -5,13 +5,12 @@ use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::Output;
 use std::sync::LazyLock;
-use std::time::{Duration, Instant};
 
 use rm_dlm::Mode;
 use rm_test_support::cli::agent::Agent;
 use rm_test_support::cli::library::{Library, run_at};
 use rm_test_support::cli::objects;
-use rm_test_support::process::{Running, TIMEOUT};
+use rm_test_support::process::Running;
 use tempfile::TempDir;
 
 pub(crate) const NOQUEUE: u32 = 0x1;
@@ -109,17 +108,4 @@ pub(crate) fn listed_locks(host: &Agent) -> u64 {
     let spaces = objects(&rmctl_dlm(host, &["ls"]));
     let counts = spaces.iter().map(|space| space["locks"].as_u64());
     counts.map(|count| count.expect("a number")).sum()
-}
-
-/// Polls until `condition` holds.
-#[track_caller]
-pub(crate) fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
-    let started = Instant::now();
-    while !condition() {
-        assert!(
-            started.elapsed() < TIMEOUT,
-            "timed out waiting until {what}"
-        );
-        std::thread::sleep(Duration::from_millis(10));
-    }
 }

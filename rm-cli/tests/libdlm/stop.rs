@@ -6,10 +6,11 @@ use rm_dlm::Mode;
 use rm_test_support::cli::Daemon;
 use rm_test_support::cli::agent::Agent;
 use rm_test_support::process::{Running, code, send, stderr};
+use rm_test_support::wait::wait_until;
 use rustix::process::Signal;
 
 use crate::host;
-use crate::program::{self, PERSISTENT, Program, WAIT, eventually, listed_locks, rmctl_dlm};
+use crate::program::{self, PERSISTENT, Program, WAIT, listed_locks, rmctl_dlm};
 
 /// The exit status of an agent that stopped with locks in use.
 const LOST: Option<i32> = Some(113);
@@ -37,7 +38,7 @@ fn slow_command(file: &Path) -> String {
 }
 
 fn exit_code(agent: &mut Agent) -> Option<i32> {
-    eventually("the agent exits", || {
+    wait_until("the agent exits", || {
         agent.child.try_wait().is_ok_and(|it| it.is_some())
     });
     agent.child.wait().expect("the agent has exited").code()
@@ -118,7 +119,7 @@ fn a_forced_leave_releases_the_orphans_of_a_lockspace_that_was_already_left() {
     drop(holder);
     // The lock is orphaned (held without a program) once the agent notices that the program has
     // exited.
-    eventually("the orphan is released", || {
+    wait_until("the orphan is released", || {
         code(&rmctl_dlm(&host, &["leave", "--force", "default"])) == Some(0)
     });
     assert_eq!(rival.call("dlm_ls_lock", 0, WAIT, Mode::Ex), "granted");
@@ -192,6 +193,6 @@ fn noqueue_request_is_busy_during_a_grace_period() {
     let absent = server.hold(&["x"], "read line");
     absent.signal(Signal::STOP);
     server.kill_and_start_again_with(&flags);
-    eventually("the agent has reconnected", || program.try_lock() == "busy");
+    wait_until("the agent has reconnected", || program.try_lock() == "busy");
     absent.signal(Signal::CONT);
 }

@@ -5,79 +5,27 @@ use std::time::{Duration, Instant};
 
 use rm_net::testing::Etcd;
 use rm_test_support::cli::agent::Agent;
+use rm_test_support::cli::cluster::{DaemonCluster, start_member, until_members};
 use rm_test_support::cli::{Daemon, objects, rmctl};
-use rm_test_support::process::{Running, TIMEOUT, code, finish, stderr, stdout};
+use rm_test_support::process::{Running, code, finish, stderr, stdout};
+use rm_test_support::wait::wait_until;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::other_services::{LONG, Pair, until};
+use crate::other_services::{LONG, Pair};
 
-/// A cluster of three servers, each of which has all three in its membership view.
-struct Cluster {
-    servers: Vec<Daemon>,
-    etcd: Etcd,
-}
-
-impl Cluster {
-    fn start() -> Option<Self> {
-        Self::start_with_lease("3s")
-    }
-
-    fn start_with_lease(lease: &str) -> Option<Self> {
-        let etcd = Etcd::start()?;
-        let coordinator = format!("etcd={}", etcd.endpoint());
-        let server = |name: &str| {
-            let flags = [
-                "--coordinator",
-                &coordinator,
-                "--name",
-                name,
-                "--lease",
-                lease,
-            ];
-            Daemon::start_with(&flags)
-        };
-        let servers = ["a", "b", "c"].map(server).into();
-        let cluster = Self { servers, etcd };
-        for server in &cluster.servers {
-            cluster.until_members(server, 3);
-        }
-        Some(cluster)
-    }
-
-    /// Waits until `server` is active and has `count` members in its view.
-    fn until_members(&self, server: &Daemon, count: usize) -> Value {
-        let start = Instant::now();
-        loop {
-            let output = server.run(&["--json", "members"]);
-            if code(&output) == Some(0) {
-                let view = objects(&output).remove(0);
-                let members = view["members"].as_array().map_or(0, Vec::len);
-                if members == count && view["standing"] == "active" {
-                    return view;
-                }
-            }
-            let seen = (stdout(&output), stderr(&output));
-            assert!(
-                start.elapsed() < TIMEOUT,
-                "timed out waiting for {count} members: {seen:?}"
-            );
-        }
-    }
-
-    fn endpoints(&self) -> String {
-        let addresses = self.servers.iter().map(|server| server.address.as_str());
-        addresses.collect::<Vec<_>>().join(",")
-    }
+/// Starts a cluster of the members `a`, `b` and `c`.
+fn start_cluster(lease: &str) -> Option<DaemonCluster> {
+    DaemonCluster::start(&["a", "b", "c"], &["--lease", lease])
 }
 
 #[test]
 fn members_and_status_agree_across_servers_and_doctor_passes() {
-    let Some(cluster) = Cluster::start() else {
+    let Some(cluster) = start_cluster("3s") else {
         return;
     };
     for server in &cluster.servers {
-        let view = cluster.until_members(server, 3);
+        let view = until_members(server, 3);
         assert_eq!(
             (&view["role"], &view["lease_ms"]),
             (&"member".into(), &3_000.into())
@@ -121,7 +69,7 @@ fn members_and_status_agree_across_servers_and_doctor_passes() {
 
 #[test]
 fn failover_withholds_only_the_locks_of_a_killed_client_and_names_that_client() {
-    let Some(mut cluster) = Cluster::start_with_lease("15s") else {
+    let Some(mut cluster) = start_cluster("15s") else {
         return;
     };
     let names = |directory| (0..12).map(move |number| format!("{directory}/{number}"));
@@ -133,22 +81,17 @@ fn failover_withholds_only_the_locks_of_a_killed_client_and_names_that_client() 
     drop(cluster.servers.pop());
 
     let survivor = &cluster.servers[0];
-    cluster.until_members(survivor, 2);
+    until_members(survivor, 2);
     let mut args = vec!["lock"];
     args.extend(unused.iter().map(String::as_str).chain(["--", "true"]));
     assert_eq!(code(&survivor.run(&args)), Some(0));
 
     // The server is still waiting for the holder, so the unused locks did not wait for its lease.
     for command in [&["status"][..], &["members"], &["why", "held/0"]] {
-        let start = Instant::now();
-        loop {
-            let output = survivor.run(command);
-            let text = stdout(&output) + &stderr(&output);
-            if text.contains("not claimed their locks") && text.contains(&holder_name) {
-                break;
-            }
-            assert!(start.elapsed() < TIMEOUT, "{command:?}: {text}");
-        }
+        survivor.until_output(command, |output| {
+            let text = stdout(output) + &stderr(output);
+            text.contains("not claimed their locks") && text.contains(&holder_name)
+        });
     }
 
     // Some of the held locks belonged to the dead member.
@@ -162,17 +105,16 @@ fn failover_withholds_only_the_locks_of_a_killed_client_and_names_that_client() 
 
 /// Waits until the doctor that `run` starts fails because the server at `address` is lost.
 fn until_doctor_misses(address: &str, run: impl Fn(&[&str]) -> Output) {
-    let start = Instant::now();
-    loop {
+    let is_loss = |line: &str| line.contains("redundancy") && line.contains(address);
+    let output = wait_until("the doctor reports the loss", || {
         let output = run(&["doctor", "--watch", "0"]);
         let report = stdout(&output);
-        let is_loss = |line: &str| line.contains("redundancy") && line.contains(address);
-        if report.lines().any(is_loss) {
-            assert!(report.contains("no further machine may stop"), "{report}");
-            return assert_eq!(code(&output), Some(1));
-        }
-        assert!(start.elapsed() < TIMEOUT, "{report}");
-    }
+        report.lines().any(is_loss).then_some(output).ok_or(report)
+    });
+
+    let report = stdout(&output);
+    assert!(report.contains("no further machine may stop"), "{report}");
+    assert_eq!(code(&output), Some(1));
 }
 
 #[test]
@@ -188,51 +130,46 @@ fn doctor_fails_without_one_of_several_etcd_servers() {
 
 #[test]
 fn doctor_of_an_agent_fails_without_one_of_its_members() {
-    let Some(mut cluster) = Cluster::start() else {
+    let Some(mut cluster) = start_cluster("3s") else {
         return;
     };
     let lost = cluster.servers[2].address.clone();
     let agent = Agent::with(&cluster.servers[0], "3s", &["--creditor", &lost]);
     drop(cluster.servers.pop());
-    cluster.until_members(&cluster.servers[0], 2);
+    until_members(&cluster.servers[0], 2);
     until_doctor_misses(&lost, |args| agent.run(args));
 }
 
 #[test]
 fn doctor_of_an_agent_fails_without_its_only_configured_member() {
-    let Some(mut cluster) = Cluster::start() else {
+    let Some(mut cluster) = start_cluster("3s") else {
         return;
     };
     let lost = cluster.servers[2].address.clone();
     let agent = Agent::of(&cluster.servers[2], "3s");
     assert_eq!(code(&agent.run(&["lock", "x", "--", "true"])), Some(0));
     drop(cluster.servers.pop());
-    cluster.until_members(&cluster.servers[0], 2);
+    until_members(&cluster.servers[0], 2);
     until_doctor_misses(&lost, |args| agent.run(args));
 }
 
 #[test]
 fn doctor_reports_unavailable_coordinator() {
-    let Some(mut cluster) = Cluster::start() else {
+    let Some(mut cluster) = start_cluster("3s") else {
         return;
     };
     cluster.etcd.kill();
-    let start = Instant::now();
-    loop {
-        let output = cluster.servers[0].run(&["--json", "doctor", "--watch", "0"]);
-        let findings = objects(&output);
-        let mut bad = findings.iter().filter(|finding| finding["level"] == "fail");
-        if bad.any(|finding| finding["check"] == "coordinator") {
-            assert_eq!(code(&output), Some(1));
-            break;
-        }
-        assert!(start.elapsed() < TIMEOUT, "{}", stdout(&output));
-    }
+    let doctor = ["--json", "doctor", "--watch", "0"];
+    let is_outage =
+        |finding: &Value| finding["level"] == "fail" && finding["check"] == "coordinator";
+    let output =
+        cluster.servers[0].until_output(&doctor, |output| objects(output).iter().any(is_outage));
+    assert_eq!(code(&output), Some(1));
 }
 
 #[test]
 fn operator_queries_work_throughout_a_coordinator_outage() {
-    let Some(mut cluster) = Cluster::start() else {
+    let Some(mut cluster) = start_cluster("3s") else {
         return;
     };
     cluster.etcd.kill();
@@ -250,61 +187,34 @@ fn lease_mismatch_with_cluster_is_reported_by_every_command() {
     let Some(etcd) = Etcd::start() else {
         return;
     };
-    let coordinator = format!("etcd={}", etcd.endpoint());
-    let server = |name: &str, lease: &str| {
-        let flags = [
-            "--coordinator",
-            &coordinator,
-            "--name",
-            name,
-            "--lease",
-            lease,
-        ];
-        Daemon::start_with(&flags)
-    };
-    let first = server("a", "3s");
-    let start = Instant::now();
-    while code(&first.run(&["status"])) != Some(0) {
-        assert!(
-            start.elapsed() < TIMEOUT,
-            "the first server never created the cluster"
-        );
-    }
-    let other = server("b", "4s");
-    let told = |args: &[&str]| {
-        let start = Instant::now();
-        loop {
-            let output = other.run(args);
-            let text = stdout(&output) + &stderr(&output);
-            if text.contains("--lease 3s") {
-                return text;
-            }
-            assert!(start.elapsed() < TIMEOUT, "{args:?}: {text}");
-        }
-    };
+    let first = start_member(&etcd.endpoint(), "a", &["--lease", "3s"]);
+    first.until_output(&["status"], |output| code(output) == Some(0));
+
+    let other = start_member(&etcd.endpoint(), "b", &["--lease", "4s"]);
+    let text_of = |output: &Output| stdout(output) + &stderr(output);
     for args in [
         &["status"][..],
         &["doctor", "--watch", "0"],
         &["lock", "-n", "x", "--", "true"],
     ] {
-        let text = told(args);
+        let output = other.until_output(args, |output| text_of(output).contains("--lease 3s"));
+        let text = text_of(&output);
         assert!(!text.contains("no server answers"), "{args:?}: {text}");
     }
 }
 
 #[test]
 fn lock_and_why_report_suspended_servers_during_coordinator_outage() {
-    let Some(mut cluster) = Cluster::start() else {
+    let Some(mut cluster) = start_cluster("3s") else {
         return;
     };
     cluster.etcd.kill();
-    let start = Instant::now();
     // Each server grants locks until its own membership expires, and any of them may manage the
     // lock.
     for server in &cluster.servers {
-        while objects(&server.run(&["--json", "members"]))[0]["standing"] != "suspended" {
-            assert!(start.elapsed() < TIMEOUT, "the server was never suspended");
-        }
+        server.until_object(&["--json", "members"], |view| {
+            view["standing"] == "suspended"
+        });
     }
     let server = &cluster.servers[0];
     let output = server.run(&["lock", "-w", "3", "x", "--", "true"]);
@@ -318,7 +228,7 @@ fn lock_and_why_report_suspended_servers_during_coordinator_outage() {
 
 #[test]
 fn ls_columns_align_across_servers() {
-    let Some(cluster) = Cluster::start() else {
+    let Some(cluster) = start_cluster("3s") else {
         return;
     };
     // Use enough locks that each server manages some of them.
@@ -336,7 +246,7 @@ fn ls_columns_align_across_servers() {
 
 #[test]
 fn ls_is_sorted_by_name_over_all_servers() {
-    let Some(cluster) = Cluster::start() else {
+    let Some(cluster) = start_cluster("3s") else {
         return;
     };
     // Use enough locks that each server manages some of them.
@@ -350,7 +260,7 @@ fn ls_is_sorted_by_name_over_all_servers() {
 
 #[test]
 fn release_reaches_the_root_from_any_server() {
-    let Some(cluster) = Cluster::start() else {
+    let Some(cluster) = start_cluster("3s") else {
         return;
     };
     for name in ["x", "y", "z"] {
@@ -373,7 +283,7 @@ fn release_reaches_the_root_from_any_server() {
 
 #[test]
 fn queries_about_a_lock_reach_its_root_from_any_server() {
-    let Some(cluster) = Cluster::start() else {
+    let Some(cluster) = start_cluster("3s") else {
         return;
     };
     // Use enough locks that each member manages some of them.
@@ -398,7 +308,7 @@ fn queries_about_a_lock_reach_its_root_from_any_server() {
 
 #[test]
 fn drained_server_leaves_and_held_locks_survive() {
-    let Some(mut cluster) = Cluster::start() else {
+    let Some(mut cluster) = start_cluster("3s") else {
         return;
     };
     let leaving = cluster.servers.remove(0);
@@ -420,7 +330,7 @@ fn drained_server_leaves_and_held_locks_survive() {
     );
     let left: Value = serde_json::from_str(&leaving.line().expect("a report")).expect("an object");
     assert_eq!(left["event"], "stopped");
-    cluster.until_members(&cluster.servers[1], 2);
+    until_members(&cluster.servers[1], 2);
     // The handover did not wait for a lease, and no other client can acquire the locks.
     let busy = cluster.servers[1].run(&["lock", "-n", "lock/3", "--", "true"]);
     assert_eq!(code(&busy), Some(1), "{}", stderr(&busy));
@@ -440,7 +350,7 @@ fn drain_counts_the_loans_that_are_not_handed_over_yet() {
 
     let _drain = Running::start(pair.b.rmctl(&["drain", "b"]));
     let status = || objects(&pair.b.run(&["--json", "status"])).remove(0);
-    until("b has given up the lock", || status()["resources"] == 0);
+    wait_until("b has given up the lock", || status()["resources"] == 0);
 
     assert_eq!(status()["counters"]["loans"], 1);
 }
@@ -465,7 +375,7 @@ fn drain_does_not_report_a_silent_member_as_stopped() {
 #[test]
 fn locks_of_dead_member_are_not_reported_free_before_takeover() {
     // The first queries must finish before the eviction, even on a busy machine.
-    let Some(mut cluster) = Cluster::start_with_lease("12s") else {
+    let Some(mut cluster) = start_cluster("12s") else {
         return;
     };
     let dead = &mut cluster.servers[2];
@@ -492,80 +402,78 @@ fn locks_of_dead_member_are_not_reported_free_before_takeover() {
 /// lease to expire.
 const LONG_LEASE: Duration = Duration::from_secs(24);
 
-impl Cluster {
-    /// Starts a cluster with the long lease, and waits until the members' initial grace period has
-    /// ended.
-    fn start_for_successors() -> Option<Self> {
-        let cluster = Self::start_with_lease(&format!("{}s", LONG_LEASE.as_secs()))?;
-        // New members may have to wait for leases granted by earlier members to expire. Until then,
-        // they do not know all debtors.
-        let first: Vec<_> = (0..24).map(|number| format!("first/{number}")).collect();
-        let args: Vec<_> = ["lock"]
-            .into_iter()
-            .chain(first.iter().map(String::as_str))
-            .chain(["--", "true"])
-            .collect();
-        assert_eq!(code(&cluster.servers[0].run(&args)), Some(0));
-        Some(cluster)
-    }
+/// Starts a cluster with the long lease, and waits until the members' initial grace period has
+/// ended.
+fn start_for_successors() -> Option<DaemonCluster> {
+    let cluster = start_cluster(&format!("{}s", LONG_LEASE.as_secs()))?;
+    // New members may have to wait for leases granted by earlier members to expire. Until then,
+    // they do not know all debtors.
+    let first: Vec<_> = (0..24).map(|number| format!("first/{number}")).collect();
+    let args: Vec<_> = ["lock"]
+        .into_iter()
+        .chain(first.iter().map(String::as_str))
+        .chain(["--", "true"])
+        .collect();
+    assert_eq!(code(&cluster.servers[0].run(&args)), Some(0));
+    Some(cluster)
+}
 
-    /// Holds six locks, so that each member manages at least one.
-    fn hold_six(&self, from: usize, script: &str) -> Running {
-        let names: Vec<_> = (from..from + 6)
-            .map(|number| format!("lock/{number}"))
-            .collect();
-        let names: Vec<_> = names.iter().map(String::as_str).collect();
-        self.servers[0].hold(&names, script)
-    }
+/// Holds six locks, so that each member manages at least one.
+fn hold_six(cluster: &DaemonCluster, from: usize, script: &str) -> Running {
+    let names: Vec<_> = (from..from + 6)
+        .map(|number| format!("lock/{number}"))
+        .collect();
+    let names: Vec<_> = names.iter().map(String::as_str).collect();
+    cluster.servers[0].hold(&names, script)
+}
 
-    /// Kills the last member and returns the time of the kill.
-    fn kill_last(&mut self) -> Instant {
-        self.servers[2].child.kill().expect("killed");
-        let killed = Instant::now();
-        self.servers[2].child.wait().expect("wait succeeds");
-        killed
-    }
+/// Kills the last member and returns the time of the kill.
+fn kill_last(cluster: &mut DaemonCluster) -> Instant {
+    cluster.servers[2].child.kill().expect("killed");
+    let killed = Instant::now();
+    cluster.servers[2].child.wait().expect("wait succeeds");
+    killed
+}
 
-    /// Asserts that unused locks are granted well before the killed member's lease expires, even if
-    /// that member managed them.
-    fn assert_new_locks_wait_for_no_lease(&self, killed: Instant) {
-        for name in (12..24).map(|number| format!("lock/{number}")) {
-            let output = self.servers[0].run(&["lock", "-w", "60", &name, "--", "true"]);
-            assert_eq!(code(&output), Some(0), "{}", stderr(&output));
-        }
-        // The cluster detects the failure after 4/15 of the lease period. At that point, the killed
-        // member's loans are still valid for most of a lease period.
-        let took = killed.elapsed();
-        assert!(took < LONG_LEASE * 2 / 3, "{took:?}");
+/// Asserts that unused locks are granted well before the killed member's lease expires, even if
+/// that member managed them.
+fn assert_new_locks_wait_for_no_lease(cluster: &DaemonCluster, killed: Instant) {
+    for name in (12..24).map(|number| format!("lock/{number}")) {
+        let output = cluster.servers[0].run(&["lock", "-w", "60", &name, "--", "true"]);
+        assert_eq!(code(&output), Some(0), "{}", stderr(&output));
     }
+    // The cluster detects the failure after 4/15 of the lease period. At that point, the killed
+    // member's loans are still valid for most of a lease period.
+    let took = killed.elapsed();
+    assert!(took < LONG_LEASE * 2 / 3, "{took:?}");
 }
 
 #[test]
 fn takeover_does_not_wait_for_lease_of_a_watching_operator() {
-    let Some(mut cluster) = Cluster::start_for_successors() else {
+    let Some(mut cluster) = start_for_successors() else {
         return;
     };
     let watcher = Running::start(cluster.servers[2].rmctl(&["watch", "x"]));
     assert!(watcher.lines.next().is_some());
     // A loan to this client implies that another member has learned about all earlier clients,
     // including the watcher.
-    let _holder = cluster.hold_six(0, "read line");
-    let killed = cluster.kill_last();
-    cluster.assert_new_locks_wait_for_no_lease(killed);
+    let _holder = hold_six(&cluster, 0, "read line");
+    let killed = kill_last(&mut cluster);
+    assert_new_locks_wait_for_no_lease(&cluster, killed);
 }
 
 #[test]
 fn takeover_does_not_wait_for_leases_of_live_clients() {
-    let Some(mut cluster) = Cluster::start_for_successors() else {
+    let Some(mut cluster) = start_for_successors() else {
         return;
     };
-    let mut holder = cluster.hold_six(0, "read line");
+    let mut holder = hold_six(&cluster, 0, "read line");
     // This client exits after it has noticed the server's failure, but before the other members
     // take over.
-    let mut ends_meanwhile = cluster.hold_six(6, "read line; sleep 1");
-    let killed = cluster.kill_last();
+    let mut ends_meanwhile = hold_six(&cluster, 6, "read line; sleep 1");
+    let killed = kill_last(&mut cluster);
     ends_meanwhile.close_stdin();
-    cluster.assert_new_locks_wait_for_no_lease(killed);
+    assert_new_locks_wait_for_no_lease(&cluster, killed);
     ends_meanwhile.end();
     let busy = cluster.servers[0].run(&["lock", "-n", "lock/0", "--", "true"]);
     assert_eq!(code(&busy), Some(1), "{}", stderr(&busy));

@@ -6,9 +6,10 @@ use rm_net::testing::Etcd;
 use rm_test_support::cli::{Daemon, rmctl};
 use rm_test_support::process::{Running, code, finish, stderr};
 use rm_test_support::proxy::Proxy;
+use rm_test_support::wait::wait_until;
 use tokio::runtime::Runtime;
 
-use crate::other_services::{LONG, is_active, member, until};
+use crate::other_services::{LONG, is_active, member};
 
 const MEMBERS: [&str; 4] = ["a", "b", "c", "d"];
 
@@ -36,7 +37,7 @@ impl ProxiedCluster {
             let server = member(&etcd, name, LONG, &["--advertise", &address]);
             proxy.lead_to(&server.address);
             members.push(server);
-            until("all members are active", || {
+            wait_until("all members are active", || {
                 let has_joined = |server| is_active(&runtime, server, members.len());
                 members.iter().all(has_joined)
             });
@@ -107,7 +108,7 @@ fn long_job_connects_to_every_member() {
     let endpoint = &cluster.proxies[0].endpoint;
     let _job = Running::start(rmctl(&["--endpoints", endpoint, "lock", "x", "--", "cat"]));
     for (proxy, before) in cluster.proxies.iter().zip(counts) {
-        until("the job has connected", || proxy.connections() > before);
+        wait_until("the job has connected", || proxy.connections() > before);
     }
 }
 
@@ -147,6 +148,6 @@ fn job_connects_to_every_member_if_names_fail_after_its_start() {
     job.arg(&cluster.proxies[0].endpoint);
     let _job = Running::start(job);
     for (proxy, before) in cluster.proxies.iter().zip(counts) {
-        until("the job has connected", || proxy.connections() > before);
+        wait_until("the job has connected", || proxy.connections() > before);
     }
 }

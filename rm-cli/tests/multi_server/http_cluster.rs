@@ -1,32 +1,26 @@
 //! Tests of the cluster-wide HTTP pages and the log of one member, with a real etcd.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rm_net::testing::Etcd;
 use rm_test_support::cli::Daemon;
-use rm_test_support::cli::http::{self, get, request};
-use rm_test_support::process::{Lines, Running, TIMEOUT};
+use rm_test_support::cli::http::{self, request};
+use rm_test_support::process::{Lines, Running};
 use rm_test_support::proxy::Proxy;
 use rustix::process::Signal;
 use serde_json::Value;
 
 /// Polls `path` until the response satisfies `wanted`.
-fn until(page: &str, path: &str, wanted: impl Fn(&Value) -> bool) -> Value {
-    let end = Instant::now() + TIMEOUT;
-    loop {
-        let answer = get(page, path);
-        let is_found = answer.status == 200;
-        if is_found && wanted(&answer.json()) {
-            return answer.json();
-        }
-        assert!(Instant::now() < end, "{path} stays at {answer:?}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+fn until_json(page: &str, path: &str, wanted: impl Fn(&Value) -> bool) -> Value {
+    http::get_until(page, path, |answer| {
+        answer.status == 200 && wanted(&answer.json())
+    })
+    .json()
 }
 
 /// Waits until the member at `page` is ready in a cluster of two.
 fn until_ready_pair(page: &str) {
-    until(page, "/status", |status| {
+    until_json(page, "/status", |status| {
         let count = status["cluster"]["members"].as_array().map_or(0, Vec::len);
         count == 2 && status["ready"] == true
     });
@@ -65,19 +59,19 @@ fn each_member_shows_cluster_wide_locks_and_waits_and_names_unresponsive_members
     let _holder = first.hold(&all, "exec sleep 600");
     let path = "/resources?of=cluster&prefix=x";
     for (_, page) in &members {
-        let own = until(page, "/resources?prefix=x", |_| true);
+        let own = until_json(page, "/resources?prefix=x", |_| true);
         assert!((1..16).contains(&names(&own).len()), "{own}");
-        assert_eq!(names(&until(page, path, |_| true)), all);
+        assert_eq!(names(&until_json(page, path, |_| true)), all);
     }
-    let first_page = until(page, "/resources?of=cluster&prefix=x&limit=5", |_| true);
+    let first_page = until_json(page, "/resources?of=cluster&prefix=x&limit=5", |_| true);
     let next = first_page["next"].as_str().expect("there are more");
-    let rest = until(page, &format!("{path}&after={next}"), |_| true);
+    let rest = until_json(page, &format!("{path}&after={next}"), |_| true);
     assert_eq!(names(&rest), all[5..]);
 
     let waiter = |name: &&str| Running::start(first.rmctl(&["lock", name, "--", "true"]));
     let _waiters: Vec<_> = all.iter().map(waiter).collect();
     for (_, page) in &members {
-        let told = until(page, "/waits", |told| {
+        let told = until_json(page, "/waits", |told| {
             told["waits"].as_array().is_some_and(|all| all.len() == 16)
         });
         let waits = told["waits"].as_array().expect("a list");
@@ -89,7 +83,7 @@ fn each_member_shows_cluster_wide_locks_and_waits_and_names_unresponsive_members
             .collect();
         assert!(spans.is_sorted_by(|one, other| one >= other), "{spans:?}");
         for name in &all {
-            let why = until(page, &format!("/why?type=1&name={name}"), |_| true);
+            let why = until_json(page, &format!("/why?type=1&name={name}"), |_| true);
             assert_eq!(why["holders"][0]["kind"], "holds", "{why}");
         }
     }
@@ -98,7 +92,7 @@ fn each_member_shows_cluster_wide_locks_and_waits_and_names_unresponsive_members
     second.signal(Signal::STOP);
     // The first member's locks are still listed. By now, that member may also have taken over the
     // remaining locks.
-    let told = until(page, path, |told| told["silent"][0] == "b");
+    let told = until_json(page, path, |told| told["silent"][0] == "b");
     assert!(!names(&told).is_empty(), "{told}");
 }
 

@@ -3,17 +3,18 @@
 //! Member `a` advertises the address of a proxy, which a test can lead to another server.
 
 use std::fs;
-use std::time::{Duration, Instant};
 
 use rm_core::id::ResourceKey;
 use rm_core::inspect::{Answer, MembersView, NodeState, Query};
 use rm_net::Operator;
 use rm_net::testing::Etcd;
 use rm_test_support::cli::agent::Agent;
+use rm_test_support::cli::cluster::start_member;
 use rm_test_support::cli::{Daemon, rmd};
 use rm_test_support::net::RW;
 use rm_test_support::process::{Running, TIMEOUT, code, finish, stderr, stdout};
 use rm_test_support::proxy::{Cable, Proxy};
+use rm_test_support::wait::wait_until;
 use rustix::process::Signal;
 use tokio::runtime::Runtime;
 
@@ -21,20 +22,14 @@ use tokio::runtime::Runtime;
 pub(crate) const LONG: &str = "300s";
 /// A lease under which members are soon suspended without etcd.
 const SHORT: &str = "5s";
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const REPORT: &str = "another lock service answers";
 
-pub(crate) fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    let started = Instant::now();
-    while !condition() {
-        assert!(started.elapsed() < TIMEOUT, "never: {what}");
-        std::thread::sleep(POLL_INTERVAL);
-    }
-}
-
 pub(crate) fn member(etcd: &Etcd, name: &str, lease: &str, more: &[&str]) -> Daemon {
-    let coordinator = format!("--coordinator=etcd={}", etcd.endpoint());
-    Daemon::start_with(&[&[&*coordinator, "--name", name, "--lease", lease], more].concat())
+    start_member(
+        &etcd.endpoint(),
+        name,
+        &[&["--lease", lease], more].concat(),
+    )
 }
 
 /// A cluster of the members `a` and `b`.
@@ -54,13 +49,13 @@ impl Pair {
         // As the first to register, `a` has the same registration number in every pair.
         let a = member(&etcd, "a", lease, &["--advertise", &proxy.endpoint]);
         proxy.lead_to(&a.address);
-        until("a is active", || is_active(&runtime, &a, 1));
+        wait_until("a is active", || is_active(&runtime, &a, 1));
 
         let b = member(&etcd, "b", lease, &[]);
-        until("both members are active", || {
+        wait_until("both members are active", || {
             is_active(&runtime, &a, 2) && is_active(&runtime, &b, 2)
         });
-        until("b has recorded the cluster", || {
+        wait_until("b has recorded the cluster", || {
             let recorded = fs::read_to_string(b.dir.path().join("data/cluster.json"));
             recorded.is_ok_and(|text| text.contains(&proxy.endpoint))
         });
@@ -82,7 +77,7 @@ impl Pair {
 
     fn cut_off_a(&self) {
         self.proxy.set(Cable::Cut);
-        until("the address of a is unreachable", || {
+        wait_until("the address of a is unreachable", || {
             let output = self
                 .b
                 .run(&["lock", "-n", &self.lock_of("a", 1), "--", "true"]);
@@ -108,7 +103,7 @@ impl Pair {
 }
 
 fn until_reported(runtime: &Runtime, address: &str) {
-    until("the other service is reported", || {
+    wait_until("the other service is reported", || {
         let state = state_of(runtime, address).unwrap_or_default();
         let warnings = state.coordinator.warnings;
         warnings.iter().any(|warning| warning.contains(REPORT))
@@ -206,8 +201,8 @@ fn an_agent_stays_with_its_cluster_while_only_another_service_answers() {
 /// Starts a cluster of one member, and an agent that reaches the member through a proxy.
 fn agent_of_one_member(etcd: &Etcd, runtime: &Runtime) -> (Daemon, Proxy, Agent) {
     let mut server = member(etcd, "a", LONG, &[]);
-    until("a is active", || is_active(runtime, &server, 1));
-    until("a has recorded the cluster", || {
+    wait_until("a is active", || is_active(runtime, &server, 1));
+    wait_until("a has recorded the cluster", || {
         server.dir.path().join("data/cluster.json").exists()
     });
 
@@ -242,7 +237,7 @@ fn an_agent_follows_the_only_member_when_it_restarts_standalone() {
 
     server.kill_and_start_again(LONG);
     proxy.lead_to(&server.address);
-    until("the agent follows", || {
+    wait_until("the agent follows", || {
         let view = state_of(&runtime, &agent.address).and_then(|state| state.view);
         view.is_some_and(|view| view.is_standalone())
     });
@@ -320,7 +315,7 @@ fn a_member_that_reaches_another_etcd_founds_no_second_cluster() {
     let flags = [&*coordinator, "--name", "b", "--lease", LONG];
     pair.b.kill_and_start_again_with(&flags);
 
-    until("b gives the cause", || {
+    wait_until("b gives the cause", || {
         stderr(&pair.b.run(&["status"])).contains("other members of that cluster are running")
     });
     assert_eq!(other.ctl(&["get", "--prefix", "/rm/"]).trim(), "");
@@ -345,7 +340,7 @@ fn a_standalone_server_refuses_the_directory_of_a_suspended_cluster() {
     };
     pair.etcd.kill();
     pair.b.child.kill_and_wait();
-    until("a is suspended", || {
+    wait_until("a is suspended", || {
         let state = state_of(&pair.runtime, &pair.a.address);
         state.is_some_and(|state| state.standing == NodeState::Suspended)
     });
@@ -377,7 +372,7 @@ fn an_agent_explains_that_it_cannot_follow_a_cluster_with_a_lower_epoch() {
         member(&etcd, "a", LONG, &[]),
         Runtime::new().expect("a runtime"),
     );
-    until("a is active", || is_active(&runtime, &cluster, 1));
+    wait_until("a is active", || is_active(&runtime, &cluster, 1));
 
     // Each start raises the epoch.
     let mut server = standalone_named_a();
@@ -390,7 +385,7 @@ fn an_agent_explains_that_it_cannot_follow_a_cluster_with_a_lower_epoch() {
     proxy.lead_to(&cluster.address);
     server.child.kill_and_wait();
     let is_explained = |text: String| text.contains("lower epoch") && text.contains("restart");
-    until("the doctor gives the cause", || {
+    wait_until("the doctor gives the cause", || {
         is_explained(stdout(&agent.run(&["doctor", "--watch", "0.1"])))
     });
     let errors = stderr(&agent.run(&["lock", "-w", "3", "y", "--", "true"]));

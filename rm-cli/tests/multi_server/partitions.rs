@@ -5,8 +5,9 @@ use std::process::Output;
 use std::time::{Duration, Instant};
 
 use rm_net::testing::Etcd;
-use rm_test_support::cli::{Daemon, RMD, objects};
-use rm_test_support::process::{TIMEOUT, code, finish, program, stderr, stdout};
+use rm_test_support::cli::cluster::{start_member, until_members};
+use rm_test_support::cli::{Daemon, RMD};
+use rm_test_support::process::{code, finish, program, stderr, stdout};
 use rm_test_support::proxy::{Cable, Proxy};
 use rustix::process::Signal;
 
@@ -15,37 +16,7 @@ fn start(etcd: &Etcd, name: &str, more: &[&str]) -> Daemon {
 }
 
 fn start_at(etcd: &str, name: &str, more: &[&str]) -> Daemon {
-    let coordinator = format!("etcd={etcd}");
-    let flags = [
-        "--coordinator",
-        &coordinator,
-        "--name",
-        name,
-        "--lease",
-        "6s",
-    ];
-    Daemon::start_with(&[&flags, more].concat())
-}
-
-/// Repeats an `rmctl` command until its output satisfies `is_done`.
-fn until(server: &Daemon, args: &[&str], is_done: impl Fn(&Output) -> bool) {
-    let start = Instant::now();
-    loop {
-        let output = server.run(args);
-        if is_done(&output) {
-            return;
-        }
-        assert!(start.elapsed() < TIMEOUT, "{output:?}");
-    }
-}
-
-fn until_active(server: &Daemon, members: usize) {
-    until(server, &["--json", "members"], |output| {
-        objects(output).first().is_some_and(|view| {
-            view["standing"] == "active"
-                && view["members"].as_array().map(Vec::len) == Some(members)
-        })
-    });
+    start_member(etcd, name, &[&["--lease", "6s"], more].concat())
 }
 
 /// Runs an `rmd` command that changes the cluster and exits.
@@ -64,7 +35,9 @@ fn confirm_stopped(etcd: &Etcd) {
 fn start_with_promises(etcd: &Etcd) -> [Daemon; 2] {
     confirm_stopped(etcd);
     let servers = ["a", "b"].map(|name| start(etcd, name, &["--member-promises"]));
-    servers.iter().for_each(|server| until_active(server, 2));
+    for server in &servers {
+        until_members(server, 2);
+    }
     servers
 }
 
@@ -77,8 +50,10 @@ fn members_without_a_link_become_active_and_doctor_names_the_link() {
         start(&etcd, "a", &[]),
         start(&etcd, "b", &["--advertise", &nowhere]),
     ];
-    servers.iter().for_each(|server| until_active(server, 2));
-    until(&servers[0], &["doctor", "--watch", "0"], |output| {
+    for server in &servers {
+        until_members(server, 2);
+    }
+    servers[0].until_output(&["doctor", "--watch", "0"], |output| {
         stdout(output).contains("the link between a and b is broken")
     });
 }
@@ -102,21 +77,21 @@ fn members_with_promises_grant_locks_without_etcd() {
 fn server_with_promises_creates_a_cluster_only_after_a_confirmation() {
     let Some(etcd) = Etcd::start() else { return };
     let server = start(&etcd, "a", &["--member-promises"]);
-    until(&server, &["members"], |output| {
+    server.until_output(&["members"], |output| {
         stderr(output).contains("rmd --confirm-stopped")
     });
     confirm_stopped(&etcd);
-    until_active(&server, 1);
+    until_members(&server, 1);
 }
 
 /// Starts a server, and checks that it needs a new confirmation although etcd has one.
 fn assert_confirmation_is_ignored(etcd: &Etcd, confirm_again: impl Fn()) {
     let server = start(etcd, "a", &["--member-promises"]);
-    until(&server, &["members"], |output| {
+    server.until_output(&["members"], |output| {
         stderr(output).contains("run 'rmd --confirm-stopped' again")
     });
     // The server may not have sent its first heartbeat yet.
-    until(&server, &["members"], |output| {
+    server.until_output(&["members"], |output| {
         confirm_again();
         code(output) == Some(0)
     });
@@ -148,9 +123,11 @@ fn confirmation_is_refused_while_members_run_without_etcd() {
     let proxy = runtime.block_on(Proxy::to(&etcd.endpoint()));
     confirm_stopped(&etcd);
     let servers = ["a", "b"].map(|name| start_at(&proxy.endpoint, name, &["--member-promises"]));
-    servers.iter().for_each(|server| until_active(server, 2));
+    for server in &servers {
+        until_members(server, 2);
+    }
     proxy.set(Cable::Cut);
-    until(&servers[0], &["doctor", "--watch", "0"], |output| {
+    servers[0].until_output(&["doctor", "--watch", "0"], |output| {
         stdout(output).contains("cannot be reached")
     });
     let output = administer(&etcd, &["--confirm-stopped"]);
@@ -168,13 +145,13 @@ fn lease_changes_only_without_members_and_then_binds_them() {
     };
     change(1, "no record of this cluster");
     let mut server = start(&etcd, "a", &["--drain-timeout", "30s"]);
-    until_active(&server, 1);
+    until_members(&server, 1);
     change(1, "has members (a)");
     server.signal(Signal::TERM);
     server.child.wait().expect("the server stops");
     change(0, "from 6s to 7s");
     change(0, "already 7s");
-    until(&start(&etcd, "a", &[]), &["members"], |output| {
+    start(&etcd, "a", &[]).until_output(&["members"], |output| {
         stderr(output).contains("rmd --lease 6s --change-lease")
     });
 }
@@ -190,7 +167,7 @@ fn lease_is_not_changed_to_the_default_by_omission() {
 fn member_with_wait_if_empty_does_not_create_a_cluster_immediately() {
     let Some(etcd) = Etcd::start() else { return };
     let server = start(&etcd, "a", &["--wait-if-empty"]);
-    until(&server, &["members"], |output| {
+    server.until_output(&["members"], |output| {
         stderr(output).contains("because of --wait-if-empty")
     });
 }
@@ -200,9 +177,9 @@ fn min_epoch_raises_the_tokens_of_a_server_and_of_a_running_cluster() {
     let Some(etcd) = Etcd::start() else { return };
     let flags = ["--min-epoch", "900000000"];
     let first = start(&etcd, "a", &[]);
-    until_active(&first, 1);
+    until_members(&first, 1);
     let member = start(&etcd, "b", &flags);
-    until_active(&member, 2);
+    until_members(&member, 2);
 
     for server in [first, Daemon::start_with(&flags)] {
         let printed = stdout(&server.run(&["lock", "x", "--", "printenv", "RM_FENCE"]));
@@ -218,6 +195,6 @@ fn member_without_promises_restores_the_format_of_older_releases() {
     let view = || etcd.ctl(&["get", "/rm/default/view", "--print-value-only"]);
     assert!(view().contains(r#""format":2"#), "{}", view());
     let plain = start(&etcd, "c", &[]);
-    until_active(&plain, 3);
+    until_members(&plain, 3);
     assert!(view().contains(r#""format":1"#), "{}", view());
 }

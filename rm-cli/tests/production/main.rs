@@ -15,8 +15,9 @@
 mod site;
 
 use rm_test_support::process::{Running, code};
+use rm_test_support::wait::wait_at_most;
 
-use self::site::{Addressing, SimulatedSite, wait_until};
+use self::site::{Addressing, SimulatedSite, TIMEOUT};
 
 const PAGE: &str = include_str!("../../../docs/operations/production.md");
 
@@ -149,7 +150,7 @@ fn lock_types_reach_members_and_agents(site: &SimulatedSite) {
 fn crashed_etcd_is_restarted(site: &SimulatedSite) {
     // This signal makes etcd exit with an error, as a panic does.
     site.run("ssh root@n3.example.org systemctl kill --signal QUIT etcd");
-    wait_until("systemd has restarted etcd", || {
+    wait_at_most(TIMEOUT, "systemd has restarted etcd", || {
         let state =
             site.run("ssh root@n3.example.org systemctl show -p NRestarts -p SubState etcd");
         !state.contains("NRestarts=0") && state.contains("=running")
@@ -231,5 +232,7 @@ fn a_denied_client_cannot_lock(site: &SimulatedSite) {
     site.run(&format!(
         "echo '{rule}' >>~/locks/rules.toml; ~/locks/deploy"
     ));
-    wait_until("the rule applies", || code(&site.attempt(lock)) == Some(77));
+    wait_at_most(TIMEOUT, "the rule applies", || {
+        code(&site.attempt(lock)) == Some(77)
+    });
 }

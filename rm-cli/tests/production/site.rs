@@ -2,11 +2,12 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use std::{env, thread};
 
 use rm_test_support::cli::RMCTL;
 use rm_test_support::process::{Running, code, finish, program, stderr, stdout};
+use rm_test_support::wait::wait_at_most;
 use tempfile::TempDir;
 
 use crate::commands;
@@ -22,16 +23,7 @@ const NAMES: [&str; 6] = [
 ];
 
 /// The longest wait for a change. An alert fires after more than a minute.
-const TIMEOUT: Duration = Duration::from_secs(180);
-
-#[track_caller]
-pub(crate) fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !condition() {
-        assert!(start.elapsed() < TIMEOUT, "timed out waiting until {what}");
-        thread::sleep(Duration::from_millis(500));
-    }
-}
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The way in which commands refer to the machines.
 #[derive(Clone, Copy)]
@@ -163,7 +155,7 @@ impl SimulatedSite {
     }
 
     pub(crate) fn wait_for_members(&self, count: usize) {
-        wait_until("all members are active", || {
+        wait_at_most(TIMEOUT, "all members are active", || {
             let script = ". ~/locks/admin/env; rmctl --json status";
             let status = stdout(&self.attempt(script));
             let members = format!("\"members\":{count},");
@@ -174,7 +166,7 @@ impl SimulatedSite {
 
     /// Waits until the doctor passes. Members notice an etcd server's return after a few seconds.
     pub(crate) fn wait_for_doctor(&self) {
-        wait_until("the doctor passes", || {
+        wait_at_most(TIMEOUT, "the doctor passes", || {
             code(&self.attempt(". ~/locks/admin/env; rmctl doctor")) == Some(0)
         });
     }
@@ -182,7 +174,7 @@ impl SimulatedSite {
     /// Waits until a query of Prometheus returns `value`.
     pub(crate) fn wait_for_metric(&self, query: &str, value: usize) {
         let script = format!("promtool query instant http://localhost:9090 '{query}'");
-        wait_until(&format!("{query} is {value}"), || {
+        wait_at_most(TIMEOUT, &format!("{query} is {value}"), || {
             stdout(&self.attempt(&script)).contains(&format!("=> {value} @"))
         });
     }

@@ -17,14 +17,15 @@ mod objects;
 mod operations;
 mod shell;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rm_net::Client;
 use rm_rwlock::{AcquireError, OwnedWriteGuard};
 use rm_test_support::cli::{Daemon, objects};
 use rm_test_support::net::within;
-use rm_test_support::process::{Running, TIMEOUT};
+use rm_test_support::process::Running;
 use rm_test_support::proxy::Proxy;
+use rm_test_support::wait::wait_until;
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 
@@ -56,16 +57,6 @@ fn spawn_write(client: &Client, name: &str) -> PendingWrite {
 /// Waits for the guard of a request that runs in its own task.
 async fn joined<T>(task: JoinHandle<Result<T, AcquireError>>) -> T {
     granted(task).await.expect("the request is granted")
-}
-
-/// Blocks until `condition` returns `true`.
-#[track_caller]
-fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !condition() {
-        assert!(start.elapsed() < TIMEOUT, "timed out waiting until {what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
 }
 
 /// Blocks until the server lists a waiting request for the lock `name`.

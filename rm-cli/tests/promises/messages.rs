@@ -8,6 +8,7 @@ use rm_core::session::packet::{Body, Item};
 use rm_test_support::cli::rmctl;
 use rm_test_support::net::{Raw, welcome};
 use rm_test_support::process::{code, finish, stderr};
+use rm_test_support::wait::wait_until;
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 
@@ -141,13 +142,13 @@ fn the_warning_about_an_unreachable_etcd_ends_when_etcd_is_back() {
     drop(etcd.ctl(&["--command-timeout=60s", "get", "ready"]));
     etcd.kill();
     let server = Daemon::start_with(&["--coordinator", &format!("etcd={}", etcd.endpoint())]);
-    crate::wait_until("the server has tried to reach etcd", || {
+    wait_until("the server has tried to reach etcd", || {
         stderr(&server.run(&["members"])).contains("cannot be reached")
     });
 
     etcd.start_again();
     let start = std::time::Instant::now();
-    crate::wait_until("the server has joined and does not warn", || {
+    wait_until("the server has joined and does not warn", || {
         let answers = objects(&server.run(&["--json", "members"]));
         let warnings = answers.first().map(|it| &it["coordinator"]["warnings"]);
         warnings.is_some_and(|it| it.is_array() && !it.to_string().contains("cannot be reached"))

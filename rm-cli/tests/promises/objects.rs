@@ -5,10 +5,11 @@ use std::process::Output;
 
 use rm_test_support::cli::{Daemon, RMCTL, objects};
 use rm_test_support::process::{Running, code, stderr, stdout};
+use rm_test_support::wait::wait_until;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-use crate::{wait_for_waiter, wait_until};
+use crate::wait_for_waiter;
 
 /// Runs `rmctl op run FLAGS test -- COMMAND` to completion.
 fn run_operation(server: &Daemon, flags: &[&str], command: &[&str]) -> Output {

@@ -12,9 +12,10 @@ use rm_test_support::cli::agent::Agent;
 use rm_test_support::cli::{Daemon, RMCTL, rmctl};
 use rm_test_support::net::Raw;
 use rm_test_support::process::{Running, code, finish, stderr, stdout};
+use rm_test_support::wait::wait_until;
 use rustix::process::Signal;
 
-use crate::{SLACK, hold, wait_for_waiter, wait_until};
+use crate::{SLACK, hold, wait_for_waiter};
 
 /// A script that reports SIGTERM and keeps running.
 const IGNORES_SIGTERM: &str = "trap 'echo term' TERM; echo ready; while :; do sleep 1000; done";

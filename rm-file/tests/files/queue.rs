@@ -5,6 +5,7 @@ use std::os::unix::fs::symlink;
 use std::pin::Pin;
 
 use rm_file::{DescriptorLock, LockKind, Pending};
+use rm_test_support::wait::wait_at_most;
 
 use super::*;
 
@@ -16,20 +17,14 @@ fn blocked_calls(path: &Path) -> usize {
     locks.lines().filter(waits).count()
 }
 
-fn until(condition: impl Fn() -> bool) {
-    let started = Instant::now();
-    while !condition() {
-        assert!(started.elapsed() < TIMEOUT, "the condition was never met");
-        thread::yield_now();
-    }
-}
-
 /// Starts an exclusive request, and waits until the kernel lists it as the lock's only waiter.
 fn blocked_writer(lock: &FileLock) -> Pending {
     let mut writer = lock.write().into_future();
     let poll = Pin::new(&mut writer).poll(&mut Context::from_waker(Waker::noop()));
     assert!(poll.is_pending());
-    until(|| blocked_calls(lock.path()) == 1);
+    wait_at_most(TIMEOUT, "the request blocks", || {
+        blocked_calls(lock.path()) == 1
+    });
     writer
 }
 
@@ -69,7 +64,7 @@ fn repeated_timeouts_share_one_kernel_wait() {
     for _ in 0..20 {
         assert!(lock.write().timeout(5 * MS).blocking().is_err());
     }
-    until(|| blocked_calls(&path) == 1);
+    wait_at_most(TIMEOUT, "the request blocks", || blocked_calls(&path) == 1);
 }
 
 #[test]
@@ -115,7 +110,9 @@ fn stuck_queue_does_not_block_a_free_lock() {
     assert!(!is_busy(&lock, Mode::Read) && !is_busy(&lock, Mode::Write));
     drop(lock.write().timeout(MS).blocking().expect("free"));
     let untimed = thread::spawn(move || lock.write().blocking().is_ok());
-    until(|| untimed.is_finished());
+    wait_at_most(TIMEOUT, "the untimed request ends", || {
+        untimed.is_finished()
+    });
     assert!(untimed.join().expect("no panic"));
 }
 
@@ -186,9 +183,11 @@ fn writer_of_a_program_waits_for_fcntl_readers_and_excludes_fcntl_writers() {
     let reader = fcntl.read().blocking().expect("free");
     assert!(is_busy(&lock, Mode::Write));
     let writer = thread::spawn(move || lock.write().timeout(2 * TIMEOUT).blocking());
-    until(|| queue_file(&path).exists());
+    wait_at_most(TIMEOUT, "the request is queued", || {
+        queue_file(&path).exists()
+    });
     drop(reader);
-    until(|| writer.is_finished());
+    wait_at_most(TIMEOUT, "the writer has finished", || writer.is_finished());
     let _guard = writer.join().expect("no panic").expect("granted");
     assert!(is_busy(&fcntl, Mode::Write));
 }

@@ -7,61 +7,15 @@ use rm_core::id::{ResourceKey, TypeId};
 use rm_core::inspect::{Answer, EntryKind, Query};
 use rm_net::{Client, Node};
 use rm_rwlock::AcquireError;
-use tempfile::TempDir;
+use rm_test_support::net::Cluster;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
-
-struct Cluster {
-    server: Node,
-    endpoint: String,
-    _dir: TempDir,
-}
-
-async fn cluster(lease: Duration) -> Cluster {
-    let dir = tempfile::tempdir().expect("a directory");
-    let server = Node::builder()
-        .name("server")
-        .listen("127.0.0.1:0")
-        .data_dir(dir.path())
-        .lease(lease)
-        .start()
-        .await
-        .expect("started");
-    let endpoint = server
-        .local_addr()
-        .expect("the server is listening")
-        .to_string();
-    Cluster {
-        server,
-        endpoint,
-        _dir: dir,
-    }
-}
-
-impl Cluster {
-    async fn client(&self, name: &str) -> Client {
-        let client = Client::builder().name(name).endpoint(&self.endpoint);
-        client.connect().await.expect("connected")
-    }
-
-    /// Waits until `condition` holds for the server, and panics on timeout.
-    async fn until(&self, what: &str, condition: impl Fn(&Node) -> bool) {
-        let wait = async {
-            while !condition(&self.server) {
-                tokio::task::yield_now().await;
-            }
-        };
-        tokio::time::timeout(TIMEOUT, wait)
-            .await
-            .unwrap_or_else(|_| panic!("timed out waiting until {what}"));
-    }
-}
-
-const LEASE: Duration = Duration::from_secs(15);
+/// A lease that exceeds every timeout, so that no test passes because of its expiry.
+const LEASE: Duration = Duration::from_secs(60);
 
 #[tokio::test]
 async fn reacquiring_a_lock_sends_no_message() {
-    let cluster = cluster(LEASE).await;
+    let cluster = Cluster::new(LEASE).await;
     let client = cluster.client("a").await;
     let lock = client.rw_lock("x");
     drop(lock.read().await.expect("granted"));
@@ -74,7 +28,7 @@ async fn reacquiring_a_lock_sends_no_message() {
 
 #[tokio::test]
 async fn hundreds_of_concurrent_requests_are_all_granted() {
-    let cluster = cluster(LEASE).await;
+    let cluster = Cluster::new(LEASE).await;
     let client = cluster.client("a").await;
     let asking: Vec<_> = (0..500)
         .map(|n| {
@@ -98,7 +52,7 @@ async fn hundreds_of_concurrent_requests_are_all_granted() {
 
 #[tokio::test]
 async fn a_writer_waits_for_a_reader_of_another_client() {
-    let cluster = cluster(LEASE).await;
+    let cluster = Cluster::new(LEASE).await;
     let (a, b) = (cluster.client("a").await, cluster.client("b").await);
     let (reading, writing) = (a.rw_lock("x"), b.rw_lock("x"));
     let reader = reading.read().label("report").await.expect("granted");
@@ -118,7 +72,7 @@ async fn a_writer_waits_for_a_reader_of_another_client() {
 
 #[tokio::test]
 async fn closing_a_client_returns_all_credit_immediately() {
-    let cluster = cluster(LEASE).await;
+    let cluster = Cluster::new(LEASE).await;
     let (a, b) = (cluster.client("a").await, cluster.client("b").await);
     let lock = a.rw_lock("x");
     let guard = lock.write().await.expect("granted");
@@ -131,7 +85,7 @@ async fn closing_a_client_returns_all_credit_immediately() {
 
 #[tokio::test]
 async fn client_disconnects_when_its_last_handle_is_dropped() {
-    let cluster = cluster(LEASE).await;
+    let cluster = Cluster::new(LEASE).await;
     let client = cluster.client("a").await;
     let lock = client.rw_lock("x");
     drop(client);
@@ -147,7 +101,7 @@ async fn client_disconnects_when_its_last_handle_is_dropped() {
 
 #[tokio::test]
 async fn timeout_error_lists_remote_holder_before_other_waiters() {
-    let cluster = cluster(LEASE).await;
+    let cluster = Cluster::new(LEASE).await;
     let (a, b) = (cluster.client("a").await, cluster.client("b").await);
     let _held = a.rw_lock("x").write_owned().await.expect("free");
     let _waits = tokio::spawn(b.rw_lock("x").write_owned().label("report"));
@@ -165,7 +119,7 @@ async fn timeout_error_lists_remote_holder_before_other_waiters() {
 
 #[tokio::test]
 async fn timeout_error_names_the_blocker_and_withdraws_the_request() {
-    let cluster = cluster(LEASE).await;
+    let cluster = Cluster::new(LEASE).await;
     let (a, b) = (cluster.client("a").await, cluster.client("b").await);
     let (holding, lock) = (a.rw_lock("x"), b.rw_lock("x"));
     let _guard = holding.write().label("backup").await.expect("granted");
@@ -183,7 +137,7 @@ async fn timeout_error_names_the_blocker_and_withdraws_the_request() {
 
 #[tokio::test]
 async fn show_names_the_holder_at_the_other_client() {
-    let cluster = cluster(LEASE).await;
+    let cluster = Cluster::new(LEASE).await;
     let (a, b) = (cluster.client("a").await, cluster.client("b").await);
     let lock = a.rw_lock("x");
     let _guard = lock.write().label("backup").await.expect("granted");
@@ -211,7 +165,7 @@ async fn show_names_the_holder_at_the_other_client() {
 
 #[tokio::test]
 async fn two_servers_cannot_share_a_directory_or_a_port() {
-    let cluster = cluster(LEASE).await;
+    let cluster = Cluster::new(LEASE).await;
     let same_port = Node::builder()
         .listen(&cluster.endpoint)
         .data_dir("/nonexistent");
@@ -219,7 +173,7 @@ async fn two_servers_cannot_share_a_directory_or_a_port() {
     assert!(error.to_string().contains("--listen"), "{error}");
     let same_dir = Node::builder()
         .listen("127.0.0.1:0")
-        .data_dir(cluster._dir.path());
+        .data_dir(cluster.dir.path());
     let error = same_dir.start().await.expect_err("the directory is taken");
     assert!(
         error.to_string().contains("in use by another server"),
@@ -270,7 +224,7 @@ async fn tokens_of_a_restarted_server_are_larger() {
 
 #[tokio::test]
 async fn stopped_node_holds_and_grants_nothing() {
-    let cluster = cluster(LEASE).await;
+    let cluster = Cluster::new(LEASE).await;
     let (held, waiting) = (cluster.server.rw_lock("x"), cluster.server.rw_lock("x"));
     let guard = held.write().await.expect("free");
     let asked = tokio::spawn(waiting.write_owned().into_future());
@@ -289,7 +243,7 @@ async fn stopped_node_holds_and_grants_nothing() {
 
 #[tokio::test]
 async fn pending_requests_fail_when_the_client_is_closed() {
-    let cluster = cluster(LEASE).await;
+    let cluster = Cluster::new(LEASE).await;
     let (a, b) = (cluster.client("a").await, cluster.client("b").await);
     let holding = a.rw_lock("x");
     let _guard = holding.write().await.expect("free");
@@ -306,7 +260,7 @@ async fn pending_requests_fail_when_the_client_is_closed() {
 
 #[tokio::test]
 async fn several_tasks_may_wait_for_the_loss_of_one_guard() {
-    let cluster = cluster(LEASE).await;
+    let cluster = Cluster::new(LEASE).await;
     let client = cluster.client("a").await;
     let guard = client.rw_lock("x").write_owned().await.expect("free");
     let guard = std::sync::Arc::new(guard);
@@ -328,7 +282,7 @@ async fn several_tasks_may_wait_for_the_loss_of_one_guard() {
 fn request_fails_if_its_runtime_has_shut_down() {
     let runtime = || tokio::runtime::Runtime::new().expect("a runtime");
     let (home, other) = (runtime(), runtime());
-    let cluster = home.block_on(cluster(LEASE));
+    let cluster = home.block_on(Cluster::new(LEASE));
     let (standalone, borrowed) = home.block_on(async {
         let client = Client::builder().endpoint(&cluster.endpoint);
         let client = client.without_thread().connect().await;

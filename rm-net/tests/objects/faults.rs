@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use rm_net::objects::{CommitError, TransactionOutcome};
 use rm_net::{Client, Node};
+use rm_test_support::net::until_async;
 use rm_test_support::proxy::Cable;
 
-use crate::servers::{ObjectServers, Proxied, address, block_database_writes, until};
+use crate::servers::{ObjectServers, Proxied, address, block_database_writes};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn server_on_a_copy_of_another_servers_directory_joins_no_transaction() {
@@ -127,7 +128,7 @@ async fn renamed_server_no_longer_serves_its_former_name() {
             .await
             .is_ok()
     };
-    until("the new name is known", is_known).await;
+    until_async("the new name is known", is_known).await;
     let both = client.transaction().put(&new, b"3").put(&old, b"3");
     let both = both.timeout(Duration::from_secs(1)).await;
     assert!(

@@ -11,9 +11,10 @@ use rm_core::resource::ResourceType as _;
 use rm_net::objects::{CommitError, Hold, Object, Transaction};
 use rm_net::{Client, Node, Operator};
 use rm_rwlock::RwLockType;
+use rm_test_support::net::until_async;
 use rm_test_support::proxy::Cable;
 
-use crate::servers::{ObjectServers, Proxied, address, until};
+use crate::servers::{ObjectServers, Proxied, address};
 
 fn write(client: &Client, node: &str) -> Transaction {
     let object = Object::new(node, b"x").expect("a name");
@@ -150,7 +151,7 @@ async fn objects_are_unlocked_while_a_confirmation_is_overdue() {
             Err(CommitError::Busy { .. })
         )
     };
-    until("the object is locked", is_busy).await;
+    until_async("the object is locked", is_busy).await;
     let other = write(&writer, "n1").timeout(Duration::from_secs(30)).await;
     let other = other.expect("the coordinator stops waiting");
     server.proxy.set(Cable::Good);

@@ -6,10 +6,11 @@ use std::time::Duration;
 use rm_core::access::{Action, Rule, Rules};
 use rm_net::Client;
 use rm_net::objects::{CommitError, Object, TransactionOutcome};
+use rm_test_support::net::until_async;
 use rm_test_support::proxy::Cable;
 use tokio::task::JoinSet;
 
-use crate::servers::{ObjectServers, Proxied, until};
+use crate::servers::{ObjectServers, Proxied};
 
 /// Connects through the proxy, and then stops all answers from reaching the client.
 async fn deaf_client(server: &Proxied, object: &Object) -> Client {
@@ -25,7 +26,7 @@ async fn deaf_client(server: &Proxied, object: &Object) -> Client {
 async fn lose_answer(server: &Proxied, object: &Object, meanwhile: impl FnOnce()) {
     let direct = Client::connect(&server.direct).await.expect("connected");
     let exists = async || direct.snapshot([object]).await.expect("read")[0].version > 0;
-    until("the transaction was committed", exists).await;
+    until_async("the transaction was committed", exists).await;
     meanwhile();
     server.proxy.set(Cable::Cut);
     let probe = Client::builder().endpoint(&server.proxy.endpoint);

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::time::Duration;
 
 use rm_net::{Client, Node};
 use rm_test_support::proxy::Proxy;
@@ -83,16 +82,6 @@ impl Proxied {
             _dir: dir,
         }
     }
-}
-
-/// Polls until `is_so` returns `true`, and panics on timeout.
-pub(crate) async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
-    let waited = tokio::time::timeout(Duration::from_secs(60), async {
-        while !is_so().await {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    });
-    assert!(waited.await.is_ok(), "timed out waiting until {what}");
 }
 
 /// Makes all writes to an object server's database fail until the returned connection is dropped.

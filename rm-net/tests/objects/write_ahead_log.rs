@@ -3,8 +3,9 @@
 use std::fs::OpenOptions;
 
 use rm_net::objects::CommitError;
+use rm_test_support::net::until_async;
 
-use crate::servers::{ObjectServers, until};
+use crate::servers::ObjectServers;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_long_reader_stops_writes_at_the_limit_and_the_log_shrinks_when_it_ends() {
@@ -34,6 +35,6 @@ async fn a_long_reader_stops_writes_at_the_limit_and_the_log_shrinks_when_it_end
     assert!(text.contains("another process keeps reading"), "{text}");
 
     drop(reader);
-    until("writes work again", async || put().await.is_ok()).await;
+    until_async("writes work again", async || put().await.is_ok()).await;
     assert!(log.metadata().expect("the log exists").len() <= 4 << 20);
 }

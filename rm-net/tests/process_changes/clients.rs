@@ -10,10 +10,11 @@ use rm_core::runtime::Scope;
 use rm_net::{Client, InspectError, Node, Operator};
 use rm_rwlock::guarded::Guarded;
 use rm_rwlock::{AcquireError, RwLock};
+use rm_test_support::wait::wait_at_most;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::harness::{
-    IdleChild, TIMEOUT, TestServer, in_child, isolated, pending, until, until_threads_sleep, wait,
+    IdleChild, TIMEOUT, TestServer, in_child, isolated, pending, until_threads_sleep, wait,
 };
 
 fn runtime() -> Runtime {
@@ -389,6 +390,8 @@ fn a_dropped_client_frees_its_locks_while_a_child_keeps_its_socket_open() {
         let guard = wait(server.client().rw_lock("lock").write_owned()).expect("free");
         let _child = IdleChild::start();
         drop(guard);
-        until("the credit is returned", || server.node.totals().loans == 0);
+        wait_at_most(TIMEOUT, "the credit is returned", || {
+            server.node.totals().loans == 0
+        });
     });
 }

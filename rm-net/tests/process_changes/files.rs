@@ -6,12 +6,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rm_file::{FileLock, FileLockError};
+use rm_test_support::wait::wait_at_most;
 use rustix::fs::{FlockOperation, flock};
 use tempfile::TempDir;
 
-use crate::harness::{
-    IdleChild, TIMEOUT, in_child, isolated, pending, until, until_threads_sleep, wait,
-};
+use crate::harness::{IdleChild, TIMEOUT, in_child, isolated, pending, until_threads_sleep, wait};
 
 /// Returns the path of the queue file for the lock file at `path`.
 pub(crate) fn queue_file(path: &Path) -> PathBuf {
@@ -55,7 +54,7 @@ fn a_pending_file_request_stays_with_the_parent() {
         let guard = lock.write().blocking().expect("free");
         let request = pending(lock.write().timeout(TIMEOUT));
         let queue = queue_file(&dir.path().join("job"));
-        until("the request is queued", || queue.exists());
+        wait_at_most(TIMEOUT, "the request is queued", || queue.exists());
 
         let request = in_child(request, drop);
         let request = in_child(request, |request| {

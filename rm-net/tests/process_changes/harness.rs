@@ -8,13 +8,14 @@ use std::path::Path;
 use std::pin::Pin;
 use std::process::Command;
 use std::task::{Context, Waker};
-use std::time::{Duration, Instant};
-use std::{env, fs, thread};
+use std::time::Duration;
+use std::{env, fs};
 
 use nix::sys::wait::{WaitStatus, waitpid};
 use nix::unistd::{ForkResult, Pid, alarm, fork};
 use rm_core::runtime::block_on;
 use rm_net::{Client, Node, NodeBuilder};
+use rm_test_support::wait::wait_at_most;
 use tempfile::TempDir;
 
 /// How long a step may take before it counts as hanging.
@@ -83,22 +84,12 @@ impl IdleChild {
     }
 }
 
-/// Waits until `condition` holds.
-#[track_caller]
-pub(crate) fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !condition() {
-        assert!(start.elapsed() < TIMEOUT, "timed out waiting until {what}");
-        thread::sleep(Duration::from_millis(1));
-    }
-}
-
 /// Waits until all other threads are asleep.
 ///
 /// Call this before forking. The standard library holds a mutex while a thread starts or ends, and
 /// a child that is forked at that moment cannot start threads.
 pub(crate) fn until_threads_sleep() {
-    until("the other threads sleep", || {
+    wait_at_most(TIMEOUT, "the other threads sleep", || {
         let tasks = fs::read_dir("/proc/self/task").expect("the list of threads");
         let states = tasks.map(|task| fs::read_to_string(task?.path().join("stat")));
         let is_asleep = |stat: &String| stat.contains(") S ");

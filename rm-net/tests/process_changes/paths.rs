@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use rm_file::{FileLock, FileLockError};
 use rm_net::{Client, Node};
+use rm_test_support::wait::wait_at_most;
 use tempfile::TempDir;
 
-use crate::harness::{builder, isolated, pending, until, wait};
+use crate::harness::{TIMEOUT, builder, isolated, pending, wait};
 
 /// Changes to a new, empty directory.
 fn enter_new_dir() -> TempDir {
@@ -58,7 +59,7 @@ fn file_locks_with_one_relative_path_in_two_directories_have_separate_queues() {
             let guard = lock.write().blocking().expect("free");
             (dir, guard, pending(lock.write()))
         });
-        until("the first request is queued", || {
+        wait_at_most(TIMEOUT, "the first request is queued", || {
             crate::files::queue_file(&first.0.path().join("job.lock")).exists()
         });
         let (_dir, guard, request) = second;
@@ -82,8 +83,12 @@ fn a_client_reconnects_to_the_same_relative_socket_after_chdir() {
             let client = wait(Client::connect("unix:socket")).expect("the client connects");
             assert!(wait(server.shut_down_gracefully(Duration::from_secs(5))).is_complete);
             wait(server.stop());
-            until("the client is disconnected", || !client.is_connected());
-            until("the socket is removed", || !dir.join("socket").exists());
+            wait_at_most(TIMEOUT, "the client is disconnected", || {
+                !client.is_connected()
+            });
+            wait_at_most(TIMEOUT, "the socket is removed", || {
+                !dir.join("socket").exists()
+            });
 
             let _second = enter_new_dir();
             // The restarted server reaches the directory through a symlink, so that the socket path
@@ -93,7 +98,9 @@ fn a_client_reconnects_to_the_same_relative_socket_after_chdir() {
             let address = format!("unix:{}/link/socket", short.path().display());
             let builder = Node::builder().listen(address).data_dir(dir.join("data"));
             let _server = wait(builder.start()).expect("the server starts again");
-            until("the client has reconnected", || client.is_connected());
+            wait_at_most(TIMEOUT, "the client has reconnected", || {
+                client.is_connected()
+            });
         }
     });
 }
@@ -106,7 +113,7 @@ fn a_relay_reaches_its_relative_creditor_after_chdir() {
         let relay = wait(relay.start()).expect("the relay starts");
         let _second = enter_new_dir();
         let _server = wait(builder(first.path()).start()).expect("the server starts");
-        until("the relay has connected", || relay.is_connected());
+        wait_at_most(TIMEOUT, "the relay has connected", || relay.is_connected());
     });
 }
 
@@ -118,7 +125,7 @@ fn a_server_removes_its_relative_socket_after_chdir() {
         let server = wait(builder.data_dir(first.path().join("data")).start()).expect("started");
         let _second = enter_new_dir();
         wait(server.stop());
-        until("the socket is removed", || {
+        wait_at_most(TIMEOUT, "the socket is removed", || {
             !first.path().join("socket").exists()
         });
     });

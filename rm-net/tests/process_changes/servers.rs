@@ -5,8 +5,9 @@ use std::net::TcpListener;
 use std::os::unix::net::UnixStream;
 
 use rm_net::Node;
+use rm_test_support::wait::wait_at_most;
 
-use crate::harness::{IdleChild, TIMEOUT, TestServer, builder, in_child, isolated, until, wait};
+use crate::harness::{IdleChild, TIMEOUT, TestServer, builder, in_child, isolated, wait};
 
 #[test]
 fn a_child_that_drops_an_inherited_server_leaves_it_running() {
@@ -27,14 +28,18 @@ fn a_stopped_server_frees_its_addresses_while_a_child_keeps_its_sockets_open() {
         let _child = IdleChild::start();
         wait(server.node.stop());
 
-        until("the port is free", || TcpListener::bind(address).is_ok());
+        wait_at_most(TIMEOUT, "the port is free", || {
+            TcpListener::bind(address).is_ok()
+        });
         let data = tempfile::tempdir().expect("a directory");
         let successor = || {
             Node::builder()
                 .listen(server.endpoint())
                 .data_dir(data.path())
         };
-        until("the socket is free", || wait(successor().start()).is_ok());
+        wait_at_most(TIMEOUT, "the socket is free", || {
+            wait(successor().start()).is_ok()
+        });
     });
 }
 

@@ -7,17 +7,15 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{ChildStdin, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rm_net::Node;
 use rm_test_support::process::ChildGuard;
+use rm_test_support::wait::wait_until;
 use rustix::process::Signal;
 
 /// The minimum lease duration.
 const LEASE: Duration = Duration::from_secs(1);
-/// A timeout that is generous even on a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(60);
-const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// A client process that is killed on drop.
 struct Client {
@@ -77,7 +75,7 @@ impl Client {
 
     /// Pauses the client during a write and returns the lock's name.
     fn stop_while_it_writes(&self) -> String {
-        until("the client is paused during a write", || {
+        wait_until("the client is paused during a write", || {
             self.writes()?;
             self.child.signal(Signal::STOP);
             wait_until_stopped(self.child.id());
@@ -96,20 +94,9 @@ impl Client {
     }
 }
 
-fn until<T>(what: &str, mut condition: impl FnMut() -> Option<T>) -> T {
-    let started = Instant::now();
-    loop {
-        if let Some(value) = condition() {
-            return value;
-        }
-        assert!(started.elapsed() < TIMEOUT, "never: {what}");
-        std::thread::sleep(POLL_INTERVAL);
-    }
-}
-
 /// Waits for `SIGSTOP` to take effect, which happens asynchronously.
 fn wait_until_stopped(process: u32) {
-    until("the process is stopped", || {
+    wait_until("the process is stopped", || {
         let stat = fs::read_to_string(format!("/proc/{process}/stat")).expect("the process exists");
         let (_, rest) = stat.rsplit_once(") ").expect("a valid stat line");
         rest.starts_with('T').then_some(())
@@ -135,7 +122,7 @@ async fn judged(more: &[&str]) -> (String, bool, String) {
         let other = Client::start("other", &endpoint, &dir, &[]);
         let lock = sleeper.stop_while_it_writes();
         let before = other.lines().len();
-        until("the other client writes", || {
+        wait_until("the other client writes", || {
             let lines = other.lines().split_off(before);
             let asked = |line: &Vec<String>| line[2] == "asked" && line[3] == lock;
             let turns: Vec<_> = lines
@@ -148,7 +135,7 @@ async fn judged(more: &[&str]) -> (String, bool, String) {
         });
         sleeper.child.signal(Signal::CONT);
         let woken = sleeper.lines().len();
-        until("the paused client resumes", || {
+        wait_until("the paused client resumes", || {
             (sleeper.lines().len() > woken + 10).then_some(())
         });
         let record = sleeper.record.clone();

@@ -8,49 +8,23 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use rm_net::{Client, Node};
 use rm_rwlock::RwLock;
-use tempfile::TempDir;
+use rm_test_support::net::Cluster;
 use tokio::task::{JoinSet, yield_now};
 
 /// A timeout that expires only if there is a bug.
 const TIMEOUT: Duration = Duration::from_secs(60);
+const LEASE: Duration = Duration::from_secs(15);
 
-struct Cluster {
-    server: Node,
-    clients: Vec<Client>,
-    _dir: TempDir,
-}
-
-impl Cluster {
-    async fn start(clients: usize) -> Self {
-        let dir = tempfile::tempdir().expect("a directory");
-        let server = Node::builder().name("server").listen("127.0.0.1:0");
-        let server = server.data_dir(dir.path()).start().await.expect("started");
-        let endpoint = server
-            .local_addr()
-            .expect("the server is listening")
-            .to_string();
-        let mut cluster = Self {
-            server,
-            clients: Vec::new(),
-            _dir: dir,
-        };
-        for number in 0..clients {
-            let client = Client::builder().name(format!("c{number}"));
-            let client = client.endpoint(&endpoint).connect().await;
-            cluster.clients.push(client.expect("connected"));
-        }
-        cluster
+/// Starts a server and its clients. Returns a handle to one lock at each node, the server's first.
+async fn start(clients: usize) -> (Cluster, Vec<RwLock>) {
+    let cluster = Cluster::new(LEASE).await;
+    let mut locks = vec![cluster.server.rw_lock("x")];
+    for number in 0..clients {
+        let client = cluster.client(&format!("c{number}")).await;
+        locks.push(client.rw_lock("x"));
     }
-
-    /// Returns a lock handle at one of the nodes, which include the server.
-    fn lock(&self, number: usize) -> RwLock {
-        match number % (self.clients.len() + 1) {
-            0 => self.server.rw_lock("x"),
-            client => self.clients[client - 1].rw_lock("x"),
-        }
-    }
+    (cluster, locks)
 }
 
 /// Waits for all tasks.
@@ -73,11 +47,11 @@ async fn add(counter: &AtomicU64, number: u64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn f4_ten_at_the_server_and_ten_at_a_client_add_and_no_sum_is_lost() {
-    let cluster = Cluster::start(1).await;
+    let (_cluster, locks) = start(1).await;
     let sums = Arc::new([AtomicU64::new(0), AtomicU64::new(0)]);
     let mut tasks = JoinSet::new();
     for number in 0..20 {
-        let (lock, sums) = (cluster.lock(number % 2), Arc::clone(&sums));
+        let (lock, sums) = (locks[number % locks.len()].clone(), Arc::clone(&sums));
         tasks.spawn(async move {
             let guard = lock.write().await.expect("granted");
             add(&sums[number % 2], number as u64 / 2).await;
@@ -93,11 +67,11 @@ async fn f4_ten_at_the_server_and_ten_at_a_client_add_and_no_sum_is_lost() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fasteners_f2_twenty_tasks_lock_ten_times_each_without_overlap() {
-    let cluster = Cluster::start(3).await;
+    let (_cluster, locks) = start(3).await;
     let visits = Arc::new(AtomicU64::new(0));
     let mut tasks = JoinSet::new();
     for number in 0..20 {
-        let (lock, visits) = (cluster.lock(number), Arc::clone(&visits));
+        let (lock, visits) = (locks[number % locks.len()].clone(), Arc::clone(&visits));
         tasks.spawn(async move {
             for _ in 0..10 {
                 let guard = lock.write().await.expect("granted");
@@ -138,13 +112,13 @@ async fn visit(lock: RwLock, writes: bool, number: usize, log: Log) {
 /// Runs the given numbers of readers and writers once each, and asserts that no writer overlapped
 /// with another holder.
 async fn visit_once(readers: usize, writers: usize) {
-    let cluster = Cluster::start(3).await;
+    let (_cluster, locks) = start(3).await;
     let log = Log::default();
     let mut tasks = JoinSet::new();
     for number in 0..readers + writers {
         let writes = number % 2 == 0 && number / 2 < writers || number >= 2 * readers;
         tasks.spawn(visit(
-            cluster.lock(number),
+            locks[number % locks.len()].clone(),
             writes,
             number,
             Arc::clone(&log),
@@ -186,11 +160,11 @@ async fn fasteners_f8_ten_writers_never_meet() {
 /// The protected data has two halves, which are consistent only while the lock is held.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn j8_five_readers_see_consistent_and_monotonic_versions_from_five_writers() {
-    let cluster = Cluster::start(4).await;
+    let (_cluster, locks) = start(4).await;
     let halves = Arc::new([AtomicU64::new(0), AtomicU64::new(0)]);
     let mut tasks = JoinSet::new();
     for number in 0..5 {
-        let (lock, halves) = (cluster.lock(number), Arc::clone(&halves));
+        let (lock, halves) = (locks[number % locks.len()].clone(), Arc::clone(&halves));
         tasks.spawn(async move {
             for _ in 0..20 {
                 let guard = lock.write().await.expect("granted");
@@ -201,7 +175,7 @@ async fn j8_five_readers_see_consistent_and_monotonic_versions_from_five_writers
         });
     }
     for number in 0..5 {
-        let (lock, halves) = (cluster.lock(number), Arc::clone(&halves));
+        let (lock, halves) = (locks[number % locks.len()].clone(), Arc::clone(&halves));
         tasks.spawn(async move {
             let mut last = 0;
             for _ in 0..20 {

@@ -203,6 +203,8 @@ fn stat(process: u32, field: usize) -> Option<u32> {
 
 #[cfg(test)]
 mod tests {
+    use rm_test_support::wait::wait_until;
+
     use super::*;
 
     fn sleeper() -> Process {
@@ -210,18 +212,6 @@ mod tests {
         let args = ["-c".into(), "sleep 1000 & wait".into()];
         let command = command("sh", args, User::Own, Ending::Killed);
         Process::start(command, &dir.path().join("log"), Ending::Killed).expect("started")
-    }
-
-    /// Polls a condition until it holds. Panics after a minute.
-    fn until(mut it_is: impl FnMut() -> bool) {
-        let began = Instant::now();
-        while !it_is() {
-            assert!(
-                began.elapsed().as_secs() < 60,
-                "timed out waiting for the condition"
-            );
-            thread::yield_now();
-        }
     }
 
     #[test]
@@ -237,7 +227,9 @@ mod tests {
     fn memory_includes_child_processes() {
         let process = sleeper();
         let id = process.child.id();
-        until(|| parents().iter().any(|(_, parent)| *parent == id));
+        wait_until("the shell has a child", || {
+            parents().iter().any(|(_, parent)| *parent == id)
+        });
         let own = share(id).expect("the process is running");
         assert!(process.memory().expect("the process is running") > own);
     }

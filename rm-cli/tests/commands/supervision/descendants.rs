@@ -5,9 +5,10 @@ use std::process::Command;
 
 use rm_test_support::cli::{Daemon, RMCTL};
 use rm_test_support::process::{Running, code, program};
+use rm_test_support::wait::wait_until;
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::killed::{is_granted, local_server, proc_file, suspend_past_the_keeper, wait_until};
+use super::killed::{is_granted, local_server, proc_file, suspend_past_the_keeper};
 
 /// Work that prints its process ID and ignores SIGTERM.
 pub(crate) const STUBBORN: &str = "trap '' TERM; echo $$; exec sleep 100";
@@ -93,7 +94,7 @@ fn work_in_another_group_dies_with_rmctl_over_tcp() {
     ] {
         let (holder, work) = start(&server, args, UNDER_TIMEOUT, STUBBORN);
         holder.signal(Signal::KILL);
-        wait_until(|| !is_alive(&work));
+        wait_until("the work has ended", || !is_alive(&work));
     }
 }
 
@@ -119,12 +120,14 @@ fn a_suspended_nested_call_keeps_its_lock_for_a_job_whose_parent_has_died() {
     let script = format!(r#""$RMCTL" lock x -- sh -c '{nested}'; true"#);
     let (mut holder, keeper) = start(&server, &["lock", "outer"], &script, STUBBORN);
     signal(&keeper, Signal::STOP);
-    wait_until(|| is_stopped(&keeper));
+    wait_until("the keeper is stopped", || is_stopped(&keeper));
     writeln!(holder.child.stdin.as_mut().expect("piped")).expect("written");
     let work = holder.lines.next().expect("the work starts");
 
     holder.signal(Signal::TERM);
-    wait_until(|| parent_of(&work) == keeper);
+    wait_until("the keeper has adopted the work", || {
+        parent_of(&work) == keeper
+    });
     assert!(!is_granted(&server, "0.3", &[]));
 
     signal(&work, Signal::KILL);
@@ -227,7 +230,7 @@ fn the_command_of_a_suspended_rmctl_is_killed() {
         let server = Daemon::start_with_lease("2s");
         let (mut holder, work) = start(&server, &["lock", "x"], UNDER_TIMEOUT, STUBBORN);
         let suspended = suspend(&parent_of(&parent_of(&work)), generations);
-        wait_until(|| !is_alive(&work));
+        wait_until("the work has ended", || !is_alive(&work));
         signal(&suspended, Signal::CONT);
         assert_eq!(holder.end().code(), Some(113));
     };

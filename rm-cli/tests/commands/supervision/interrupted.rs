@@ -2,10 +2,11 @@
 
 use rm_test_support::cli::Daemon;
 use rm_test_support::process::Running;
+use rm_test_support::wait::wait_until;
 use rustix::process::Signal;
 
 use super::descendants::{STUBBORN, is_alive, parent_of, revoke, signal, start};
-use super::killed::{is_granted, suspend_past_the_keeper, wait_until};
+use super::killed::{is_granted, suspend_past_the_keeper};
 
 const BACKGROUND: &str = r#"sh -c "$WORK" & wait"#;
 
@@ -47,7 +48,7 @@ fn a_file_lock_is_kept_although_the_command_dies_before_rmctl_handles_its_signal
     holder.signal(Signal::STOP);
     holder.signal(Signal::TERM);
     signal(&command, Signal::TERM);
-    wait_until(|| !is_alive(&command));
+    wait_until("the command has ended", || !is_alive(&command));
     holder.signal(Signal::CONT);
 
     assert!(holder.errors.find("keeping the lock").is_some());
@@ -73,7 +74,7 @@ fn a_file_stays_locked_until_the_work_of_a_killed_keeper_is_dead() {
 
     let lifeline = suspend_past_the_keeper(&holder.child.id().to_string());
     signal(&keeper, Signal::KILL);
-    wait_until(|| !is_alive(&keeper));
+    wait_until("the keeper has ended", || !is_alive(&keeper));
     assert!(!is_free("0"));
 
     drop(lifeline);

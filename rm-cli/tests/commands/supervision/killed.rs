@@ -2,11 +2,11 @@
 
 use std::fs;
 use std::os::unix::process::ExitStatusExt as _;
-use std::time::{Duration, Instant};
 
 use rm_test_support::cli::Daemon;
 use rm_test_support::cli::agent::Agent;
-use rm_test_support::process::{Running, TIMEOUT, code, stderr, stdout};
+use rm_test_support::process::{Running, code, stderr, stdout};
+use rm_test_support::wait::wait_until;
 use rustix::fs::OFlags;
 use rustix::process::Signal;
 
@@ -36,14 +36,6 @@ pub(crate) fn proc_file(id: impl std::fmt::Display, name: &str) -> String {
     fs::read_to_string(format!("/proc/{id}/{name}")).unwrap_or_default()
 }
 
-pub(crate) fn wait_until(condition: impl Fn() -> bool) {
-    let started = Instant::now();
-    while !condition() {
-        assert!(started.elapsed() < TIMEOUT, "the condition never holds");
-        std::thread::park_timeout(Duration::from_millis(2));
-    }
-}
-
 /// Returns the process ID of the only child of `rmctl`.
 fn keeper_of(rmctl: &Running) -> String {
     let is_child =
@@ -56,7 +48,7 @@ fn keeper_of(rmctl: &Running) -> String {
 /// Suspends `front`. The death of its keeper does not resume it until the result is dropped.
 pub(crate) fn suspend_past_the_keeper(front: &str) -> fs::File {
     signal(front, Signal::STOP);
-    wait_until(|| is_stopped(front));
+    wait_until("rmctl is stopped", || is_stopped(front));
 
     // The pipe whose closing resumes the front is the one that it has opened with `O_ASYNC`.
     let is_async = |number: &u32| {
@@ -79,7 +71,9 @@ pub(crate) fn is_granted(server: &Daemon, wait: &str, flags: &[&str]) -> bool {
 fn start_waiter(server: &Daemon) -> (Running, Running) {
     let blocker = server.hold(&["y"], "read line");
     let waiter = Running::start(server.rmctl(&["lock", "x", "y", "--", "true"]));
-    wait_until(|| stdout(&server.run(&["show", "y"])).contains("waits"));
+    wait_until("the request waits", || {
+        stdout(&server.run(&["show", "y"])).contains("waits")
+    });
     (waiter, blocker)
 }
 
@@ -165,7 +159,7 @@ fn suspended_keeper_kills_the_command_of_a_killed_rmctl() {
     let (server, _dir) = local_server();
     let (holder, keeper) = start(&server, &["lock", "x"]);
     signal(&keeper, Signal::STOP);
-    wait_until(|| is_stopped(&keeper));
+    wait_until("the keeper is stopped", || is_stopped(&keeper));
     holder.signal(Signal::KILL);
     assert!(is_granted(&server, "20", &[]));
 }
@@ -205,7 +199,9 @@ fn keeper_of_a_killed_rmctl_does_not_wait_for_a_dead_server() {
     let command = holder.lines.next().expect("an ID");
     drop(server);
     holder.close_stdin();
-    wait_until(|| proc_file(&command, "status").is_empty());
+    wait_until("the command is reaped", || {
+        proc_file(&command, "status").is_empty()
+    });
 
     // The output ends when the keeper has exited.
     holder.signal(Signal::KILL);

@@ -4,10 +4,11 @@ use std::process::Command;
 
 use rm_test_support::cli::{Daemon, RMCTL};
 use rm_test_support::process::{Running, program};
+use rm_test_support::wait::wait_until;
 use rustix::process::Signal;
 
 use super::descendants::{PLAIN, STUBBORN, is_alive, revoke, start};
-use super::killed::{is_granted, local_server, wait_until};
+use super::killed::{is_granted, local_server};
 
 /// A script that waits for a job in a new session, like `su` but without privileges.
 const AWAITED: &str = r#"setsid -fw sh -c "$WORK"; true"#;
@@ -39,7 +40,7 @@ fn a_lost_lock_stops_an_awaited_job() {
         let server = Daemon::start();
         let (mut holder, id) = start(&server, args, script, work);
         revoke(&server);
-        wait_until(|| !is_alive(&id));
+        wait_until("the process has ended", || !is_alive(&id));
         assert_eq!(holder.end().code(), Some(113), "{args:?} {script}");
     }
 }
@@ -57,7 +58,7 @@ fn a_background_job_becomes_work_again_when_its_shell_waits() {
         assert!(holder.errors.find("is a daemon").is_some());
 
         revoke(&server);
-        wait_until(|| !is_alive(&work));
+        wait_until("the work has ended", || !is_alive(&work));
     };
     std::thread::scope(|scope| {
         scope.spawn(|| assert_stopped("bash"));
@@ -74,7 +75,7 @@ fn a_lost_lock_stops_a_job_under_su() {
     let script = r#"exec su daemon -s /bin/sh -c "$WORK""#;
     let (_holder, work) = start(&server, &["lock", "x"], script, STUBBORN);
     revoke(&server);
-    wait_until(|| !is_alive(&work));
+    wait_until("the work has ended", || !is_alive(&work));
 }
 
 #[test]
@@ -84,7 +85,7 @@ fn a_killed_rmctl_kills_a_job_whose_parent_an_earlier_signal_has_killed() {
     holder.signal(Signal::TERM);
     assert!(holder.errors.find("keeping the lock").is_some());
     holder.signal(Signal::KILL);
-    wait_until(|| !is_alive(&work));
+    wait_until("the work has ended", || !is_alive(&work));
 }
 
 #[test]
@@ -92,7 +93,7 @@ fn a_suspended_rmctl_kills_an_awaited_job() {
     let server = Daemon::start_with_lease("2s");
     let (holder, work) = start(&server, &["lock", "x"], AWAITED, STUBBORN);
     holder.signal(Signal::STOP);
-    wait_until(|| !is_alive(&work));
+    wait_until("the work has ended", || !is_alive(&work));
 }
 
 /// Starts `script` under the `locks`, in an `rmctl` that cannot signal the user `setpriv --reuid=1`.

@@ -7,9 +7,10 @@ use std::process::{Command, Output};
 
 use rm_test_support::cli::{objects, rmctl, rmd_at};
 use rm_test_support::process::{Running, code, finish, stderr, stdout};
+use rm_test_support::wait::wait_until;
 use rustix::process::Signal;
 
-use super::{Servers, in_state, until};
+use super::{Servers, in_state};
 
 /// Helpers for maintenance commands.
 impl Servers {
@@ -235,7 +236,9 @@ fn an_outdated_copy_is_suspended_although_it_restarted_without_its_peer() {
     servers.all[1] = None;
     servers.start_again(1);
     servers.running(0).signal(Signal::CONT);
-    until(|| servers.failed_checks(1).contains("suspended"));
+    wait_until("the server is suspended", || {
+        servers.failed_checks(1).contains("suspended")
+    });
 }
 
 #[test]
@@ -378,7 +381,9 @@ fn forgotten_server_stays_forgotten_after_a_restart() {
     assert_fails(&servers.run(&["objects", "forget", "n1"]), 1, "is running");
     servers.stop(1);
     assert_eq!(code(&servers.txn(0, &["ls"])), Some(75));
-    until(|| code(&servers.run(&["objects", "forget", "n1"])) == Some(0));
+    wait_until("n1 is forgotten", || {
+        code(&servers.run(&["objects", "forget", "n1"])) == Some(0)
+    });
     assert_eq!(code(&servers.txn(0, &["ls"])), Some(0));
     servers.stop(0);
     let mut alone = rmd_at(&servers.address(0), &servers.data(0));
@@ -408,5 +413,5 @@ fn metric_reports_age_of_oldest_pending_transaction() {
     let is_zero = || (get(&page, "/metrics").body).contains("rm_txn_oldest_pending_seconds 0\n");
     assert!(is_zero());
     let _client = Running::start(server.rmctl(&["txn", "put", "-w", "60", "n0:a=1", "n1:b=1"]));
-    until(|| !is_zero());
+    wait_until("the age is reported", || !is_zero());
 }

@@ -6,6 +6,7 @@ use std::process::Command;
 
 use rm_test_support::cli::rmctl;
 use rm_test_support::process::{code, finish, stderr};
+use rm_test_support::wait::wait_until;
 
 use super::Servers;
 
@@ -114,10 +115,14 @@ fn a_member_reports_a_failing_disk_without_any_client_write() {
     });
     let page = page.expect("the server prints the address of its page");
     servers.all[0] = Some(server);
-    super::until(|| get(&page, "/readyz").status == 200);
+    wait_until("the server is ready", || {
+        get(&page, "/readyz").status == 200
+    });
 
     fs::write(&flag, "").expect("written");
-    super::until(|| get(&page, "/readyz").body.contains("cannot be written"));
+    wait_until("the failure is reported", || {
+        get(&page, "/readyz").body.contains("cannot be written")
+    });
     assert!(
         get(&page, "/metrics")
             .body

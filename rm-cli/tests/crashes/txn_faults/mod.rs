@@ -17,12 +17,12 @@ use rm_net::Client;
 use rm_net::objects::TransactionOutcome;
 use rm_test_support::cli::{objects, rmctl, rmd_at};
 use rm_test_support::process::{Running, TIMEOUT, code, finish, pid, stderr, stdout};
+use rm_test_support::wait::wait_until;
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, prlimit};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
-const AGAIN: Duration = Duration::from_millis(20);
 /// A size too large to fit into the space that existing files have already allocated on a full
 /// disk.
 const LARGE: usize = 100_000;
@@ -107,19 +107,10 @@ impl Servers {
 
     /// Polls the list of pending transactions until `f` returns `Some`.
     fn until_listed<T>(&self, f: impl Fn(&[Value]) -> Option<T>) -> T {
-        let start = Instant::now();
-        loop {
+        wait_until("the list is as expected", || {
             let output = self.txn(0, &["ls"]);
-            if let Some(found) = f(&objects(&output)) {
-                return found;
-            }
-            let seen = (stdout(&output), stderr(&output));
-            assert!(
-                start.elapsed() < TIMEOUT,
-                "timed out; last output: {seen:?}"
-            );
-            thread::sleep(AGAIN);
-        }
+            f(&objects(&output)).ok_or(output)
+        })
     }
 
     /// Leaves a transaction in doubt by pausing the third of three servers. The second server then
@@ -136,25 +127,10 @@ impl Servers {
 
     /// Reruns a `txn` command until it succeeds.
     fn until_done(&self, node: usize, args: &[&str]) {
-        let start = Instant::now();
-        loop {
+        wait_until("the command succeeds", || {
             let output = self.txn(node, args);
-            if code(&output) == Some(0) {
-                return;
-            }
-            assert!(start.elapsed() < TIMEOUT, "{}", stderr(&output));
-            thread::sleep(AGAIN);
-        }
-    }
-}
-
-/// Waits until `is_true` returns `true`.
-#[track_caller]
-fn until(mut is_true: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !is_true() {
-        assert!(start.elapsed() < TIMEOUT, "the condition was never met");
-        thread::sleep(AGAIN);
+            output.status.success().then_some(()).ok_or(output)
+        });
     }
 }
 

@@ -107,7 +107,7 @@ impl ObjectServers {
         self.server(3).signal(Signal::STOP);
         let put = self.put(&["n1:a=1", "n2:b=2", "n3:c=3"]);
         let is_locked = |line: &Value| line["waits_for"] == json!(["n3"]);
-        let line = until(self.server(1), "n1", is_locked);
+        let line = until_listed(self.server(1), "n1", is_locked);
         (text(&line["id"]), put)
     }
 
@@ -118,7 +118,7 @@ impl ObjectServers {
         self.server(2).signal(Signal::STOP);
         self.server(3).signal(Signal::CONT);
         assert!(put.end().success());
-        until(self.server(1), "n1", |line| {
+        until_listed(self.server(1), "n1", |line| {
             line["state"] == "committed" && line["waits_for"] == json!(["n2"])
         });
         id
@@ -135,20 +135,10 @@ fn text(value: &Value) -> String {
 }
 
 /// Polls a server's transaction list until a transaction at `node` satisfies the predicate `is_it`.
-fn until(server: &Daemon, node: &str, is_it: impl Fn(&Value) -> bool) -> Value {
-    let start = Instant::now();
-    loop {
-        let output = server.run(&["--json", "txn", "ls"]);
-        let mut lines = objects(&output).into_iter();
-        if let Some(line) = lines.find(|line| line["node"] == node && is_it(line)) {
-            return line;
-        }
-        let seen = (stdout(&output), stderr(&output));
-        assert!(
-            start.elapsed() < TIMEOUT,
-            "timed out; last output: {seen:?}"
-        );
-    }
+fn until_listed(server: &Daemon, node: &str, is_it: impl Fn(&Value) -> bool) -> Value {
+    server.until_object(&["--json", "txn", "ls"], |line| {
+        line["node"] == node && is_it(line)
+    })
 }
 
 fn ok(output: &Output) -> String {
@@ -262,7 +252,7 @@ fn conflict_error_names_the_blocking_transaction() {
     let servers = ObjectServers::start(2);
     servers.server(2).signal(Signal::STOP);
     let _first = servers.put(&["--label", "move 7", "n1:ann=70", "n2:ben=130"]);
-    let line = until(servers.server(1), "n1", |line| line["label"] == "move 7");
+    let line = until_listed(servers.server(1), "n1", |line| line["label"] == "move 7");
     let why = failed(&servers.run(&["txn", "put", "-n", "n1:ann=0"]), 1);
     assert!(why.contains(&text(&line["id"])), "{why}");
     let why = failed(&servers.run(&["txn", "put", "-w", "0.1", "n1:ann=0"]), 1);
@@ -274,7 +264,7 @@ fn transaction_lists_its_unavailable_participant_and_completes_when_it_returns()
     let servers = ObjectServers::start(2);
     servers.server(2).signal(Signal::STOP);
     let mut put = servers.put(&["--label", "move 7", "n1:ann=70", "n2:ben=130"]);
-    let line = until(servers.server(1), "n1", |line| {
+    let line = until_listed(servers.server(1), "n1", |line| {
         line["waits_for"] == json!(["n2"])
     });
     assert_eq!(
@@ -321,7 +311,7 @@ fn settle_commits_if_lost_coordinator_had_committed() {
     servers.lose(1);
     // If `n2` only resumed, it could read the decision that `n1` has already sent.
     servers.restart(2);
-    let line = until(servers.server(2), "n2", |line| line["state"] == "prepared");
+    let line = until_listed(servers.server(2), "n2", |line| line["state"] == "prepared");
     assert_eq!(
         (text(&line["id"]), &line["coordinator"]),
         (id.clone(), &json!("n1"))
@@ -339,7 +329,7 @@ fn operator_decides_if_outcome_of_lost_coordinator_is_unknown() {
     let (id, _put) = servers.prepare();
     servers.lose(1);
     servers.server(3).signal(Signal::CONT);
-    until(servers.server(2), "n2", |line| line["state"] == "prepared");
+    until_listed(servers.server(2), "n2", |line| line["state"] == "prepared");
 
     let settle = ["txn", "settle", &id, "--reason", "the disk of n1 is lost"];
     let why = failed(&servers.server(2).run(&settle), 1);
@@ -363,7 +353,7 @@ fn coordinator_restarted_on_empty_disk_does_not_know_the_outcome() {
     servers.server(3).signal(Signal::CONT);
     let names = ["n1", "n2", "n3"].map(String::from);
     servers.servers[0] = servers.start_one("n1", &names);
-    until(servers.server(1), "n2", |line| line["state"] == "prepared");
+    until_listed(servers.server(1), "n2", |line| line["state"] == "prepared");
 
     let settle = ["txn", "settle", &id, "--reason", "the disk of n1 is lost"];
     let why = failed(&servers.run(&settle), 1);
@@ -493,7 +483,7 @@ fn txn_json_output_matches_schema() {
     let show = servers.run(&["--json", "txn", "show", &id]);
     servers.server(2).signal(Signal::STOP);
     let _put = servers.put(&["n1:a=2", "n2:b=3"]);
-    until(servers.server(1), "n1", |_| true);
+    until_listed(servers.server(1), "n1", |_| true);
     let list = servers.run(&["--json", "txn", "ls"]);
     for (command, output) in [("put", put), ("get", get), ("show", show), ("ls", list)] {
         let command = format!("txn {command}");

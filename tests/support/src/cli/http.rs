@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use super::Daemon;
 use crate::process::TIMEOUT;
+use crate::wait::wait_until;
 
 /// An HTTP response.
 #[derive(Debug)]
@@ -44,6 +45,19 @@ pub fn page(daemon: &Daemon) -> String {
 /// Sends a `GET` request.
 pub fn get(address: &str, path: &str) -> Answer {
     request(address, "GET", path, "", "")
+}
+
+/// Requests `path` until the response satisfies `is_expected`, and returns that response.
+#[track_caller]
+pub fn get_until(address: &str, path: &str, is_expected: impl Fn(&Answer) -> bool) -> Answer {
+    wait_until(&format!("{path} has the expected response"), || {
+        let answer = get(address, path);
+        if is_expected(&answer) {
+            Ok(answer)
+        } else {
+            Err(answer)
+        }
+    })
 }
 
 /// Sends a request. Each line of `headers` must end with CRLF.

@@ -1,6 +1,8 @@
 //! Fixtures that run `rmd` and `rmctl` as real processes.
 
 pub mod agent;
+#[cfg(feature = "etcd")]
+pub mod cluster;
 pub mod http;
 pub mod library;
 pub mod schema;
@@ -15,6 +17,7 @@ use tempfile::TempDir;
 
 use crate::built;
 use crate::process::{ChildGuard, Lines, Listening, Running, finish, program, stdout};
+use crate::wait::wait_until;
 
 /// The path of `rmctl`.
 pub static RMCTL: LazyLock<String> =
@@ -103,6 +106,32 @@ impl Daemon {
     /// Runs `rmctl` against this daemon to completion.
     pub fn run(&self, args: &[&str]) -> Output {
         finish(self.rmctl(args))
+    }
+
+    /// Repeats an `rmctl` command until its output satisfies `is_expected`, and returns that output.
+    #[track_caller]
+    pub fn until_output(&self, args: &[&str], is_expected: impl Fn(&Output) -> bool) -> Output {
+        wait_until(&format!("{args:?} has the expected output"), || {
+            let output = self.run(args);
+            if is_expected(&output) {
+                Ok(output)
+            } else {
+                Err(output)
+            }
+        })
+    }
+
+    /// Repeats an `rmctl` command until it prints a JSON object that satisfies `is_expected`, and
+    /// returns that object.
+    #[track_caller]
+    pub fn until_object(&self, args: &[&str], is_expected: impl Fn(&Value) -> bool) -> Value {
+        wait_until(&format!("{args:?} prints the expected object"), || {
+            let output = self.run(args);
+            objects(&output)
+                .into_iter()
+                .find(&is_expected)
+                .ok_or(output)
+        })
     }
 
     /// Starts `rmctl lock LOCK.. -- sh -c SCRIPT`, and waits until the lock is held.

@@ -10,6 +10,7 @@ pub mod process;
 mod raw;
 
 use std::fmt::Debug;
+use std::future::ready;
 use std::sync::Once;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -31,8 +32,13 @@ pub const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Waits until `condition` returns `true`. Panics after [`TIMEOUT`].
 pub async fn until(what: &str, mut condition: impl FnMut() -> bool) {
+    until_async(what, || ready(condition())).await;
+}
+
+/// Like [`until`], for a condition that must be awaited.
+pub async fn until_async<F: Future<Output = bool>>(what: &str, mut condition: impl FnMut() -> F) {
     let wait = async {
-        while !condition() {
+        while !condition().await {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
