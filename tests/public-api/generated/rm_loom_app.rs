@@ -49,6 +49,7 @@ check!(fn f(a: rm_loom::app::Model, b: u8) { let _: rm_loom::app::Model = <rm_lo
 check!(fn f<T: rm_core::resource::ResourceType>(a: &rm_loom::app::Node, b: impl AsRef<[u8]>) { let _: rm_types::Lock<T> = <rm_loom::app::Node>::resource::<T>(a, b); });
 check!(fn f<T: rm_core::resource::ResourceType>(a: rm_loom::app::Model, b: T) { let _: rm_loom::app::Model = <rm_loom::app::Model>::register::<T>(a, b); });
 check!(fn f<T: std::fmt::Debug, R: 'static, F>(a: &rm_loom::app::Shared<T>, b: F) where T: 'static, F: FnOnce(&mut T) -> R + 'static { let _: _ = <rm_loom::app::Shared<T>>::send_update::<R, F>(a, b); });
+check!(fn f<T: std::fmt::Debug, R: 'static, F>(a: &rm_loom::app::Shared<T>, b: F) where T: 'static, F: FnOnce(&mut T) -> R + 'static { let _: _ = <rm_loom::app::Shared<T>>::try_send_update::<R, F>(a, b); });
 check!(fn f<T: std::fmt::Debug, R>(a: &rm_loom::app::Shared<T>, b: impl FnOnce(&T) -> R) { let _: R = <rm_loom::app::Shared<T>>::read::<R>(a, b); });
 check!(fn f<T: std::fmt::Debug, R>(a: &rm_loom::app::Shared<T>, b: impl FnOnce(&T) -> R) { let _: _ = <rm_loom::app::Shared<T>>::read_async::<R>(a, b); });
 check!(fn f<T: std::fmt::Debug, R>(a: &rm_loom::app::Shared<T>, b: impl FnOnce(&mut T) -> R) { let _: R = <rm_loom::app::Shared<T>>::update::<R>(a, b); });

@@ -84,6 +84,7 @@ check!(fn f(a: &rm_rwlock::all::AnyGuard) { let _: rm_rwlock::LockMode = <rm_rwl
 check!(fn f(a: &rm_rwlock::all::AnyGuard) { let _: u64 = <rm_rwlock::all::AnyGuard>::fence(a); });
 check!(fn f(a: &rm_rwlock::all::LockAllError) { if let rm_rwlock::all::LockAllError::Lock { name: f0, why: f1, .. } = a { let _: &Vec<u8> = f0; let _: &rm_core::runtime::AcquireError = f1; } });
 check!(fn f(a: &rm_rwlock::all::LockAllError) { if let rm_rwlock::all::LockAllError::TooMany { names: f0, .. } = a { let _: &usize = f0; } });
+check!(fn f(a: &rm_rwlock::all::LockAllError) { let _: bool = <rm_rwlock::all::LockAllError>::is_temporary(a); });
 check!(fn f(a: &rm_rwlock::all::LostLock) { if let rm_rwlock::all::LostLock { name: f0, .. } = a { let _: &Vec<u8> = f0; } });
 check!(fn f(a: &rm_rwlock::all::LostLock) { if let rm_rwlock::all::LostLock { why: f0, .. } = a { let _: &rm_core::error::LostReason = f0; } });
 check!(fn f(a: &rm_rwlock::all::Named) { let _: &[u8] = <rm_rwlock::all::Named>::name(a); });
