@@ -1,5 +1,7 @@
 //! Runs the formatter and the linters of every language in the project, and cargo-deny.
 
+use std::fs;
+
 use crate::cargo::Cargo;
 use crate::packages;
 use crate::report::Report;
@@ -12,6 +14,9 @@ const EVERYTHING: [&str; 3] = [
     "--features",
     "rm-peers/services,rm-public-api/integrations",
 ];
+
+/// The start of the README's first command.
+const DEMO: &str = "cargo run --profile demo";
 
 const NO_CARGO_DENY: &str = "as cargo-deny is missing (cargo install --locked cargo-deny)";
 
@@ -52,6 +57,26 @@ pub(crate) fn all_rust(workspace: &Workspace, report: &mut Report) -> Result<(),
         &["--lib", "--bins", "--test", "*"],
         report,
     )
+}
+
+/// Runs clippy on the program of the README's first command, with that command's features.
+pub(crate) fn demo(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
+    let readme = fs::read_to_string(workspace.root().join("README.md"));
+    let readme = readme.map_err(|error| format!("cannot read README.md: {error}"))?;
+
+    // The default profile and the feature floor let cargo reuse the dependencies of other steps.
+    let command = readme.lines().find_map(|line| line.strip_prefix(DEMO));
+    let command = command.ok_or_else(|| format!("README.md has no command `{DEMO}`"))?;
+    let args = command.split_whitespace().take_while(|word| *word != "--");
+    let packages = [
+        "--package",
+        "rm-cli",
+        "--package",
+        "rm-feature-floor",
+        "--lib",
+    ];
+
+    clippy(workspace, &packages, &Vec::from_iter(args), report)
 }
 
 /// Runs the linters of Python, Go, Java, JavaScript and the workflows.

@@ -42,6 +42,8 @@ pub(crate) enum Step {
     Deps,
     /// Clippy reports no warnings for any target
     Clippy,
+    /// The README's first command compiles without warnings
+    Demo,
     /// The Python, Go, Java and JavaScript code and the workflows pass their linters
     Lints,
     /// The tests of clients, servers, the programs and the manual pass
@@ -153,6 +155,7 @@ impl Step {
             Self::Fmt | Self::Purity | Self::Wording | Self::Tests | Self::Sample => Tier::Test,
             Self::Deps
             | Self::Clippy
+            | Self::Demo
             | Self::Lints
             | Self::Servers
             | Self::Faults
@@ -211,6 +214,7 @@ impl Step {
             Self::Clippy => {
                 lints::all_rust(workspace, report).and_then(|()| loom::lint(workspace, report))
             }
+            Self::Demo => lints::demo(workspace, report),
             Self::Lints => lints::other_languages(workspace, report),
             Self::Chaos => chaos::run_cluster(workspace, report),
             Self::Mutants => mutants::check(workspace, &[]),

@@ -45,6 +45,10 @@ pub(crate) enum Possession {
 #[derive(Clone, Debug)]
 pub(crate) struct GraphHolder {
     /// The holder's index in the entries of the server's view.
+    #[cfg_attr(
+        not(feature = "http"),
+        expect(dead_code, reason = "only the web page needs it")
+    )]
     pub(crate) entry: usize,
     pub(crate) has: Possession,
     pub(crate) node: String,
@@ -67,6 +71,10 @@ pub(crate) struct GraphHolder {
 #[derive(Clone, Debug)]
 pub(crate) struct GraphWait {
     /// The request's index in the entries of the server's view.
+    #[cfg_attr(
+        not(feature = "http"),
+        expect(dead_code, reason = "only the web page needs it")
+    )]
     pub(crate) entry: usize,
     pub(crate) node: String,
     pub(crate) boot: Option<Boot>,
