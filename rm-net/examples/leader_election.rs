@@ -34,8 +34,7 @@ const LEASE: Duration = Duration::from_secs(1);
 
 /// Runs as a candidate until the process is asked to exit.
 async fn candidate(name: &str, address: &str) -> Result<(), Failure> {
-    let client = Client::builder().name(name).endpoint(address);
-    let client = client.connect().await?;
+    let client = Client::from_env().name(name).endpoint(address).await?;
     let office = client.rw_lock("scheduler/leader");
     let end = wait_for_exit_request();
     tokio::pin!(end);

@@ -104,7 +104,7 @@ pub(crate) async fn main() -> Result<(), Failure> {
     let mut calls = JoinSet::new();
     let mut instances = Vec::new();
     for _ in 0..3 {
-        let client = Client::connect(&address).await?;
+        let client = Client::from_env().endpoint(&address).await?;
         let limits = Limits::new(&client);
         instances.push(client);
         for _ in 0..40 {

@@ -80,7 +80,7 @@ async fn lead() -> Result<()> {
 
 /// Runs one worker process.
 async fn work(server: &str, is_ordered: bool, number: u64) -> Result<()> {
-    let client = Client::builder().endpoint(server).connect().await?;
+    let client = Client::from_env().endpoint(server).await?;
     let until = Instant::now() + TIME;
     let tasks = (0..TASKS).map(|task| {
         let seed = number * TASKS + task + 1;

@@ -71,7 +71,7 @@
 //! let server = Node::builder().name("server").listen("127.0.0.1:0").data_dir(dir.path()).start().await?;
 //! let endpoint = server.local_addr().expect("it listens").to_string();
 //!
-//! let client = Client::connect(&endpoint).await?;
+//! let client = Client::from_env().endpoint(endpoint).await?;
 //! let lock = client.rw_lock("volumes/42");
 //! let writer = lock.write().label("resize").await?;
 //! assert!(writer.fence() > 0);

@@ -54,8 +54,11 @@ fn hold(client: &Client, name: &str, settings: &[String]) -> Result<(), Box<dyn 
 
 fn main() -> Result<(), Box<dyn Error>> {
     let arguments: Vec<_> = std::env::args().collect();
-    let builder = Client::builder().connect_timeout(Duration::from_secs(60));
-    let client = builder.endpoint(&arguments[2]).connect().blocking()?;
+    let client = Client::from_env()
+        .endpoint(&arguments[2])
+        .connect()
+        .blocking()?;
+    rm_core::runtime::block_on(client.connected())?;
     if arguments[1] == "hold" {
         return hold(&client, &arguments[3], &arguments[4..]);
     }

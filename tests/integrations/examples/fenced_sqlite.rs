@@ -48,7 +48,7 @@ pub(crate) async fn main() -> Result<(), Failure> {
     };
     println!("first:  holds the lock, token {}", held.await?);
 
-    let client = Client::connect(&address).await?;
+    let client = Client::from_env().endpoint(&address).await?;
     let lock = client.rw_lock(LOCK);
     // The server receives no renewal from the first client, waits for its lease to expire, and
     // reclaims the lock.
@@ -85,8 +85,10 @@ fn suspended(
         .build()?;
     runtime.block_on(async {
         // The library's background thread would keep renewing the lease.
-        let client = Client::builder().endpoint(address).without_thread();
-        let client = client.connect().await?;
+        let client = Client::from_env()
+            .endpoint(address)
+            .without_thread()
+            .await?;
         let lock = client.rw_lock(LOCK);
         let writer = lock.write().timeout(TIMEOUT).await?;
         let fence = writer.fence();

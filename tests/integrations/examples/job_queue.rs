@@ -41,8 +41,8 @@ const HANGS: u32 = 3;
 
 /// Processes jobs one at a time until all are done.
 async fn work(name: &str, address: &str, database: &Path) -> Result<(), Failure> {
-    let client = Client::builder().name(name).endpoint(address);
-    let client = client.connect().await?;
+    let client = Client::from_env().name(name).endpoint(address).await?;
+    client.connected().await?; // a try request does not wait for a server
     let mut db = open(database)?;
     while let Some((job, lock)) = take(&client, &db, name).await? {
         if is_done(&db, job)? {

@@ -221,8 +221,8 @@ pub(crate) async fn main() -> Outcome {
     });
     let mut instances = Vec::new();
     for name in ["web-1", "web-2"] {
-        let locks = Client::builder().name(name).endpoint(&endpoint);
-        let locks = locks.connect().await?;
+        let locks = Client::from_env().name(name).endpoint(&endpoint).await?;
+        locks.connected().await?;
         let store = Arc::clone(&store);
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         instances.push(listener.local_addr()?.to_string());

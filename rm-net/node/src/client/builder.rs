@@ -81,11 +81,10 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// # async fn run() -> Result<(), rm_net::ConnectError> {
 /// use std::time::Duration;
 ///
-/// let client = rm_net::Client::builder()
+/// let client = rm_net::Client::from_env()
 ///     .name("backup-worker")
 ///     .endpoint("unix:/run/rm/agent.sock")
-///     .connect_timeout(Duration::from_secs(10))
-///     .connect()
+///     .lease(Duration::from_secs(10))
 ///     .await?;
 /// assert_eq!(client.name(), "backup-worker");
 /// # Ok(()) }
@@ -188,7 +187,8 @@ impl ClientBuilder {
     ///
     /// The client uses the comma-separated addresses in `RM_ENDPOINTS`. Without that variable, it
     /// uses the current user's agent or else the host's agent. A socket that another user could
-    /// have created is ignored.
+    /// have created is ignored. [`Client::from_env`] supersedes this method.
+    #[doc(hidden)]
     #[must_use]
     pub fn discover(mut self) -> Self {
         let found = discover_endpoints();

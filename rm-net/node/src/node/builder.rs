@@ -176,7 +176,7 @@ impl NodeBuilder {
     /// let rack = Node::builder().listen("127.0.0.1:0").creditor(root_address).start().await?;
     /// let rack_address = rack.local_addr().expect("it listens").to_string();
     ///
-    /// let client = Client::connect(&rack_address).await?;
+    /// let client = Client::from_env().endpoint(&rack_address).await?;
     /// let lock = client.rw_lock("volumes/42");
     /// drop(lock.write().await?);
     /// client.close().await;

@@ -54,8 +54,8 @@ async fn main() -> Result {
         .await?;
     let address = server.addresses()[0].to_string();
     let clients = [
-        Client::connect(&address).await?,
-        Client::connect(&address).await?,
+        Client::from_env().endpoint(&address).await?,
+        Client::from_env().endpoint(&address).await?,
     ];
 
     let database = Database::new(Ledger::new());

@@ -120,7 +120,7 @@ impl TlsFiles {
 /// use rm_net::{Client, TlsConfig, TlsFiles};
 ///
 /// let files = TlsFiles::default().ca("ca.pem").identity("web-1.pem", "web-1.key");
-/// let client = Client::builder()
+/// let client = Client::from_env()
 ///     .endpoint("locks.example.org:7600")
 ///     .tls(TlsConfig::load(files)?)
 ///     .connect()
