@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use rm_net::{Client, Node};
 use rm_rwlock::OwnedReadGuard;
 use rm_test_support::net::process::MANY;
-use rm_test_support::net::{Bystanders, Cluster, assert_no_panics, until, within};
+use rm_test_support::net::{Bystanders, Cluster, assert_no_panics, long_cache, until, within};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
@@ -85,7 +85,7 @@ async fn releasing_many_locks_together_does_not_delay_other_clients() {
 async fn client_with_many_cached_locks_keeps_held_ones_across_server_restart() {
     let _machine = MACHINE.lock().await;
     let mut cluster = Cluster::new(LEASE).await;
-    let client = cluster.client("greedy").await;
+    let client = cluster.client_with("greedy", long_cache).await;
     drop(read(&client, locks()).await);
     let held = client.rw_lock("held").write_owned().await.expect("free");
     restart(&mut cluster).await;

@@ -18,7 +18,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use rm_net::{Client, Node};
 use rm_rwlock::OwnedWriteGuard;
-use rm_test_support::net::{Cluster, until, within};
+use rm_test_support::net::{Cluster, background_reads, until, within};
 use tokio::sync::{Mutex, Notify};
 
 const LEASE: Duration = Duration::from_secs(60);
@@ -182,12 +182,7 @@ async fn server_answers_renewals_while_the_session_is_stalled() {
 async fn client_renews_while_its_thread_is_stalled() {
     let _turn = TURN.lock().await;
     let cluster = Cluster::new(SHORT_LEASE).await;
-    let client = Client::builder().endpoint(&cluster.endpoint);
-    let client = client
-        .read_on_runtime(false)
-        .connect()
-        .await
-        .expect("connected");
+    let client = cluster.client_with("client", background_reads).await;
     let guard = client.rw_lock("held").write_owned().await.expect("free");
     let mut request = pin!(cluster.server.rw_lock("held").write_owned().into_future());
     let recall = async { assert!(request.as_mut().now_or_never().is_none()) };

@@ -11,7 +11,7 @@ use rm_core::resource::ResourceType;
 use rm_core::runtime::block_on;
 use rm_net::{Client, Node};
 use rm_test_support::cli::{Daemon, objects, rmctl};
-use rm_test_support::net::connect;
+use rm_test_support::net::{connect_with, long_cache};
 use rm_test_support::process::{Lines, Running, TIMEOUT, code, stderr, stdout};
 use rustix::process::Signal;
 use serde_json::Value;
@@ -112,7 +112,7 @@ async fn outstanding_loan_is_reported_even_if_some_loans_are_omitted() {
     let daemon = Daemon::start_with_lease("5m");
     let mut idle_readers = Vec::new();
     for number in 0..RELEASED_MAX {
-        let client = connect(&daemon.address, &format!("idle-{number}")).await;
+        let client = connect_with(&daemon.address, &format!("idle-{number}"), long_cache).await;
         drop(client.rw_lock("x").read().await.expect("shared"));
         idle_readers.push(client);
     }

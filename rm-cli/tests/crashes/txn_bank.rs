@@ -24,6 +24,7 @@ use fastrand::Rng;
 use rm_net::Client;
 use rm_net::objects::{CommitError, Object, Seen, Transaction, TransactionId, TransactionOutcome};
 use rm_test_support::cli::{rmctl, rmd_at};
+use rm_test_support::net::connect;
 use rm_test_support::process::{Running, TIMEOUT, code, finish, stderr, stdout};
 use tempfile::TempDir;
 use tokio::task::JoinSet;
@@ -348,7 +349,7 @@ async fn money_survives(nodes: usize) {
     let mut random = Rng::with_seed(seed);
     let bank = Bank::start(nodes);
     let endpoints: Vec<_> = (0..nodes).map(|n| address(bank.dir.path(), n)).collect();
-    let client = Client::connect(&endpoints[0]).await.expect("connected");
+    let client = connect(&endpoints[0], "client").await;
     let open = accounts(nodes).into_iter();
     let open = open.fold(client.transaction(), |open, account| {
         open.put(&account, MONEY.to_string())

@@ -3,6 +3,7 @@
 use std::process::Output;
 
 use rm_test_support::cli::{Daemon, objects};
+use rm_test_support::net::connect;
 use rm_test_support::process::{code, stderr, stdout};
 use tempfile::TempDir;
 
@@ -217,9 +218,7 @@ fn modes_on_the_root_path_are_named_as_on_other_paths() {
 #[tokio::test]
 async fn error_of_a_path_lock_names_the_mode_of_a_reader_of_the_root() {
     let server = Daemon::start();
-    let client = rm_net::Client::connect(&server.address)
-        .await
-        .expect("connected");
+    let client = connect(&server.address, "client").await;
     let _reader = client.path_lock("/").read().await.expect("free");
     let error = client.path_lock("top").try_write().await.expect_err("busy");
     assert_eq!(error.holders()[0].mode, "Read");
@@ -228,9 +227,7 @@ async fn error_of_a_path_lock_names_the_mode_of_a_reader_of_the_root() {
 #[tokio::test]
 async fn guard_of_a_path_names_the_mode_of_a_waiting_reader_of_the_root() {
     let server = Daemon::start();
-    let client = rm_net::Client::connect(&server.address)
-        .await
-        .expect("connected");
+    let client = connect(&server.address, "client").await;
     let writer = client.path_lock("top").write().await.expect("free");
     let _reader = tokio::spawn(client.path_lock("/").read());
     assert_eq!(writer.wanted().await.expect("valid").mode, "Read");

@@ -4,10 +4,10 @@
 use std::time::{Duration, Instant};
 
 use rm_dlm::Mode;
-use rm_net::Client;
 use rm_test_support::cli::Daemon;
 use rm_test_support::cli::agent::Agent;
 use rm_test_support::cli::library::Library;
+use rm_test_support::net::connect;
 use rm_test_support::process::send;
 use rm_test_support::wait::wait_until;
 use rustix::process::Signal;
@@ -82,7 +82,7 @@ async fn a_join_waits_for_the_next_check_of_an_agent_that_polls() {
     let host = host(&server);
     // Imitate an older agent, which holds this lock without a label and checks for new hosts once
     // per second.
-    let client = Client::connect(&server.address).await.expect("connected");
+    let client = connect(&server.address, "client").await;
     let census = client.dlm_lock("default/hosts");
     let _member = census.lock(Mode::Cr).await.expect("free");
     let mut program = Program::start(&host, Library::Threads);

@@ -7,7 +7,7 @@ use rm_core::id::ResourceKey;
 use rm_net::Client;
 use rm_rwlock::{LostReason, OwnedWriteGuard};
 use rm_test_support::cli::cluster::{DaemonCluster, until_members};
-use rm_test_support::net::{RW, connect, until, within};
+use rm_test_support::net::{RW, background_reads, connect, connect_with, until, within};
 use rm_test_support::process::Running;
 use rm_test_support::proxy::{Cable, Proxy};
 use rm_test_support::wait::wait_until;
@@ -38,7 +38,11 @@ impl Scenario {
         cluster.until_formed();
 
         let holder = runtime.block_on(connect(&cluster.servers[0].address, "holder"));
-        let rival = runtime.block_on(connect(&cluster.servers[1].address, "rival"));
+        let rival = runtime.block_on(connect_with(
+            &cluster.servers[1].address,
+            "rival",
+            background_reads,
+        ));
         let knows_all = || {
             holder
                 .domain()

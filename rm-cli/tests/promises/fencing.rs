@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rm_net::fenced_file::FencedFile;
-use rm_test_support::net::{Cluster, connect};
+use rm_test_support::net::{Cluster, connect, connect_with, long_cache};
 use rm_test_support::proxy::{Cable, Proxy};
 
 use crate::{LONG_LEASE, granted, write};
@@ -42,7 +42,9 @@ async fn tokens_rise_after_the_server_has_evicted_an_idle_lock() {
 async fn a_successor_gets_a_larger_token_than_any_that_a_disconnected_client_issued() {
     let cluster = Cluster::new(Duration::from_secs(2)).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
-    let lock = connect(&proxy.endpoint, "a").await.rw_lock("x");
+    let lock = connect_with(&proxy.endpoint, "a", long_cache)
+        .await
+        .rw_lock("x");
     let mut last = granted(lock.write()).await.fence();
 
     proxy.set(Cable::Held);

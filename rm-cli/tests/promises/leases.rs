@@ -4,7 +4,9 @@ use std::time::{Duration, Instant};
 
 use rm_rwlock::{AcquireError, LostReason};
 use rm_test_support::cli::Daemon;
-use rm_test_support::net::{Cluster, POLL_INTERVAL, connect, until, within};
+use rm_test_support::net::{
+    Cluster, POLL_INTERVAL, connect, connect_with, long_cache, until, within,
+};
 use rm_test_support::process::code;
 use rm_test_support::proxy::{Cable, Proxy};
 use rustix::process::Signal;
@@ -37,7 +39,7 @@ async fn connected_client_renews_and_validity_stays_below_a_full_lease() {
 async fn a_client_that_is_cut_off_blocks_others_for_one_lease_at_most() {
     let cluster = Cluster::new(LEASE).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
-    let holder = connect(&proxy.endpoint, "holder").await;
+    let holder = connect_with(&proxy.endpoint, "holder", long_cache).await;
     let other = cluster.client("other").await;
     let guard = write(&holder, "held").await;
     drop(write(&holder, "cached").await);

@@ -10,7 +10,7 @@ use rm_net::dlm::Mode;
 use rm_rwlock::all::LockSpec;
 use rm_rwlock::guarded::{DataGuard, Guarded};
 use rm_rwlock::{AcquireError, LostReason};
-use rm_test_support::net::{Cluster, connect, until, within};
+use rm_test_support::net::{Cluster, connect, connect_with, long_cache, until, within};
 use rm_test_support::proxy::{Cable, Proxy};
 
 use crate::{LONG_LEASE, granted, joined, spawn_write, write};
@@ -30,7 +30,7 @@ async fn wait_for_waiters(cluster: &Cluster, count: u64) {
 async fn cached_locks_are_acquired_and_released_without_the_server() {
     let cluster = Cluster::new(LONG_LEASE).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
-    let client = connect(&proxy.endpoint, "a").await;
+    let client = connect_with(&proxy.endpoint, "a", long_cache).await;
     let (lock, counter) = (client.rw_lock("x"), client.counter("x"));
     drop(granted(lock.write()).await);
     granted(counter.add(1)).await;
@@ -276,7 +276,7 @@ async fn values_cached_below_a_relay_that_stops_are_possibly_stale() {
     let relay = granted(relay.creditor(&*cluster.endpoint).start()).await;
     until("the relay is connected", || relay.is_connected()).await;
     let address = relay.local_addr().expect("the relay listens").to_string();
-    let below = connect(&address, "below").await;
+    let below = connect_with(&address, "below", long_cache).await;
     let written = write(&below, "x").await.set_value("new");
     written.expect("the guard is valid");
 

@@ -11,6 +11,7 @@ use rm_net::objects::operation::{BeginError, JournalEntry, OperationId, Operatio
 use rm_net::objects::{Change, CommitError, Participant, Rejected};
 use rm_net::{Client, Node};
 use rm_test_support::cli::{Daemon, RMCTL, objects, rmctl};
+use rm_test_support::net::connect;
 use rm_test_support::process::{Running, TIMEOUT, code, stderr, stdout};
 use rm_test_support::proxy::{Cable, Proxy};
 use rustix::process::Signal;
@@ -125,11 +126,11 @@ async fn drop_begin_after(request: OperationRequest, wakeups: usize) -> bool {
 #[tokio::test]
 async fn a_begin_that_is_dropped_at_any_point_leaves_the_journal_unchanged() {
     let server = server();
-    let client = granted(Client::connect(&server.address)).await;
+    let client = connect(&server.address, "client").await;
     for has_entry in [false, true] {
         let former = has_entry.then(|| fail(&server, "v0").parse().expect("an ID"));
         for wakeups in 0.. {
-            let own = granted(Client::connect(&server.address)).await;
+            let own = connect(&server.address, "own").await;
             let begin = former
                 .into_iter()
                 .fold(request(&own), OperationRequest::after);
@@ -153,7 +154,7 @@ async fn a_first_write_whose_answer_is_lost_is_undone() {
     };
     let (_node, address, _dir) = hooked_server(hook).await;
     proxy.lead_to(&address);
-    let client = granted(Client::connect(&proxy.endpoint)).await;
+    let client = connect(&proxy.endpoint, "client").await;
     let outage = async {
         granted(was_cut).await;
         // The outage outlasts the five seconds for which a transaction is retried.
@@ -187,7 +188,7 @@ async fn a_signal_during_the_first_write_leaves_no_entry() {
     running.signal(Signal::TERM);
     drop(resume);
     assert_eq!(running.end().code(), Some(143));
-    let client = granted(Client::connect(&address)).await;
+    let client = connect(&address, "client").await;
     assert_eq!(blocker(&client).await, None);
 }
 
@@ -367,7 +368,7 @@ fn entries_are_shared_with_earlier_releases() {
 #[tokio::test]
 async fn an_operation_with_a_journal_takes_as_many_entities_as_one_without() {
     let server = server();
-    let client = granted(Client::connect(&server.address)).await;
+    let client = connect(&server.address, "client").await;
     let entities = (0..rm_rwlock::all::LOCKS_MAX).map(|index| format!("v{index}"));
     let all = entities.fold(request(&client), OperationRequest::exclusive);
     let operation = granted(all).await;

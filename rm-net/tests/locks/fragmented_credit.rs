@@ -94,12 +94,9 @@ impl<T: ResourceType> Pair<T> {
     async fn new(resource_type: T) -> Self {
         let cluster = Cluster::with(LEASE, |server| server.register(resource_type.clone())).await;
         let connect = async || {
-            let builder = Client::builder().endpoint(&cluster.endpoint);
-            builder
-                .register(resource_type.clone())
-                .connect()
+            cluster
+                .client_with("client", |builder| builder.register(resource_type.clone()))
                 .await
-                .expect("connected")
         };
         let (first, second) = (connect().await, connect().await);
         let unrelated = first

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rm_core::session::packet::Body;
 use rm_net::{AcquireError, Client, Node};
-use rm_test_support::net::{Cluster, Raw, connect, until, welcome, within};
+use rm_test_support::net::{Cluster, Raw, connect, long_cache, until, welcome, within};
 use rm_types::byte_range::OwnedGuard;
 use tokio::net::TcpListener;
 
@@ -162,7 +162,10 @@ async fn deadlock_probes_skip_requests_for_other_ranges() {
 #[tokio::test]
 async fn cycle_through_a_partly_cached_request_is_detected() {
     let cluster = Cluster::new(LEASE).await;
-    let (a, b) = (cluster.client("a").await, cluster.client("b").await);
+    let (a, b) = (
+        cluster.client_with("a", long_cache).await,
+        cluster.client_with("b", long_cache).await,
+    );
     let (ours, theirs) = (a.byte_range("file"), b.byte_range("file"));
     let transaction = a.lock_transaction();
     let held = ours

@@ -27,8 +27,7 @@ impl Blocked {
             guards.push(holder.rw_lock(name).write_owned().await.expect("free"));
         }
 
-        let waiter = Client::builder().endpoint(&cluster.endpoint);
-        let waiter = waiter.connect().await.expect("connected");
+        let waiter = cluster.client("waiter").await;
         let request = waiter.lock_all(["a", "b"].map(LockSpec::write));
         let locking = tokio::spawn(async { request.await.expect("granted") });
         Self {

@@ -69,14 +69,7 @@ fn table_of<T: ConflictTable>() -> ModeTable {
 async fn connect<T: ConflictTable>(table: &ModeTable) -> (Cluster, [Client; 2]) {
     let declared = DeclaredType::new(TypeId(6_000), T::NAME, table).expect("valid");
     let cluster = Cluster::with(Duration::from_secs(10), |it| it.register(declared)).await;
-    let client = async || {
-        let builder = Client::builder().endpoint(&cluster.endpoint);
-        builder
-            .register(T::default())
-            .connect()
-            .await
-            .expect("connected")
-    };
+    let client = || cluster.client_with("client", |builder| builder.register(T::default()));
     let clients = [client().await, client().await];
     (cluster, clients)
 }

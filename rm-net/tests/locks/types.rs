@@ -11,7 +11,9 @@ use std::time::Duration;
 use rm_net::dlm::CounterError;
 use rm_net::{Client, Node};
 use rm_test_support::net::process::Process;
-use rm_test_support::net::{Cluster, assert_no_panics, connect, until, within};
+use rm_test_support::net::{
+    Cluster, assert_no_panics, connect, connect_with, long_cache, until, within,
+};
 use rm_test_support::proxy::{Cable, Proxy};
 use rm_types::AcquireError;
 use rustix::process::Signal;
@@ -300,7 +302,7 @@ async fn counter_is_in_doubt_when_its_last_writer_is_lost() {
     let cluster = Cluster::new(SHORT).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
     let (a, b) = (
-        connect(&proxy.endpoint, "a").await,
+        connect_with(&proxy.endpoint, "a", long_cache).await,
         cluster.client("b").await,
     );
     let (counter_a, counter_b) = (a.counter("commits"), b.counter("commits"));

@@ -145,10 +145,6 @@ async fn use_until_returned(client: &Client, others: &[&str], expiring: &str) {
     .await;
 }
 
-async fn default_client(cluster: &Cluster) -> Client {
-    Client::connect(&cluster.endpoint).await.expect("connected")
-}
-
 fn is_cached(client: &Client, name: &str) -> bool {
     client.rw_lock(name).try_write_cached().is_some()
 }
@@ -156,7 +152,7 @@ fn is_cached(client: &Client, name: &str) -> bool {
 #[tokio::test]
 async fn only_credit_that_was_used_once_is_returned_soon() {
     let cluster = Cluster::new(LEASE).await;
-    let client = default_client(&cluster).await;
+    let client = cluster.client("default").await;
     use_until_returned(&client, &["twice", "twice"], "once").await;
     assert_eq!(
         [is_cached(&client, "once"), is_cached(&client, "twice")],
@@ -167,7 +163,7 @@ async fn only_credit_that_was_used_once_is_returned_soon() {
 #[tokio::test]
 async fn lock_that_is_used_again_after_its_return_stays_cached() {
     let cluster = Cluster::new(LEASE).await;
-    let client = default_client(&cluster).await;
+    let client = cluster.client("default").await;
     use_until_returned(&client, &[], "periodic").await;
     use_until_returned(&client, &["periodic"], "once").await;
     assert_eq!(
@@ -179,12 +175,13 @@ async fn lock_that_is_used_again_after_its_return_stays_cached() {
 #[tokio::test]
 async fn explicit_cache_time_applies_to_a_first_use() {
     let cluster = Cluster::new(LEASE).await;
-    let builder = Client::builder().endpoint(&cluster.endpoint);
-    let explicit = builder.cache_for(LEASE).await.expect("connected");
+    let explicit = cluster
+        .client_with("explicit", |builder| builder.cache_for(LEASE))
+        .await;
     drop(explicit.rw_lock("x").write_owned().await.expect("granted"));
 
     // Two returns by another client take longer than one.
-    let default = default_client(&cluster).await;
+    let default = cluster.client("default").await;
     use_until_returned(&default, &[], "first").await;
     use_until_returned(&default, &[], "second").await;
     assert!(is_cached(&explicit, "x"));

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rm_core::policy::Decision;
 use rm_net::Client;
-use rm_test_support::net::Cluster;
+use rm_test_support::net::{Cluster, long_cache};
 
 const LOCKS: u64 = 200;
 
@@ -16,7 +16,7 @@ async fn use_lock(client: &Client, name: &str) {
 async fn after_handovers(uses: usize) -> (Cluster, Client) {
     let cluster = Cluster::new(Duration::from_secs(60)).await;
     let (first, second) = (
-        cluster.client("first").await,
+        cluster.client_with("first", long_cache).await,
         cluster.client("second").await,
     );
     for name in (0..LOCKS).map(|number| format!("order/{number}")) {
@@ -44,7 +44,7 @@ async fn credit_is_returned_without_a_recall_once_caching_has_proved_useless() {
 async fn cached_locks_that_nobody_needs_do_not_delay_that_decision() {
     let cluster = Cluster::new(Duration::from_secs(60)).await;
     let (first, second) = (
-        cluster.client("first").await,
+        cluster.client_with("first", long_cache).await,
         cluster.client("second").await,
     );
     for number in 0..LOCKS {
@@ -79,12 +79,9 @@ async fn tokens_increase_across_returns_that_evict_the_lock() {
     let cluster = Cluster::new(Duration::from_secs(60)).await;
     let mut tokens = Vec::new();
     for _ in 0..3 {
-        let builder = Client::builder().endpoint(&cluster.endpoint);
-        let client = builder
-            .cache_for(Duration::ZERO)
-            .connect()
-            .await
-            .expect("connected");
+        let client = cluster
+            .client_with("client", |builder| builder.cache_for(Duration::ZERO))
+            .await;
         tokens.push(client.rw_lock("x").write().await.expect("free").fence());
         client.close().await;
     }

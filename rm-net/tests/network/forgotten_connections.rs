@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rm_test_support::net::{Cluster, connect, until, within};
+use rm_test_support::net::{Cluster, connect, connect_with, long_cache, until, within};
 use rm_test_support::proxy::Proxy;
 
 /// A lease whose renewals would reveal nothing within a test's timeout.
@@ -46,7 +46,7 @@ async fn waiter_notices_that_its_connection_is_forgotten() {
 async fn client_dropped_right_after_a_resumption_disconnects_immediately() {
     let cluster = Cluster::new(LEASE).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
-    let client = connect(&proxy.endpoint, "a").await;
+    let client = connect_with(&proxy.endpoint, "a", long_cache).await;
     let domain = client.domain().downgrade();
     proxy.forget();
     drop(within("the grant", client.rw_lock("x").write_owned()).await);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use rm_net::Client;
-use rm_test_support::net::{Cluster, TIMEOUT, until};
+use rm_test_support::net::{Cluster, TIMEOUT, long_cache, until};
 
 const LEASE: Duration = Duration::from_secs(600);
 
@@ -19,7 +19,7 @@ async fn fill_cache(client: &Client) -> rm_rwlock::OwnedWriteGuard {
 #[tokio::test]
 async fn idle_credit_is_returned_on_request() {
     let cluster = Cluster::new(LEASE).await;
-    let client = cluster.client("caching").await;
+    let client = cluster.client_with("caching", long_cache).await;
     let held = fill_cache(&client).await;
     assert_eq!(cluster.server.totals().loans, 101);
     assert!(client.return_idle_credit(TIMEOUT).await);
@@ -45,7 +45,7 @@ async fn credit_is_returned_after_the_configured_time() {
 async fn an_idle_lease_never_covers_a_lock() {
     let lease = Duration::from_secs(2);
     let cluster = Cluster::new(lease).await;
-    let caching = cluster.client("caching").await;
+    let caching = cluster.client_with("caching", long_cache).await;
     drop(fill_cache(&caching).await);
     let idle = cluster.client("idle").await;
     until("the lease is idle", || {

@@ -10,6 +10,7 @@ use rm_core::inspect::{Answer, NodeRole, NodeState, Query};
 use rm_core::resource::ResourceType as _;
 use rm_net::{Client, Node, Operator};
 use rm_rwlock::{AcquireError, RwLockType, WriteError};
+use rm_test_support::net::connect;
 use tempfile::TempDir;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -45,7 +46,7 @@ async fn server_with_lease(lease: Duration) -> Server {
 
 impl Server {
     async fn client(&self) -> Client {
-        Client::connect(&self.endpoint).await.expect("connected")
+        connect(&self.endpoint, "client").await
     }
 
     async fn order(&self, action: Action, reason: &str) -> Outcome {

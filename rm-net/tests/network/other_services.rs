@@ -6,7 +6,7 @@ use std::time::Duration;
 use rm_net::dlm::CounterError;
 use rm_net::{AcquireError, Client, ConnectError, LostReason, Node, NodeBuilder, RwLock};
 use rm_node::internal::ClientExt as _;
-use rm_test_support::net::{Cluster, connect, until, within};
+use rm_test_support::net::{Cluster, connect, connect_with, long_cache, until, within};
 use rm_test_support::proxy::{Cable, Proxy};
 use tempfile::TempDir;
 
@@ -61,7 +61,7 @@ async fn switch(proxy: &Proxy, is_connected: impl Fn() -> bool, services: &[&Ser
 async fn behind_proxy() -> (Service, Proxy, Client) {
     let service = Service::start().await;
     let proxy = Proxy::to(&service.endpoint()).await;
-    let client = connect(&proxy.endpoint, "holder").await;
+    let client = connect_with(&proxy.endpoint, "holder", long_cache).await;
     (service, proxy, client)
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use rm_core::access::{Action, Rule, Rules};
 use rm_net::{Client, Node};
 use rm_node::internal::ClientExt as _;
-use rm_test_support::net::{Cluster, connect, until};
+use rm_test_support::net::{Cluster, connect, long_cache, until};
 
 const LEASE: Duration = Duration::from_secs(600);
 
@@ -61,7 +61,10 @@ async fn both_clients_are_warned_even_behind_a_relay() {
 #[tokio::test]
 async fn cached_units_cause_a_warning_only_once_they_are_held_again() {
     let cluster = Cluster::new(LEASE).await;
-    let (old, new) = (cluster.client("old").await, cluster.client("new").await);
+    let (old, new) = (
+        cluster.client_with("old", long_cache).await,
+        cluster.client("new").await,
+    );
     let (of_old, of_new) = (Warnings::of(&old), Warnings::of(&new));
     let slots = old.semaphore("slots", 2);
     drop(slots.acquire(2).await.expect("free"));

@@ -7,7 +7,7 @@ use rm_core::id::{ResourceKey, TypeId};
 use rm_core::inspect::{Answer, EntryKind, Query};
 use rm_net::{Client, Node};
 use rm_rwlock::AcquireError;
-use rm_test_support::net::Cluster;
+use rm_test_support::net::{Cluster, connect, long_cache};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// A lease that exceeds every timeout, so that no test passes because of its expiry.
@@ -86,7 +86,7 @@ async fn closing_a_client_returns_all_credit_immediately() {
 #[tokio::test]
 async fn client_disconnects_when_its_last_handle_is_dropped() {
     let cluster = Cluster::new(LEASE).await;
-    let client = cluster.client("a").await;
+    let client = cluster.client_with("a", long_cache).await;
     let lock = client.rw_lock("x");
     drop(client);
     drop(lock.write().await.expect("the lock keeps its client alive"));
@@ -213,7 +213,7 @@ async fn tokens_of_a_restarted_server_are_larger() {
             .local_addr()
             .expect("the server is listening")
             .to_string();
-        let client = Client::connect(&endpoint).await.expect("connected");
+        let client = connect(&endpoint, "client").await;
         let fence = client.rw_lock("x").write().await.expect("free").fence();
         assert!(fence > last);
         last = fence;

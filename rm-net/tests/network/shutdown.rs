@@ -4,9 +4,9 @@
 use std::time::{Duration, Instant};
 
 use rm_core::runtime::ShutdownBlockerKind;
-use rm_net::{Client, Node};
+use rm_net::{Client, ClientBuilder, Node};
 use rm_rwlock::AcquireError;
-use rm_test_support::net::{Cluster, connect, until, within};
+use rm_test_support::net::{Cluster, connect, connect_with, long_cache, until, within};
 use rm_test_support::proxy::{Cable, Proxy};
 
 /// A lease that outlasts these tests, because none of them may wait for its expiry.
@@ -19,7 +19,7 @@ const BRIEF: Duration = Duration::from_millis(50);
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn graceful_client_shutdown_returns_all_credit() {
     let cluster = Cluster::new(LONG).await;
-    let client = cluster.client("a").await;
+    let client = cluster.client_with("a", long_cache).await;
     for name in ["x", "y", "z"] {
         drop(client.rw_lock(name).write().await.expect("free"));
     }
@@ -67,7 +67,7 @@ async fn graceful_client_shutdown_waits_for_local_holder() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn server_stops_cleanly_after_graceful_shutdown_with_clients_connected() {
     let cluster = Cluster::new(LONG).await;
-    let client = cluster.client("a").await;
+    let client = cluster.client_with("a", long_cache).await;
     drop(client.rw_lock("x").write().await.expect("free"));
     let report = within(
         "the shutdown completes",
@@ -115,7 +115,7 @@ async fn stop_is_not_clean_after_graceful_shutdown_times_out() {
 /// Returns a client that has cached a lock and has then lost its connection.
 async fn cut_off_client(cluster: &Cluster) -> (Client, Proxy) {
     let proxy = Proxy::to(&cluster.endpoint).await;
-    let client = connect(&proxy.endpoint, "b").await;
+    let client = connect_with(&proxy.endpoint, "b", long_cache).await;
     drop(client.rw_lock("x").write().await.expect("free"));
 
     proxy.set(Cable::Cut);
@@ -168,8 +168,9 @@ async fn credit_of_an_ended_session_does_not_count_as_returned() {
 #[tokio::test]
 async fn expired_credit_does_not_count_as_returned_before_the_session_ends() {
     let cluster = Cluster::new(Duration::from_secs(1)).await;
-    let client = Client::builder().endpoint(&cluster.endpoint);
-    let client = client.without_thread().connect().await.expect("connected");
+    let client = cluster
+        .client_with("client", ClientBuilder::without_thread)
+        .await;
     let guard = client.rw_lock("x").write_owned().await.expect("free");
 
     // The session runs on this thread, so it can neither renew the lease nor end.

@@ -10,7 +10,9 @@ use rm_core::inspect::{Answer, EntryKind, Query};
 use rm_core::resource::ResourceType as _;
 use rm_net::{Client, Node};
 use rm_rwlock::{RwLock, RwLockType};
-use rm_test_support::net::{Cluster, assert_no_panics, connect, until, within};
+use rm_test_support::net::{
+    Cluster, assert_no_panics, connect, connect_with, long_cache, until, within,
+};
 use rm_test_support::proxy::{Cable, Proxy};
 
 /// A duration that outlasts every test. No test may depend on its expiry.
@@ -84,7 +86,7 @@ async fn locks_exclude_across_the_tree_and_all_credit_returns_to_the_root() {
         ("e", &low_at),
         ("f", &low_at),
     ] {
-        clients.push(connect(at, name).await);
+        clients.push(connect_with(at, name, long_cache).await);
     }
     let nodes = [&cluster.server, &left, &right, &low].map(|node| node.rw_lock("x"));
     let locks = clients
@@ -371,7 +373,7 @@ async fn holder_below_a_relay_with_two_addresses_survives_an_outage() {
     let cluster = Cluster::new(LONG).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
     let (relay, at) = relay_with_two_addresses([&proxy.endpoint; 2]).await;
-    let holder = connect(&at, "holder").await;
+    let holder = connect_with(&at, "holder", long_cache).await;
     let guard = holder.rw_lock("x").write_owned().await.expect("free");
     let cached = holder.rw_lock("cached");
     drop(cached.write().await.expect("free"));
@@ -395,7 +397,7 @@ async fn cached_credit_does_not_keep_a_relay_from_its_second_address() {
     let proxy = Proxy::to(&cluster.endpoint).await;
     let second = Proxy::bind().await.expect("a port");
     let (_relay, at) = relay_with_two_addresses([&proxy.endpoint, &second.endpoint]).await;
-    let client = connect(&at, "client").await;
+    let client = connect_with(&at, "client", long_cache).await;
     drop(client.rw_lock("cached").write().await.expect("free"));
 
     second.lead_to(&cluster.endpoint);

@@ -12,11 +12,12 @@ use rm_core::message::{Claim, Message, Unclaimed};
 use rm_core::session::LeaseTerms;
 use rm_core::session::packet::Body;
 use rm_core::time::Time;
-use rm_net::{Client, Node};
+use rm_net::{Client, ClientBuilder, Node};
 use rm_rwlock::{LostReason, OwnedWriteGuard};
 use rm_test_support::net::process::Process;
 use rm_test_support::net::{
-    Cluster, POLL_INTERVAL, Raw, assert_no_panics, connect, credit, hello, item, now, until, within,
+    Cluster, POLL_INTERVAL, Raw, assert_no_panics, background_reads, connect, connect_with, credit,
+    defaults, hello, item, now, until, within,
 };
 use rm_test_support::proxy::{Cable, Proxy};
 use tokio::task::JoinHandle;
@@ -70,10 +71,14 @@ fn next(client: &Client) -> JoinHandle<(OwnedWriteGuard, Time)> {
 
 /// Disrupts a holder's link while a client with a working link waits for the lock.
 async fn a_holder_is_cut_off(cable: Cable) {
+    tokio::join!(cut_off(cable, defaults), cut_off(cable, background_reads));
+}
+
+async fn cut_off(cable: Cable, read_path: fn(ClientBuilder) -> ClientBuilder) {
     let cluster = Cluster::new(LEASE).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
     let (a, b) = (
-        connect(&proxy.endpoint, "a").await,
+        connect_with(&proxy.endpoint, "a", read_path).await,
         cluster.client("b").await,
     );
     let guard = a.rw_lock("x").write_owned().await.expect("free");

@@ -12,8 +12,8 @@ use rm_core::session::packet::{Body, Hello};
 use rm_net::Client;
 use rm_rwlock::RwLock;
 use rm_test_support::net::{
-    Cluster, POLL_INTERVAL, Raw, all, assert_no_panics, connect, hello, item, now, until, want,
-    within,
+    Cluster, POLL_INTERVAL, Raw, all, assert_no_panics, background_reads, connect, connect_with,
+    defaults, hello, item, long_cache, now, until, want, within,
 };
 use rm_test_support::proxy::{Cable, Proxy};
 
@@ -72,9 +72,13 @@ impl Usage {
 async fn link_failures_under_load_lose_no_lock_and_no_credit() {
     let cluster = Cluster::new(LONG).await;
     let mut clients = Vec::new();
-    for name in ["a", "b", "c"] {
+    let read_paths = [defaults, background_reads, defaults];
+    for (name, read_path) in ["a", "b", "c"].into_iter().zip(read_paths) {
         let proxy = Proxy::to(&cluster.endpoint).await;
-        let client = connect(&proxy.endpoint, name).await;
+        let client = connect_with(&proxy.endpoint, name, |builder| {
+            long_cache(read_path(builder))
+        })
+        .await;
         clients.push((proxy, client));
     }
     let mut guards = Vec::new();
@@ -427,7 +431,7 @@ async fn holder_keeps_its_lock_until_the_deadline_if_server_forgot_the_session()
             raw.end().await;
         }
     });
-    let client = Client::connect(&endpoint).await.expect("connected");
+    let client = connect(&endpoint, "client").await;
     let lock = client.rw_lock("x");
     let guard = lock.write().await.expect("granted");
     let mut last_valid = now();

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rm_net::objects::{CommitError, TransactionOutcome};
 use rm_net::{Client, Node};
-use rm_test_support::net::until_async;
+use rm_test_support::net::{connect, until_async};
 use rm_test_support::proxy::Cable;
 
 use crate::servers::{ObjectServers, Proxied, address, block_database_writes};
@@ -171,7 +171,7 @@ async fn wrong_server_at_a_peer_address_is_named_in_the_error() {
     let _n1 = exchanged.start().await.expect("started");
     let _n2 = builder("n2").start().await.expect("started");
     let _n3 = builder("n3").start().await.expect("started");
-    let client = Client::connect(&at("n1")).await.expect("connected");
+    let client = connect(&at("n1"), "client").await;
     let [own, other] = ["n1:own", "n2:other"].map(|name| client.object(name).expect("a name"));
     let both = client.transaction().put(&own, b"1").put(&other, b"1").await;
     let Err(CommitError::Unavailable { text, .. }) = &both else {

@@ -11,7 +11,7 @@ use rm_core::resource::ResourceType as _;
 use rm_net::objects::{CommitError, Hold, Object, Transaction};
 use rm_net::{Client, Node, Operator};
 use rm_rwlock::RwLockType;
-use rm_test_support::net::until_async;
+use rm_test_support::net::{connect, until_async};
 use rm_test_support::proxy::Cable;
 
 use crate::servers::{ObjectServers, Proxied, address};
@@ -115,10 +115,8 @@ async fn a_lock_that_is_released_while_the_transaction_waits_fences_it() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_holder_that_does_not_answer_aborts_the_transaction() {
     let server = Proxied::start().await;
-    let holder = Client::connect(&server.proxy.endpoint)
-        .await
-        .expect("connected");
-    let writer = Client::connect(&server.direct).await.expect("connected");
+    let holder = connect(&server.proxy.endpoint, "holder").await;
+    let writer = connect(&server.direct, "writer").await;
     let guard = holder.rw_lock("v").write_owned().await.expect("granted");
     server.proxy.set(Cable::Held);
     let unconfirmed = write(&writer, "n1").under_guard(&guard);
@@ -137,10 +135,8 @@ async fn a_holder_that_does_not_answer_aborts_the_transaction() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn objects_are_unlocked_while_a_confirmation_is_overdue() {
     let server = Proxied::start().await;
-    let holder = Client::connect(&server.proxy.endpoint)
-        .await
-        .expect("connected");
-    let writer = Client::connect(&server.direct).await.expect("connected");
+    let holder = connect(&server.proxy.endpoint, "holder").await;
+    let writer = connect(&server.direct, "writer").await;
     let guard = holder.rw_lock("v").write_owned().await.expect("granted");
     server.proxy.set(Cable::Held);
     let slow = write(&writer, "n1").under_guard(&guard);
@@ -165,10 +161,8 @@ async fn objects_are_unlocked_while_a_confirmation_is_overdue() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_hard_release_fences_a_holder_that_has_not_noticed() {
     let server = Proxied::start().await;
-    let holder = Client::connect(&server.proxy.endpoint)
-        .await
-        .expect("connected");
-    let writer = Client::connect(&server.direct).await.expect("connected");
+    let holder = connect(&server.proxy.endpoint, "holder").await;
+    let writer = connect(&server.direct, "writer").await;
     let guard = holder.rw_lock("v").write_owned().await.expect("granted");
     server.proxy.set(Cable::Held);
     let operator = Operator::connect(&server.direct, Duration::from_secs(30)).await;
@@ -204,7 +198,7 @@ async fn a_hold_behind_a_relay_is_checked_at_the_root() {
         .start()
         .await;
     let _relay = started.expect("started");
-    let behind = Client::connect(&relay).await.expect("connected");
+    let behind = connect(&relay, "behind").await;
     let direct = servers.client().await;
     let guard = behind.rw_lock("v").write_owned().await.expect("granted");
     write(&direct, "n1")
@@ -237,7 +231,7 @@ async fn confirming_a_hold_needs_no_right_to_inspect() {
     server
         .node
         .set_rules(Rules::new(vec![rule], Vec::new()).expect("rules"));
-    let client = Client::connect(&server.direct).await.expect("connected");
+    let client = connect(&server.direct, "client").await;
     let guard = client.rw_lock("v").write_owned().await.expect("granted");
     let hold = Hold::of(&guard);
     write(&client, "n1")
@@ -329,7 +323,7 @@ async fn resetting_a_mark_needs_the_right_to_operate() {
     server
         .node
         .set_rules(Rules::new(vec![rule], Vec::new()).expect("rules"));
-    let client = Client::connect(&server.direct).await.expect("connected");
+    let client = connect(&server.direct, "client").await;
     let reset = client.reset_mark("n1", RwLockType::ID, "v", "test").await;
     assert!(
         matches!(reset, Err(CommitError::NotAllowed { .. })),

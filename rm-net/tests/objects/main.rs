@@ -11,7 +11,8 @@ use std::time::Duration;
 use self::servers::{ObjectServers, address, block_database_writes};
 use rm_net::objects::operation::BeginError;
 use rm_net::objects::{Change, CommitError, Participant, Rejected};
-use rm_net::{Client, Node};
+use rm_net::{ClientBuilder, Node};
+use rm_test_support::net::{connect, connect_with};
 
 mod faults;
 mod fencing;
@@ -223,7 +224,7 @@ async fn server_without_objects_suggests_the_flag() {
         .listen(&*endpoint)
         .data_dir(dir.path().join("d"));
     let _node = node.start().await.expect("started");
-    let client = Client::connect(&endpoint).await.expect("connected");
+    let client = connect(&endpoint, "client").await;
     let ann = client.object("n1:ann").expect("a name");
     let change = client
         .transaction()
@@ -399,9 +400,7 @@ async fn custom_participant_applies_changes_and_can_abort_the_transaction() {
     let n1 = builder("n1", "n2").start().await.expect("started");
     let n2 = builder("n2", "n1").participant("shelf/", shelf.clone());
     let n2 = n2.start().await.expect("started");
-    let client = Client::connect(&address(dir.path(), "n1"))
-        .await
-        .expect("connected");
+    let client = connect(&address(dir.path(), "n1"), "client").await;
     let [index, ledger] =
         ["n1:index", "n2:shelf/item"].map(|name| client.object(name).expect("a name"));
 
@@ -438,9 +437,7 @@ async fn participant_applies_committed_change_despite_server_disk_failure() {
     let builder = builder.data_dir(dir.path().join("n1"));
     let builder = builder.participant("shelf/", shelf.clone());
     let node = builder.start().await.expect("started");
-    let client = Client::connect(&address(dir.path(), "n1"))
-        .await
-        .expect("connected");
+    let client = connect(&address(dir.path(), "n1"), "client").await;
     let [own, ledger] =
         ["n1:own", "n1:shelf/item"].map(|name| client.object(name).expect("a name"));
     client
@@ -467,8 +464,12 @@ async fn participant_applies_committed_change_despite_server_disk_failure() {
 #[tokio::test]
 async fn an_operation_is_over_as_soon_as_a_lock_is_lost() {
     let servers = ObjectServers::start().await;
-    let client = Client::builder().endpoint(address(servers.dir.path(), "n1"));
-    let client = client.without_thread().connect().await.expect("connected");
+    let client = connect_with(
+        &address(servers.dir.path(), "n1"),
+        "client",
+        ClientBuilder::without_thread,
+    )
+    .await;
     let operation = client.operation("work").exclusive("vol/v0").await;
     let operation = operation.expect("the entity is free");
     // The client's tasks run on this thread, so yielding lets them run, and no sleep is needed.

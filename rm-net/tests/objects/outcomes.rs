@@ -6,7 +6,7 @@ use std::time::Duration;
 use rm_core::access::{Action, Rule, Rules};
 use rm_net::Client;
 use rm_net::objects::{CommitError, Object, TransactionOutcome};
-use rm_test_support::net::until_async;
+use rm_test_support::net::{connect, until_async};
 use rm_test_support::proxy::Cable;
 use tokio::task::JoinSet;
 
@@ -14,9 +14,7 @@ use crate::servers::{ObjectServers, Proxied};
 
 /// Connects through the proxy, and then stops all answers from reaching the client.
 async fn deaf_client(server: &Proxied, object: &Object) -> Client {
-    let client = Client::connect(&server.proxy.endpoint)
-        .await
-        .expect("connected");
+    let client = connect(&server.proxy.endpoint, "client").await;
     client.snapshot([object]).await.expect("read");
     server.proxy.set(Cable::Deaf);
     client
@@ -24,7 +22,7 @@ async fn deaf_client(server: &Proxied, object: &Object) -> Client {
 
 /// Waits until `object` exists, then breaks the client's connection so that it retries.
 async fn lose_answer(server: &Proxied, object: &Object, meanwhile: impl FnOnce()) {
-    let direct = Client::connect(&server.direct).await.expect("connected");
+    let direct = connect(&server.direct, "direct").await;
     let exists = async || direct.snapshot([object]).await.expect("read")[0].version > 0;
     until_async("the transaction was committed", exists).await;
     meanwhile();

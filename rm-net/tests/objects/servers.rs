@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use rm_net::{Client, Node};
+use rm_test_support::net::connect;
 use rm_test_support::proxy::Proxy;
 use tempfile::TempDir;
 
@@ -49,7 +50,7 @@ impl ObjectServers {
 
     pub(crate) async fn client(&self) -> Client {
         let endpoint = address(self.dir.path(), "n1");
-        Client::connect(&endpoint).await.expect("connected")
+        connect(&endpoint, "client").await
     }
 }
 

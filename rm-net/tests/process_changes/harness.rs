@@ -15,6 +15,7 @@ use nix::sys::wait::{WaitStatus, waitpid};
 use nix::unistd::{ForkResult, Pid, alarm, fork};
 use rm_core::runtime::block_on;
 use rm_net::{Client, Node, NodeBuilder};
+use rm_test_support::net::connect;
 use rm_test_support::wait::wait_at_most;
 use tempfile::TempDir;
 
@@ -138,7 +139,7 @@ impl TestServer {
     }
 
     pub(crate) fn client(&self) -> Client {
-        wait(Client::connect(&self.endpoint())).expect("the client connects")
+        wait(connect(&self.endpoint(), "client"))
     }
 }
 

@@ -10,7 +10,7 @@ use std::thread::{self, ThreadId};
 use std::time::{Duration, Instant};
 
 use rm_net::Client;
-use rm_test_support::net::{Cluster, TIMEOUT};
+use rm_test_support::net::{Cluster, TIMEOUT, long_cache};
 use tokio::runtime::{Builder, Runtime};
 
 const LEASE: Duration = Duration::from_secs(600);
@@ -56,7 +56,7 @@ fn stalled_reader(lease: Duration) -> (Runtime, Cluster, Client) {
         .expect("a runtime");
     let (cluster, client) = runtime.block_on(async {
         let cluster = Cluster::new(lease).await;
-        let (client, mut streak) = (cluster.client("a").await, 0);
+        let (client, mut streak) = (cluster.client_with("a", long_cache).await, 0);
         for number in 0..20_000 {
             streak = if is_read_here(&client, number).await {
                 streak + 1

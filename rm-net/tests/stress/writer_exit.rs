@@ -5,9 +5,11 @@
 
 use std::time::Duration;
 
-use rm_net::{Client, Node};
+use rm_net::{Client, ClientBuilder, Node};
 use rm_test_support::net::process::{self, Process};
-use rm_test_support::net::{Cluster, POLL_INTERVAL, assert_no_panics, connect, until, within};
+use rm_test_support::net::{
+    Cluster, POLL_INTERVAL, assert_no_panics, connect_with, long_cache, until, within,
+};
 use rm_test_support::proxy::{Cable, Proxy};
 use tokio::task::JoinSet;
 
@@ -52,7 +54,7 @@ async fn no_session_is_left(server: &Node) {
 async fn values_survive_closing_the_client() {
     for count in COUNTS {
         let cluster = Cluster::new(LONG).await;
-        let client = cluster.client("writer").await;
+        let client = cluster.client_with("writer", long_cache).await;
         write(&client, count).await;
         client.close().await;
         assert_eq!(sure(&cluster.server, count).await, count);
@@ -64,7 +66,7 @@ async fn values_survive_closing_the_client() {
 async fn values_survive_dropping_the_client() {
     for count in COUNTS {
         let cluster = Cluster::new(LONG).await;
-        let client = cluster.client("writer").await;
+        let client = cluster.client_with("writer", long_cache).await;
         write(&client, count).await;
         drop(client);
         no_session_is_left(&cluster.server).await;
@@ -77,7 +79,7 @@ async fn values_survive_dropping_the_client() {
 async fn values_survive_a_graceful_client_shutdown() {
     for count in COUNTS {
         let cluster = Cluster::new(LONG).await;
-        let client = cluster.client("writer").await;
+        let client = cluster.client_with("writer", long_cache).await;
         write(&client, count).await;
         assert!(client.shut_down_gracefully(LONG).await.is_complete);
         assert_eq!(sure(&cluster.server, count).await, count);
@@ -100,7 +102,7 @@ async fn values_survive_stopping_a_relay() {
             .local_addr()
             .expect("the relay is listening")
             .to_string();
-        let client = connect(&below, "writer").await;
+        let client = connect_with(&below, "writer", long_cache).await;
         write(&client, count).await;
         client.close().await;
         no_session_is_left(&relay).await;
@@ -119,8 +121,7 @@ async fn values_survive_a_runtime_that_shuts_down_before_its_client() {
     let ended = tokio::task::spawn_blocking(move || {
         let runtime = tokio::runtime::Runtime::new().expect("a runtime");
         let client = runtime.block_on(async {
-            let client = Client::builder().endpoint(endpoint).without_thread();
-            let client = client.connect().await.expect("connected");
+            let client = connect_with(&endpoint, "client", ClientBuilder::without_thread).await;
             write(&client, count).await;
             client
         });
@@ -161,7 +162,7 @@ async fn process_that_exits_right_after_its_last_use_leaves_no_lock_behind() {
 async fn values_survive_closing_the_client_while_disconnected() {
     let cluster = Cluster::new(LONG).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
-    let client = connect(&proxy.endpoint, "writer").await;
+    let client = connect_with(&proxy.endpoint, "writer", long_cache).await;
     let count = COUNTS[0];
     write(&client, count).await;
     proxy.set(Cable::Cut);

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use rm_rwlock::RwLock;
-use rm_test_support::net::Cluster;
+use rm_test_support::net::{Cluster, background_reads, defaults};
 use tokio::task::{JoinSet, yield_now};
 
 /// A timeout that expires only if there is a bug.
@@ -21,7 +21,8 @@ async fn start(clients: usize) -> (Cluster, Vec<RwLock>) {
     let cluster = Cluster::new(LEASE).await;
     let mut locks = vec![cluster.server.rw_lock("x")];
     for number in 0..clients {
-        let client = cluster.client(&format!("c{number}")).await;
+        let read_path = [defaults, background_reads][number % 2];
+        let client = cluster.client_with(&format!("c{number}"), read_path).await;
         locks.push(client.rw_lock("x"));
     }
     (cluster, locks)

@@ -4,9 +4,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use rm_net::Client;
 use rm_test_support::cli::schema::{check, schemas};
 use rm_test_support::cli::{RMCTL, objects, rmctl};
+use rm_test_support::net::connect;
 use rm_test_support::process::{TIMEOUT, code, stderr, stdout};
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -69,8 +69,7 @@ fn backups_of_busy_servers_contain_only_whole_transactions() {
     let pairs = (0..WRITERS).map(|writer| [0, 1].map(|node| format!("n{node}:{writer}")));
     let pairs: Vec<_> = pairs.collect();
     let runtime = Runtime::new().expect("a runtime");
-    let client = runtime.block_on(Client::connect(&servers.address(0)));
-    let client = client.expect("connected");
+    let client = runtime.block_on(connect(&servers.address(0), "client"));
     for (writer, pair) in pairs.iter().enumerate() {
         let client = client.clone();
         let [a, b] = [writer, writer + 1].map(|it| client.object(&pair[it % 2]).expect("a name"));

@@ -13,9 +13,9 @@ use std::process::{Command, Output};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use rm_net::Client;
 use rm_net::objects::TransactionOutcome;
 use rm_test_support::cli::{objects, rmctl, rmd_at};
+use rm_test_support::net::connect;
 use rm_test_support::process::{Running, TIMEOUT, code, finish, pid, stderr, stdout};
 use rm_test_support::wait::wait_until;
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, prlimit};
@@ -301,8 +301,7 @@ fn transaction_waiting_for_a_server_is_listed_and_aborts_when_canceled() {
     let mut servers = Servers::start(2);
     servers.all[1] = None;
     let runtime = Runtime::new().expect("a runtime");
-    let client = runtime.block_on(Client::connect(&servers.address(0)));
-    let client = client.expect("connected");
+    let client = runtime.block_on(connect(&servers.address(0), "client"));
     let [a, b] = ["n0:a", "n1:b"].map(|name| client.object(name).expect("a name"));
     let change = client.transaction().put(&a, "1").put(&b, "1").label("x");
     let change = change.timeout(TIMEOUT);

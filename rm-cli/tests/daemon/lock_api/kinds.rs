@@ -1,6 +1,7 @@
 //! Tests of holds on a semaphore and on several locks.
 
 use rm_test_support::cli::Daemon;
+use rm_test_support::net::connect;
 use rm_test_support::process::{Running, code};
 use serde_json::{Value, json};
 
@@ -38,7 +39,7 @@ pub(super) fn wait_for_b(api: &Api) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn semaphore_shares_its_units_with_a_rust_client() {
     let (server, api, _dir) = start(&[]);
-    let client = rm_net::Client::connect(&server.address).await.unwrap();
+    let client = connect(&server.address, "client").await;
     let slots = client.semaphore("a", 4);
     let _permit = slots.acquire(1).await.unwrap();
 

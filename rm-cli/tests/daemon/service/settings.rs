@@ -6,6 +6,7 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Command, Output};
 
+use rm_test_support::net::connect;
 use rm_test_support::process::{Running, code, finish, program, stderr};
 use rustix::process::Signal;
 
@@ -297,9 +298,7 @@ fn servers_and_agents_refuse_requests_beyond_a_limit_and_name_the_setting() {
 async fn a_server_refuses_more_waiting_requests_than_its_limit() {
     let server = rm_test_support::cli::Daemon::start_with(&["--wants-max", "1"]);
     let _holder = server.hold(&["a", "b"], "read line");
-    let client = rm_net::Client::connect(&server.address)
-        .await
-        .expect("connected");
+    let client = connect(&server.address, "client").await;
     let [a, b] = ["a", "b"].map(|name| client.rw_lock(name));
     let timeout = rm_test_support::process::TIMEOUT;
     let first = tokio::select! {

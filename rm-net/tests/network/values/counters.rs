@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rm_net::dlm::CounterError;
-use rm_net::{Client, Node, NodeBuilder};
+use rm_net::{Node, NodeBuilder};
 use rm_rwlock::AcquireError;
-use rm_test_support::net::{Cluster, connect, within};
+use rm_test_support::net::{Cluster, connect, connect_with, long_cache, within};
 use rm_test_support::proxy::{Cable, Proxy};
 use tempfile::TempDir;
 
@@ -42,10 +42,6 @@ impl Site {
 
     async fn start(&self) -> Node {
         self.builder().start().await.expect("started")
-    }
-
-    async fn client(&self, name: &str) -> Client {
-        connect(&self.address(), name).await
     }
 
     /// Starts a server, adds 1 to the counter `name`, and stops the server cleanly.
@@ -85,7 +81,7 @@ async fn clean_restarts_keep_a_counter_and_new_names_start_at_0() {
 async fn a_restart_while_a_client_holds_a_lock_keeps_the_lock_and_the_counters() {
     let site = Site::new(LONG);
     let server = site.start().await;
-    let client = site.client("a").await;
+    let client = connect_with(&site.address(), "a", long_cache).await;
     let guard = client.rw_lock("leader").write_owned().await.expect("free");
     client.counter("cached").add(7).await.expect("granted");
     server.counter("returned").add(3).await.expect("granted");
@@ -110,7 +106,7 @@ async fn a_counter_whose_writer_is_lost_during_a_restart_is_in_doubt() {
         .expect("the server is listening")
         .to_string();
     let proxy = Proxy::to(&endpoint).await;
-    let client = connect(&proxy.endpoint, "a").await;
+    let client = connect_with(&proxy.endpoint, "a", long_cache).await;
     client.counter("orders").add(1).await.expect("granted");
     proxy.set(Cable::Held);
     server.stop().await;
@@ -204,7 +200,10 @@ async fn a_start_that_fails_leaves_the_saved_counters_to_the_next() {
 #[tokio::test]
 async fn a_reader_borrows_nothing() {
     let cluster = Cluster::new(LONG).await;
-    let (writer, reader) = (cluster.client("w").await, cluster.client("r").await);
+    let (writer, reader) = (
+        cluster.client_with("w", long_cache).await,
+        cluster.client_with("r", long_cache).await,
+    );
     writer.counter("orders").add(5).await.expect("granted");
     assert_eq!(reader.counter("orders").current().await.ok(), Some(5));
     assert_eq!(reader.counter("new").current().await.ok(), Some(0));
@@ -216,7 +215,7 @@ async fn a_reader_borrows_nothing() {
 async fn after_a_flush_the_loss_of_the_writer_causes_no_doubt() {
     let cluster = Cluster::new(LONG).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
-    let writer = connect(&proxy.endpoint, "w").await;
+    let writer = connect_with(&proxy.endpoint, "w", long_cache).await;
     let counter = writer.counter("orders");
     counter.add(5).await.expect("granted");
     counter.flush().await.expect("confirmed");
@@ -228,7 +227,7 @@ async fn after_a_flush_the_loss_of_the_writer_causes_no_doubt() {
 #[tokio::test]
 async fn deleting_a_counter_frees_the_servers_memory() {
     let cluster = Cluster::new(LONG).await;
-    let client = cluster.client("a").await;
+    let client = cluster.client_with("a", long_cache).await;
     let counter = client.counter("orders");
     counter.add(5).await.expect("granted");
     counter.delete().await.expect("granted");

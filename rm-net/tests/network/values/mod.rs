@@ -9,7 +9,9 @@ use std::time::Duration;
 use rm_net::{Client, Node};
 use rm_rwlock::{LostReason, WriteError};
 use rm_test_support::net::process::Process;
-use rm_test_support::net::{Cluster, assert_no_panics, connect, until, within};
+use rm_test_support::net::{
+    Cluster, assert_no_panics, connect, connect_with, long_cache, until, within,
+};
 use rm_test_support::proxy::{Cable, Proxy};
 
 /// A duration that outlasts every test. No test may depend on its expiry.
@@ -82,7 +84,10 @@ async fn value_outlives_a_closed_writer() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn value_outlives_a_dropped_writer() {
     let cluster = Cluster::new(LONG).await;
-    let (a, b) = (cluster.client("a").await, cluster.client("b").await);
+    let (a, b) = (
+        cluster.client_with("a", long_cache).await,
+        cluster.client("b").await,
+    );
     write(&a, b"v").await;
     drop(a);
     cluster
@@ -96,7 +101,7 @@ async fn value_survives_a_brief_disconnect_before_it_is_returned() {
     let cluster = Cluster::new(LONG).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
     let (a, b) = (
-        connect(&proxy.endpoint, "a").await,
+        connect_with(&proxy.endpoint, "a", long_cache).await,
         cluster.client("b").await,
     );
     write(&a, b"v").await;
@@ -113,7 +118,7 @@ async fn lease_expiry_makes_value_stale_only_if_it_was_not_returned() {
         let cluster = Cluster::new(SHORT).await;
         let proxy = Proxy::to(&cluster.endpoint).await;
         let (a, b) = (
-            connect(&proxy.endpoint, "a").await,
+            connect_with(&proxy.endpoint, "a", long_cache).await,
             cluster.client("b").await,
         );
         write(&a, b"v").await;

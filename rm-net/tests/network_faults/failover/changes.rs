@@ -9,9 +9,9 @@ use rm_core::id::ResourceKey;
 use rm_core::inspect::NodeState;
 use rm_core::resource::ResourceType as _;
 use rm_net::etcd::EtcdConfig;
-use rm_net::{Client, Operator};
+use rm_net::{ClientBuilder, Operator};
 use rm_rwlock::RwLockType;
-use rm_test_support::net::{TIMEOUT, assert_no_panics, until, within};
+use rm_test_support::net::{TIMEOUT, assert_no_panics, connect_with, until, within};
 use rm_test_support::proxy::{Cable, Proxy};
 
 use super::trio::{NAMES, Trio, root_in};
@@ -209,8 +209,7 @@ async fn release_does_not_count_a_loan_that_was_handed_over_as_returned() {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         let runtime = runtime.enable_all().build().expect("a runtime");
         runtime.block_on(async {
-            let builder = Client::builder().endpoint(endpoint).without_thread();
-            let client = builder.connect().await.expect("connected");
+            let client = connect_with(&endpoint, "client", ClientBuilder::without_thread).await;
             (write(&client, &name).await, client)
         })
     });

@@ -9,7 +9,9 @@ use rm_core::id::ResourceKey;
 use rm_core::inspect::{Answer, Entry, EntryKind, Query};
 use rm_net::{Client, Node};
 use rm_rwlock::{AcquireError, LostReason};
-use rm_test_support::net::{Cluster, POLL_INTERVAL, RW, connect, now, until, within};
+use rm_test_support::net::{
+    Cluster, POLL_INTERVAL, RW, connect, connect_with, long_cache, now, until, within,
+};
 use rm_test_support::proxy::{Cable, Proxy};
 
 use super::incarnation::NodeIncarnation;
@@ -135,7 +137,7 @@ async fn client_closed_between_two_sessions_returns_its_values() {
 async fn restart_behind_a_proxy(dir: &Path) -> (Proxy, Client, NodeIncarnation) {
     let server = serve(dir, ANY, LONG).await;
     let proxy = Proxy::to(&server.endpoint()).await;
-    let client = connect(&proxy.endpoint, "ends").await;
+    let client = connect_with(&proxy.endpoint, "ends", long_cache).await;
     let guard = write(&client, "x").await;
     guard.set_value(b"cached").expect("the lock is held");
     drop(guard);
@@ -183,11 +185,12 @@ async fn client_reclaims_more_than_one_send_window_after_a_restart() {
     };
     let server = serve(ANY).await;
     let address = server.endpoint();
-    let holder = Client::builder()
-        .endpoint(&address)
-        .cache_for(Duration::from_secs(600))
-        .value_bytes_max(VALUE.len());
-    let holder = holder.connect().await.expect("connected");
+    let holder = connect_with(&address, "holder", |builder| {
+        builder
+            .cache_for(Duration::from_secs(600))
+            .value_bytes_max(VALUE.len())
+    })
+    .await;
     let held = write(&holder, "held").await;
     for number in 0..LOCKS {
         let guard = write(&holder, &format!("{number}")).await;

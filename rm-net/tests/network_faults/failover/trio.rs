@@ -10,7 +10,7 @@ use rm_core::view::View;
 use rm_net::etcd::EtcdConfig;
 use rm_net::testing::Etcd;
 use rm_net::{Client, Node, NodeBuilder};
-use rm_test_support::net::{RW, until};
+use rm_test_support::net::{RW, connect, until};
 use tempfile::TempDir;
 
 use super::incarnation::NodeIncarnation;
@@ -98,8 +98,7 @@ impl Trio {
 
     /// Connects a client that is configured with the address of only one member.
     pub(crate) async fn client(&self, name: &str, member: &str) -> Client {
-        let builder = Client::builder().name(name).endpoint(self.endpoint(member));
-        let client = builder.connect().await.expect("connected");
+        let client = connect(&self.endpoint(member), name).await;
         until("the client has the current view", || {
             client.domain().view() == self.node(member).domain().view()
         })

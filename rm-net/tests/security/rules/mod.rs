@@ -14,7 +14,7 @@ use rm_core::session::lease::LEASE_MIN;
 use rm_core::session::packet::{Body, RefuseCode};
 use rm_net::{ConnectError, InspectError, Node, Operator};
 use rm_rwlock::AcquireError;
-use rm_test_support::net::{Cluster, LEASE, all, connect, credit, hello, item, within};
+use rm_test_support::net::{Cluster, LEASE, all, connect, credit, hello, item, long_cache, within};
 
 /// Returns rules that let everyone read `public/` and write `common/`, and allow nothing else.
 fn public_and_common() -> Rules {
@@ -97,7 +97,10 @@ async fn identity_without_a_rule_cannot_connect() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn new_rules_revoke_forbidden_loans_and_deny_forbidden_waiters() {
     let cluster = cluster(Rules::open()).await;
-    let (one, two) = (cluster.client("one").await, cluster.client("two").await);
+    let (one, two) = (
+        cluster.client_with("one", long_cache).await,
+        cluster.client("two").await,
+    );
     let reader = one.rw_lock("public/kept");
     drop(reader.write().await.expect("allowed"));
     let reading = reader.read().await.expect("allowed");

@@ -9,7 +9,7 @@ use rm_net::{Client, Node};
 use rm_rwlock::RwLock;
 use tokio::task::JoinHandle;
 
-use super::{Cluster, POLL_INTERVAL, TIMEOUT};
+use super::{Cluster, POLL_INTERVAL, TIMEOUT, background_reads, defaults};
 
 /// The lease of the server in [`undisturbed`].
 pub const LEASE: Duration = Duration::from_secs(2);
@@ -52,8 +52,11 @@ impl Bystanders {
     pub async fn of(cluster: &Cluster) -> Self {
         let (turns, is_over) = (Arc::<AtomicU64>::default(), Arc::<AtomicBool>::default());
         let (mut tasks, mut clients) = (Vec::new(), Vec::new());
-        for name in ["good-1", "good-2"] {
-            let client = cluster.client(name).await;
+        for (name, read_path) in ["good-1", "good-2"]
+            .into_iter()
+            .zip([defaults, background_reads])
+        {
+            let client = cluster.client_with(name, read_path).await;
             clients.push(client.clone());
             let (turns, is_over) = (Arc::clone(&turns), Arc::clone(&is_over));
             tasks.push(tokio::spawn(async move {

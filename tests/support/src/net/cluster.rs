@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use rm_core::session::packet::Body;
-use rm_net::{Client, Node, NodeBuilder};
+use rm_net::{Client, ClientBuilder, Node, NodeBuilder};
 use tempfile::TempDir;
 
-use super::{Raw, assert_no_panics, count_panics, hello, until};
+use super::{Raw, assert_no_panics, connect, connect_with, count_panics, hello, until};
 
 /// An in-process server on a free port, with a temporary data directory.
 #[derive(Debug)]
@@ -46,9 +46,18 @@ impl Cluster {
         }
     }
 
-    /// Connects a client.
+    /// Connects a client with the README's settings.
     pub async fn client(&self, name: &str) -> Client {
         connect(&self.endpoint, name).await
+    }
+
+    /// Connects a client after `change` has adjusted its settings.
+    pub async fn client_with(
+        &self,
+        name: &str,
+        change: impl FnOnce(ClientBuilder) -> ClientBuilder,
+    ) -> Client {
+        connect_with(&self.endpoint, name, change).await
     }
 
     /// Opens a connection without sending anything.
@@ -84,18 +93,4 @@ impl Cluster {
         .await;
         assert_no_panics();
     }
-}
-
-/// Connects a client to `endpoint`.
-///
-/// The last byte of `name` selects the read path, so that tests cover both paths reproducibly. For
-/// example, `a` reads on the test's runtime, and `b` uses the default.
-pub async fn connect(endpoint: &str, name: &str) -> Client {
-    // Tests of cached credit must not depend on how soon their second step follows.
-    let reads_on_runtime = name.bytes().last().is_some_and(|byte| byte % 2 == 1);
-    let client = Client::builder()
-        .cache_for(Duration::from_secs(600))
-        .read_on_runtime(reads_on_runtime);
-    let client = client.name(name).endpoint(endpoint);
-    client.connect().await.expect("connected")
 }

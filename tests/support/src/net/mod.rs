@@ -4,6 +4,7 @@
 //! [`TIMEOUT`].
 
 mod bystanders;
+mod client;
 mod cluster;
 mod packets;
 pub mod process;
@@ -21,7 +22,8 @@ use rm_net::clock::BootClock;
 pub use self::bystanders::{
     Bystanders, HELLO_TIMEOUT, LEASE, RESOURCES_MAX, WINDOW_ITEMS, undisturbed,
 };
-pub use self::cluster::{Cluster, connect};
+pub use self::client::{background_reads, connect, connect_with, defaults, long_cache};
+pub use self::cluster::Cluster;
 pub use self::packets::{RW, all, credit, give_back, grant, hello, item, order, want, welcome};
 pub use self::raw::Raw;
 

@@ -20,7 +20,7 @@ use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::task::JoinSet;
 
-use super::{TIMEOUT, now, within};
+use super::{TIMEOUT, client, now, within};
 
 const PART: &str = "RM_TEST_PART";
 const ENDPOINT: &str = "RM_TEST_ENDPOINT";
@@ -314,7 +314,7 @@ async fn leave_a_waiter() {
 }
 
 async fn use_once() {
-    let builder = Client::builder().endpoint(variable(ENDPOINT));
+    let builder = Client::from_env().endpoint(variable(ENDPOINT));
     let option = variable(OPTION);
     let builder = option.split(',').fold(builder, |builder, it| match it {
         "default" | "persistent" => builder,
@@ -324,8 +324,7 @@ async fn use_once() {
         "no proof" => builder.reclaim_on_exit(false),
         path => builder.state_file(path),
     });
-    let client = builder.connect_timeout(TIMEOUT).connect().await;
-    let client = client.expect("a server");
+    let client = client::connected(builder).await;
     if option.starts_with("persistent") {
         client.domain().outlive_process();
     }
@@ -347,10 +346,7 @@ async fn flood() {
 }
 
 async fn connected() -> Client {
-    let client = Client::builder().endpoint(variable(ENDPOINT));
-    // The server may be slow because other tests are running.
-    let client = client.connect_timeout(TIMEOUT).connect().await;
-    client.expect("a server")
+    client::connected(Client::from_env().endpoint(variable(ENDPOINT))).await
 }
 
 async fn hold() {

@@ -16,7 +16,7 @@ use rm_net::objects::raw::pb::response::Answer;
 use rm_net::objects::raw::pb::said::Body as Said;
 use rm_net::objects::raw::{self, pb};
 use rm_net::{Client, Node};
-use rm_test_support::net::{hello, within};
+use rm_test_support::net::{connect, hello, within};
 use tempfile::TempDir;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};
@@ -77,7 +77,7 @@ impl ObjectServer {
             .local_addr()
             .expect("the server is listening")
             .to_string();
-        Client::connect(&address).await.expect("connected")
+        connect(&address, "client").await
     }
 
     /// Sends a message about one transaction, posing as the transaction coordinator [`PEER`].

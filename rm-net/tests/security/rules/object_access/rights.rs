@@ -2,7 +2,7 @@
 
 use rm_core::access::Action::{Inspect, Member, Read, Write};
 use rm_net::objects::{CommitError, TransactionOutcome};
-use rm_test_support::net::RW;
+use rm_test_support::net::{RW, connect};
 
 use super::*;
 
@@ -34,7 +34,7 @@ async fn found(server: &ObjectServer, part: pb::Part) -> Vec<Bytes> {
 async fn a_listing_has_only_journal_entries_and_objects_that_the_caller_may_read() {
     let server = with_an_inspector().await;
     let socket = format!("unix:{}", server.dir.path().join("socket").display());
-    let client = Client::connect(&socket).await.expect("connected");
+    let client = connect(&socket, "client").await;
     let operation = client.operation("work").exclusive("a").exclusive("secret");
     let _operation = operation.journal("n1").await.expect("begun");
     let keys = ["op/plain", "plain", "secret/a", "z/a", "z/secret"];
@@ -209,7 +209,7 @@ async fn a_dialed_server_needs_the_member_right() {
         .local_addr()
         .expect("the server is listening")
         .to_string();
-    let client = Client::connect(&address).await.expect("connected");
+    let client = connect(&address, "client").await;
     let [here, there] = ["n2:a", "n1:a"].map(|name| client.object(name).expect("a name"));
     let both = client
         .transaction()
