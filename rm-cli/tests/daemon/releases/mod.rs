@@ -14,6 +14,7 @@ use std::process::Command;
 use std::time::{Duration, SystemTime};
 
 use rm_test_support::cli::{Daemon, RMD};
+use rm_test_support::net::connect_with;
 use rm_test_support::process::{Running, program};
 use serde_json::{Value, json};
 use xxhash_rust::xxh3::xxh3_64;
@@ -21,6 +22,7 @@ use xxhash_rust::xxh3::xxh3_64;
 const R3: &str = "6f68bc45";
 const V0_1_1: &str = "62f01fb5";
 const V0_1_2: &str = "b30faf3c";
+const V0_1_3: &str = "f89978a2";
 
 /// Returns the path of a file that `release` wrote.
 fn recorded(release: &str, name: &str) -> PathBuf {
@@ -151,7 +153,7 @@ mod objects {
 
     #[test]
     fn data_directory_keeps_its_counters_and_objects() {
-        for release in [R3, V0_1_1, V0_1_2] {
+        for release in [R3, V0_1_1, V0_1_2, V0_1_3] {
             let data = unpack(&recorded(release, "data"));
             let server = start(data.path());
             let next = run(&server, &["counter", "invoices", "--add", "1"]);
@@ -163,7 +165,7 @@ mod objects {
     /// The lock was held in the modes `A` and `C`. Its ledger has class groups and a digest.
     #[test]
     fn held_lock_of_a_declared_type_admits_only_compatible_modes() {
-        for release in [V0_1_1, V0_1_2] {
+        for release in [V0_1_1, V0_1_2, V0_1_3] {
             let data = unpack(&recorded(release, "data"));
             let server = start(data.path());
             let is_granted = ["B", "C"].map(|mode| {
@@ -176,7 +178,7 @@ mod objects {
 
     #[test]
     fn only_the_listed_counters_are_in_doubt_after_a_crash() {
-        for release in [V0_1_1, V0_1_2] {
+        for release in [V0_1_1, V0_1_2, V0_1_3] {
             let data = unpack(&recorded(release, "crashed"));
             let server = start(data.path());
             let unlisted = run(&server, &["counter", "orders", "--add", "1"]);
@@ -188,7 +190,7 @@ mod objects {
 
     #[test]
     fn backup_can_be_restored() {
-        for release in [R3, V0_1_1, V0_1_2] {
+        for release in [R3, V0_1_1, V0_1_2, V0_1_3] {
             let dir = tempfile::tempdir().expect("a directory");
             let mut restore = rmctl(&["restore", "--name", "n0", "--data-dir", "data"]);
             restore.arg(recorded(release, "backup"));
@@ -214,12 +216,10 @@ async fn listed_clients(release: &str) -> (Value, Value) {
     let header = text.lines().next().expect("a header");
     fs::write(&path, format!("{header}\n{old}\n")).expect("written");
 
-    let builder = rm_net::Client::builder().endpoint(&server.address);
-    let _client = builder
-        .state_file(&path)
-        .connect()
-        .await
-        .expect("connected");
+    let _client = connect_with(&server.address, "client", |builder| {
+        builder.state_file(&path)
+    })
+    .await;
     let mut new = record(&fs::read_to_string(&path).expect("read"));
     (old["clients"].take(), new["clients"].take())
 }
@@ -241,7 +241,7 @@ async fn state_file_proves_the_exit_of_its_client() {
 
 #[test]
 fn handover_file_is_decoded() {
-    for release in [R3, V0_1_1, V0_1_2] {
+    for release in [R3, V0_1_1, V0_1_2, V0_1_3] {
         assert_handover_is_decoded(release);
     }
 }

@@ -177,6 +177,18 @@ fn a_standalone_server_names_the_cluster_of_its_directory_after_each_restart() {
 }
 
 #[test]
+fn ancestors_keep_the_format_of_release_f89978a2() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let cluster = r#"{"format":1,"epoch":9,"founded":7,"lease_ms":60000,"addresses":[],
+        "origin":{"run":4,"epoch":7,"former_lease_ms":0},"ancestors":[3]}"#;
+    fs::write(dir.path().join("cluster.json"), cluster).expect("written");
+
+    drop(open(dir.path(), LEASE));
+    let state = fs::read_to_string(dir.path().join("state.json")).expect("readable");
+    assert!(state.contains(r#""ancestors":[4,3]"#), "{state}");
+}
+
+#[test]
 fn a_copy_trusts_neither_the_clean_flag_nor_the_list_of_borrowers() {
     for is_lent in [false, true] {
         let dir = tempfile::tempdir().expect("a directory");

@@ -263,6 +263,13 @@ mod tests {
     }
 
     #[test]
+    fn ancestors_of_release_f89978a2_are_read_and_written_unchanged() {
+        let stored =
+            br#"{"format":1,"epoch":5,"founded":3,"ancestors":[4,3],"lease_ms":15000,"members":[]}"#;
+        assert_eq!(of_view(&to_view(stored).expect("a view")), stored);
+    }
+
+    #[test]
     fn view_with_promises_has_a_format_that_older_releases_reject() {
         let view = view().with_promises(true);
         assert!(of_view(&view).starts_with(br#"{"format":2,"#));

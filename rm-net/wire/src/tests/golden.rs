@@ -370,3 +370,46 @@ fn note_with_conversion_encoding_is_stable() {
          120172 32 02 0102",
     );
 }
+
+// Release `f89978a2` added the following fields.
+
+#[test]
+fn view_with_ancestors_encoding_is_stable() {
+    assert_round_trip(
+        "0801110700000000000000 6a 1c 0803 1002 1880acc7f037 32 10 0400000000000000 \
+         0300000000000000",
+    );
+}
+
+#[test]
+fn report_that_accepts_additions_encoding_is_stable() {
+    assert_round_trip("0801110700000000000000 72 10 0803 110200000000000000 2001 800101");
+}
+
+#[test]
+fn borrower_addition_encoding_is_stable() {
+    assert_round_trip(
+        "0801110700000000000000 72 33 110200000000000000 4a 28 0801 1a 24 0a 12 \
+         090500000000000000 110600000000000000 1a 0c 0a 01 61 12 07 0a 01 6b 12 02 702f 2001",
+    );
+}
+
+#[test]
+fn want_with_extended_conversion_encoding_is_stable() {
+    let conversion = "01".repeat(241);
+    assert_round_trip(&format!(
+        "0801110700000000000000 1a b002 0809 100a 1a a902 0801 12016b 1a a102 0a 1f 0801 \
+         110400000000000000 190500000000000000 210600000000000000 2807 1002 1a020102 32 03 \
+         120172 8201 f101 {conversion}"
+    ));
+}
+
+#[test]
+fn recall_with_extended_conversion_encoding_is_stable() {
+    let conversion = "01".repeat(241);
+    assert_round_trip(&format!(
+        "0801110700000000000000 1a b202 0809 100a 1a ab02 0801 12016b 32 a302 0a 00 12 9e02 0a \
+         1f 0801 110400000000000000 190500000000000000 210600000000000000 2807 12020102 2a 03 \
+         120172 32 f101 {conversion}"
+    ));
+}
