@@ -18,7 +18,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use rm_net::{Client, Node};
 use rm_rwlock::OwnedWriteGuard;
-use rm_test_support::net::{Cluster, background_reads, until, within};
+use rm_test_support::net::{Cluster, background_reads, long_cache, until, within};
 use tokio::sync::{Mutex, Notify};
 
 const LEASE: Duration = Duration::from_secs(60);
@@ -80,7 +80,7 @@ async fn single_request_wakes_only_one_worker() {
     // Busy polling would hide the wake-up of a second worker.
     rm_net::set_busy_poll(false);
     let cluster = Cluster::new(LEASE).await;
-    let client = cluster.client("a").await;
+    let client = cluster.client_with("a", long_cache).await;
     let before = sleeps();
     take_new(&client, 0, 0..REQUESTS).await;
     let sleeps = sleeps().saturating_sub(before);
