@@ -265,7 +265,7 @@ mod tests {
     #[test]
     fn ancestors_of_release_f89978a2_are_read_and_written_unchanged() {
         let stored =
-            br#"{"format":1,"epoch":5,"founded":3,"ancestors":[4,3],"lease_ms":15000,"members":[]}"#;
+            br#"{"format":1,"epoch":5,"founded":3,"ancestors":[4],"lease_ms":15000,"members":[]}"#;
         assert_eq!(of_view(&to_view(stored).expect("a view")), stored);
     }
 

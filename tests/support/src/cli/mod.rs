@@ -108,7 +108,7 @@ impl Daemon {
         finish(self.rmctl(args))
     }
 
-    /// Repeats an `rmctl` command until its output satisfies `is_expected`, and returns that output.
+    /// Repeats an `rmctl` command until its output satisfies `is_expected`. Returns that output.
     #[track_caller]
     pub fn until_output(&self, args: &[&str], is_expected: impl Fn(&Output) -> bool) -> Output {
         wait_until(&format!("{args:?} has the expected output"), || {
