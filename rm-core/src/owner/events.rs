@@ -51,7 +51,10 @@ impl<T: ResourceType> Owner<T> {
             Event::Revoke { peer, reason } => self.revoke(peer, &reason, fx),
             Event::RootMoved => self.on_root_moved(now, fx),
             Event::ShutDown => self.shut_down(fx),
-            Event::SplitHold { token, part, new } => self.split_hold(token, &part, new),
+            Event::SplitHold { token, part, new } => {
+                self.split_hold(token, &part, new);
+                self.notify_split(now, token, new, fx);
+            }
             Event::Suspend => self.suspend(),
             Event::View { epoch } => self.on_view(epoch),
             Event::WriteValue { token, bytes } => {

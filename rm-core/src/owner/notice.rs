@@ -7,6 +7,9 @@
 //! older requests need no special handling. A `try` request does not wait and triggers no notice. A
 //! graceful shutdown waits for all holders.
 //!
+//! A notice names only one request, and the holder may yield just enough for that request. A hold
+//! that is reduced, converted, split or merged therefore gets a new notice if it is still contended.
+//!
 //! A holder can promise to yield within a given time. The timer starts with the first notice and is
 //! canceled when contention ends. If the timer expires, the hold is lost and its credit goes to the
 //! waiting requests. Contention never takes a hold away from a holder that made no such promise.
@@ -17,6 +20,7 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
+use super::tables::hold::HoldExtras;
 use super::tables::hold_index::{EVERYWHERE, Extent, HoldIndex, extent_of, merged};
 use super::{Hold, Owner};
 use crate::credit::{Credit, Level};
@@ -119,12 +123,12 @@ impl<'a, T: ResourceType> Contention<'a, T> {
     ) -> bool {
         let wanted = self.wanted_of(Some(token), hold);
         let is_contended = !wanted.is_empty();
-        let notified = hold.extras().map(|extras| &extras.notified);
-        if notified.map_or(!is_contended, |notified| *notified == wanted) {
+        if is_up_to_date(hold, &wanted) {
             return is_contended;
         }
 
         // The notice names the oldest request that waits for a part that was uncontended.
+        let notified = hold.extras().and_then(HoldExtras::known_contention);
         let is_new = |rival: &&Shortfall<T::Level>| {
             let part = rival.level.draw(hold.asked());
             !part.is_empty() && !notified.is_some_and(|notified| notified.covers(&part))
@@ -144,6 +148,7 @@ impl<'a, T: ResourceType> Contention<'a, T> {
             Some(_) | None => None,
         };
         extras.notified = wanted;
+        extras.is_outdated = false;
         is_contended
     }
 }
@@ -174,6 +179,23 @@ impl<T: ResourceType> Owner<T> {
         self.holds.may_be_contended = is_contended || index.is_some_and(HoldIndex::has_wanted);
     }
 
+    /// Notifies the holders of both parts of a [split](Self::split_hold) hold of any contention.
+    pub(crate) fn notify_split(&mut self, now: Time, kept: Token, new: Token, fx: &mut Effects<T>) {
+        if !self.holds.may_be_contended {
+            return;
+        }
+
+        // Splitting off nothing leaves the original hold unchanged.
+        let has_changed = self.hold(new).is_some_and(|hold| !hold.credit.is_empty());
+        if has_changed && let Some(hold) = self.holds.get_mut(kept) {
+            hold.outdate_notice();
+        }
+        if let Some(hold) = self.holds.get_mut(new) {
+            hold.outdate_notice();
+        }
+        self.balance_soon(now, fx);
+    }
+
     /// Returns the holds whose contention may have changed, sorted by token index.
     fn holds_to_notify(&mut self, contention: &Contention<'_, T>) -> SmallVec<[Token; 4]> {
         let mut tokens: SmallVec<_> = self.holds.unindexed().map(|(token, _)| token).collect();
@@ -187,10 +209,7 @@ impl<T: ResourceType> Owner<T> {
         let buckets = index.buckets(true, EVERYWHERE).chain(uncontended);
 
         // The holds of a bucket are alike, so its first hold stands for all of them.
-        let is_current = |hold: &Hold<T::Credit>| match hold.extras() {
-            Some(extras) => extras.notified == contention.wanted_of(None, hold),
-            None => contention.wanted_of(None, hold).is_empty(),
-        };
+        let is_current = |hold| is_up_to_date(hold, &contention.wanted_of(None, hold));
         let mut examined = 0;
         for bucket in buckets {
             examined += 1;
@@ -252,5 +271,13 @@ impl<T: ResourceType> Owner<T> {
                 why: LostReason::Overdue,
             });
         }
+    }
+}
+
+/// Returns `true` if the last pass found the same hold, with the same contended part.
+fn is_up_to_date<C: Credit>(hold: &Hold<C>, wanted: &C) -> bool {
+    match hold.extras() {
+        Some(extras) => extras.known_contention() == Some(wanted),
+        None => wanted.is_empty(),
     }
 }

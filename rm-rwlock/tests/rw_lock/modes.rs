@@ -354,3 +354,20 @@ fn an_upgradable_guard_that_shares_its_hold_may_become_a_plain_reader() {
     drop(recursive);
     assert!(lock.try_write_cached().is_some());
 }
+
+#[test]
+fn downgraded_guard_reports_the_writer_behind_a_reader() {
+    let lock = RwLock::new(&domain(), "x");
+    let first = step(lock.write()).ready().expect("free");
+    let mut holder = step(lock.write());
+    let mut reader = step(lock.read());
+    let mut writer = step(lock.write());
+    assert!(holder.is_pending() && reader.is_pending() && writer.is_pending());
+    drop(first);
+
+    let guard = holder.ready().expect("released");
+    assert_eq!(step(guard.wanted()).ready().expect("valid").mode, "read");
+    let guard = guard.downgrade();
+    assert_eq!(step(guard.wanted()).ready().expect("valid").mode, "write");
+    assert!(step(guard.wanted()).is_pending());
+}

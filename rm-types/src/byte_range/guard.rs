@@ -100,6 +100,18 @@ impl<R: ResourceRef<ByteRangeType>> Guard<R> {
         pieces.next().is_none().then_some(mode)
     }
 
+    /// Returns the parts of the guard's range that other requests are waiting for, in ascending
+    /// order. The list is empty if no request is waiting.
+    ///
+    /// Call this after [`wanted`](Self::wanted), and [split off](Self::split_at) or
+    /// [downgrade](Self::downgrade) only those parts.
+    #[must_use]
+    pub fn wanted_ranges(&self) -> Vec<RangeInclusive<u64>> {
+        // With one share for each byte, adjacent parts form one range.
+        let wanted = self.held.wanted_credit().meet(&RangeCredit::new(.., 1));
+        wanted.pieces().map(|(range, _)| range).collect()
+    }
+
     /// Splits the guard in two. The returned guard holds the bytes from `at` onward, and `self`
     /// keeps the earlier ones. Both have the same fencing token. If this guard was lost, the new
     /// one is lost too.

@@ -71,6 +71,14 @@ impl<T: ResourceType, R: ResourceRef<T>> Guard<T, R> {
         self.held.credit()
     }
 
+    /// Returns the part of the guard's credit that other requests are waiting for, which may be
+    /// empty. Call this after [`wanted`](Self::wanted), and [`downgrade`](Self::downgrade) to the
+    /// rest.
+    #[must_use]
+    pub fn wanted_credit(&self) -> T::Credit {
+        self.held.wanted_credit()
+    }
+
     /// Returns the fencing token. It is never zero, and is higher than the token of every
     /// conflicting hold that ended before this one began.
     #[must_use]

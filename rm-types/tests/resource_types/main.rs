@@ -5,6 +5,7 @@ mod conflict_tables;
 mod guards;
 mod journal_example;
 mod many_ranges;
+mod notices;
 mod numbers;
 mod paths;
 mod pool_example;

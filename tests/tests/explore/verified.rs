@@ -2,6 +2,7 @@
 
 use rm_core::resource::ResourceType;
 use rm_core::testing::verify::{Budget, Failed, Samples, verify};
+use rm_dlm::counter::CounterType;
 use rm_tests::exploration::is_long;
 use rm_types::{SemaphoreType, Units};
 
@@ -29,4 +30,9 @@ fn semaphore_passes_verification() -> Result<(), Failed> {
         &SemaphoreType::with_units(3),
         Samples::new([Units(1), Units(2), Units(3)]),
     )
+}
+
+#[test]
+fn counter_passes_verification() -> Result<(), Failed> {
+    passes(&CounterType::default(), Samples::new([Units(1)]))
 }

@@ -111,6 +111,11 @@ impl<T: ResourceType> Owner<T> {
     ) -> bool {
         let hold = self.holds.get_mut(token);
         let hold = hold.expect("a converting token has a hold");
+
+        // Only a group member's conversion is queued even if it changes nothing.
+        if hold.group().is_none() || *hold.asked() != usable {
+            hold.outdate_notice();
+        }
         hold.fence = fence;
         hold.credit = sum(&hold.credit, taken);
 
@@ -160,6 +165,10 @@ impl<T: ResourceType> Owner<T> {
             "the credit to keep must be part of the hold"
         );
 
+        if hold.asked() != keep {
+            hold.outdate_notice();
+        }
+
         // A hold that is no longer exclusive gets the token of the holds that may now join it.
         if !keeps_token {
             hold.fence = self.fence.now();
@@ -185,7 +194,8 @@ impl<T: ResourceType> Owner<T> {
     /// fencing token. If the holder promised to yield to waiting requests, the promise applies to
     /// both.
     ///
-    /// Credit moves only between the two holds, so `balance` does not need to run.
+    /// This method has no effects. [`Event::SplitHold`](crate::event::Event::SplitHold) also
+    /// notifies the holder of each contended part.
     ///
     /// # Panics
     ///

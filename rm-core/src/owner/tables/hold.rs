@@ -41,6 +41,9 @@ pub(in crate::owner) struct HoldExtras<C> {
     pub(in crate::owner) group: Option<Membership<C>>,
     /// The part of the hold that other requests are waiting for, as last reported to the holder.
     pub(in crate::owner) notified: C,
+    /// Whether the hold has changed since that report. Any remaining contention is then reported
+    /// again.
+    pub(in crate::owner) is_outdated: bool,
     /// How long the holder may keep the hold once it is contended, if the holder promised to yield.
     pub(in crate::owner) yields_within: Option<Duration>,
     /// The deadline by which the holder must release the hold. Set once the hold is contended.
@@ -61,9 +64,15 @@ impl<C: Credit> HoldExtras<C> {
         Self {
             group: None,
             notified: C::empty(),
+            is_outdated: false,
             yields_within: None,
             overdue_at: None,
         }
+    }
+
+    /// Returns the contended part that needs no further notice, or `None` if the hold has changed.
+    pub(in crate::owner) fn known_contention(&self) -> Option<&C> {
+        (!self.is_outdated).then_some(&self.notified)
     }
 
     /// Returns the attributes for a part that is split off the hold.
@@ -79,6 +88,7 @@ impl<C: Credit> HoldExtras<C> {
     /// time, or neither.
     fn merge(&mut self, other: Self) {
         self.notified = sum(&self.notified, &other.notified);
+        self.is_outdated |= other.is_outdated;
         let due = self.overdue_at.into_iter().chain(other.overdue_at);
         self.overdue_at = due.min();
     }
@@ -121,6 +131,21 @@ impl<C: Credit> Hold<C> {
         if let Some(extras) = other.extras {
             self.extras_mut().merge(*extras);
         }
+        self.outdate_notice();
+    }
+
+    /// Records that the hold has changed, so that the next pass notifies the holder again.
+    pub(in crate::owner) fn outdate_notice(&mut self) {
+        if let Some(extras) = &mut self.extras {
+            // An uncontended part of a split hold inherits the timer, which that pass must stop.
+            extras.is_outdated |= !extras.notified.is_empty() || extras.overdue_at.is_some();
+        }
+    }
+
+    /// Returns the part of the hold that other requests are waiting for.
+    pub(crate) fn wanted_credit(&self) -> C {
+        let notified = self.extras().map(|extras| &extras.notified);
+        notified.map_or_else(C::empty, |notified| notified.meet(self.asked()))
     }
 
     /// Returns `true` if the holder has been notified of contention and the hold is still
@@ -154,8 +179,12 @@ impl<C: Credit> Hold<C> {
 
     fn index_entry(&self) -> HoldKeys {
         let notified = self.extras().map(|extras| &extras.notified);
-        let hash = fixed_hash(&(self.asked(), self.group(), notified));
-        let bucket = HoldBucket::new(self.is_wanted(), extent_of(self.asked()), hash);
+        let is_outdated = self.extras().is_some_and(|extras| extras.is_outdated);
+        let hash = fixed_hash(&(self.asked(), self.group(), notified, is_outdated));
+
+        // Every pass examines the buckets of wanted holds.
+        let is_wanted = self.is_wanted() || is_outdated;
+        let bucket = HoldBucket::new(is_wanted, extent_of(self.asked()), hash);
         HoldKeys {
             bucket,
             overdue_at: self.extras().and_then(|extras| extras.overdue_at),

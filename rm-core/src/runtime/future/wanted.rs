@@ -25,9 +25,10 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
     /// Waits until another request is blocked by this hold, and returns a description of that
     /// request.
     ///
-    /// Each waiter is reported once, so the next call waits for the next waiter. If several
-    /// requests have started waiting since the last call, only the latest is reported. If none is
-    /// still waiting, nothing is reported. The future fails if the hold is lost.
+    /// The next call completes when a further part of the hold is wanted, or when the hold has
+    /// changed and still blocks a request. Only the latest notification is reported, and only if a
+    /// request is still waiting. A `try` request is never reported. The future fails if the hold is
+    /// lost.
     ///
     /// A graceful shutdown of this node is always reported, as the last
     /// [waiter](Waiter::is_shutdown).
@@ -41,6 +42,15 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
     /// Dropping the future does not lose a notification.
     pub const fn wanted(&self) -> Wanted<'_, T, R> {
         Wanted::new(self)
+    }
+
+    /// Returns the part of this hold that other requests are waiting for, which may be empty.
+    ///
+    /// If units are interchangeable, the part covers only the largest request. Once you have
+    /// released it, [`wanted`](Self::wanted) reports any remaining request.
+    #[must_use]
+    pub fn wanted_credit(&self) -> T::Credit {
+        self.resource.wanted_credit(self.hold_key)
     }
 
     /// Waits until the hold is lost, and returns the reason. The future stays pending for as long

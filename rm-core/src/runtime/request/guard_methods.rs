@@ -48,7 +48,10 @@ macro_rules! guard_methods {
         }
 
         /// Waits until another request is blocked by this guard, and returns a description of that
-        /// request. Each waiter is reported once, so the next call waits for the next waiter.
+        /// request. A `try` request does not wait, and is never reported.
+        ///
+        /// The next call completes when a further part of the guard is wanted. It also completes if
+        /// the guard still blocks a request after a change, such as a downgrade or a split.
         ///
         /// This method is cancel safe. Dropping the future does not lose a notification.
         ///

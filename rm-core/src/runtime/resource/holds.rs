@@ -213,6 +213,9 @@ impl<T: ResourceType> Resource<T> {
         transition.inner.end_conversion(now, token);
 
         let new = transition.inner.split(token, part);
+        let ResourceState { owner, fx, .. } = &mut *transition.inner;
+        owner.notify_split(now, token, new, fx);
+
         self.leave(transition);
         new
     }

@@ -5,6 +5,7 @@ use core::task::{Poll, Waker};
 use std::sync::Arc;
 
 use super::{ClockPrecision, HoldKey, Resource};
+use crate::credit::Credit as _;
 use crate::effect::Conflict;
 use crate::error::LostReason;
 use crate::owner::Hold;
@@ -115,6 +116,19 @@ impl<T: ResourceType> Resource<T> {
         let is_wanted = hold.is_some_and(Hold::is_wanted);
         self.unlock(inner);
         is_wanted
+    }
+
+    /// Returns the part of the hold that requests are waiting for.
+    pub(in crate::runtime) fn wanted_credit(&self, hold_key: HoldKey) -> T::Credit {
+        if self.is_inherited() {
+            return T::Credit::empty();
+        }
+
+        let inner = self.lock();
+        let hold = inner.owner.hold(inner.token(hold_key));
+        let wanted = hold.map_or_else(T::Credit::empty, Hold::wanted_credit);
+        self.unlock(inner);
+        wanted
     }
 
     /// Returns the known waiters, and registers `waker` to be woken when they change.

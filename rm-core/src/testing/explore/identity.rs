@@ -90,9 +90,8 @@ impl World {
         scratch.bytes.extend_from_slice(&[client, step]);
         for client in &self.clients {
             let is_alone = client.phase == Phase::Waiting && client.is_alone;
-            scratch.add(
-                u32::from(client.next) << 16 | (client.phase as u32) << 1 | u32::from(is_alone),
-            );
+            let flags = u32::from(client.is_notified) << 1 | u32::from(is_alone);
+            scratch.add(u32::from(client.next) << 16 | (client.phase as u32) << 2 | flags);
             scratch.add(client.holds.number());
             scratch.add(number_of(client.classes));
             if plan.clocks == FenceHashing::Kept {

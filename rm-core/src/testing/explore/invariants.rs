@@ -49,6 +49,7 @@ impl<'a, T: ResourceType> Checked<'a, T> {
             self.check_nothing_left_over(&pending)?;
             self.check_wants_on_both_sides()?;
             self.check_shutdowns()?;
+            self.check_notices(&pending)?;
         }
         Ok(())
     }
@@ -288,6 +289,27 @@ impl<'a, T: ResourceType> Checked<'a, T> {
             free = free.less(&part);
         }
         Ok(())
+    }
+
+    /// Checks that a request does not wait forever if holders act only when they are notified.
+    ///
+    /// The executions of such holders are among the explored ones. They get stuck exactly if a
+    /// request waits, no message is in flight, and no holder has a notice.
+    fn check_notices(&self, pending: &[Pending<T::Level>]) -> Result<(), Fault> {
+        let holders =
+            || (self.world.clients.iter()).filter(|client| client.phase == Phase::Holding);
+        let is_stuck = T::LENDING == Lending::Loaned
+            && holders().next().is_some()
+            && !holders().any(|holder| holder.is_notified);
+
+        match pending.first() {
+            Some(request) if is_stuck => Err(Fault(format!(
+                "the system is idle and client {} waits, but no holder has been notified since \
+                 its hold last changed",
+                self.plan.client_name(request.client)
+            ))),
+            Some(_) | None => Ok(()),
+        }
     }
 
     /// Checks that finished requests leave no want, reservation or recall behind once all messages

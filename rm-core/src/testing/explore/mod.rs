@@ -23,6 +23,8 @@
 //!
 //! - No waiting request could be covered by the free credit, allocated in request order.
 //! - No `try` is undecided.
+//! - If a request waits, some holder has been notified since its hold last changed. Holders that
+//!   release, shrink or downgrade only when notified therefore let every request finish.
 //! - No want, reservation or recall remains for a finished request.
 //! - An owner that is shutting down has only the credit that is held at or below it.
 //!

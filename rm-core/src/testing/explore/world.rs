@@ -20,7 +20,7 @@ use crate::effect::Effects;
 use crate::error::Denied;
 use crate::id::{LoanId, PeerId, Token};
 use crate::message::CYCLE;
-use crate::owner::Owner;
+use crate::owner::{Hold, Owner};
 use crate::resource::{Lending, ResourceType};
 use crate::testing::compatibility::kept;
 use crate::time::Time;
@@ -43,6 +43,9 @@ pub(super) struct ClientState {
     /// Whether the pending request is uncontended, meaning that no other client has held or
     /// requested credit since the request was made.
     pub(super) is_alone: bool,
+    /// Whether the client was notified of a waiter since its hold last changed, and the hold is
+    /// still contended.
+    pub(super) is_notified: bool,
     /// The credit that the client holds.
     pub(super) holds: CreditId,
     /// The compatibility class of the client's hold.
@@ -106,6 +109,7 @@ impl World {
             next: 0,
             phase: Phase::Idle,
             is_alone: false,
+            is_notified: false,
             holds: CreditId::EMPTY,
             classes: Classes::NONE,
             fence: 0,
@@ -233,6 +237,7 @@ impl World {
             let client = &mut self.clients[index];
             client.classes = kept::<T>(classes, &keep, &plan.capital);
             (client.holds, client.fence) = (store.keep_credit(&keep), outcome.fence);
+            client.is_notified &= client.holds == holds;
         }
         Ok((script.place, outcome))
     }
@@ -264,7 +269,10 @@ impl World {
                     fence,
                     credit,
                 } => self.on_grant(plan, store, node, *token, (*credit, *fence))?,
-                OwnerOutput::Leaving | OwnerOutput::Wanted { .. } => {}
+                OwnerOutput::Leaving => {}
+                OwnerOutput::Wanted { token, .. } => {
+                    self.clients[token.index as usize].is_notified = true;
+                }
                 OwnerOutput::Lost { .. } => {
                     return Err(Fault("a hold is lost although no session ended".into()));
                 }
@@ -281,6 +289,15 @@ impl World {
                     };
                     self.queues[index] = store.push(plan, self.queues[index], *message);
                 }
+            }
+        }
+
+        // A guard discards a notice once its hold is no longer contended.
+        let owner = store.owner(self.owners[node]);
+        for (index, client) in self.clients.iter_mut().enumerate() {
+            if client.is_notified && plan.clients[index].place == node {
+                let hold = owner.hold(plan.token(index, client.step() - 1));
+                client.is_notified = hold.is_some_and(Hold::is_wanted);
             }
         }
         Ok(())
@@ -304,6 +321,8 @@ impl World {
         }
         let converts = self.clients[index].phase == Phase::Converting;
         if converts {
+            let client = &mut self.clients[index];
+            client.is_notified &= client.holds == granted;
             self.end_hold(index, Phase::Holding);
         }
         for &((ended, ended_class), ended_fence) in &self.ended {
