@@ -28,8 +28,8 @@ use core::num::NonZeroU32;
 #[non_exhaustive]
 pub enum Policy {
     /// Learns from recalls which resources are shared. If a resource has only one debtor, that
-    /// debtor gets all of the credit, unless it only reads a lock. Readers, and debtors that take
-    /// turns, get and keep `1/n` of the spare credit, as with [`Slice`](Self::Slice). Grants
+    /// debtor gets all of the credit, unless it only reads a lock or uses a semaphore. All other
+    /// debtors get and keep `1/n` of the spare credit, as with [`Slice`](Self::Slice). Grants
     /// add less as the number of debtors grows, so that thousands of them can cache credit. If a
     /// debtor's cached credit is repeatedly recalled without having been reused, the debtor returns
     /// it on release instead of waiting for a recall, until caching becomes worthwhile again.

@@ -107,6 +107,11 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
     #[doc(hidden)]
     const HAS_MODES: bool = false;
 
+    /// Whether the credit is a pool of permits for many nodes. The adaptive policy then lends only
+    /// a slice of it even to a sole debtor.
+    #[doc(hidden)]
+    const IS_POOL: bool = false;
+
     /// The ID of the type, which must be the same on every node. IDs 0 to 1023 are reserved for
     /// built-in types.
     const ID: TypeId;
@@ -124,6 +129,8 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
     /// Two incarnations of a root must never lend the same [consumable](Lending::Consumable)
     /// credit, so a consumable type must give each epoch its own part of the capital. For other
     /// types, every epoch has the entire capital.
+    ///
+    /// A new server's first epoch is the number of minutes since 2020, which exceeds 3,000,000.
     fn opening(capital: &Self::Credit, epoch: u32) -> Self::Credit {
         let _ = epoch;
         capital.clone()

@@ -4,7 +4,8 @@
 //! **A creditor** initially lends all credit to a sole debtor, so that the debtor's later requests
 //! need no messages. A recall shows that the resource is shared. From then on, grants include only
 //! an extra slice, until several consecutive grants have gone to a sole debtor. A debtor that only
-//! reads a lock always gets a slice, so that its crash blocks no other reader.
+//! reads a lock always gets a slice, so that its crash blocks no other reader. The same applies to
+//! the user of a semaphore.
 //!
 //! **A debtor** initially caches unused credit, and answers a recall by returning all but a slice
 //! of it. If credit is recalled before it has been reused, caching it was pointless. If such
@@ -293,7 +294,7 @@ impl<T: ResourceType> Owner<T> {
             // Consumable credit cannot be recalled for the next debtor, so never grant all of it.
             Policy::Adaptive(parts) if T::LENDING == Lending::UsedUp => slice(parts.get()),
             // Another reader may need a different component, or a class switch of one.
-            Policy::Adaptive(parts) if self.is_reader_loan(loan) => {
+            Policy::Adaptive(parts) if T::IS_POOL || self.is_reader_loan(loan) => {
                 self.lending.learned.shared = self
                     .lending
                     .learned

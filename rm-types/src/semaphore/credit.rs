@@ -83,6 +83,8 @@ impl ResourceType for SemaphoreType {
     type Credit = Units;
     type Level = Units;
 
+    const IS_POOL: bool = true;
+
     const ID: TypeId = TypeId(2);
 
     const NAME: &'static str = "semaphore";
