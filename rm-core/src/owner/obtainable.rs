@@ -60,7 +60,7 @@ impl<T: ResourceType> Owner<T> {
         scope: &T::Level,
     ) -> T::Level {
         let recallable = walk.recallable_except(self, request.requester.debtor(), busy, scope);
-        let obtainable = T::Level::of(&available.raise(&recallable, &self.capital));
+        let obtainable = self.obtainable_here(walk, available, &recallable);
         if self.is_root() || request.denied_above {
             return obtainable;
         }
@@ -68,5 +68,19 @@ impl<T: ResourceType> Owner<T> {
         // The creditor could supply whatever the older requests have not already asked it for.
         let above = Self::narrowed(&T::Level::of(&self.capital), scope).beyond(&walk.borrowed);
         obtainable.plus(&above, &self.capital)
+    }
+
+    /// Returns the sum of `available`, `recallable` and the surplus of the older `try` requests.
+    pub(super) fn obtainable_here(
+        &self,
+        walk: &Walk<T>,
+        available: &T::Credit,
+        recallable: &T::Credit,
+    ) -> T::Level {
+        let obtainable = T::Level::of(&available.raise(recallable, &self.capital));
+        if walk.surplus.is_zero() {
+            return obtainable;
+        }
+        obtainable.plus(&walk.surplus, &self.capital)
     }
 }

@@ -387,6 +387,7 @@ impl<T: ResourceType> Owner<T> {
         self.note_shortfall(walk, &request, &missing);
         self.ask_debtors(walk, &request, &available, need, &missing);
         self.ask_creditor(walk, &request, &missing);
+        walk.use_surplus(&missing);
 
         request.busy.retain(|peer| self.debtors.contains(*peer));
         Visit::Waits(request)
@@ -456,6 +457,10 @@ impl<T: ResourceType> Owner<T> {
 
         // Newer requests ask for credit on top of this want.
         if T::LENDING == Lending::Loaned {
+            if request.try_only {
+                let asked = total.beyond(&walk.borrowed);
+                walk.surplus = walk.surplus.plus(&asked, &self.capital);
+            }
             walk.borrowed = walk.borrowed.at_least(&total);
         }
         walk.wants.push(PlannedWant {
@@ -499,7 +504,10 @@ impl<T: ResourceType> Owner<T> {
         // limit.
         if step.try_only && !recalled.busy_sent {
             let recallable = walk.recallable_except(self, None, &recalled.busy, &need);
-            if !T::Level::of(&available.raise(&recallable, &self.capital)).reaches(&need) {
+            if !self
+                .obtainable_here(walk, &available, &recallable)
+                .reaches(&need)
+            {
                 recalled.busy_sent = true;
                 let known = recalled.blockers.clone();
                 walk.busy.push(BusyReport {
@@ -518,6 +526,7 @@ impl<T: ResourceType> Owner<T> {
             note: step.note.as_ref(),
         };
         walk.recall(self, &cause, |loan| missing.draw(loan));
+        walk.use_surplus(&missing);
     }
 
     /// Fails a `try` request during a walk. The request stays queued while an inquiry is pending.

@@ -31,6 +31,9 @@ pub(super) struct Walk<T: ResourceType> {
     pub(super) borrowed: T::Level,
     /// The part of that loan which the creditor is recalling.
     pub(super) recalled: T::Level,
+    /// The amount that `try` requests have asked for beyond their need, because each one asks every
+    /// peer. It becomes obtainable again once they are decided, which needs no holder to act.
+    pub(super) surplus: T::Level,
 
     // The messages to send.
     /// The grants to debtors, in the order in which they were made.
@@ -137,6 +140,7 @@ impl<T: ResourceType> Walk<T> {
             recallable: owner.credit.lent.clone(),
             borrowed,
             recalled: zero(),
+            surplus: zero(),
             grants: SmallVec::new(),
             plans: PeerMap::new(),
             wants: SmallVec::new(),
@@ -186,6 +190,17 @@ impl<T: ResourceType> Walk<T> {
             plan.record_recall(&recalled, cause);
             self.recallable = self.recallable.less(&recalled);
             self.note_size(&recalled);
+            if cause.try_only {
+                self.surplus = self.surplus.plus(&T::Level::of(&recalled), &owner.capital);
+            }
+        }
+    }
+
+    /// Deducts the amount that a waiting item needs from the [surplus](Self::surplus).
+    #[inline]
+    pub(super) fn use_surplus(&mut self, missing: &T::Level) {
+        if !self.surplus.is_zero() {
+            self.surplus = self.surplus.beyond(missing);
         }
     }
 

@@ -11,4 +11,5 @@ mod paths;
 mod pool_example;
 mod random_tables;
 mod semaphore;
+mod semaphore_loans;
 mod tables;

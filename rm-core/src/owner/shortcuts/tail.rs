@@ -37,6 +37,7 @@ impl<T: ResourceType> Owner<T> {
         let may_wait = self.waiting.is_long()
             && is_new
             && walk.free.is_empty()
+            && walk.surplus.is_zero()
             && T::LENDING == Lending::Loaned
             && !self.has_inherited_barriers()
             && !self.waiting.has_empty();
