@@ -6,11 +6,16 @@
 //! identifiers. `RM_EXPLORE=long` tries more request orders, and `--nocapture` shows the table of
 //! results. Larger semaphore scenarios are in the `explore` test of `rm-tests`.
 
-use rm_core::credit::Credit;
+#[path = "explore/consumable.rs"]
+mod consumable;
+
+use rm_core::credit::{Credit, Level as _};
+use rm_core::id::ResourceKey;
 use rm_core::policy::Policy;
 use rm_core::resource::ResourceType;
 use rm_core::testing::explore::{Client, Explorer, Orders, Report, Tree};
 use rm_core::testing::verify::{Budget, Failed, Samples, verify};
+use rm_types::path::{PathMode, PathType};
 use rm_types::{ByteRangeType, IdRangeType, Ids, RangeCredit, SemaphoreType, SequenceType, Units};
 
 const POLICIES: [Policy; 4] = [
@@ -409,6 +414,57 @@ fn permits_that_grow_and_shrink() {
         &SemaphoreType::with_units(3),
         &Tree::star(2),
         Fences::Kept,
+        &scenarios,
+    );
+}
+
+/// The explorer checks that a `try` that waits for the surplus of an older one is decided.
+#[test]
+fn tries_compete_for_permits_that_two_nodes_cache() {
+    let one = &Units(1);
+    let clients = |first, second| {
+        vec![
+            takes(L1, one),
+            takes(L2, one),
+            tries(first, one),
+            tries(second, one),
+        ]
+    };
+    let scenarios = [
+        ("both at the root", clients(ROOT, ROOT)),
+        ("at the root and at the relay", clients(ROOT, M)),
+    ];
+    explore(
+        "permits of 2, tree",
+        &SemaphoreType::with_units(2),
+        &tree(),
+        Fences::Forgotten,
+        &scenarios,
+    );
+}
+
+/// The explorer checks that the holder is notified again after each downgrade.
+#[test]
+fn path_that_is_downgraded_for_a_reader_yields_to_a_writer() {
+    let capital = PathType.capital(&ResourceKey::new(b"x").expect("a valid name"));
+    let level = |mode: PathMode| <PathType as ResourceType>::Level::from(mode);
+    let [intent, read, write] = [PathMode::IntentRead, PathMode::Read, PathMode::Write]
+        .map(|mode| level(mode).draw(&capital));
+    let reader = Client::at(2)
+        .acquire(read)
+        .in_classes(PathType::classes_of(&level(PathMode::Read)));
+
+    let clients = vec![
+        reduces(1, &write, &intent),
+        reader.release(),
+        takes(0, &write),
+    ];
+    let scenarios = [("a downgrade, a reader, a writer", clients)];
+    explore(
+        "paths, root + 2",
+        &PathType,
+        &Tree::star(2),
+        Fences::Forgotten,
         &scenarios,
     );
 }

@@ -157,6 +157,15 @@ impl DeferredEvent {
     }
 }
 
+/// Warns that the epochs of a consumable type have credit in common.
+pub(super) fn on_repeated_credit(kind: &'static str) {
+    tracing::warn!(
+        target: TARGET, kind,
+        "the consumable credit of this type repeats in every epoch, such as after a server restart; \
+         to keep it unique, give each epoch its own part in `ResourceType::opening`"
+    );
+}
+
 /// Records that a request was denied because of a deadlock between lock transactions.
 pub(super) fn on_deadlock(kind: &'static str, victim: &Link, cycle: &Cycle) {
     let requester = RequesterFields::of(victim.note.as_deref());

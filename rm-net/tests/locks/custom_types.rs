@@ -91,6 +91,7 @@ fn the_guide_shows_the_code_as_it_is() {
         include_str!("../../examples/seats_server.rs"),
         include_str!("../../examples/seats_client.rs"),
         include_str!("custom_types.rs"),
+        include_str!("../../../rm-types/tests/explore/consumable.rs"),
         include_str!("../../../tests/tests/guide.rs"),
     ];
     let code = code.map(without_comments);

@@ -260,6 +260,7 @@ impl Domain {
     pub fn with_type<T: ResourceType>(mut self, resource_type: T) -> Self {
         let table = Arc::new(Table::new(resource_type, Arc::clone(self.context())));
         let id = table.kind_id();
+        super::unwind::shielded(|| table.warn_of_repeated_credit());
 
         let shared = match &mut self.0 {
             Reference::User(user) => Arc::get_mut(user).map(|user| &mut user.types),

@@ -1,12 +1,23 @@
 //! Verification of a resource type against the conflict table that its author intends.
 
+use core::iter::once;
+use core::ops::RangeInclusive;
+
 use super::scenarios::Ask;
-use super::{Budget, CheckedLaws, Failed, Samples, Verified, check_laws, check_protocol};
+use super::{
+    Budget, CheckedLaws, Failed, Samples, Verified, check_laws, check_protocol, without_panic,
+};
 use crate::access::Access;
 use crate::credit::{Credit, Level, Opaque};
 use crate::modes::{ConflictTable, MODES_MAX};
-use crate::resource::ResourceType;
+use crate::resource::{Lending, ResourceType};
 use crate::testing::any_key;
+
+/// The first epochs of servers that are set up between 2026 and 2050.
+const REAL_EPOCHS: RangeInclusive<u32> = 3_600_000..=16_000_000;
+
+const EPOCH_ADVICE: &str = "check `ResourceType::opening` and the capital: a server's first epoch \
+                            is the number of minutes since 2020";
 
 /// Runs all checks on a type from [`lock_type!`](crate::lock_type).
 ///
@@ -110,6 +121,8 @@ impl<T: ResourceType> Specification<T> {
 
     /// Also tests the laws on the instance that you use in production. Its larger capital can
     /// reveal overflows and truncated encodings.
+    ///
+    /// Consumable credit must also suffice for the [epochs](ResourceType::opening) of real servers.
     pub fn deployed_as(mut self, resource_type: T) -> Self {
         self.deployed = Some(resource_type);
         self
@@ -133,8 +146,14 @@ impl<T: ResourceType> Specification<T> {
         }
         let mut checked = self.check_laws(&self.resource_type)?;
         if let Some(deployed) = &self.deployed {
-            let deployed = self.check_laws(deployed)?.coverage;
-            checked.coverage = checked.coverage.and_deployed(deployed);
+            let coverage = self.check_laws(deployed)?.coverage;
+            checked.coverage = checked.coverage.and_deployed(coverage);
+            if T::LENDING == Lending::UsedUp {
+                self.check_real_epochs(&deployed.capital(&any_key()))
+                    .map_err(|problem| {
+                        Failed::Specification(format!("{problem}\n{EPOCH_ADVICE}"))
+                    })?;
+            }
         }
         let capital = self.resource_type.capital(&any_key());
         for mode in &self.modes {
@@ -156,6 +175,35 @@ impl<T: ResourceType> Specification<T> {
         let samples =
             Samples::new(asks.filter(|ask| Opaque::of(ask) != Opaque::of(&T::Credit::empty())));
         check_laws(instance, &samples.with_budget(self.budget))
+    }
+
+    /// Checks that each epoch of a real server has its own credit, and enough for each mode.
+    fn check_real_epochs(&self, capital: &T::Credit) -> Result<(), String> {
+        // Distances that are powers of two reveal an epoch number that is truncated.
+        let later = (0..u32::BITS).map(|bit| REAL_EPOCHS.start() + (1 << bit));
+        let between = later.take_while(|epoch| epoch < REAL_EPOCHS.end());
+
+        let mut unused = capital.clone();
+        for epoch in once(*REAL_EPOCHS.start())
+            .chain(between)
+            .chain(once(*REAL_EPOCHS.end()))
+        {
+            let opening = without_panic(|| Ok(T::opening(capital, epoch)))
+                .map_err(|_| format!("`opening` panics in epoch {epoch}"))?;
+            let found = format!("epoch {epoch} opens with {opening:?}");
+
+            if !unused.covers(&opening) {
+                return Err(format!(
+                    "{found}, which exceeds the capital or repeats earlier credit"
+                ));
+            }
+            let mut modes = self.modes.iter();
+            if let Some(mode) = modes.find(|mode| mode.level.draw_all(&opening).is_none()) {
+                return Err(format!("{found}, which is too little for `{}`", mode.name));
+            }
+            unused = unused.less(&opening);
+        }
+        Ok(())
     }
 
     /// Checks one row of the table.
