@@ -5,7 +5,7 @@ use core::future::Future;
 
 use rm_core::credit::{Credit as _, Level as _};
 use rm_core::id::ResourceKey;
-use rm_core::resource::ResourceType;
+use rm_core::resource::{Lending, ResourceType};
 use rm_core::runtime::{Acquire, AcquireError, Held, WaitMode};
 
 use crate::by_hand::ByHand;
@@ -123,7 +123,11 @@ impl<S: Subject> ModelLock for Local<S> {
     fn assert_idle(&self) {
         self.assert_unused();
         self.node.with_owner(|owner| {
-            assert_eq!(owner.cached(), owner.capital(), "all credit is cached");
+            let remaining = match S::Type::LENDING {
+                Lending::Loaned => owner.capital(),
+                Lending::UsedUp => owner.borrowed(),
+            };
+            assert_eq!(owner.cached(), remaining, "all credit is cached");
         });
         for &mode in S::MODES {
             assert!(

@@ -7,8 +7,10 @@
 use core::task::Poll;
 use std::sync::Arc;
 
+use rm_core::credit::Credit as _;
 use rm_core::error::LostReason;
 use rm_core::id::PeerId;
+use rm_core::resource::{Lending, ResourceType as _};
 use rm_core::runtime::LeaseDeadline;
 use rm_core::time::Time;
 
@@ -131,7 +133,7 @@ impl<S: Subject> Pair<S> {
     }
 
     /// Asserts that neither node has holders or waiters, and that the lent credit equals the
-    /// borrowed credit.
+    /// borrowed credit. Consumable credit is not a loan, and must instead be on only one node.
     ///
     /// # Panics
     ///
@@ -143,7 +145,15 @@ impl<S: Subject> Pair<S> {
         }
         let lent = self.root.with_owner(|owner| owner.lent().clone());
         let borrowed = self.debtor.with_owner(|owner| owner.borrowed().clone());
-        assert_eq!(lent, borrowed, "lent credit should equal borrowed credit");
+        match S::Type::LENDING {
+            Lending::Loaned => {
+                assert_eq!(lent, borrowed, "lent credit should equal borrowed credit")
+            }
+            Lending::UsedUp => {
+                let common = self.root.with_owner(|owner| owner.cached().meet(&borrowed));
+                assert!(common.is_empty(), "both nodes have {common:?}");
+            }
+        }
     }
 }
 

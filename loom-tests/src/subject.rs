@@ -14,6 +14,8 @@ use rm_core::runtime::FastPath;
 /// Choose a small capital (total credit) and the smallest set of modes that behave differently,
 /// usually two or three. Bugs that occur with many modes also occur with few, and each extra mode
 /// multiplies the number of cases.
+///
+/// The models stay in epoch 1, so a consumable type needs enough credit there for all requests.
 pub trait Subject: Clone + fmt::Debug + Send + Sync + 'static {
     /// The resource type under test.
     type Type: ResourceType;

@@ -77,6 +77,12 @@ pub fn want_races_release<P: ModelPair>(held: Mode<P>, asked: Mode<P>) {
 /// Panics if the lock does not behave as described.
 pub fn grant_races_cancel<P: ModelPair>(asked: Mode<P>) {
     let (pair, _) = new::<P>();
+
+    // A mode that needs no credit, such as a null lock, has no grant.
+    if pair.take_cached(asked).is_some() {
+        return;
+    }
+
     let asking = ByHand::new(pair.debtor().acquire(asked)).expect_waiting();
     pair.carry_up();
     let thread = thread::spawn(move || drop(asking));

@@ -3,7 +3,6 @@
 
 #![cfg(any(rm_loom, rm_shuttle))]
 
-mod byte_range;
 mod conflict_table;
 mod deadline;
 mod fast_path;
@@ -20,8 +19,8 @@ mod recall;
 mod rw_handles;
 mod rw_lock;
 mod seats;
-mod semaphore;
 mod shared_reader;
 mod shutdown;
 mod table;
+mod types;
 mod wakers;
