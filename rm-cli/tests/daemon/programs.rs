@@ -381,6 +381,22 @@ async fn show_covers_every_type_with_the_name_and_ls_shows_types() {
     assert_eq!(row[..2], ["x#4", "semaphore"], "{listed}");
 }
 
+#[tokio::test]
+async fn semaphore_is_not_called_a_path_lock() {
+    let daemon = Daemon::start();
+    let client = rm_net::Client::connect(&daemon.address).await;
+    let slots = client.expect("connected").semaphore("x", 4);
+    let _permit = slots.acquire(1).await.expect("granted");
+
+    for command in ["why", "show"] {
+        let output = format!("{:?}", daemon.run(&[command, "x"]));
+        assert!(
+            output.contains("x#4") && !output.contains("path lock"),
+            "{output}"
+        );
+    }
+}
+
 #[test]
 fn show_reports_unknown_lock_as_free() {
     let daemon = Daemon::start();

@@ -67,7 +67,9 @@ pub(crate) fn describe(name: &ResourceKey, covering: &ResourceKey) -> String {
 
 /// Prints a notice for each of `graphs` that belongs to a covering path lock.
 pub(crate) fn notice(name: &ResourceKey, graphs: &[Graph], output: Output) {
-    for graph in graphs.iter().filter(|graph| graph.key != *name) {
+    // The key of a semaphore also differs from its name.
+    let is_covering = |graph: &&Graph| graph.type_id == PathType::ID && graph.key != *name;
+    for graph in graphs.iter().filter(is_covering) {
         output.notice("rmctl", &describe(name, &graph.key));
     }
 }
