@@ -175,9 +175,12 @@ impl Client {
     /// Creates a client that needs no server, for the unit tests of code that uses a `Client`.
     ///
     /// The client grants all locks itself, and uses no network, files or leases. Its clones share
-    /// those locks, whereas each call creates a separate set. If tokio's clock is paused
-    /// (`start_paused`), timeouts follow that clock. For custom resource types, use
+    /// those locks, whereas each call creates a separate set. For custom resource types, use
     /// [`ClientBuilder::in_process`].
+    ///
+    /// If tokio's clock is already paused (`start_paused`), timeouts follow the clock of the calling
+    /// runtime. Create one client in each such test. Use `timeout` instead of `deadline`, which is
+    /// compared with the system clock.
     ///
     /// Objects need a server, so the methods for object transactions and operations panic.
     ///
