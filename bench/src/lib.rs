@@ -8,6 +8,8 @@ pub mod baseline;
 #[cfg(feature = "network")]
 pub mod client;
 pub mod delay;
+#[cfg(feature = "network")]
+pub mod line_socket;
 pub mod profile;
 #[cfg(feature = "network")]
 pub mod servers;

@@ -45,3 +45,35 @@ fn writer_of_a_path_blocks_readers_of_its_ancestors() {
         "busy: held by web\nholding users in IS\n"
     );
 }
+
+const CACHING_GUIDE: &str = include_str!("../../../docs/guides/caching.md");
+
+#[test]
+fn read_cache_loads_each_value_once() {
+    assert_eq!(
+        example_output("read_cache"),
+        "2000 current reads needed 2 loads\n"
+    );
+}
+
+#[test]
+fn write_back_cache_prints_the_output_in_its_guide() {
+    let output = example_output("write_back");
+    assert!(
+        CACHING_GUIDE.contains(&format!("```text\n{output}```")),
+        "{output}"
+    );
+}
+
+#[test]
+fn caching_guide_shows_the_code_of_the_examples() {
+    let compact = |code: &str| code.split_whitespace().collect::<String>();
+    let code = compact(concat!(
+        include_str!("../../examples/read_cache/cache.rs"),
+        include_str!("../../examples/write_back/cache.rs"),
+    ));
+    for rest in CACHING_GUIDE.split("```rust").skip(1) {
+        let (block, _) = rest.split_once("```").expect("the block ends");
+        assert!(code.contains(&compact(block)), "{block}");
+    }
+}

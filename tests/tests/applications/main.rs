@@ -8,4 +8,5 @@ mod lock_type;
 // In this target, each model that fails runs again with unrelated tickers.
 #[path = "../models/main.rs"]
 mod models;
+mod read_cache;
 mod resize;

@@ -43,6 +43,8 @@ pub(crate) enum Part {
     Neighbors,
     /// Locks through the HTTP API, compared with Redis; needs redis-server, and runs only if named
     Http,
+    /// A read cache, compared with a Redis GET; needs redis-server, and runs only if named
+    Cache,
     /// Durable transactions on one and two servers, compared with PostgreSQL and etcd; runs only if
     /// named
     Transactions,
@@ -85,6 +87,10 @@ impl Part {
             Self::Failover => build_with_rmd(workspace, "rm-failover", &[]),
             Self::Neighbors => build_with_rmd(workspace, "rm-growth", &["neighbors"]),
             Self::Http => build_with_rmd(workspace, "rm-http", &[]),
+            Self::Cache => {
+                let build = [&selection("rm-cache")[..], &["--features", "network"]].concat();
+                Cargo::program(workspace, &build, "rm-cache", &[])
+            }
             Self::Transactions => peers::program(workspace, ["--transactions", "--seconds", "20"]),
         }?
         .run(report)
@@ -94,15 +100,18 @@ impl Part {
 const NO_VALGRIND: &str =
     "instructions per operation, as valgrind is missing (on Debian: apt-get install valgrind)";
 
-/// Runs the given benchmarks. If none is given, runs all except three: `Profile` takes longer than
-/// all the others, and `Http` and `Transactions` need other services.
+/// Runs the given benchmarks. If none is given, runs all except four: `Profile` takes longer than
+/// all the others, and `Http`, `Cache` and `Transactions` need other services.
 pub(crate) fn run(
     workspace: &Workspace,
     parts: &[Part],
     report: &mut Report,
 ) -> Result<(), String> {
     let is_asked = |part: &&Part| {
-        let is_left_out = matches!(part, Part::Profile | Part::Http | Part::Transactions);
+        let is_left_out = matches!(
+            part,
+            Part::Profile | Part::Http | Part::Cache | Part::Transactions
+        );
         parts.contains(part) || (parts.is_empty() && !is_left_out)
     };
     for part in Part::value_variants().iter().filter(is_asked) {

@@ -9,6 +9,7 @@
 //! Tests that wait for a lease to expire use a short lease. Tests that must not wait for one use a
 //! lease that exceeds their timeout.
 
+mod caches;
 mod changes;
 mod closes;
 mod counters;
