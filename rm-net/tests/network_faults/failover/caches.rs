@@ -18,7 +18,7 @@ use futures_util::future::join_all;
 use rm_core::testing::fresh_seed;
 use rm_core::testing::random::Random;
 use rm_net::{Client, Node};
-use rm_test_support::net::{connect, until, within};
+use rm_test_support::net::{connect, connect_with, long_cache, until, within};
 use tempfile::TempDir;
 
 use self::read_cache::cache::ReadCache;
@@ -103,7 +103,8 @@ async fn read_cache_hit_needs_neither_the_server_nor_the_store() {
     let dir = tempfile::tempdir().expect("a directory");
     let server = serve(&dir, "127.0.0.1:0").await;
     let database = Database::default();
-    let cache = ReadCache::new(connect(&server.endpoint(), "web").await, &database);
+    let client = connect_with(&server.endpoint(), "web", long_cache).await;
+    let cache = ReadCache::new(client, &database);
     cache.get("x").await.expect("loaded");
 
     server.kill().await;
