@@ -8,7 +8,7 @@
 //! graceful shutdown waits for all holders.
 //!
 //! A notice names only one request, and the holder may yield just enough for that request. A hold
-//! that is reduced, converted, split or merged therefore gets a new notice if it is still contended.
+//! that is reduced, converted, split or merged therefore gets a new notice if contention remains.
 //!
 //! A holder can promise to yield within a given time. The timer starts with the first notice and is
 //! canceled when contention ends. If the timer expires, the hold is lost and its credit goes to the

@@ -7,7 +7,7 @@ use tokio::sync::Mutex;
 
 pub(crate) struct Disk(Mutex<Vec<Block>>);
 
-/// A block of one byte. Holders of different ranges have unrelated tokens, so each block has a mark.
+/// A block of one byte. The tokens of different ranges are unrelated, so each block has a mark.
 struct Block {
     byte: u8,
     mark: HighWaterMark,

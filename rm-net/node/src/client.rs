@@ -178,8 +178,8 @@ impl Client {
     /// those locks, whereas each call creates a separate set. For custom resource types, use
     /// [`ClientBuilder::in_process`].
     ///
-    /// If tokio's clock is already paused (`start_paused`), timeouts follow the clock of the calling
-    /// runtime. Create one client in each such test. Use `timeout` instead of `deadline`, which is
+    /// If tokio's clock is already paused (`start_paused`), timeouts follow the calling runtime's
+    /// clock. Create one client in each such test. Use `timeout` instead of `deadline`, which is
     /// compared with the system clock.
     ///
     /// Objects need a server, so the methods for object transactions and operations panic.

@@ -117,7 +117,7 @@ impl Node {
     /// # Ok::<(), rm_rwlock::AcquireError>(())
     /// ```
     ///
-    /// Timeouts follow a paused tokio clock as for [`Client::in_process`](crate::Client::in_process).
+    /// Timeouts follow a paused clock as for [`Client::in_process`](crate::Client::in_process).
     ///
     /// If the background thread cannot be started and no tokio runtime is available, the error is
     /// logged and all requests fail with [`ShuttingDown`](rm_rwlock::AcquireError::ShuttingDown).
