@@ -282,7 +282,12 @@ impl Chooser {
                 }
                 ChoiceSource::Sample(sampler) => sampler.random.one_in(sampler.points_per_fault),
             };
-        let mut possible = is_considered.then(possible).unwrap_or_default();
+        if !is_considered {
+            self.choose(&[], None);
+            return None;
+        }
+
+        let mut possible = possible();
         possible.retain(|fault| self.budget.kind.is_none_or(|kind| fault.kind() == kind));
         let possible: Vec<_> = possible.into_iter().map(Choice::Inject).collect();
         let random = match &mut self.source {
@@ -354,7 +359,9 @@ impl Chooser {
         self.points += 1;
         let wanted = match &mut self.source {
             ChoiceSource::Sample(_) => random,
-            ChoiceSource::Plan(plan) if plan.is_empty() && self.is_collecting => {
+            ChoiceSource::Plan(plan)
+                if plan.is_empty() && self.is_collecting && !options.is_empty() =>
+            {
                 let (fingerprint, is_after_fault) = (self.hasher.finish(), self.is_after_fault);
                 self.alternatives
                     .extend(options.iter().map(|&choice| Alternative {

@@ -2,6 +2,7 @@
 //!
 //! The runtime fires the timers of all tasks, but polls only those of `tokio::spawn`.
 
+use core::cell::Cell;
 use core::pin::pin;
 use core::task::{Context, Poll, Waker};
 use core::time::Duration;
@@ -9,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::task::Wake;
 
-use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::runtime::{Builder, Handle, Runtime, RuntimeMetrics};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -22,6 +23,8 @@ const BLOCKING_TIMEOUT: Duration = Duration::from_secs(45);
 pub(super) struct Clock {
     /// `None` only while the clock is dropped.
     runtime: Option<Runtime>,
+    metrics: RuntimeMetrics,
+    phase: Cell<ClockPhase>,
     /// Whether the model was called from an async test, whose thread cannot drive another runtime.
     is_nested: bool,
     has_started_thread: Arc<AtomicBool>,
@@ -29,6 +32,14 @@ pub(super) struct Clock {
     /// How many more timers may fire. A spawned task can sleep in a loop without a step.
     timers_left: Arc<AtomicUsize>,
     watch: Arc<TimerWatch>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ClockPhase {
+    /// The runtime has not run since it polled all woken tasks.
+    Settled,
+    Unsettled,
+    Advancing,
 }
 
 /// A detector of timers that wake a spawned task, which tokio does not report.
@@ -130,8 +141,11 @@ impl Clock {
         });
 
         let runtime = builder.build();
+        let runtime = runtime.expect("a runtime without I/O needs no system resources");
         Self {
-            runtime: Some(runtime.expect("a runtime without I/O needs no system resources")),
+            metrics: runtime.metrics(),
+            runtime: Some(runtime),
+            phase: Cell::new(ClockPhase::Unsettled),
             is_nested: Handle::try_current().is_ok(),
             has_started_thread,
             any_wakeup,
@@ -157,7 +171,7 @@ impl Clock {
 
     /// Returns the number of tasks of `tokio::spawn` that have not ended.
     pub(super) fn alive_tasks(&self) -> usize {
-        self.runtime().metrics().num_alive_tasks()
+        self.metrics.num_alive_tasks()
     }
 
     /// Returns `true` if `spawn_blocking` has been called.
@@ -174,6 +188,12 @@ impl Clock {
 
     /// Polls the spawned tasks that have been woken. No time passes.
     pub(super) fn run_woken_tasks(&self) {
+        // A task that is woken from outside the runtime enters the global queue.
+        let was_settled = self.phase.replace(ClockPhase::Settled) == ClockPhase::Settled;
+        if was_settled && self.metrics.global_queue_depth() == 0 {
+            return;
+        }
+
         self.runtime().block_on(async {
             for _ in 0..YIELDS_MAX {
                 tokio::task::yield_now().await;
@@ -183,7 +203,9 @@ impl Clock {
 
     /// Ends the current call of [`advance`](Self::advance).
     pub(super) fn interrupt(&self) {
-        self.any_wakeup.notify_waiters();
+        if self.phase.get() == ClockPhase::Advancing {
+            self.any_wakeup.notify_waiters();
+        }
     }
 
     /// Sets the number of timers after which [`advance`](Self::advance) returns early.
@@ -213,6 +235,8 @@ impl Clock {
         if self.is_nested {
             return self.enter(code);
         }
+
+        self.phase.set(ClockPhase::Unsettled);
         self.runtime().block_on(async {
             code();
             // Deliver the wakeups that tokio has deferred.
@@ -254,11 +278,15 @@ impl Clock {
     fn block_on<R: Send>(&self, timer: impl Future<Output = R> + Send) -> R {
         let runtime = self.runtime();
         let run = || runtime.block_on(timer);
-        if self.is_nested {
+
+        self.phase.set(ClockPhase::Advancing);
+        let output = if self.is_nested {
             std::thread::scope(|scope| scope.spawn(run).join()).expect("timers do not panic")
         } else {
             run()
-        }
+        };
+        self.phase.set(ClockPhase::Unsettled);
+        output
     }
 }
 

@@ -22,7 +22,7 @@ mod task;
 mod turns;
 
 use core::any::Any;
-use core::cell::{Cell, RefCell};
+use core::cell::{Cell, LazyCell, RefCell};
 use core::fmt;
 use core::hash::Hash;
 use core::mem::ManuallyDrop;
@@ -79,6 +79,9 @@ thread_local! {
     static CURRENT: RefCell<Option<Rc<Execution>>> = const { RefCell::new(None) };
 }
 
+/// A server that is created while the monitor is installed, which makes its tables small.
+type LazyDeployment = LazyCell<RefCell<Deployment>, Box<dyn FnOnce() -> RefCell<Deployment>>>;
+
 /// The mechanism that suspends and resumes tasks.
 pub(super) trait Scheduler {
     /// Returns the task that calls this method, if any.
@@ -115,7 +118,7 @@ pub(super) struct Execution {
     /// Whether a task has accessed [`Shared`](super::Shared) data.
     pub(super) has_used_store: Cell<bool>,
     scheduler: Rc<dyn Scheduler>,
-    deployment: RefCell<Deployment>,
+    deployment: LazyDeployment,
     nodes: RefCell<Vec<Client>>,
     crashed_nodes: RefCell<BTreeSet<NodeId>>,
     spawned: SpawnedTasks,
@@ -173,8 +176,12 @@ impl Execution {
         setup.counters.executions.fetch_add(1, Ordering::Relaxed);
         setup.counters.steps.fetch_add(1, Ordering::Relaxed);
 
-        let deployment = Deployment::new(&setup.model.types);
-        deployment.server().on_epoch(EPOCH);
+        let own_setup = Rc::clone(setup);
+        let deploy = move || {
+            let deployment = Deployment::new(&own_setup.model.types);
+            deployment.server().on_epoch(EPOCH);
+            RefCell::new(deployment)
+        };
 
         let execution = Rc::new(Self {
             setup: Rc::clone(setup),
@@ -188,7 +195,7 @@ impl Execution {
             blind_spots: RefCell::default(),
             has_used_store: Cell::new(false),
             scheduler,
-            deployment: RefCell::new(deployment),
+            deployment: LazyCell::new(Box::new(deploy)),
             nodes: RefCell::default(),
             crashed_nodes: RefCell::default(),
             spawned: SpawnedTasks::default(),

@@ -46,8 +46,12 @@ const EXHAUSTIVE_TIME_LIMIT: Duration = Duration::from_secs(240);
 const SYSTEMATIC_SHARE: f64 = 0.6;
 
 /// Number of executions that look for hidden randomness. They miss a choice that changes one
-/// execution in a hundred with a probability of 0.03 %.
+/// execution in a hundred with a probability of 0.03 %. A plan of the systematic search counts as
+/// half of one, because it repeats its parent only up to the last deviation.
 const REPETITIONS: u64 = 800;
+
+/// The number that remains after any number of plans, which rarely repeat the end of an execution.
+const REPETITIONS_MIN: u64 = 200;
 
 /// The corresponding number for a pass that has a warning anyway, and for keeping random code away
 /// from loom.
@@ -147,7 +151,8 @@ impl Search {
         let obstacle = match self.runner.engine {
             Engine::Coroutines => match self.exhaust_coroutines()? {
                 None if self.runner.blind_spots().is_empty() => {
-                    self.find_randomness(REPETITIONS)?
+                    let remaining = REPETITIONS.saturating_sub(self.runner.cost() / 2);
+                    self.find_randomness(remaining.max(REPETITIONS_MIN))?
                 }
                 None => self.find_randomness(FEW_REPETITIONS)?,
                 obstacle => obstacle,

@@ -2,7 +2,7 @@
 
 use core::fmt;
 use core::panic::Location;
-use std::collections::{HashSet, VecDeque};
+use std::collections::HashSet;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::rc::Rc;
 
@@ -23,14 +23,7 @@ pub(super) type CallSite = &'static Location<'static>;
 
 #[derive(Debug, Default)]
 pub(super) struct StepTrace {
-    lines: VecDeque<TraceLine>,
-    omitted: usize,
-    /// The omitted faults, which still explain the failure.
-    omitted_faults: Vec<String>,
-    /// The [patterns](pattern_of) of all lines so far.
-    patterns: HashSet<u64>,
-    /// The number of lines at the end whose patterns had occurred before.
-    repeated: usize,
+    lines: Vec<TraceLine>,
 }
 
 #[derive(Debug)]
@@ -40,6 +33,10 @@ struct TraceLine {
     site: Site,
     /// The lock whose outcome can still be appended to this line.
     open_for: Option<ResourceKey>,
+}
+
+struct ShownLine<'a> {
+    line: &'a TraceLine,
     /// The number of repeated steps that are omitted after this line.
     folded: usize,
 }
@@ -71,37 +68,36 @@ impl From<Option<CallSite>> for Site {
 
 impl StepTrace {
     pub(super) fn push(&mut self, actor: Rc<str>, action: String, site: Site) {
-        // Fold the middle of a long loop, so that it does not displace the steps before it.
-        let is_new =
-            self.patterns.insert(pattern_of(&actor, &action)) || matches!(site, Site::Fault);
-        self.repeated = if is_new { 0 } else { self.repeated + 1 };
-        if self.repeated > RUN_START + RUN_END {
-            let index = self.lines.len() - RUN_END;
-            self.lines.remove(index);
-            self.lines[index - 1].folded += 1;
-            self.repeated -= 1;
-        }
-
-        if self.lines.len() == LINES_MAX
-            && let Some(oldest) = self.lines.pop_front()
-        {
-            self.omitted += 1 + oldest.folded;
-            if matches!(oldest.site, Site::Fault) {
-                self.omitted_faults.push(oldest.action);
-            }
-        }
-        self.lines.push_back(TraceLine {
+        self.lines.push(TraceLine {
             actor,
             action,
             site,
             open_for: None,
-            folded: 0,
         });
+    }
+
+    /// Folds the middle of each long loop, so that it does not displace the steps before it.
+    fn fold(&self) -> Vec<ShownLine<'_>> {
+        let mut shown: Vec<ShownLine<'_>> = Vec::new();
+        let mut patterns = HashSet::new();
+        let mut repeated = 0;
+        for line in &self.lines {
+            let is_new = patterns.insert(pattern_of(&line.actor, &line.action))
+                || matches!(line.site, Site::Fault);
+            repeated = if is_new { 0 } else { repeated + 1 };
+            if repeated > RUN_START + RUN_END {
+                let index = shown.len() - RUN_END;
+                shown.remove(index);
+                shown[index - 1].folded += 1;
+            }
+            shown.push(ShownLine { line, folded: 0 });
+        }
+        shown
     }
 
     /// Marks the last line as an operation on `lock` whose outcome is not known yet.
     pub(super) fn expect_outcome(&mut self, lock: &ResourceKey) {
-        if let Some(last) = self.lines.back_mut() {
+        if let Some(last) = self.lines.last_mut() {
             last.open_for = Some(lock.clone());
         }
     }
@@ -126,25 +122,36 @@ impl StepTrace {
 
 impl fmt::Display for StepTrace {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.omitted > 0 {
-            let faults = self.omitted_faults.iter().map(|fault| format!("; {fault}"));
-            let (count, faults) = (self.omitted, faults.collect::<String>());
-            writeln!(f, "  ({count} earlier steps omitted{faults})")?;
+        let all = self.fold();
+        let (omitted, shown) = all.split_at(all.len().saturating_sub(LINES_MAX));
+        if !omitted.is_empty() {
+            let count: usize = omitted.iter().map(|early| 1 + early.folded).sum();
+            write!(f, "  ({count} earlier steps omitted")?;
+
+            // The omitted faults still explain the failure.
+            for ShownLine { line, .. } in omitted {
+                if matches!(line.site, Site::Fault) {
+                    write!(f, "; {}", line.action)?;
+                }
+            }
+            writeln!(f, ")")?;
         }
-        let actors = self.lines.iter().map(|line| line.actor.len()).max();
-        let located = (self.lines.iter()).filter(|line| matches!(line.site, Site::Call(_)));
+
+        let lines = shown.iter().map(|shown| shown.line);
+        let actors = lines.clone().map(|line| line.actor.len()).max();
+        let located = lines.filter(|line| matches!(line.site, Site::Call(_)));
         let width = located
             .map(|line| line.action.len().min(ACTION_WIDTH_MAX))
             .max();
         let (actors, width) = (actors.unwrap_or(0), width.unwrap_or(0));
-        for TraceLine {
-            actor,
-            action,
-            site,
-            folded,
-            ..
-        } in &self.lines
-        {
+
+        for ShownLine { line, folded } in shown {
+            let TraceLine {
+                actor,
+                action,
+                site,
+                ..
+            } = line;
             write!(f, "  {actor:actors$}  ")?;
             match site {
                 Site::Call(at) => writeln!(f, "{action:width$}  {}:{}", at.file(), at.line())?,

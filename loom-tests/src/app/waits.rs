@@ -177,6 +177,10 @@ impl Waits {
         own.map(|request| &request.lock)
     }
 
+    pub(super) fn has_untraced_request(&self) -> bool {
+        self.requests.iter().any(|request| !request.is_traced)
+    }
+
     /// Returns the locks that `task` has begun to wait for since the last call.
     pub(super) fn newly_awaited_by(&mut self, task: TaskId) -> Vec<ResourceKey> {
         let own = self

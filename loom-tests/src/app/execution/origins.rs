@@ -22,6 +22,8 @@ pub(super) struct Origins {
     current: Option<NodeId>,
     /// `None` after the scenario has returned.
     scenario: Option<ScenarioOrigins>,
+    /// The owner of the tasks that only take an ID.
+    markers: Option<LocalSet>,
 }
 
 #[derive(Debug)]
@@ -49,7 +51,11 @@ impl Origins {
     }
 
     fn end_period(&mut self, node: Option<NodeId>) {
-        let end = LocalSet::new().spawn_local(async {}).id();
+        let end = self
+            .markers
+            .get_or_insert_default()
+            .spawn_local(async {})
+            .id();
         self.periods.push(Period { end, node });
     }
 

@@ -8,7 +8,7 @@
 //! unknown, the model guesses, and the task's lock requests correct the guess.
 
 use core::cell::{Cell, RefCell};
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 
 use rm_core::testing::quiet::take_panic_text;
 
@@ -24,7 +24,7 @@ const BLOCKING: &str = "a closure of `spawn_blocking` does not end; it cannot wa
 
 #[derive(Debug, Default)]
 pub(super) struct SpawnedTasks {
-    ids: RefCell<HashMap<tokio::task::Id, TaskId>>,
+    ids: RefCell<BTreeMap<tokio::task::Id, TaskId>>,
     /// The node whose turn last increased the number of tasks.
     spawning_node: Cell<Option<NodeId>>,
     /// The number of times that these tasks have called the model.
@@ -116,8 +116,10 @@ impl Execution {
         }
 
         // The requests that are still open have to wait.
-        let tasks: Vec<_> = self.spawned.ids.borrow().values().copied().collect();
-        for task in self.task_ids().filter(|task| tasks.contains(task)) {
+        if !self.waits.borrow().has_untraced_request() {
+            return;
+        }
+        for task in self.task_ids().filter(|&task| self.is_spawned(task)) {
             self.trace_waits(task);
         }
     }
