@@ -5,7 +5,8 @@
 
 use core::task::{Context, Poll};
 use core::time::Duration;
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
+use std::task::Wake as _;
 
 use rm_core::testing::trial::Deployment;
 use rm_core::time::Time;
@@ -55,11 +56,11 @@ impl Execution {
         if model.fires_timers_early && !is_stalled && self.may_have_timer() {
             faults.push(Fault::Slow);
         }
-        for node in NodeId::in_order().take(self.nodes.borrow().len()) {
+        for (node, client) in NodeId::in_order().zip(self.nodes.borrow().iter()) {
             if self.crashed_nodes.borrow().contains(&node) {
                 continue;
             }
-            if model.loses_leases && self.deployment.borrow().holds(node.index()) {
+            if model.loses_leases && client.totals().holds > 0 {
                 faults.push(Fault::LeaseLoss(node));
                 if is_stalled && self.can_reach_server(node) {
                     faults.push(Fault::Outage(node));
@@ -103,7 +104,7 @@ impl Execution {
     fn cancel(&self, task: TaskId) {
         let name = self.with_task(task, |task| {
             task.cancellation = Cancellation::Requested;
-            task.wake_flag.set();
+            Arc::clone(&task.wake_flag).wake();
             task.name.clone()
         });
         self.trace_fault(format!("{name} is canceled"));
@@ -183,8 +184,8 @@ impl Execution {
     /// Wakes the tasks that wait for something other than a lock.
     pub(in crate::app) fn wake_spuriously(&self) {
         for (id, task) in TaskId::in_order().zip(self.tasks.borrow().iter()) {
-            if !self.awaits_lock(id) {
-                task.wake_flag.set();
+            if self.waits.borrow().awaited_by(id).next().is_none() {
+                Arc::clone(&task.wake_flag).wake();
             }
         }
         self.settle();

@@ -163,7 +163,6 @@ impl Execution {
                 "gets an error from the store (injected)".into(),
                 Some(site),
             );
-            self.return_to_task();
         }
         fails
     }

@@ -58,8 +58,6 @@ pub(super) struct Run {
     pub(super) prefix: Option<u64>,
     /// Whether a limit has ended loom's exploration.
     pub(super) is_cut: bool,
-    /// The number of counted awaits of tokio's types.
-    pub(super) awaits: usize,
 }
 
 pub(super) struct Runner {
@@ -81,8 +79,6 @@ struct SearchTotals {
     wait_cycle: RefCell<Option<String>>,
     blind_spots: RefCell<BTreeSet<BlindSpot>>,
     has_used_store: Cell<bool>,
-    /// Whether the last execution woke a task during a forced yield.
-    has_interrupted_yield: Cell<bool>,
 }
 
 impl Runner {
@@ -113,10 +109,6 @@ impl Runner {
 
     pub(super) fn points(&self) -> u32 {
         self.totals.points.get()
-    }
-
-    pub(super) fn has_interrupted_yield(&self) -> bool {
-        self.totals.has_interrupted_yield.get()
     }
 
     pub(super) fn forget_task_errors(&self) {
@@ -193,10 +185,6 @@ impl Runner {
         Failure::new(message, String::new())
     }
 
-    pub(super) fn note_blind_spot(&self, blind_spot: BlindSpot) {
-        self.totals.blind_spots.borrow_mut().insert(blind_spot);
-    }
-
     /// Returns the blind spots of all executions so far.
     pub(super) fn blind_spots(&self) -> Vec<BlindSpot> {
         // The other engines run only if the tasks have data in loom's types.
@@ -236,9 +224,6 @@ impl SearchTotals {
         let trace = || execution.trace.borrow().to_string();
         let cost = 1 + execution.steps.get() / STEPS_PER_COST;
         self.cost.update(|total| total + cost as u64);
-        self.has_interrupted_yield
-            .set(execution.local.has_interrupted_yield.get());
-
         let is_redundant = stop == Stop::Redundant;
         if !is_redundant {
             self.executions.update(|count| count + 1);
@@ -248,9 +233,8 @@ impl SearchTotals {
             halt(stop, trace(), Some(chooser.made.clone()))?;
         }
 
-        // A result that follows a fault or a forced yield says nothing about the other executions.
-        let is_faultless =
-            chooser.made.class() == FaultClass::Faultless && !chooser.made.has_local_step();
+        // A result that follows a fault says nothing about the other executions.
+        let is_faultless = chooser.made.class() == FaultClass::Faultless;
         let mut errors = self.errors.borrow_mut();
         for task in execution.tasks.borrow().iter() {
             let name = Rc::clone(&task.name);
@@ -281,7 +265,6 @@ impl SearchTotals {
             points: (!is_redundant).then_some(chooser.points),
             prefix: Some(chooser.prefix),
             is_cut: false,
-            awaits: execution.local.awaits.get(),
         })
     }
 }
