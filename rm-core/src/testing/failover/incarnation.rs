@@ -4,7 +4,7 @@ use core::time::Duration;
 use std::sync::Arc;
 
 use super::callers::{Caller, Stage, WakeFlag};
-use super::driver::{Borrower, Fault, Lending, Outbox};
+use super::driver::{Borrowing, Fault, Lending, Outbox};
 use super::network::{Arrival, ConnectionEvent, ConnectionId, Side};
 use super::plan::LEASE;
 use crate::cluster::{Report, Route};
@@ -38,7 +38,7 @@ pub(super) enum RegistrationSource {
 
 /// The state of a process from its start until it dies.
 pub(super) struct Live<T: ResourceType> {
-    pub(super) borrower: Borrower,
+    pub(super) borrower: Borrowing,
     pub(super) seat: RegistrationSource,
     pub(super) lending: Option<Lending>,
     pub(super) callers: Vec<Caller<T>>,

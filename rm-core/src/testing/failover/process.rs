@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::Kind;
 use super::callers::{Caller, Stage};
-use super::driver::{Borrower, Fault, Lending, Outbox};
+use super::driver::{Borrowing, Fault, Lending, Outbox};
 use super::fake_host::{Clock, DriftingHost};
 use super::incarnation::{Live, RegistrationSource, Ticket};
 use super::network::Arrival;
@@ -119,7 +119,7 @@ impl<T: ResourceType> Process<T> {
         };
         let handles = keys.iter().map(|key| domain.resource(key));
         let handles = handles.collect::<Result<_, _>>().unwrap_or_default();
-        let mut borrower = Borrower::new(&self.name, incarnation, domain, fake_host, plan.windows);
+        let mut borrower = Borrowing::new(&self.name, incarnation, domain, fake_host, plan.windows);
         if plan.has_short_lived_clients && self.index >= plan.members {
             let level = (plan.ask)(&mut Random::new(boot.0));
             borrower.prefetch = Some(Prefetch::new::<T>(keys[0].clone(), &level));

@@ -45,7 +45,7 @@ struct Upward {
 
 /// The debtor side of a process, from its start until it dies.
 #[derive(Debug)]
-pub(in crate::testing::failover) struct Borrower {
+pub(in crate::testing::failover) struct Borrowing {
     pub(in crate::testing::failover) domain: Domain,
     pub(in crate::testing::failover) fake_host: Arc<DriftingHost>,
     pub(in crate::testing::failover) party: Incarnation,
@@ -65,7 +65,7 @@ pub(in crate::testing::failover) struct Borrower {
     peers: u64,
 }
 
-impl Borrower {
+impl Borrowing {
     pub(in crate::testing::failover) fn new(
         name: &[u8],
         incarnation: Incarnation,

@@ -20,7 +20,7 @@ mod lender;
 
 use std::sync::Arc;
 
-pub(super) use self::borrower::Borrower;
+pub(super) use self::borrower::Borrowing;
 pub(super) use self::lender::Lending;
 use super::network::ConnectionId;
 use crate::id::{ResourceKey, Stamp};
