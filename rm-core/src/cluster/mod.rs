@@ -10,6 +10,8 @@
 //! A node's lender and borrower are both pure state machines. Their logic is in this module and in
 //! [`owner`](crate::owner), and the driver provides I/O and clocks.
 
+#[doc(hidden)]
+pub mod borrower;
 mod borrowers;
 mod closed;
 mod detours;

@@ -35,6 +35,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, RwLock};
 
 use rm_core::access::Identity;
+use rm_core::cluster::borrower::BorrowerSession;
 use rm_core::id::{Incarnation, PeerId};
 use rm_core::message::Message;
 use rm_core::runtime::{LeaseDeadline, Quota};
@@ -150,7 +151,8 @@ pub(crate) struct Peer {
     had_batch: AtomicBool,
     /// Set if the most recently queued message returns credit.
     ends_with_return: AtomicBool,
-    lease: OnceLock<Arc<LeaseDeadline>>,
+    /// On the debtor's side, the lease of the borrowed credit.
+    pub(crate) borrower: BorrowerSession,
     /// Set if the send window overflowed. A message was then dropped, so the session is unusable.
     overrun: OnceLock<WindowFull>,
     is_superseded: AtomicBool,
@@ -204,7 +206,7 @@ impl Peer {
             is_reading: AtomicBool::new(false),
             had_batch: AtomicBool::new(false),
             ends_with_return: AtomicBool::new(false),
-            lease: OnceLock::new(),
+            borrower: BorrowerSession::new(id),
             overrun: OnceLock::new(),
             is_superseded: AtomicBool::new(false),
             is_dismissed: AtomicBool::new(false),
@@ -344,7 +346,7 @@ impl Peer {
         // End the lease before any thread can write the final packet, because that packet allows
         // the creditor to lend the credit again.
         if state.session.is_terminated()
-            && let Some(lease) = self.lease.get()
+            && let Some(lease) = self.lease()
             // Check the lease before ending it, so that an expired lease is recorded as expired.
             && lease.is_good(read_lease_clock())
         {
@@ -352,40 +354,8 @@ impl Peer {
         }
     }
 
-    /// Extends the lease to `deadline` after the creditor has answered a renewal. The lease covers
-    /// all credit borrowed over this session.
-    pub(crate) fn extend_lease(&self, deadline: Time) -> Extended {
-        if let Some(lease) = self.lease.get() {
-            // The session may have a later deadline by now.
-            return self.update_lease(lease);
-        }
-
-        let lease = self
-            .lease
-            .get_or_init(|| Arc::new(LeaseDeadline::until(deadline)));
-        Extended::First(Arc::clone(lease))
-    }
-
-    /// Copies the session's current deadline to its `lease`.
-    fn update_lease(&self, lease: &LeaseDeadline) -> Extended {
-        // Hold the lock, so that an earlier deadline cannot replace a later one.
-        let state = self.state();
-        let deadline = match &state.session {
-            Session::Debtor(session) => session.deadline(),
-            Session::Creditor(_) => None,
-        };
-
-        // The deadline moves back when an ordinary lease replaces an idle lease.
-        deadline.inspect(|&deadline| lease.shorten(deadline));
-        if deadline.is_some_and(|deadline| lease.extend(deadline)) {
-            Extended::Further
-        } else {
-            Extended::TooLate
-        }
-    }
-
     pub(crate) fn lease(&self) -> Option<&Arc<LeaseDeadline>> {
-        self.lease.get()
+        self.borrower.lease()
     }
 
     /// Ends the session because local code observed the lease as expired before the renewal
@@ -441,17 +411,6 @@ impl std::fmt::Debug for Peer {
             .field("name", &self.name)
             .finish_non_exhaustive()
     }
-}
-
-/// The result of extending a lease.
-#[derive(Debug)]
-pub(crate) enum Extended {
-    /// The lease was established, so borrowed credit may now be used.
-    First(Arc<LeaseDeadline>),
-    /// The deadline was extended.
-    Further,
-    /// The lease had already been observed to expire, and an expired lease cannot be revived.
-    TooLate,
 }
 
 /// The result of processing a peer's input. An error describes the protocol violation.

@@ -22,7 +22,7 @@ use super::Node;
 use crate::client::Client;
 use crate::context::NodeContext;
 use crate::data_dir::relay_restart::{Handover, SavedPeer, SavedProxy, path_for};
-use crate::peer::{Extended, Peer, WINDOW};
+use crate::peer::{Peer, WINDOW};
 use crate::server::Server;
 use crate::sys::clock::read_lease_clock;
 use crate::transport::Address;
@@ -274,9 +274,7 @@ pub(super) fn restore_creditor(
         node: NodeId::of_name(&welcome.name),
         reg: welcome.reg,
     });
-    if let Extended::First(lease) = peer.extend_lease(deadline) {
-        domain.on_root_up(root.unwrap_or_default(), peer.id, lease);
-    }
+    peer.borrower.establish(domain, root, deadline);
     Ok(RestoredSession {
         peer,
         welcome,

@@ -99,10 +99,8 @@ impl Peer {
         }
         drop(inbox);
 
-        if let Some(lease) = self.lease() {
-            // If the lease has ended, the session's task finds out when it applies the effects.
-            let _ = self.update_lease(lease);
-        }
+        // If the lease has ended, the session's task finds out when it applies the effects.
+        self.as_debtor(|session| self.borrower.renew(session));
         self.as_debtor(|session| session.renew_if_due(read_lease_clock()));
         self.write_now();
 

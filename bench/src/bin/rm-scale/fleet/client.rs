@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use rm_core::cluster::borrower::{BorrowerSession, Renewal};
 use rm_core::id::{NodeId, PeerId, ResourceKey};
-use rm_core::runtime::{Acquire, Ask, Domain, Handle, Held, LeaseDeadline, Role};
+use rm_core::runtime::{Acquire, Ask, Domain, Handle, Held, Role};
 use rm_core::session::packet::Body;
 use rm_core::session::{
     DebtorConfig, DebtorSession, SessionEffect, SessionEffects, Ticket, Window,
@@ -28,7 +29,7 @@ type Lock = Handle<RwLockType>;
 /// The session with one member. Its peer ID is the member's registration.
 struct MemberSession {
     session: DebtorSession,
-    lease: Option<Arc<LeaseDeadline>>,
+    rules: BorrowerSession,
 }
 
 pub(super) struct Client {
@@ -108,7 +109,7 @@ impl Client {
                 .entry(member.id())
                 .or_insert_with(|| MemberSession {
                     session: DebtorSession::connect(now, config),
-                    lease: None,
+                    rules: BorrowerSession::new(PeerId(member.reg)),
                 });
         }
     }
@@ -188,21 +189,18 @@ impl Client {
 }
 
 impl MemberSession {
-    fn apply(&mut self, id: RootId, effects: &mut SessionEffects, domain: &Domain) {
-        let peer = PeerId(id.reg);
+    fn apply(&self, id: RootId, effects: &mut SessionEffects, domain: &Domain) {
+        let Self { session, rules } = self;
         for effect in effects.drain() {
-            match (effect, &self.lease) {
-                (SessionEffect::Deliver(item), _) => {
-                    domain.deliver(peer, item).expect("a valid message");
+            match effect {
+                SessionEffect::Deliver(item) => {
+                    domain.deliver(rules.peer, item).expect("a valid message");
                 }
-                (SessionEffect::Extended { deadline }, Some(lease)) => {
-                    assert!(lease.extend(deadline), "a lease has expired");
+                SessionEffect::Extended { deadline } => {
+                    let is_first = rules.establish(domain, Some(id), deadline);
+                    assert!(is_first || rules.renew(session) == Renewal::Extended);
                 }
-                (SessionEffect::Extended { deadline }, None) => {
-                    let lease = self.lease.insert(Arc::new(LeaseDeadline::until(deadline)));
-                    domain.on_root_up(id, peer, Arc::clone(lease));
-                }
-                (SessionEffect::Void(why), _) => panic!("a session has ended: {why}"),
+                SessionEffect::Void(why) => panic!("a session has ended: {why}"),
                 _ => {}
             }
         }

@@ -9,9 +9,9 @@ use super::super::fake_host::DriftingHost;
 use super::super::network::{ConnectionId, Side};
 use super::super::plan::LEASE;
 use super::{Fault, Line, Outbox, PacketHeader, Windows};
-use crate::error::LostReason;
+use crate::cluster::borrower::{BorrowerSession, Renewal};
 use crate::id::{Incarnation, PeerId};
-use crate::runtime::{Domain, Host as _, LeaseDeadline, Prefetch};
+use crate::runtime::{Domain, Host as _, Prefetch};
 use crate::session::packet::Packet;
 use crate::session::{
     DebtorConfig, DebtorSession, EndReason, SessionEffect, SessionEffects, TerminationReason,
@@ -33,9 +33,8 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 /// A borrower's session with one cluster member.
 #[derive(Debug)]
 struct Upward {
-    peer: PeerId,
+    rules: BorrowerSession,
     session: DebtorSession,
-    trust: Option<Arc<LeaseDeadline>>,
     line: Option<Line>,
     /// When to reconnect.
     connect_at: Time,
@@ -204,9 +203,9 @@ impl Borrowing {
         let Some(upward) = self.upward.get_mut(&root) else {
             return Ok(());
         };
-        let is_useless = upward.trust.is_some() && !upward.session.can_resume();
+        let is_useless = upward.rules.lease().is_some() && !upward.session.can_resume();
         let mut fx = SessionEffects::new();
-        if is_useless && !self.domain.is_held_over(upward.peer) {
+        if is_useless && !self.domain.is_held_over(upward.rules.peer) {
             upward
                 .session
                 .bye(now, "the session cannot continue", &mut fx);
@@ -267,9 +266,8 @@ impl Borrowing {
         }
 
         let upward = Upward {
-            peer: PeerId(self.peers),
+            rules: BorrowerSession::new(PeerId(self.peers)),
             session,
-            trust: None,
             line: Some(Line::new(Side::Debtor, out.connect(root))),
             connect_at: now,
             is_welcome: false,
@@ -318,7 +316,7 @@ impl Borrowing {
         match effect {
             SessionEffect::Deliver(item) => {
                 out.on_answer(&item);
-                let peer = upward.peer;
+                let peer = upward.rules.peer;
                 let delivered = self.domain.deliver(peer, item);
                 return delivered.map_err(|violation| Fault(format!("{root} {violation}")));
             }
@@ -326,17 +324,12 @@ impl Borrowing {
                 upward.is_welcome = true;
                 self.pauses.remove(&root);
             }
-            SessionEffect::Extended { deadline } => match &upward.trust {
-                None => {
-                    let trust = Arc::new(LeaseDeadline::until(deadline));
-                    upward.trust = Some(Arc::clone(&trust));
-                    self.domain.on_root_up(root, upward.peer, trust);
+            SessionEffect::Extended { deadline } => {
+                let is_first = upward.rules.establish(&self.domain, Some(root), deadline);
+                if !is_first && upward.rules.renew(&upward.session) == Renewal::TooLate {
+                    upward.session.lapse(fx);
                 }
-                Some(trust) if trust.extend(deadline) => {}
-                // The resources have already seen the lease expire, so it is too late to extend it.
-                // End the session, or they would wait forever for a new one.
-                Some(_) => upward.session.lapse(fx),
-            },
+            }
             SessionEffect::Disconnected(why) => {
                 check_reason(root, &why)?;
                 upward.is_welcome = false;
@@ -354,14 +347,8 @@ impl Borrowing {
                 if let TerminationReason::Ended(why) = &why {
                     check_reason(root, why)?;
                 }
-                let lost = match why {
-                    TerminationReason::Expired => LostReason::LeaseExpired,
-                    _ => LostReason::SessionEnded,
-                };
-                if upward.trust.is_some() {
-                    self.domain.on_creditor_down(upward.peer, lost);
-                }
-                let claimed = upward.trust.as_ref().map(|it| it.claims_valid_until());
+                upward.rules.on_terminated(&self.domain, &why);
+                let claimed = upward.rules.lease().map(|it| it.claims_valid_until());
                 let pause = self.pause(root).max(PAUSE_AFTER_EXPIRY);
                 let after = claimed.map_or(now, |until| until.max(now));
                 self.not_before.insert(root, after.after(pause));
@@ -380,7 +367,10 @@ impl Borrowing {
         out: &mut Outbox,
     ) -> Result<(), Fault> {
         while let Some((peer, item)) = self.fake_host.take() {
-            let found = self.upward.iter_mut().find(|(_, one)| one.peer == peer);
+            let found = self
+                .upward
+                .iter_mut()
+                .find(|(_, one)| one.rules.peer == peer);
             let Some((&root, upward)) = found else {
                 continue;
             };
@@ -393,7 +383,7 @@ impl Borrowing {
             self.work_off(now, root, fx, out)?;
         }
         for (peer, epoch) in self.fake_host.take_claimed() {
-            if let Some(upward) = self.upward.values_mut().find(|one| one.peer == peer) {
+            if let Some(upward) = self.upward.values_mut().find(|one| one.rules.peer == peer) {
                 upward.session.say_claims(epoch);
             }
         }

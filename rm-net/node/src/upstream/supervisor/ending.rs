@@ -2,7 +2,6 @@
 
 use std::time::{Duration, Instant};
 
-use rm_core::error::LostReason;
 use rm_core::session::SessionEffect;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -134,10 +133,10 @@ impl Supervisor {
         }
         peer.bye(reason, |effect| {
             // `Void` means that the session itself has ended.
-            if let SessionEffect::Void(_) = effect
+            if let SessionEffect::Void(why) = effect
                 && let Some(domain) = self.context.domain()
             {
-                domain.on_creditor_down(peer.id, LostReason::SessionEnded);
+                peer.borrower.on_terminated(&domain, &why);
             }
         });
     }

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rm_core::cluster::Route;
-use rm_core::error::LostReason;
+use rm_core::cluster::borrower::Renewal;
 use rm_core::id::{NodeId, ResourceKey};
 use rm_core::runtime::{Domain, Host as _};
 use rm_core::session::packet::{Body, Packet, SemaphoreNotice, Welcome};
@@ -24,7 +24,7 @@ use super::{
 };
 use crate::context::NodeContext;
 use crate::error::ConnectError;
-use crate::peer::{Extended, Handler, Peer, ProtocolResult};
+use crate::peer::{Handler, Peer, ProtocolResult};
 use crate::server::{Server, commands};
 use crate::transport::{self, Transport};
 use crate::upstream::cluster_sessions::{ClusterSessions, ViewSource};
@@ -94,35 +94,25 @@ impl ClientHandler {
             self.peer.as_debtor(DebtorSession::renew_early);
         }
 
-        match self.peer.extend_lease(deadline) {
-            Extended::First(lease) => {
-                self.outcome = SessionOutcome::Established;
-                match &self.member {
-                    None => domain.on_creditor_up(self.peer.id, lease),
-                    Some(member) => domain.on_root_up(member.root, self.peer.id, lease),
-                }
-
-                self.renewals.allow();
-                self.renewals.answer_pending();
-                if domain.withholds(self.peer.id) {
-                    // The lease ends before one that this relay has already granted.
-                    self.peer.as_debtor(DebtorSession::renew_now);
-                }
-                self.on_connected();
+        let borrower = &self.peer.borrower;
+        if borrower.establish(domain, self.root(), deadline) {
+            self.outcome = SessionOutcome::Established;
+            self.renewals.allow();
+            self.renewals.answer_pending();
+            if domain.withholds(self.peer.id) {
+                // The lease ends before one that this relay has already granted.
+                self.peer.as_debtor(DebtorSession::renew_now);
             }
-            Extended::Further if self.server.is_some() => self.context.lease_review.notify_one(),
-            Extended::Further => self.go_idle_if_unused(domain),
-            // The node has ended its leases itself, and the session still has to send its `Bye`.
-            Extended::TooLate if self.is_closing() => {}
-            // The local resources have already observed the lease as expired. End this session, or
-            // they would wait forever for a new one.
-            Extended::TooLate => Arc::clone(&self.peer).lapse(self),
+            return self.on_connected();
         }
-    }
 
-    fn is_closing(&self) -> bool {
-        let why_over = self.peer.lease().and_then(|lease| lease.why_over());
-        why_over == Some(LostReason::SessionEnded)
+        let is_relay = self.server.is_some();
+        match self.peer.as_debtor(|session| borrower.renew(session)) {
+            Some(Renewal::Extended) if is_relay => self.context.lease_review.notify_one(),
+            Some(Renewal::Extended) => self.go_idle_if_unused(domain),
+            Some(Renewal::TooLate) => Arc::clone(&self.peer).lapse(self),
+            Some(Renewal::Closing) | None => {}
+        }
     }
 
     /// Lets a client renew less often while it has no credit and no requests at this creditor.
@@ -223,19 +213,16 @@ impl ClientHandler {
 
     /// Handles the termination of the session. All credit borrowed through the session is lost.
     fn on_terminated(&mut self, domain: &Domain, why: &TerminationReason) {
-        let lost = if *why == TerminationReason::Expired {
+        if *why == TerminationReason::Expired {
             self.outcome = SessionOutcome::Expired;
-            LostReason::LeaseExpired
-        } else {
-            LostReason::SessionEnded
-        };
+        }
 
         // Stop extending the leases that depend on this session before its credit is given up.
         self.withhold_renewals();
         if let Some(proxy) = self.context.proxy() {
             proxy.on_session_end();
         }
-        domain.on_creditor_down(self.peer.id, lost);
+        self.peer.borrower.on_terminated(domain, why);
         tracing::debug!(
             target: LOG_TARGET,
             endpoint = self.endpoint,

@@ -1,0 +1,87 @@
+//! The lease of one session, and its effect on the borrower's domain.
+//!
+//! A method takes either the session or the domain, because a driver must not call the domain while
+//! it has locked the session.
+
+use std::sync::{Arc, OnceLock};
+
+use crate::error::LostReason;
+use crate::id::PeerId;
+use crate::runtime::{Domain, LeaseDeadline};
+use crate::session::{DebtorSession, TerminationReason};
+use crate::time::Time;
+use crate::view::RootId;
+
+/// The borrower's state of one [`DebtorSession`].
+#[derive(Clone, Debug)]
+pub struct BorrowerSession {
+    /// The creditor's ID in the domain.
+    pub peer: PeerId,
+    lease: OnceLock<Arc<LeaseDeadline>>,
+}
+
+/// The result of applying the answer to a renewal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "a driver must handle every result")]
+pub enum Renewal {
+    /// The lease has the session's deadline.
+    Extended,
+    /// The process has ended the lease itself, and the session still has to send its `Bye`.
+    Closing,
+    /// A resource has already seen the lease expire. The session must
+    /// [lapse](DebtorSession::lapse), or requests would wait forever for the next session.
+    TooLate,
+}
+
+impl BorrowerSession {
+    /// Creates the state of a session that has no lease yet.
+    #[must_use]
+    pub const fn new(peer: PeerId) -> Self {
+        let lease = OnceLock::new();
+        Self { peer, lease }
+    }
+
+    /// Returns the lease, which covers all credit that was borrowed over the session.
+    #[inline]
+    pub fn lease(&self) -> Option<&Arc<LeaseDeadline>> {
+        self.lease.get()
+    }
+
+    /// Applies the session's first lease, with which the domain claims and borrows at `root`. A
+    /// relay is no root. Returns `false` and does nothing if the session already has a lease.
+    pub fn establish(&self, domain: &Domain, root: Option<RootId>, deadline: Time) -> bool {
+        if self.lease().is_some() {
+            return false;
+        }
+
+        let first_lease = || Arc::new(LeaseDeadline::until(deadline));
+        let lease = Arc::clone(self.lease.get_or_init(first_lease));
+        domain.on_root_up(root.unwrap_or_default(), self.peer, lease);
+        true
+    }
+
+    /// Copies the session's current deadline to its lease.
+    pub fn renew(&self, session: &DebtorSession) -> Renewal {
+        if let (Some(lease), Some(deadline)) = (self.lease(), session.deadline()) {
+            // The deadline moves back when an ordinary lease replaces an idle lease.
+            lease.shorten(deadline);
+            if lease.extend(deadline) {
+                return Renewal::Extended;
+            }
+        }
+
+        match self.lease().and_then(|lease| lease.why_over()) {
+            Some(LostReason::SessionEnded) => Renewal::Closing,
+            _ => Renewal::TooLate,
+        }
+    }
+
+    /// Gives up all credit of the terminated session.
+    pub fn on_terminated(&self, domain: &Domain, why: &TerminationReason) {
+        let lost = match why {
+            TerminationReason::Expired => LostReason::LeaseExpired,
+            _ => LostReason::SessionEnded,
+        };
+        domain.on_creditor_down(self.peer, lost);
+    }
+}
