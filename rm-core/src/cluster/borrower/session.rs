@@ -3,6 +3,7 @@
 //! A method takes either the session or the domain, because a driver must not call the domain while
 //! it has locked the session.
 
+use core::time::Duration;
 use std::sync::{Arc, OnceLock};
 
 use crate::error::LostReason;
@@ -11,6 +12,11 @@ use crate::runtime::{Domain, LeaseDeadline};
 use crate::session::{DebtorSession, TerminationReason};
 use crate::time::Time;
 use crate::view::RootId;
+
+/// Delay before opening a new session after a lease has expired. The new session tells the server
+/// that the previous one was dropped, so the server lends its credit again. The delay gives a
+/// holder time to finish reacting to the loss, for example by killing a process.
+const PAUSE_AFTER_EXPIRY: Duration = Duration::from_millis(250);
 
 /// The borrower's state of one [`DebtorSession`].
 #[derive(Clone, Debug)]
@@ -83,5 +89,17 @@ impl BorrowerSession {
             _ => LostReason::SessionEnded,
         };
         domain.on_creditor_down(self.peer, lost);
+    }
+
+    /// Returns the earliest time for the session that follows this terminated one. That session
+    /// lets the creditor reclaim everything, including the loans that were claimed over this one.
+    pub fn next_session_at(&self, now: Time) -> Time {
+        match self.lease() {
+            Some(lease) if lease.why_over() == Some(LostReason::LeaseExpired) => {
+                let unused_from = lease.claims_valid_until().max(now);
+                unused_from.after(PAUSE_AFTER_EXPIRY)
+            }
+            Some(_) | None => now,
+        }
     }
 }

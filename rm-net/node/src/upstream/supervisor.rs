@@ -23,11 +23,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rm_core::access::Identity;
+use rm_core::cluster::borrower::BorrowerSession;
 use rm_core::id::{Boot, Incarnation, PeerId};
 use rm_core::runtime::Host as _;
 use rm_core::session::packet::Welcome;
 use rm_core::session::{DebtorConfig, DebtorSession, Session};
-use rm_core::time::Time;
 use rm_core::view::RootId;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -65,10 +65,6 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Maximum pause after a relay has refused a resumption. A load balancer may need many attempts to
 /// choose the session's relay again.
 const PAUSE_AFTER_REFUSAL: Duration = Duration::from_millis(250);
-/// Delay before opening a new session after a lease has expired. The new session tells the server
-/// that the previous one was dropped, so the server lends its credit again. The delay gives a
-/// holder time to finish reacting to the loss, for example by killing a process.
-const PAUSE_AFTER_EXPIRY: Duration = Duration::from_millis(250);
 
 /// The connection state of a client.
 #[derive(Clone, Debug)]
@@ -100,20 +96,10 @@ impl ClientPhase {
     }
 }
 
-/// The outcome of a session.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum SessionOutcome {
-    /// The session's lease expired.
-    Expired,
-    /// The session was established and ended for another reason.
-    Established,
-    /// The session ended before it obtained its first lease.
-    NeverEstablished,
-}
-
 /// The result of a session, or of an attempt to open one.
 struct SessionEnd {
-    outcome: SessionOutcome,
+    /// The session, if it has obtained a lease.
+    established: Option<BorrowerSession>,
     /// The server's refusal, if any.
     refusal: Option<ConnectError>,
 }
@@ -155,8 +141,6 @@ pub(crate) struct Supervisor {
     context: Arc<NodeContext>,
     endpoints: Vec<String>,
     phase: watch::Sender<ClientPhase>,
-    /// The time until which loans that were claimed over the last session may remain valid.
-    claims_valid_until: Time,
     /// The last session's creditor.
     creditor: Option<CreditorProcess>,
     /// For a relay, the server that lends the borrowed credit to the relay's clients and answers
@@ -192,7 +176,6 @@ impl Supervisor {
             context: Arc::clone(cluster.context()),
             endpoints,
             phase,
-            claims_valid_until: Time::ZERO,
             creditor: None,
             server: cluster.below(),
             renewals: RenewalHold::new(cluster.context()),
@@ -223,7 +206,7 @@ impl Supervisor {
         if let Some(RestoredSession { peer, welcome, .. }) = restored {
             let handler = ClientHandler::new(&mut self, &peer, &peer.name).restored(welcome);
             let end = self.run_session(&peer, None, handler, &mut backoff).await;
-            self.pause_after(end.outcome, &mut backoff).await;
+            self.pause_after(end.established, &mut backoff).await;
         }
 
         let mut is_first = self.member.is_none();
@@ -242,7 +225,7 @@ impl Supervisor {
             };
 
             // Each outage causes at most one warning, and starts with a short pause.
-            if end.outcome == SessionOutcome::NeverEstablished {
+            if end.established.is_none() {
                 unreachable_since.take_if(|since| self.warn_if_cut_off(*since));
                 if let Some(refusal) = end.refusal {
                     rotation.on_refusal(refusal);
@@ -258,7 +241,7 @@ impl Supervisor {
                 let refused = Some(refusal);
                 self.publish_phase(ClientPhase::Connecting { last, refused });
             }
-            self.pause_after(end.outcome, &mut backoff).await;
+            self.pause_after(end.established, &mut backoff).await;
         }
         self.finish().await;
     }
@@ -286,8 +269,10 @@ impl Supervisor {
             Ok(stream) => stream,
             Err(DialFailure { why, refusal }) => {
                 self.report_failure(why);
-                let outcome = SessionOutcome::NeverEstablished;
-                return Attempt::Ended(SessionEnd { outcome, refusal });
+                return Attempt::Ended(SessionEnd {
+                    established: None,
+                    refusal,
+                });
             }
         };
 
@@ -348,26 +333,24 @@ impl Supervisor {
     }
 
     /// Waits until the next session may be opened, or until the node is asked to stop.
-    async fn pause_after(&self, outcome: SessionOutcome, backoff: &mut Backoff) {
-        let pause = match outcome {
-            SessionOutcome::Expired => {
-                backoff.continue_after(PAUSE_AFTER_EXPIRY);
-                PAUSE_AFTER_EXPIRY
-            }
-            SessionOutcome::Established | SessionOutcome::NeverEstablished => backoff.next_pause(),
-        };
-
-        // A new session tells the server that the loans of the previous one are no longer in use.
+    async fn pause_after(&self, ended: Option<BorrowerSession>, backoff: &mut Backoff) {
         let paused = async {
-            // The runtime's clock may run faster than the lease clock.
-            while self.context.now() < self.claims_valid_until {
-                tokio::time::sleep(self.claims_valid_until.since(self.context.now())).await;
-            }
             if let Some(proxy) = self.context.proxy() {
                 // The next session would free the credit of the proxy's callers.
                 proxy.all_ended().await;
             }
-            tokio::time::sleep(pause).await;
+
+            let now = self.context.now();
+            let next_at = ended.map_or(now, |session| session.next_session_at(now));
+            if next_at == now {
+                return tokio::time::sleep(backoff.next_pause()).await;
+            }
+
+            // The runtime's clock may run faster than the lease clock.
+            backoff.continue_after(next_at.since(now));
+            while self.context.now() < next_at {
+                tokio::time::sleep(next_at.since(self.context.now())).await;
+            }
         };
         self.context.stopping.run_until_cancelled(paused).await;
     }
@@ -552,9 +535,6 @@ impl Supervisor {
             self.withdrawal.spawn(withdrawal);
         }
 
-        self.claims_valid_until = peer
-            .lease()
-            .map_or(Time::ZERO, |lease| lease.claims_valid_until());
         self.become_member(&handler);
 
         // A relay's next session would free the credit that its debtors may still be using.
@@ -562,7 +542,7 @@ impl Supervisor {
             // The member has left the cluster, so there is no longer a reason to suspend the
             // debtors' lease renewals.
             self.renewals.allow();
-        } else if handler.outcome != SessionOutcome::NeverEstablished {
+        } else if handler.is_established() {
             let departure = departure.unwrap_or_else(|| match self.member {
                 Some(_) => self.renewals.dismissed_debtors(),
                 None => self.renewals.dismiss_debtors(),
@@ -581,7 +561,7 @@ impl Supervisor {
         }
         self.creditor = handler.creditor;
         SessionEnd {
-            outcome: handler.outcome,
+            established: peer.lease().is_some().then(|| peer.borrower.clone()),
             refusal: handler.refused,
         }
     }

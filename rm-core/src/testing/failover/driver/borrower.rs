@@ -20,9 +20,6 @@ use crate::session::{
 use crate::time::Time;
 use crate::view::{RootId, View};
 
-/// Minimum delay before opening a new session after a lease expires. The delay gives operations
-/// that relied on a lost lock time to stop.
-const PAUSE_AFTER_EXPIRY: Duration = Duration::from_millis(250);
 /// Initial delay before reconnecting. The delay doubles after each consecutive failure, up to
 /// [`AGAIN_MAX`].
 const AGAIN: Duration = Duration::from_millis(50);
@@ -348,10 +345,9 @@ impl Borrowing {
                     check_reason(root, why)?;
                 }
                 upward.rules.on_terminated(&self.domain, &why);
-                let claimed = upward.rules.lease().map(|it| it.claims_valid_until());
-                let pause = self.pause(root).max(PAUSE_AFTER_EXPIRY);
-                let after = claimed.map_or(now, |until| until.max(now));
-                self.not_before.insert(root, after.after(pause));
+                let allowed_at = upward.rules.next_session_at(now);
+                let retry_at = now.after(self.pause(root));
+                self.not_before.insert(root, allowed_at.max(retry_at));
             }
             SessionEffect::JeopardyStarted { .. } => out.counts.jeopardies += 1,
             SessionEffect::ClaimsSaid { .. } => {}

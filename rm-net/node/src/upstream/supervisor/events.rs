@@ -18,10 +18,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::connectivity::{Connectivity, Outage};
-use super::{
-    ClientPhase, CreditorProcess, SessionOutcome, SupervisedMember, Supervisor, own_phase,
-    publish_phase,
-};
+use super::{ClientPhase, CreditorProcess, SupervisedMember, Supervisor, own_phase, publish_phase};
 use crate::context::NodeContext;
 use crate::error::ConnectError;
 use crate::peer::{Handler, Peer, ProtocolResult};
@@ -44,7 +41,6 @@ pub(super) struct ClientHandler {
     registration: Option<RootId>,
     /// The lock service that has accepted the session.
     service: ViewSource,
-    pub(super) outcome: SessionOutcome,
     /// The server's refusal, if any.
     pub(super) refused: Option<ConnectError>,
     /// The server's protocol violation, if any. It is reported as the cause of all later failures.
@@ -74,7 +70,6 @@ impl ClientHandler {
             lease: Duration::ZERO,
             registration: None,
             service: ViewSource::OwnService,
-            outcome: SessionOutcome::NeverEstablished,
             refused: None,
             violation: None,
             io_error: None,
@@ -96,7 +91,6 @@ impl ClientHandler {
 
         let borrower = &self.peer.borrower;
         if borrower.establish(domain, self.root(), deadline) {
-            self.outcome = SessionOutcome::Established;
             self.renewals.allow();
             self.renewals.answer_pending();
             if domain.withholds(self.peer.id) {
@@ -129,7 +123,6 @@ impl ClientHandler {
     pub(super) fn restored(mut self, welcome: Welcome) -> Self {
         let broken = Connectivity::Broken(Outage::begin());
         self.connectivity.send_replace(broken);
-        self.outcome = SessionOutcome::Established;
         self.lease = welcome.lease;
         self.creditor = Some(CreditorProcess {
             name: welcome.name,
@@ -213,10 +206,6 @@ impl ClientHandler {
 
     /// Handles the termination of the session. All credit borrowed through the session is lost.
     fn on_terminated(&mut self, domain: &Domain, why: &TerminationReason) {
-        if *why == TerminationReason::Expired {
-            self.outcome = SessionOutcome::Expired;
-        }
-
         // Stop extending the leases that depend on this session before its credit is given up.
         self.withhold_renewals();
         if let Some(proxy) = self.context.proxy() {
@@ -244,7 +233,7 @@ impl ClientHandler {
     /// Stops renewing the leases of a relay's clients if they may hold credit from this session.
     /// With a view, the domain limits only the leases of the affected clients.
     fn withhold_renewals(&self) {
-        if self.outcome != SessionOutcome::NeverEstablished && self.member.is_none() {
+        if self.is_established() && self.member.is_none() {
             self.renewals.withhold();
         }
     }
@@ -288,6 +277,11 @@ impl ClientHandler {
         known.cloned().unwrap_or_else(|| why.to_string())
     }
 
+    /// Returns `true` if the session has obtained a lease, which may have ended since.
+    pub(super) fn is_established(&self) -> bool {
+        self.peer.lease().is_some()
+    }
+
     fn root(&self) -> Option<RootId> {
         self.member.as_ref().map(|member| member.root)
     }
@@ -306,7 +300,7 @@ impl ClientHandler {
     /// Handles a received view. If it arrives on the initial session before anything is borrowed,
     /// it identifies the server as a cluster member.
     fn on_view(&mut self, view: Arc<View>) {
-        let is_first = self.member.is_none() && self.outcome == SessionOutcome::NeverEstablished;
+        let is_first = self.member.is_none() && !self.is_established();
         if is_first
             && let Some(root) = self.registration
             && view.has(root)
@@ -325,8 +319,7 @@ impl ClientHandler {
 
         // A member of another cluster can have the expected registration number, and then accepts
         // the session. Its view arrives before its first lease, grant or report.
-        let is_new =
-            self.registration.is_some() && self.outcome == SessionOutcome::NeverEstablished;
+        let is_new = self.registration.is_some() && !self.is_established();
         if service == ViewSource::OtherService && is_new {
             self.service = service;
             self.peer.bye("this is another lock service", |_| {});
