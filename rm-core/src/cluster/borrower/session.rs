@@ -82,6 +82,16 @@ impl BorrowerSession {
         }
     }
 
+    /// Prepares to end a session that cannot continue. Returns `false` while a lock is held, because
+    /// the end would let the creditor reclaim the lock's credit.
+    pub fn try_abandon(&self, domain: &Domain) -> bool {
+        if domain.is_held_over(self.peer) {
+            return false;
+        }
+        domain.return_values();
+        true
+    }
+
     /// Gives up all credit of the terminated session.
     pub fn on_terminated(&self, domain: &Domain, why: &TerminationReason) {
         let lost = match why {

@@ -23,7 +23,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rm_core::access::Identity;
-use rm_core::cluster::borrower::BorrowerSession;
+use rm_core::cluster::borrower::{BorrowerSession, Connectivity};
 use rm_core::id::{Boot, Incarnation, PeerId};
 use rm_core::runtime::Host as _;
 use rm_core::session::packet::Welcome;
@@ -32,7 +32,6 @@ use rm_core::view::RootId;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use self::connectivity::Connectivity;
 use self::events::ClientHandler;
 use self::rotation::EndpointRotation;
 use crate::context::NodeContext;
@@ -46,7 +45,6 @@ use crate::transport::{Stream, Transport};
 use crate::upstream::cluster_sessions::{ClusterSessions, Purpose};
 use crate::upstream::renewal_hold::RenewalHold;
 
-mod connectivity;
 mod ending;
 mod events;
 mod liveness;

@@ -9,7 +9,7 @@ use super::super::fake_host::DriftingHost;
 use super::super::network::{ConnectionId, Side};
 use super::super::plan::LEASE;
 use super::{Fault, Line, Outbox, PacketHeader, Windows};
-use crate::cluster::borrower::{BorrowerSession, Renewal};
+use crate::cluster::borrower::{BorrowerSession, Connectivity, Renewal};
 use crate::id::{Incarnation, PeerId};
 use crate::runtime::{Domain, Host as _, Prefetch};
 use crate::session::packet::Packet;
@@ -18,7 +18,7 @@ use crate::session::{
     Ticket,
 };
 use crate::time::Time;
-use crate::view::{RootId, View};
+use crate::view::{Member, RootId, View};
 
 /// Initial delay before reconnecting. The delay doubles after each consecutive failure, up to
 /// [`AGAIN_MAX`].
@@ -33,10 +33,7 @@ struct Upward {
     rules: BorrowerSession,
     session: DebtorSession,
     line: Option<Line>,
-    /// When to reconnect.
-    connect_at: Time,
-    /// Whether the member has accepted the session on the current connection.
-    is_welcome: bool,
+    connectivity: Connectivity,
 }
 
 /// The debtor side of a process, from its start until it dies.
@@ -53,7 +50,7 @@ pub(in crate::testing::failover) struct Borrowing {
     windows: Windows,
     /// Number of sessions opened so far with each member.
     numbers: BTreeMap<RootId, u64>,
-    /// The earliest time for the next session with each member.
+    /// The earliest time for the next connection to each member.
     not_before: BTreeMap<RootId, Time>,
     /// The current reconnection backoff for each member.
     pauses: BTreeMap<RootId, Duration>,
@@ -138,11 +135,9 @@ impl Borrowing {
         let Some(root) = self.whose(id) else {
             return Ok(());
         };
-        let mut fx = SessionEffects::new();
-        if let Some(upward) = self.upward.get_mut(&root) {
-            upward.session.on_packet(now, packet.body, &mut fx);
-        }
-        self.work_off(now, root, fx, out)
+        self.input(root, out, |session, fx| {
+            session.on_packet(now, packet.body, fx)
+        })
     }
 
     /// Handles a broken connection.
@@ -155,15 +150,7 @@ impl Borrowing {
         let Some(root) = self.whose(id) else {
             return Ok(());
         };
-        let mut fx = SessionEffects::new();
-        let pause = self.pause(root);
-        if let Some(upward) = self.upward.get_mut(&root) {
-            upward.line = None;
-            upward.is_welcome = false;
-            upward.connect_at = now.after(pause);
-            upward.session.on_disconnect(now, &mut fx);
-        }
-        self.work_off(now, root, fx, out)
+        self.input(root, out, |session, fx| session.on_disconnect(now, fx))
     }
 
     /// Returns the member at the other end of a connection.
@@ -181,56 +168,45 @@ impl Borrowing {
     ) -> Result<(), Fault> {
         let roots: Vec<_> = self.upward.keys().copied().collect();
         for root in roots {
-            let mut fx = SessionEffects::new();
-            if let Some(upward) = self.upward.get_mut(&root)
-                && upward.session.next_tick().is_some_and(|at| at <= now)
+            self.input(root, out, |session, fx| session.on_tick(now, fx))?;
+
+            let upward = &self.upward[&root];
+            if upward.session.termination_reason().is_none()
+                && upward.connectivity.should_abandon(now, false, false)
+                && upward.rules.try_abandon(&self.domain)
             {
-                upward.session.on_tick(now, &mut fx);
+                self.input(root, out, |session, fx| session.bye(now, "abandoned", fx))?;
             }
-            self.work_off(now, root, fx, out)?;
-            self.end_useless(now, root, out)?;
         }
         self.domain.on_deadline(now);
         self.hand_over(now, out)?;
         self.connect(now, out)
     }
 
-    /// Ends a session that cannot be resumed, once no held lock depends on it.
-    fn end_useless(&mut self, now: Time, root: RootId, out: &mut Outbox) -> Result<(), Fault> {
-        let Some(upward) = self.upward.get_mut(&root) else {
-            return Ok(());
-        };
-        let is_useless = upward.rules.lease().is_some() && !upward.session.can_resume();
-        let mut fx = SessionEffects::new();
-        if is_useless && !self.domain.is_held_over(upward.rules.peer) {
-            upward
-                .session
-                .bye(now, "the session cannot continue", &mut fx);
-        }
-        self.work_off(now, root, fx, out)
-    }
-
     /// Opens a session with each member that lacks one, and reconnects disconnected sessions.
     fn connect(&mut self, now: Time, out: &mut Outbox) -> Result<(), Fault> {
-        let Some(view) = self.domain.view() else {
-            return Ok(());
-        };
-        for member in view.members() {
-            let root = member.id();
-            if let Some(upward) = self.upward.get_mut(&root) {
-                let waits = upward.line.is_none() && upward.session.can_resume();
-                if waits && now >= upward.connect_at {
-                    let mut fx = SessionEffects::new();
-                    upward.session.reconnect(now, &mut fx);
-                    upward.line = Some(Line::new(Side::Debtor, out.connect(root)));
-                    out.counts.reconnections += 1;
-                    self.work_off(now, root, fx, out)?;
-                }
-            } else if self.not_before.get(&root).is_none_or(|&at| now >= at) {
+        for (root, _) in self.dials().into_iter().filter(|&(_, at)| at <= now) {
+            let Some(upward) = self.upward.get_mut(&root) else {
                 self.open(now, root, out);
-            }
+                continue;
+            };
+            upward.connectivity.on_dialed();
+            upward.line = Some(Line::new(Side::Debtor, out.connect(root)));
+            out.counts.reconnections += 1;
+            self.input(root, out, |session, fx| session.reconnect(now, fx))?;
         }
         Ok(())
+    }
+
+    /// Returns each member that needs a connection, with the time of the next attempt.
+    fn dials(&self) -> Vec<(RootId, Time)> {
+        let view = self.domain.view();
+        let roots = view.iter().flat_map(|view| view.members()).map(Member::id);
+        let is_broken = |upward: &Upward| matches!(upward.connectivity, Connectivity::Broken(_));
+        roots
+            .filter(|root| self.upward.get(root).is_none_or(is_broken))
+            .map(|root| (root, *self.not_before.get(&root).unwrap_or(&Time::ZERO)))
+            .collect()
     }
 
     fn open(&mut self, now: Time, root: RootId, out: &mut Outbox) {
@@ -266,29 +242,33 @@ impl Borrowing {
             rules: BorrowerSession::new(PeerId(self.peers)),
             session,
             line: Some(Line::new(Side::Debtor, out.connect(root))),
-            connect_at: now,
-            is_welcome: false,
+            connectivity: Connectivity::Connected,
         };
         out.counts.sessions += 1;
         self.upward.insert(root, upward);
     }
 
-    /// Returns the delay before the next connection attempt, and doubles the backoff.
-    fn pause(&mut self, root: RootId) -> Duration {
-        let next = self.pauses.entry(root).or_insert(AGAIN);
-        let pause = *next;
-        *next = (pause * 2).min(AGAIN_MAX);
-        pause
+    /// Schedules the next connection to `root`, no earlier than `allowed_at`.
+    fn back_off(&mut self, now: Time, root: RootId, allowed_at: Time) {
+        let pause = self.pauses.entry(root).or_insert(AGAIN);
+        let retry_at = now.after(*pause).max(allowed_at);
+        *pause = (*pause * 2).min(AGAIN_MAX);
+        self.not_before.insert(root, retry_at);
     }
 
-    /// Processes the events that a session has emitted, and any further events that they cause.
-    fn work_off(
+    /// Passes an input to the session with `root`, and processes all effects that follow from it.
+    fn input(
         &mut self,
-        now: Time,
         root: RootId,
-        mut fx: SessionEffects,
         out: &mut Outbox,
+        input: impl FnOnce(&mut DebtorSession, &mut SessionEffects),
     ) -> Result<(), Fault> {
+        let now = self.fake_host.now();
+        let mut fx = SessionEffects::new();
+        if let Some(upward) = self.upward.get_mut(&root) {
+            input(&mut upward.session, &mut fx);
+        }
+
         while !fx.is_empty() {
             let effects: Vec<_> = fx.drain().collect();
             for effect in effects {
@@ -310,6 +290,7 @@ impl Borrowing {
         let Some(upward) = self.upward.get_mut(&root) else {
             return Ok(());
         };
+        upward.connectivity.on_effect(now, &effect);
         match effect {
             SessionEffect::Deliver(item) => {
                 out.on_answer(&item);
@@ -318,7 +299,6 @@ impl Borrowing {
                 return delivered.map_err(|violation| Fault(format!("{root} {violation}")));
             }
             SessionEffect::Established(_) | SessionEffect::Resumed => {
-                upward.is_welcome = true;
                 self.pauses.remove(&root);
             }
             SessionEffect::Extended { deadline } => {
@@ -329,14 +309,10 @@ impl Borrowing {
             }
             SessionEffect::Disconnected(why) => {
                 check_reason(root, &why)?;
-                upward.is_welcome = false;
                 if let Some(line) = upward.line.take() {
                     line.close(out);
-                    let pause = self.pause(root);
-                    if let Some(upward) = self.upward.get_mut(&root) {
-                        upward.connect_at = now.after(pause);
-                    }
                 }
+                self.back_off(now, root, now);
             }
             SessionEffect::Ended(why) => check_reason(root, &why)?,
             SessionEffect::Void(why) => {
@@ -346,8 +322,7 @@ impl Borrowing {
                 }
                 upward.rules.on_terminated(&self.domain, &why);
                 let allowed_at = upward.rules.next_session_at(now);
-                let retry_at = now.after(self.pause(root));
-                self.not_before.insert(root, allowed_at.max(retry_at));
+                self.back_off(now, root, allowed_at);
             }
             SessionEffect::JeopardyStarted { .. } => out.counts.jeopardies += 1,
             SessionEffect::ClaimsSaid { .. } => {}
@@ -370,13 +345,11 @@ impl Borrowing {
             let Some((&root, upward)) = found else {
                 continue;
             };
-            let mut fx = SessionEffects::new();
             if let Err(full) = upward.session.push(item) {
                 out.counts.overruns += 1;
                 let why = EndReason::Overrun(full);
-                upward.session.abandon(now, why, &mut fx);
+                self.input(root, out, |session, fx| session.abandon(now, why, fx))?;
             }
-            self.work_off(now, root, fx, out)?;
         }
         for (peer, epoch) in self.fake_host.take_claimed() {
             if let Some(upward) = self.upward.values_mut().find(|one| one.rules.peer == peer) {
@@ -404,7 +377,6 @@ impl Borrowing {
             if !upward.session.is_connected() {
                 line.close(out);
                 upward.line = None;
-                upward.is_welcome = false;
             }
             upward.session.termination_reason().is_none()
         });
@@ -413,28 +385,18 @@ impl Borrowing {
     /// Returns `true` if the borrower has an open session with every member. Until it does, the
     /// borrower queries other nodes for the view.
     pub(in crate::testing::failover) fn is_settled(&self) -> bool {
-        let is_well = |upward: &Upward| upward.is_welcome && upward.session.is_open();
+        let is_well = |upward: &Upward| {
+            upward.connectivity == Connectivity::Connected && upward.session.welcome().is_some()
+        };
         !self.upward.is_empty() && self.upward.values().all(is_well)
     }
 
     pub(in crate::testing::failover) fn next_tick(&self) -> Time {
-        let mut next = self.domain.next_deadline().unwrap_or(Time::MAX);
-        for upward in self.upward.values() {
-            next = next.min(upward.session.next_tick().unwrap_or(Time::MAX));
-            if upward.line.is_none() && upward.session.can_resume() {
-                next = next.min(upward.connect_at);
-            }
-        }
-        if let Some(view) = self.domain.view() {
-            for member in view.members() {
-                let root = member.id();
-                if !self.upward.contains_key(&root) {
-                    let at = self.not_before.get(&root);
-                    next = next.min(at.copied().unwrap_or(Time::ZERO));
-                }
-            }
-        }
-        next
+        let sessions = self.upward.values();
+        let ticks = sessions.filter_map(|upward| upward.session.next_tick());
+        let dials = self.dials().into_iter().map(|(_, at)| at);
+        let all = ticks.chain(dials).chain(self.domain.next_deadline());
+        all.min().unwrap_or(Time::MAX)
     }
 
     /// Gracefully closes the session with each server.
@@ -442,11 +404,7 @@ impl Borrowing {
         let now = self.fake_host.now();
         let roots: Vec<_> = self.upward.keys().copied().collect();
         for root in roots {
-            let mut fx = SessionEffects::new();
-            if let Some(upward) = self.upward.get_mut(&root) {
-                upward.session.bye(now, "the process is stopping", &mut fx);
-            }
-            self.work_off(now, root, fx, out)?;
+            self.input(root, out, |session, fx| session.bye(now, "stopping", fx))?;
         }
         self.transmit(now, out);
         Ok(())

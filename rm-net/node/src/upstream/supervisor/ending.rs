@@ -2,20 +2,18 @@
 
 use std::time::{Duration, Instant};
 
+use rm_core::cluster::borrower::Connectivity;
+use rm_core::runtime::Host as _;
 use rm_core::session::SessionEffect;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::Supervisor;
-use super::connectivity::Connectivity;
 use crate::peer::Peer;
 use crate::upstream::renewal_hold::DismissedDebtors;
 
 /// How often to check whether locks are still held while a session cannot continue.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How long a server may be unreachable before it is abandoned, provided that other endpoints exist
-/// and no lock is held.
-const UNREACHABLE_MAX: Duration = Duration::from_secs(1);
 /// How long a stopping client with a broken connection waits to reconnect, if the server has not
 /// received all locally written values.
 const FINAL_RECONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -63,11 +61,7 @@ impl Supervisor {
                 continue;
             }
 
-            // Ending the session lets the creditor reclaim its credit, so holders must stop first.
-            let is_held = || {
-                let domain = self.context.domain();
-                domain.is_some_and(|domain| domain.is_held_over(peer.id))
-            };
+            let try_abandon = |domain| peer.borrower.try_abandon(&domain);
             if let Some(since) = closing_since {
                 self.context.leaving.cancel();
                 if since.elapsed() < FINAL_RECONNECT_TIMEOUT
@@ -78,8 +72,7 @@ impl Supervisor {
                 self.return_values();
                 self.context.node_state.end_leases();
                 self.end(peer, "the client is done");
-            } else if !is_held() {
-                self.return_values();
+            } else if self.context.domain().is_none_or(try_abandon) {
                 self.end(peer, "the session cannot continue, and no lock was held");
             }
         }
@@ -106,16 +99,14 @@ impl Supervisor {
         // In a cluster with several members, the other endpoints lead to different members and are
         // not alternatives.
         let has_alternative = self.endpoints.len() > 1 && !(is_member && self.cluster.has_many());
-        let is_long = connectivity.broken_for() >= Some(UNREACHABLE_MAX);
-        // A relay first tries for a while, because giving up empties the caches of all its debtors.
-        let is_refused = connectivity.was_refused() && (self.server.is_none() || is_long);
-        connectivity == Connectivity::Over || is_refused || (has_alternative && is_long)
+        let is_relay = self.server.is_some();
+        connectivity.should_abandon(self.context.now(), is_relay, has_alternative)
     }
 
     /// Returns `true` if the connection is broken and disconnecting now would lose locally written
     /// values.
     fn has_undelivered_values(&self, peer: &Peer, connectivity: Connectivity) -> bool {
-        connectivity.broken_for().is_some() && {
+        connectivity.outage().is_some() && {
             self.return_values();
             peer.has_unacknowledged()
         }

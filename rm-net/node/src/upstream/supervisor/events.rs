@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rm_core::cluster::Route;
-use rm_core::cluster::borrower::Renewal;
+use rm_core::cluster::borrower::{Connectivity, Renewal};
 use rm_core::id::{NodeId, ResourceKey};
 use rm_core::runtime::{Domain, Host as _};
 use rm_core::session::packet::{Body, Packet, SemaphoreNotice, Welcome};
@@ -17,7 +17,6 @@ use rm_core::view::{RootId, View};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::connectivity::{Connectivity, Outage};
 use super::{ClientPhase, CreditorProcess, SupervisedMember, Supervisor, own_phase, publish_phase};
 use crate::context::NodeContext;
 use crate::error::ConnectError;
@@ -121,7 +120,7 @@ impl ClientHandler {
 
     /// Makes this the handler of a restored session, which is established but has no connection.
     pub(super) fn restored(mut self, welcome: Welcome) -> Self {
-        let broken = Connectivity::Broken(Outage::begin());
+        let broken = Connectivity::broken(self.context.now());
         self.connectivity.send_replace(broken);
         self.lease = welcome.lease;
         self.creditor = Some(CreditorProcess {
@@ -436,14 +435,14 @@ impl Handler for ClientHandler {
         Ok(())
     }
 
-    fn on_effects(&mut self, _: Time, fx: &mut SessionEffects) -> ProtocolResult {
+    fn on_effects(&mut self, now: Time, fx: &mut SessionEffects) -> ProtocolResult {
         let context = Arc::clone(&self.context);
         let _batch = context.gather();
         let domain = context.domain();
         let mut result = Ok(());
         for effect in fx.drain() {
             self.connectivity
-                .send_if_modified(|state| state.on_effect(&effect));
+                .send_if_modified(|state| state.on_effect(now, &effect));
 
             if let SessionEffect::Void(
                 TerminationReason::Unanswered | TerminationReason::Ended(_),

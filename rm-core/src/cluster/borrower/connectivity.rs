@@ -1,13 +1,18 @@
 //! The connection state of a session: connected, broken, resuming or ended.
 
-use std::time::Duration;
+use core::time::Duration;
 
-use rm_core::session::SessionEffect;
-use tokio::time::Instant;
+use crate::session::SessionEffect;
+use crate::time::Time;
+
+/// How long a server may be unreachable before it is abandoned, provided that other endpoints exist
+/// and no lock is held.
+const UNREACHABLE_MAX: Duration = Duration::from_secs(1);
 
 /// The connection state of one session with a creditor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Connectivity {
+#[expect(clippy::exhaustive_enums, reason = "a driver must handle every state")]
+pub enum Connectivity {
     /// The session has a connection, or is waiting for its first `Welcome` packet.
     Connected,
     /// The session has no connection.
@@ -20,41 +25,50 @@ pub(super) enum Connectivity {
 
 /// A period in which a session has no working connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Outage {
-    since: Instant,
+pub struct Outage {
+    since: Time,
     /// Whether a relay has answered that it does not know the session.
     was_refused: bool,
 }
 
-impl Outage {
-    pub(super) fn begin() -> Self {
-        Self {
-            since: Instant::now(),
-            was_refused: false,
-        }
-    }
-}
-
 impl Connectivity {
-    /// Returns how long the session has been disconnected, or `None` if it is connected or cannot
-    /// be resumed.
-    pub(super) fn broken_for(self) -> Option<Duration> {
-        self.outage().map(|outage| outage.since.elapsed())
+    /// Returns the state of a session that has had no connection `since` then.
+    #[must_use]
+    pub const fn broken(since: Time) -> Self {
+        let was_refused = false;
+        Self::Broken(Outage { since, was_refused })
+    }
+
+    /// Returns `true` if the session should end as soon as no lock is held. `has_alternative` is
+    /// whether another endpoint may lend the same resources.
+    #[must_use]
+    pub fn should_abandon(self, now: Time, is_relay: bool, has_alternative: bool) -> bool {
+        let Some(outage) = self.outage() else {
+            return self == Self::Over;
+        };
+        let is_long = now.since(outage.since) >= UNREACHABLE_MAX;
+
+        // A relay first tries for a while, because giving up empties the caches of all its debtors.
+        let is_refused = outage.was_refused && (!is_relay || is_long);
+        is_refused || (has_alternative && is_long)
     }
 
     /// Returns `true` if a relay has refused to resume the session during the current outage.
-    pub(super) fn was_refused(self) -> bool {
+    #[must_use]
+    pub fn was_refused(self) -> bool {
         self.outage().is_some_and(|outage| outage.was_refused)
     }
 
     /// Records that a relay does not know the session.
-    pub(super) const fn on_refused(&mut self) {
+    pub const fn on_refused(&mut self) {
         if let Self::Resuming(outage) = self {
             outage.was_refused = true;
         }
     }
 
-    const fn outage(self) -> Option<Outage> {
+    /// Returns the current outage, or `None` if the session is connected or cannot be resumed.
+    #[must_use]
+    pub const fn outage(self) -> Option<Outage> {
         match self {
             Self::Broken(outage) | Self::Resuming(outage) => Some(outage),
             Self::Connected | Self::Over => None,
@@ -63,11 +77,9 @@ impl Connectivity {
 
     /// Updates the state from a session effect. Returns `true` if the effect concerns the
     /// connection.
-    pub(super) fn on_effect(&mut self, effect: &SessionEffect) -> bool {
+    pub fn on_effect(&mut self, now: Time, effect: &SessionEffect) -> bool {
         *self = match effect {
-            SessionEffect::Disconnected(_) => {
-                Self::Broken(self.outage().unwrap_or_else(Outage::begin))
-            }
+            SessionEffect::Disconnected(_) => self.outage().map_or(Self::broken(now), Self::Broken),
             SessionEffect::Resumed => Self::Connected,
             SessionEffect::Ended(_) | SessionEffect::Void(_) => Self::Over,
             SessionEffect::ClaimsSaid { .. }
@@ -83,7 +95,7 @@ impl Connectivity {
     }
 
     /// Records that a new connection was made. Returns `true` if the session needs it.
-    pub(super) const fn on_dialed(&mut self) -> bool {
+    pub const fn on_dialed(&mut self) -> bool {
         let Self::Broken(outage) = *self else {
             return false;
         };
