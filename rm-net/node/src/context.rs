@@ -29,7 +29,7 @@ pub(crate) mod warning_kind;
 mod warnings;
 
 use std::cell::RefCell;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
@@ -90,8 +90,6 @@ pub(crate) struct NodeContext {
     pub(crate) ticket: Ticket,
     pub(crate) node_state: Arc<SharedNodeState>,
     pub(crate) peers: PeerTable,
-    /// The number of the last session that this node has opened with any creditor.
-    pub(crate) last_session: AtomicU64,
     /// The options of a client. Relays and cluster members have none.
     pub(crate) client: OnceLock<ClientOptions>,
     /// The proxy of a relay's predecessor, until this relay starts its own.
@@ -191,7 +189,6 @@ impl NodeContext {
             ticket,
             node_state: Arc::default(),
             peers: PeerTable::default(),
-            last_session: AtomicU64::new(0),
             client: OnceLock::new(),
             former_proxy: Mutex::default(),
             first_loans: OnceLock::new(),

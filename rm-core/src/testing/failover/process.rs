@@ -120,9 +120,11 @@ impl<T: ResourceType> Process<T> {
         let handles = keys.iter().map(|key| domain.resource(key));
         let handles = handles.collect::<Result<_, _>>().unwrap_or_default();
         let mut borrower = Borrowing::new(&self.name, incarnation, domain, fake_host, plan.windows);
-        if plan.has_short_lived_clients && self.index >= plan.members {
+        borrower.is_client = self.index >= plan.members;
+        if plan.has_short_lived_clients && borrower.is_client {
             let level = (plan.ask)(&mut Random::new(boot.0));
-            borrower.prefetch = Some(Prefetch::new::<T>(keys[0].clone(), &level));
+            let prefetch = Prefetch::new::<T>(keys[0].clone(), &level);
+            borrower.rules.prefetch(vec![prefetch], true);
         }
         let only_lends =
             plan.kind == Kind::Heirs && matches!(seat, Some(RegistrationSource::Coordinated(_)));

@@ -14,11 +14,11 @@ use std::time::Duration;
 use rm_core::id::ResourceKey;
 use rm_core::resource::ResourceType;
 use rm_core::runtime::Prefetch;
+use rm_rwlock::all::LOCKS_MAX;
 use rm_rwlock::{RwCredit, RwLockType};
 
 use super::Client;
 use crate::address::mask_password;
-use crate::context::client_options::Prefetches;
 use crate::context::types::TypeList;
 use crate::error::ConnectError;
 use crate::sys::executor::Threads;
@@ -103,7 +103,8 @@ pub struct ClientBuilder {
     exit_proof: Option<ExitProof>,
     state_file: Option<PathBuf>,
     reads_on_runtime: bool,
-    prefetches: Prefetches,
+    prefetches: Vec<Prefetch>,
+    uses_only_prefetches: bool,
     startup: ClientStartup,
     /// Whether the library returns the client's idle credit when the process exits.
     has_exit_handler: bool,
@@ -133,7 +134,8 @@ impl ClientBuilder {
             exit_proof: Some(ExitProof::OwnProcess),
             state_file: None,
             reads_on_runtime: false,
-            prefetches: Prefetches::new(),
+            prefetches: Vec::new(),
+            uses_only_prefetches: false,
             startup: ClientStartup::Connected,
             has_exit_handler: true,
         }
@@ -148,7 +150,7 @@ impl ClientBuilder {
     }
 
     pub(crate) const fn only_prefetched(mut self) -> Self {
-        self.prefetches.are_complete = true;
+        self.uses_only_prefetches = true;
         self
     }
 
@@ -377,8 +379,10 @@ impl ClientBuilder {
     #[must_use]
     pub fn prefetch<T: ResourceType>(mut self, name: impl AsRef<[u8]>, level: &T::Level) -> Self {
         let key = ResourceKey::new(name.as_ref());
-        if let Ok(key) = key {
-            self.prefetches.add(Prefetch::new::<T>(key, level));
+        if let Ok(key) = key
+            && self.prefetches.len() < LOCKS_MAX
+        {
+            self.prefetches.push(Prefetch::new::<T>(key, level));
         }
         self
     }

@@ -1,7 +1,6 @@
 //! The return of a node's idle credit on request.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use rm_core::id::PeerId;
@@ -37,8 +36,7 @@ impl NodeContext {
     /// A session that ends discards its queue. The creditor then keeps the loans until the next
     /// session has sent its claims.
     fn has_all_sessions(&self) -> bool {
-        // Relaxed: a session is numbered long before it borrows.
-        let has_never_connected = self.last_session.load(Ordering::Relaxed) == 0;
+        let has_never_connected = self.node_state.borrower.last_number() == 0;
         let is_claiming = self.domain().is_some_and(|domain| domain.is_claiming());
         has_never_connected || (self.has_session() && !is_claiming)
     }

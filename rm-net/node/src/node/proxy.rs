@@ -92,7 +92,7 @@ fn restore<R>(
     let (context, domain) = (&client.sessions("proxy").context, client.domain());
     let mut handover = saved.handover;
     let last_session = handover.last_session;
-    context.last_session.store(last_session, Ordering::Relaxed);
+    context.node_state.borrower.continue_after(last_session);
     let session = restore_creditor(context, domain, handover.creditors.pop()?).ok()?;
 
     // Until the holds are restored, their credit is cached, and a recall would return it.

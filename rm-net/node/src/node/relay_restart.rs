@@ -9,7 +9,6 @@
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rm_core::id::{Incarnation, NodeId, TypeId};
@@ -171,7 +170,7 @@ fn save(domain: &Domain, cluster: &ClusterSessions, peers: &[Arc<Peer>]) -> Opti
     Some(Handover {
         endpoints: cluster.endpoints().to_vec(),
         view: domain.view(),
-        last_session: context.last_session.load(Ordering::Relaxed),
+        last_session: context.node_state.borrower.last_number(),
         creditors,
         debtors,
         domain: resources,
@@ -211,9 +210,8 @@ pub(super) fn restore(
     cluster: &ClusterSessions,
 ) -> Result<Vec<RestoredSession>, RestoreError> {
     let context = &server.context;
-    context
-        .last_session
-        .store(handover.last_session, Ordering::Relaxed);
+    let borrower = &context.node_state.borrower;
+    borrower.continue_after(handover.last_session);
     if let Some(view) = handover.view {
         cluster.adopt(&view);
         cluster.accept_view(view);

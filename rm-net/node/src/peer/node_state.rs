@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering}
 use std::sync::{Arc, OnceLock, RwLock};
 
 use rm_core::access::Identity;
+use rm_core::cluster::borrower::Borrower;
 use rm_core::id::Stamp;
 use rm_core::runtime::{Domain, WeakDomain};
 use rm_core::session::packet::{Body, Packet};
@@ -23,6 +24,7 @@ use crate::sys::clock::{read_lease_clock, stamp_now};
 /// The state of a node, shared by all of its sessions.
 pub(crate) struct SharedNodeState {
     pub(crate) domain: OnceLock<WeakDomain>,
+    pub(crate) borrower: Borrower,
     /// Whether this node is a client that may read on the application's runtime. All accesses are
     /// relaxed, because the flag is set before the first session starts.
     pub(crate) reads_directly: AtomicBool,
@@ -52,6 +54,7 @@ impl Default for SharedNodeState {
     fn default() -> Self {
         Self {
             domain: OnceLock::new(),
+            borrower: Borrower::default(),
             reads_directly: AtomicBool::new(false),
             serves_callers: AtomicBool::new(false),
             epoch: AtomicU32::new(0),

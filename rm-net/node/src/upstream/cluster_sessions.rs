@@ -15,7 +15,7 @@
 //! Sessions with members that have left the view are dropped without a `Bye`, because nothing
 //! depends on them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
@@ -370,8 +370,7 @@ impl ClusterSessions {
         let mut views = self.newest.subscribe();
         views.mark_changed();
         let mut backoff = Backoff::new(ASK_AFTER_MIN, ASK_AFTER_MAX);
-        let mut is_first_view = true;
-        let mut deferred = BTreeSet::new();
+        let mut deferred = Vec::new();
         loop {
             // Views normally arrive over a session. Without one, only the endpoints can reveal that
             // the members have been replaced.
@@ -394,10 +393,7 @@ impl ClusterSessions {
             while tasks.try_join_next().is_some() {}
             let view = views.borrow_and_update().clone();
             if let Some(view) = view {
-                deferred = match std::mem::take(&mut is_first_view) {
-                    true => self.defer_sessions(&view),
-                    false => BTreeSet::new(),
-                };
+                deferred = self.defer_sessions(&view);
                 self.adopt(&view);
                 self.connect(&view, &deferred, tasks);
                 self.stay_until_settled();
@@ -448,12 +444,7 @@ impl ClusterSessions {
 
     /// Ends the sessions with members that have left, and starts sessions with the new members that
     /// are not `deferred`.
-    fn connect(
-        self: &Arc<Self>,
-        view: &View,
-        deferred: &BTreeSet<RootId>,
-        tasks: &mut TaskSet<()>,
-    ) {
+    fn connect(self: &Arc<Self>, view: &View, deferred: &[RootId], tasks: &mut TaskSet<()>) {
         self.end_sessions_outside(view);
 
         let mut members = self.members.lock().unpoisoned();

@@ -19,7 +19,6 @@
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rm_core::access::Identity;
@@ -433,12 +432,12 @@ impl Supervisor {
     /// Creates the `Peer` for the next session, using the endpoint as its name.
     fn next_peer(&self, endpoint: &str) -> Arc<Peer> {
         let context = &self.context;
+        let borrower = &context.node_state.borrower;
         let config = DebtorConfig {
             name: context.name.clone().into_bytes(),
             boot: context.incarnation.boot,
             ticket: context.ticket,
-            // Relaxed: the numbers only have to increase.
-            session: context.last_session.fetch_add(1, Ordering::Relaxed) + 1,
+            session: borrower.next_number(),
             reg: self.member.as_ref().map_or(0, |member| member.root.reg),
             capitals: context
                 .domain()
@@ -447,17 +446,14 @@ impl Supervisor {
             patience: ATTEMPT,
         };
 
-        let session = DebtorSession::connect(context.now(), config);
-        let root = self.root();
-        let session = match context.client.get() {
-            Some(client) => client.prepare(session, root, context.domain()),
-            None if self.server.is_some() => session.for_relay(),
-            None => session,
-        };
-        if session.may_withdraw() {
-            // Reserve a number for the withdrawal. A concurrent session with another member may
-            // have the same number, which is harmless because each member sees only its own.
-            context.last_session.fetch_add(1, Ordering::Relaxed);
+        let mut session = DebtorSession::connect(context.now(), config);
+        if let Some(client) = context.client.get() {
+            session = session.with_options(client.hello.clone());
+        }
+        if self.server.is_some() || context.proxy().is_some() {
+            session = session.for_relay();
+        } else if let (Some(_), Some(domain)) = (context.client.get(), context.domain()) {
+            session = borrower.with_prefetches(session, self.root(), &domain);
         }
 
         let id = context.peers.fresh_id();

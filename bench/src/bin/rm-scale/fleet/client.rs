@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use rm_core::cluster::borrower::{BorrowerSession, Renewal};
+use rm_core::cluster::borrower::{Borrower, BorrowerSession, Renewal};
 use rm_core::id::{NodeId, PeerId, ResourceKey};
 use rm_core::runtime::{Acquire, Ask, Domain, Handle, Held, Role};
 use rm_core::session::packet::Body;
@@ -35,6 +35,7 @@ struct MemberSession {
 pub(super) struct Client {
     index: usize,
     domain: Domain,
+    borrower: Borrower,
     host: Arc<QueueHost>,
     sessions: BTreeMap<RootId, MemberSession>,
     requests: Vec<Acquire<RwLockType, Lock>>,
@@ -50,6 +51,7 @@ impl Client {
         Self {
             index,
             domain,
+            borrower: Borrower::default(),
             host,
             sessions: BTreeMap::new(),
             requests: Vec::new(),
@@ -99,18 +101,19 @@ impl Client {
                 boot: incarnation(&name).boot,
                 name: name.into_bytes(),
                 ticket: Ticket::default(),
-                session: 1,
+                session: self.borrower.next_number(),
                 reg: member.reg,
                 capitals: Vec::new(),
                 window: Window::default(),
                 patience: Duration::from_secs(3),
             };
-            self.sessions
-                .entry(member.id())
-                .or_insert_with(|| MemberSession {
-                    session: DebtorSession::connect(now, config),
-                    rules: BorrowerSession::new(PeerId(member.reg)),
-                });
+            self.sessions.entry(member.id()).or_insert_with(|| {
+                let session = DebtorSession::connect(now, config);
+                let root = Some(member.id());
+                let session = self.borrower.with_prefetches(session, root, &self.domain);
+                let rules = BorrowerSession::new(PeerId(member.reg));
+                MemberSession { session, rules }
+            });
         }
     }
 

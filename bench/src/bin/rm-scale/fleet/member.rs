@@ -92,14 +92,16 @@ impl Server {
         };
         self.changed.push(peer);
 
-        if let Body::Hello(hello) = &body {
-            self.sessions
-                .insert(peer, CreditorSession::accept(now, &self.config, hello));
+        let mut effects = SessionEffects::new();
+        if let Body::Hello(hello) = body {
+            let mut session = CreditorSession::accept(now, &self.config, &hello);
+            let early = hello.options.early.expect("a client renews with its hello");
+            session.on_early_data(now, early, &mut effects);
+            self.sessions.insert(peer, session);
             return self.send(from, Body::View(self.view()), network);
         }
 
         let session = self.sessions.get_mut(&peer).expect("a hello comes first");
-        let mut effects = SessionEffects::new();
         session.on_packet(now, body, &mut effects);
         for effect in effects.drain() {
             match effect {

@@ -7,11 +7,10 @@ use std::sync::Arc;
 
 use super::super::fake_host::DriftingHost;
 use super::super::network::{ConnectionId, Side};
-use super::super::plan::LEASE;
 use super::{Fault, Line, Outbox, PacketHeader, Windows};
-use crate::cluster::borrower::{BorrowerSession, Connectivity, Renewal};
+use crate::cluster::borrower::{Borrower, BorrowerSession, Connectivity, Renewal, STARTUP_MAX};
 use crate::id::{Incarnation, PeerId};
-use crate::runtime::{Domain, Host as _, Prefetch};
+use crate::runtime::{Domain, Host as _};
 use crate::session::packet::Packet;
 use crate::session::{
     DebtorConfig, DebtorSession, EndReason, SessionEffect, SessionEffects, TerminationReason,
@@ -42,20 +41,20 @@ pub(in crate::testing::failover) struct Borrowing {
     pub(in crate::testing::failover) domain: Domain,
     pub(in crate::testing::failover) fake_host: Arc<DriftingHost>,
     pub(in crate::testing::failover) party: Incarnation,
-    /// The request that a short-lived client sends with its hello to the resource's root.
-    pub(in crate::testing::failover) prefetch: Option<Prefetch>,
-    /// The members with which a short-lived client has no session until the next view.
-    deferred: Vec<RootId>,
+    pub(in crate::testing::failover) rules: Borrower,
+    /// Whether the process is a client, and not a member.
+    pub(in crate::testing::failover) is_client: bool,
+    /// The members with which a short-lived client has no session yet.
+    pub(in crate::testing::failover) deferred: Vec<RootId>,
+    /// The end of the startup, until that time has come.
+    startup_end: Option<Time>,
     name: Vec<u8>,
     windows: Windows,
-    /// Number of sessions opened so far with each member.
-    numbers: BTreeMap<RootId, u64>,
     /// The earliest time for the next connection to each member.
     not_before: BTreeMap<RootId, Time>,
     /// The current reconnection backoff for each member.
     pauses: BTreeMap<RootId, Duration>,
     upward: BTreeMap<RootId, Upward>,
-    peers: u64,
 }
 
 impl Borrowing {
@@ -67,28 +66,30 @@ impl Borrowing {
         windows: Windows,
     ) -> Self {
         Self {
+            startup_end: Some(fake_host.now().after(STARTUP_MAX)),
             domain,
             fake_host,
             party: incarnation,
-            prefetch: None,
+            rules: Borrower::default(),
+            is_client: false,
             deferred: Vec::new(),
             name: name.to_vec(),
             windows,
-            numbers: BTreeMap::new(),
             not_before: BTreeMap::new(),
             pauses: BTreeMap::new(),
             upward: BTreeMap::new(),
-            peers: 0,
         }
     }
 
     /// Switches to a new view and forwards it on every session. Drops the sessions with members
     /// that have left, because no credit depends on those sessions anymore.
     pub(in crate::testing::failover) fn adopt(&mut self, view: &Arc<View>, out: &mut Outbox) {
-        if self.domain.adopt(view).is_none() {
+        if self.domain.view().map(|known| known.epoch()) >= Some(view.epoch()) {
             return;
         }
-        self.defer_sessions(view);
+        let is_dialed = |member: &Member| self.upward.contains_key(&member.id());
+        self.deferred = self.rules.on_view(view, is_dialed);
+        self.domain.adopt(view);
 
         let stamp = self.domain.stamps().highest();
         let header = PacketHeader {
@@ -104,23 +105,6 @@ impl Borrowing {
             }
             view.has(*root)
         });
-    }
-
-    /// In its first view, a short-lived client has sessions only with the root of its prefetch and
-    /// with one other member. It defers the others for longer than a real client does.
-    fn defer_sessions(&mut self, view: &View) {
-        for root in self.deferred.drain(..) {
-            self.not_before.remove(&root);
-        }
-
-        if let (Some(prefetch), 0) = (&self.prefetch, self.peers) {
-            let members = view.members().iter().map(|member| member.id());
-            let others = members.filter(|&id| Some(id) != prefetch.root_in(view));
-            self.deferred = others.skip(1).collect();
-            let until = self.fake_host.now().after(LEASE / 2);
-            self.not_before
-                .extend(self.deferred.iter().map(|&root| (root, until)));
-        }
     }
 
     /// Handles a packet received on one of the borrower's connections.
@@ -166,6 +150,11 @@ impl Borrowing {
         now: Time,
         out: &mut Outbox,
     ) -> Result<(), Fault> {
+        if self.startup_end.take_if(|end| *end <= now).is_some() {
+            self.rules.end_startup();
+            self.deferred.clear();
+        }
+
         let roots: Vec<_> = self.upward.keys().copied().collect();
         for root in roots {
             self.input(root, out, |session, fx| session.on_tick(now, fx))?;
@@ -204,42 +193,34 @@ impl Borrowing {
         let roots = view.iter().flat_map(|view| view.members()).map(Member::id);
         let is_broken = |upward: &Upward| matches!(upward.connectivity, Connectivity::Broken(_));
         roots
+            .filter(|root| !self.deferred.contains(root))
             .filter(|root| self.upward.get(root).is_none_or(is_broken))
             .map(|root| (root, *self.not_before.get(&root).unwrap_or(&Time::ZERO)))
             .collect()
     }
 
     fn open(&mut self, now: Time, root: RootId, out: &mut Outbox) {
-        let number = self.numbers.entry(root).or_insert(0);
-        *number += 1;
-        self.peers += 1;
+        let number = self.rules.next_number();
         let config = DebtorConfig {
             name: self.name.clone(),
             boot: self.party.boot,
             ticket: Ticket::default(),
-            session: *number,
+            session: number,
             reg: root.reg,
             capitals: Vec::new(),
             window: self.windows.window,
             patience: TIMEOUT,
         };
         let mut session = DebtorSession::connect(now, config);
-        self.deferred.retain(|&deferred| deferred != root);
-
-        let root_of = |prefetch: &Prefetch| prefetch.root_in(&*self.domain.view()?);
-        let prefetch = self
-            .prefetch
-            .take_if(|prefetch| root_of(prefetch) == Some(root));
-        if let Some(messages) = prefetch.and_then(|prefetch| prefetch.into_messages(&self.domain)) {
-            let (request, withdrawal) = messages;
-            session.push(request).expect("the window is empty");
-            session = session.with_early_data();
-            session.push(withdrawal).expect("the window has room");
+        if self.is_client {
+            session = (self.rules).with_prefetches(session, Some(root), &self.domain);
+        }
+        if session.may_withdraw() {
             *out.counts.faults.entry("prefetch").or_default() += 1;
         }
 
         let upward = Upward {
-            rules: BorrowerSession::new(PeerId(self.peers)),
+            rules: BorrowerSession::new(PeerId(number)),
             session,
             line: Some(Line::new(Side::Debtor, out.connect(root))),
             connectivity: Connectivity::Connected,
@@ -254,6 +235,9 @@ impl Borrowing {
         let retry_at = now.after(*pause).max(allowed_at);
         *pause = (*pause * 2).min(AGAIN_MAX);
         self.not_before.insert(root, retry_at);
+
+        // The member may have died, and any other member may become its successor.
+        self.deferred.clear();
     }
 
     /// Passes an input to the session with `root`, and processes all effects that follow from it.
@@ -396,7 +380,7 @@ impl Borrowing {
         let ticks = sessions.filter_map(|upward| upward.session.next_tick());
         let dials = self.dials().into_iter().map(|(_, at)| at);
         let all = ticks.chain(dials).chain(self.domain.next_deadline());
-        all.min().unwrap_or(Time::MAX)
+        all.chain(self.startup_end).min().unwrap_or(Time::MAX)
     }
 
     /// Gracefully closes the session with each server.

@@ -84,6 +84,10 @@ impl ClientBuilder {
         })?;
         let context = NodeContext::with_ticket(&name, executor, ticket);
         let _ = context.client.set(self.options(&context, proxy).await?);
+        if self.caches() {
+            let borrower = &context.node_state.borrower;
+            borrower.prefetch(self.prefetches.clone(), self.uses_only_prefetches);
+        }
         if self.reads_on_runtime && self.threads == Threads::Own {
             let reads_directly = &context.node_state.reads_directly;
             reads_directly.store(true, Ordering::Relaxed);
@@ -185,7 +189,6 @@ impl ClientBuilder {
                 predecessors: predecessors.unwrap_or_default(),
                 early: None,
             },
-            prefetches: Mutex::new(self.prefetches.clone()),
             caches: self.caches(),
             exit_proof: Arc::new(Mutex::new(self.exit_proof.clone())),
             state_file: Mutex::new(state_file),
