@@ -13,9 +13,10 @@ pub use self::connectivity::{Connectivity, Outage};
 use self::prefetches::Prefetches;
 pub use self::session::{BorrowerSession, Renewal};
 use crate::runtime::{Domain, Prefetch};
-use crate::session::DebtorSession;
 use crate::session::packet::{EARLY_ITEMS_MAX, Item};
-use crate::sync::{AtomicU64, Mutex, Ordering};
+use crate::session::{DebtorSession, SessionEffects};
+use crate::sync::{AtomicBool, AtomicU64, Mutex, Ordering};
+use crate::time::Time;
 use crate::view::{Member, RootId, View};
 
 /// How long prefetches wait for a session, and how long a session may be deferred.
@@ -28,6 +29,8 @@ pub struct Borrower {
     /// numbers only have to increase.
     last_session: AtomicU64,
     prefetches: Mutex<Prefetches>,
+    /// Whether the process has permanently invalidated all borrowed credit.
+    has_ended_leases: AtomicBool,
 }
 
 impl Borrower {
@@ -102,5 +105,22 @@ impl Borrower {
             self.next_number();
         }
         session
+    }
+
+    /// Permanently invalidates all borrowed credit. Without a domain, no guard exists.
+    pub fn end_leases(&self, domain: Option<&Domain>) {
+        if let Some(domain) = domain {
+            domain.end_leases();
+        }
+        // Release pairs with the acquire in `bye`.
+        self.has_ended_leases.store(true, Ordering::Release);
+    }
+
+    /// Ends `session` with a `Bye`, which is a final close after [`end_leases`](Self::end_leases).
+    pub fn bye(&self, session: &mut DebtorSession, now: Time, why: &str, fx: &mut SessionEffects) {
+        match self.has_ended_leases.load(Ordering::Acquire) {
+            true => session.close(now, why, fx),
+            false => session.bye(now, why, fx),
+        }
     }
 }

@@ -217,6 +217,16 @@ pub enum TerminationReason {
     Unanswered,
 }
 
+impl TerminationReason {
+    /// Returns `true` if the debtor uses no credit of any creditor, and never borrows again. The end
+    /// of one session does not show that.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_final_close(&self) -> bool {
+        matches!(self, Self::Bye { is_final: true, .. } | Self::Exited)
+    }
+}
+
 /// The refusal of a session, with its reason.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Error)]
 #[error("refused: {text}")]

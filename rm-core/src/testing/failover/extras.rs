@@ -8,6 +8,7 @@ use crate::cluster::{BorrowerEntry, NameSummary};
 use crate::resource::ResourceType;
 use crate::session::packet::Body;
 use crate::time::Time;
+use crate::view::RootId;
 
 /// Maximum time for all members to activate a view, if broken links are the only network fault.
 const ACTIVATION_TIMEOUT: Duration = Duration::from_secs(5);
@@ -90,26 +91,23 @@ impl<T: ResourceType> World<T> {
         }
     }
 
-    /// Stops a client, and reports its final close to one running member. Its sessions with the
+    /// Stops a client, which sends its final close to one running member. Its sessions with the
     /// other members last until their leases expire.
     pub(super) fn close_client(&mut self, index: usize) -> Result<(), Fault> {
-        let member = self.random.below(self.plan.members as u64) as usize;
-        let client = self.processes[index].live.as_ref();
-        let incarnation = client.map(|live| live.borrower.party);
-        let process = &mut self.processes[member];
-        let lending = process.live.as_mut().and_then(|live| live.lending.as_mut());
-        let lending = lending.filter(|it| it.view().is_some() && self.now >= process.paused_until);
-        let (Some(incarnation), Some(lending)) = (incarnation, lending) else {
-            return Ok(());
+        let is_running = |root: &RootId| {
+            self.process_of(*root)
+                .is_some_and(|member| member.live.is_some() && member.last_reg == Some(root.reg))
         };
-        lending.fake_host.set(process.clock, self.now);
-        lending
-            .lender
-            .on_closed(process.clock.read(self.now), [incarnation]);
-        self.out.note(|| format!("{index} closes at {member}"));
+        let client = self.processes[index].live.iter();
+        let connected = client.flat_map(|live| live.borrower.connected());
+        let roots: Vec<_> = connected.filter(is_running).collect();
+        if roots.is_empty() {
+            return Ok(());
+        }
+
         *self.out.counts.faults.entry("final close").or_default() += 1;
-        self.kill(index, true);
-        self.work(member)
+        let root = roots[self.random.index(roots.len())];
+        self.close(index, vec![root])
     }
 
     /// Checks that no member is still waiting for reports long after the latest view was written.

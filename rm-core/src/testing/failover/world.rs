@@ -383,10 +383,22 @@ impl<T: ResourceType> World<T> {
         let Some(live) = live.filter(|live| live.has_left()) else {
             return Ok(());
         };
-        live.borrower.bye(&mut self.out)?;
+        let roots = live.borrower.connected().collect();
+        self.close(index, roots)
+    }
+
+    /// Stops a process, which sends its final close to `roots`.
+    pub(super) fn close(&mut self, index: usize, roots: Vec<RootId>) -> Result<(), Fault> {
+        self.out.note(|| format!("{index} closes at {roots:?}"));
+        let process = &mut self.processes[index];
+        if let Some(live) = &mut process.live {
+            live.borrower.fake_host.set(process.clock, self.now);
+            live.borrower.close(roots, &mut self.out)?;
+        }
         self.carry(index);
-        self.out.note(|| format!("{index} has left"));
-        self.kill(index, true);
+
+        // A client waits until its close has arrived, so no reset overtakes the close.
+        self.kill(index, index < self.plan.members);
         Ok(())
     }
 
@@ -421,7 +433,7 @@ impl<T: ResourceType> World<T> {
         }
     }
 
-    fn process_of(&self, member: RootId) -> Option<&Process<T>> {
+    pub(super) fn process_of(&self, member: RootId) -> Option<&Process<T>> {
         let mut processes = self.processes.iter();
         processes.find(|it| NodeId::of_name(&it.name) == member.node)
     }

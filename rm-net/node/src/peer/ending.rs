@@ -82,10 +82,8 @@ impl Peer {
         }
 
         let bye = |session: &mut Session, now: Time, fx: &mut SessionEffects| match session {
-            Session::Debtor(session) if self.node_state.has_ended_leases() => {
-                session.close(now, reason, fx);
-            }
-            session => session.bye(now, reason, fx),
+            Session::Debtor(session) => self.node_state.borrower.bye(session, now, reason, fx),
+            Session::Creditor(session) => session.bye(reason, fx),
         };
         self.on_local_input(|_, fx| fx.drain().for_each(f), bye);
 

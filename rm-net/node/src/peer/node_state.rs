@@ -44,8 +44,6 @@ pub(crate) struct SharedNodeState {
     /// For a cluster member, the time in nanoseconds until which its membership is known to be
     /// valid.
     good_until: AtomicU64,
-    /// Whether the node has permanently invalidated all borrowed credit.
-    has_ended_leases: AtomicBool,
     /// Whether all sessions must stop, so that another process can continue them.
     is_handing_over: AtomicBool,
 }
@@ -62,7 +60,6 @@ impl Default for SharedNodeState {
             view: RwLock::default(),
             withheld: AtomicUsize::new(0),
             good_until: AtomicU64::new(u64::MAX),
-            has_ended_leases: AtomicBool::new(false),
             is_handing_over: AtomicBool::new(false),
         }
     }
@@ -137,16 +134,7 @@ impl SharedNodeState {
 
     /// Invalidates all borrowed credit. Each later `Bye` to a creditor is a final close.
     pub(crate) fn end_leases(&self) {
-        // Without a domain, no guard exists.
-        if let Some(domain) = self.domain() {
-            domain.end_leases();
-        }
-        // Release pairs with the acquire in `has_ended_leases`.
-        self.has_ended_leases.store(true, Ordering::Release);
-    }
-
-    pub(crate) fn has_ended_leases(&self) -> bool {
-        self.has_ended_leases.load(Ordering::Acquire)
+        self.borrower.end_leases(self.domain().as_ref());
     }
 
     /// Makes each session stop when its task next runs.

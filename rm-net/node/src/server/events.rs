@@ -164,7 +164,7 @@ impl Server {
         if !is_operator(peer.name.as_bytes()) {
             let incarnation = peer.incarnation;
             self.context.lender_changed.notify_one();
-            if let TerminationReason::Bye { is_final: true, .. } | TerminationReason::Exited = why {
+            if why.is_final_close() {
                 self.on_final_close(incarnation);
             }
             self.note(move |notes| notes.remove_borrower(incarnation));

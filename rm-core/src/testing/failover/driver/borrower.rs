@@ -3,6 +3,7 @@
 
 use core::time::Duration;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::sync::Arc;
 
 use super::super::fake_host::DriftingHost;
@@ -41,7 +42,7 @@ pub(in crate::testing::failover) struct Borrowing {
     pub(in crate::testing::failover) domain: Domain,
     pub(in crate::testing::failover) fake_host: Arc<DriftingHost>,
     pub(in crate::testing::failover) party: Incarnation,
-    pub(in crate::testing::failover) rules: Borrower,
+    pub(in crate::testing::failover) rules: Rc<Borrower>,
     /// Whether the process is a client, and not a member.
     pub(in crate::testing::failover) is_client: bool,
     /// The members with which a short-lived client has no session yet.
@@ -70,7 +71,7 @@ impl Borrowing {
             domain,
             fake_host,
             party: incarnation,
-            rules: Borrower::default(),
+            rules: Rc::default(),
             is_client: false,
             deferred: Vec::new(),
             name: name.to_vec(),
@@ -164,7 +165,7 @@ impl Borrowing {
                 && upward.connectivity.should_abandon(now, false, false)
                 && upward.rules.try_abandon(&self.domain)
             {
-                self.input(root, out, |session, fx| session.bye(now, "abandoned", fx))?;
+                self.bye(now, root, out)?;
             }
         }
         self.domain.on_deadline(now);
@@ -369,10 +370,7 @@ impl Borrowing {
     /// Returns `true` if the borrower has an open session with every member. Until it does, the
     /// borrower queries other nodes for the view.
     pub(in crate::testing::failover) fn is_settled(&self) -> bool {
-        let is_well = |upward: &Upward| {
-            upward.connectivity == Connectivity::Connected && upward.session.welcome().is_some()
-        };
-        !self.upward.is_empty() && self.upward.values().all(is_well)
+        !self.upward.is_empty() && self.connected().count() == self.upward.len()
     }
 
     pub(in crate::testing::failover) fn next_tick(&self) -> Time {
@@ -383,15 +381,34 @@ impl Borrowing {
         all.chain(self.startup_end).min().unwrap_or(Time::MAX)
     }
 
-    /// Gracefully closes the session with each server.
-    pub(in crate::testing::failover) fn bye(&mut self, out: &mut Outbox) -> Result<(), Fault> {
+    /// Returns the members with which a session is established and connected.
+    pub(in crate::testing::failover) fn connected(&self) -> impl Iterator<Item = RootId> {
+        let is_connected = |(_, upward): &(_, &Upward)| {
+            upward.connectivity == Connectivity::Connected && upward.session.welcome().is_some()
+        };
+        self.upward.iter().filter(is_connected).map(|(&id, _)| id)
+    }
+
+    /// Gives up all credit before the process exits, and closes the sessions with `roots`.
+    pub(in crate::testing::failover) fn close(
+        &mut self,
+        roots: Vec<RootId>,
+        out: &mut Outbox,
+    ) -> Result<(), Fault> {
         let now = self.fake_host.now();
-        let roots: Vec<_> = self.upward.keys().copied().collect();
+        self.domain.return_values();
+        self.rules.end_leases(Some(&self.domain));
         for root in roots {
-            self.input(root, out, |session, fx| session.bye(now, "stopping", fx))?;
+            self.bye(now, root, out)?;
         }
         self.transmit(now, out);
         Ok(())
+    }
+
+    fn bye(&mut self, now: Time, root: RootId, out: &mut Outbox) -> Result<(), Fault> {
+        self.hand_over(now, out)?;
+        let rules = Rc::clone(&self.rules);
+        self.input(root, out, |session, fx| rules.bye(session, now, "done", fx))
     }
 }
 

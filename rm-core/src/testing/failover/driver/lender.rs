@@ -360,6 +360,10 @@ impl Lending {
                     if let Some(downward) = self.downward.get(&peer) {
                         let incarnation = downward.session.party();
                         self.sessions.remove(incarnation, peer);
+                        if why.is_final_close() {
+                            self.lender.on_closed(self.fake_host.now(), [incarnation]);
+                            self.borrowers.on_claims_said(incarnation);
+                        }
                         if !self.is_own(incarnation) {
                             self.borrowers.remove(incarnation);
                         }
