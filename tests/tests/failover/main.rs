@@ -8,7 +8,7 @@
 //! A cluster has two clients and either one standalone server or three to four members. It serves
 //! two to nine resources, each with a few shares and a value.
 //!
-//! Domains, lenders, sessions, leases and coordination are the production code. The driver, clocks,
+//! Domains, lenders, borrowers, sessions and coordination are the production code. The clocks,
 //! connections, cluster coordinator, disks and callers are simulated. Clock rates vary within 1 ±
 //! 0.02, and half of the schedules use the extremes. The lease is 15 s. A schedule injects the
 //! following faults for two to five leases and then repairs them all:
@@ -24,7 +24,8 @@
 //! * The lease duration changes between restarts, and send windows are small.
 //! * Another lock service answers at the address of a stopped member.
 //! * One member ignores the summaries or the additions in borrower lists, as earlier releases do.
-//! * Clients prefetch a lock, and defer their sessions with most members.
+//! * Clients prefetch shared and exclusive locks, and defer their sessions with most members.
+//! * A lease is seen to expire while the answer to its renewal is applied.
 //! * Members start without the resource type.
 //! * Operators release locks by force.
 //!
@@ -34,6 +35,8 @@
 //! |---|---|
 //! | after every event | No two conflicting holds are both valid according to their holders' clocks. Usable credit never exceeds the capital. No view omits a node that considers itself a member. No packet arrives before the view that it belongs to. |
 //! | after every event, for half of the holds | In a running process, `lost()` and `wanted()` complete by the hold's deadline and never report a valid hold as lost. `wanted()` has completed if the node knows of a waiter. The futures are polled only after a wakeup. |
+//! | after every event, if all changes are orderly | No hold is lost. |
+//! | when a process sends packets | No hello prefetches a borrowed lock. No needed session is deferred. A process has no credit after its final close. |
 //! | at each grant | The token exceeds those of all earlier conflicting holds. A value that is reported as current is the most recently written one. |
 //! | after the faults | Every request is granted within four leases, and every lender is active. |
 //! | when no lock is held | All credit is cached at the roots. No loan, orphaned loan or pseudo debtor remains. |
@@ -226,6 +229,38 @@ fn prefetches_and_deferred_sessions_are_safe_under_all_faults() {
     ];
     let sum = run_all_with(Kind::Everything, &extras, 12, "prefetches_and_deferred");
     assert!(sum.faults["prefetch"] > 20 && sum.granted > 100);
+}
+
+#[test]
+fn orderly_change_of_members_costs_no_holder_its_lock() {
+    let extras = [Extra::ShortLivedClients, Extra::OrderlyChanges];
+    let sum = run_all_with(Kind::Deaths, &extras, 40, "orderly_change");
+    assert!(sum.faults["orderly change"] > 100 && sum.faults["prefetch"] > 200);
+    assert!(sum.carried > 50);
+}
+
+#[test]
+fn orderly_restart_costs_no_client_its_lock() {
+    let extras = [Extra::ShortLivedClients, Extra::OrderlyChanges];
+    let sum = run_all_with(Kind::Restarts, &extras, 40, "orderly_restart");
+    assert!(sum.saved > 100 && sum.faults["prefetch"] > 200 && sum.carried > 50);
+}
+
+#[test]
+fn client_with_two_endpoints_keeps_its_holds_during_an_outage() {
+    let sum = run_all_with(
+        Kind::Restarts,
+        &[Extra::ShortLivedClients],
+        20,
+        "two_endpoints",
+    );
+    assert!(sum.carried > 20);
+}
+
+#[test]
+fn requests_are_granted_after_a_late_renewal() {
+    let sum = run_all_with(Kind::Moves, &[Extra::LateRenewals], 10, "late_renewal");
+    assert!(sum.faults["late renewal"] > 20 && sum.granted > 100);
 }
 
 #[test]

@@ -34,8 +34,13 @@ pub enum Extra {
     ReleasedMember,
     /// Until the faults end, members often start without the resource type.
     MixedTypes,
-    /// Clients start as `rmctl lock` does, with prefetches and with sessions at only two members.
+    /// Clients start as `rmctl lock` does, with prefetches and deferred sessions.
     ShortLivedClients,
+    /// Replaces the scenario's faults. Members join and drain, or a standalone server restarts
+    /// cleanly, while new clients start. No process may lose a hold.
+    OrderlyChanges,
+    /// Another thread sees a lease expire just before the answer to its renewal is applied.
+    LateRenewals,
 }
 
 /// The release that a simulated member runs.

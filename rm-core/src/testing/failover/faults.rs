@@ -13,6 +13,8 @@ use crate::testing::coordinator::Network as Way;
 use crate::testing::random::Random;
 use crate::time::Time;
 
+mod orderly;
+
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum FaultKind {
@@ -85,6 +87,7 @@ enum FollowUp {
     Cut(usize, usize, Time),
     Drain(usize),
     EndOutage,
+    OrderlyChange,
     Repair(usize),
     Restart(usize),
     RestoreStoreLatency,
@@ -133,8 +136,12 @@ impl Faults {
             let (_, cure) = self.follow_ups.swap_remove(due);
             return match cure {
                 FollowUp::Crash(member) => self.kill(world, member, LEASE),
+                FollowUp::OrderlyChange => self.change_members(world),
                 cure => run_follow_up(world, cure),
             };
+        }
+        if world.plan.is_orderly {
+            return self.plan_orderly_change(world);
         }
         self.add_extras(world);
         if world.plan.stops_cleanly && world.plan.members > 1 && self.random.one_in(3) {
@@ -191,6 +198,12 @@ impl Faults {
     fn add_extras<T: ResourceType>(&mut self, world: &mut World<T>) {
         if world.plan.breaks_links {
             world.break_links();
+        }
+        if world.plan.has_late_renewals {
+            let index = self.random.index(world.processes.len());
+            if let Some(live) = &mut world.processes[index].live {
+                live.borrower.is_next_renewal_late = true;
+            }
         }
         if world.plan.closes_clients {
             let client = world.plan.members + self.random.below(world.plan.clients as u64) as usize;
@@ -547,8 +560,8 @@ fn run_follow_up<T: ResourceType>(world: &mut World<T>, cure: FollowUp) -> Resul
     match cure {
         FollowUp::Cut(from, to, until) => world.network.cut(from, to, until),
         FollowUp::Break(index) => world.network.break_all(world.now, index),
-        // A crash that is still scheduled when the faults end does not happen.
-        FollowUp::Crash(_) => {}
+        // A crash or change that is still scheduled when the faults end does not happen.
+        FollowUp::Crash(_) | FollowUp::OrderlyChange => {}
         FollowUp::Close(index) => world.close_client(index)?,
         FollowUp::Drain(index) => drain(world, index),
         FollowUp::EndOutage => world.coordinator.end_outage(),

@@ -103,6 +103,8 @@ impl<T: ResourceType> Live<T> {
                 }
                 _ => Ok(()),
             },
+            // A first session is bound to its member by the view that the session receives.
+            Arrival::ViewReply(_) if self.borrower.first_server.is_some() => Ok(()),
             Arrival::ViewReply(view) if self.accepts(&view) => self.learn(local, &view, out),
             Arrival::ViewReply(_) => Ok(()),
             Arrival::At(_, _, ConnectionEvent::Packet(packet))

@@ -28,6 +28,9 @@ impl<T: ResourceType> World<T> {
     /// Checks the invariants that must hold at all times.
     pub(super) fn check(&mut self) -> Result<(), Fault> {
         self.check_holds()?;
+        if self.plan.is_orderly {
+            self.check_no_hold_is_lost()?;
+        }
         self.check_notifications()?;
         for resource in 0..self.keys.len() {
             if self.oracle.is_excused(resource, self.now) {

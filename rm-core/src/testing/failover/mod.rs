@@ -2,7 +2,7 @@
 //! claim their loans from the new root.
 //!
 //! All decisions are made by production code: [`Domain`](crate::runtime::Domain),
-//! [`Lender`](crate::cluster::Lender), the sessions and
+//! [`Lender`](crate::cluster::Lender), `Borrower`, the sessions and
 //! [`Coordination`](crate::coordination::Coordination). The simulator provides the clocks, the
 //! network, the coordinator's store, the disk of a standalone server, pauses, crashes and the
 //! callers' workload.
@@ -22,6 +22,7 @@ mod other_service;
 mod plan;
 mod process;
 mod report;
+mod short_lived;
 mod world;
 
 use core::fmt;
@@ -205,6 +206,8 @@ impl<T: ResourceType> Schedule<'_, T> {
                 (true, _) => Release::WithoutAdditions,
             },
             has_short_lived_clients: extras.contains(&Extra::ShortLivedClients),
+            is_orderly: extras.contains(&Extra::OrderlyChanges),
+            has_late_renewals: extras.contains(&Extra::LateRenewals),
             mixes_types: extras.contains(&Extra::MixedTypes),
             expects_refusals: extras.contains(&Extra::MixedTypes),
             ..plan

@@ -79,6 +79,10 @@ pub(super) struct Plan<T: ResourceType> {
     pub(super) older_release: Release,
     /// Whether clients prefetch, and defer most of their sessions.
     pub(super) has_short_lived_clients: bool,
+    /// Whether the only faults are orderly changes of members.
+    pub(super) is_orderly: bool,
+    /// Whether leases are seen to expire while they are renewed.
+    pub(super) has_late_renewals: bool,
     /// Whether members may start without the resource type.
     pub(super) mixes_types: bool,
     /// Whether requests may be refused, even shortly after the faults have ended.
@@ -87,6 +91,12 @@ pub(super) struct Plan<T: ResourceType> {
 
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
+const POLICIES: [Policy; 4] = [
+    Policy::Exact,
+    Policy::slice(2),
+    Policy::adaptive(2),
+    Policy::Max,
+];
 /// A send window that fills quickly.
 const SMALL: Window = Window {
     items: 6,
@@ -119,12 +129,6 @@ impl<T: ResourceType> Plan<T> {
             rare: if is_calm { 100 * MS } else { 3 * SECOND },
             rare_percent: random.below(4) as u32,
         };
-        let policies = [
-            Policy::Exact,
-            Policy::slice(2),
-            Policy::adaptive(2),
-            Policy::Max,
-        ];
         let spans = |usual, rare, rare_percent| TimeRange {
             usual,
             rare,
@@ -147,7 +151,7 @@ impl<T: ResourceType> Plan<T> {
             callers: 1 + random.below(2) as usize,
             windows,
             delays,
-            policy: policies[random.below(4) as usize],
+            policy: POLICIES[random.below(4) as usize],
             think: spans(LEASE / 4, LEASE, 20),
             hold: spans(2 * SECOND, 2 * LEASE, if is_calm { 40 } else { 15 }),
             look: spans(SECOND, LEASE, 20),
@@ -162,6 +166,8 @@ impl<T: ResourceType> Plan<T> {
             repeats_failovers: false,
             older_release: Release::Current,
             has_short_lived_clients: false,
+            is_orderly: false,
+            has_late_renewals: false,
             mixes_types: false,
             expects_refusals: false,
             changes_lease: kind == Kind::Standalone && random.percent(50),

@@ -17,10 +17,9 @@ use crate::coordination::{Command, Coordination, Record, Transaction};
 use crate::id::{Boot, Incarnation, NodeId, ResourceKey};
 use crate::owner::Settings;
 use crate::resource::ResourceType;
-use crate::runtime::{Domain, DomainSettings, Host, Prefetch, Role};
+use crate::runtime::{Domain, DomainSettings, Host, Role};
 use crate::session::{ClockCheck, LeaseTerms};
 use crate::testing::coordinator::Delivery;
-use crate::testing::random::Random;
 use crate::time::Time;
 use crate::view::{Member, MemberState, RootId, View};
 
@@ -63,6 +62,8 @@ pub(super) struct Process<T: ResourceType> {
     pub(super) saved: Option<SavedLedgers>,
     /// Whether the process lends without knowing the resource type.
     pub(super) lacks_type: bool,
+    /// The number of resources that the callers use.
+    pub(super) used_keys: usize,
 }
 
 /// A process's pending requests to the coordinator.
@@ -121,11 +122,6 @@ impl<T: ResourceType> Process<T> {
         let handles = handles.collect::<Result<_, _>>().unwrap_or_default();
         let mut borrower = Borrowing::new(&self.name, incarnation, domain, fake_host, plan.windows);
         borrower.is_client = self.index >= plan.members;
-        if plan.has_short_lived_clients && borrower.is_client {
-            let level = (plan.ask)(&mut Random::new(boot.0));
-            let prefetch = Prefetch::new::<T>(keys[0].clone(), &level);
-            borrower.rules.prefetch(vec![prefetch], true);
-        }
         let only_lends =
             plan.kind == Kind::Heirs && matches!(seat, Some(RegistrationSource::Coordinated(_)));
         let callers = if only_lends { 0 } else { plan.callers };

@@ -99,6 +99,7 @@ impl<T: ResourceType> World<T> {
                 last_reg: None,
                 saved: None,
                 lacks_type: false,
+                used_keys: keys.len(),
             }
         };
         let processes = (0..count).map(&mut process).collect();
@@ -169,6 +170,9 @@ impl<T: ResourceType> World<T> {
             .note(|| format!("{} starts", process.name.escape_ascii()));
         process.start(self.now, &self.plan, &self.keys, Some(seat), boot);
         if index >= self.plan.members {
+            if self.plan.has_short_lived_clients {
+                self.start_short_lived(index);
+            }
             return Ok(());
         }
         if is_alone {
@@ -345,7 +349,7 @@ impl<T: ResourceType> World<T> {
         let mut stage = Stage {
             now: self.now,
             plan: &self.plan,
-            keys: &self.keys,
+            keys: &self.keys[..self.processes[index].used_keys],
             random: &mut self.random,
             oracle: &mut self.oracle,
             out: &mut self.out,
@@ -371,6 +375,7 @@ impl<T: ResourceType> World<T> {
             self.coordinator
                 .submit(self.now, index, ticket, transaction);
         }
+        self.check_sessions(index)?;
         self.carry(index);
         self.disconnect(index)?;
         self.refresh_process(index);
@@ -394,6 +399,12 @@ impl<T: ResourceType> World<T> {
         if let Some(live) = &mut process.live {
             live.borrower.fake_host.set(process.clock, self.now);
             live.borrower.close(roots, &mut self.out)?;
+
+            let local = process.clock.read(self.now);
+            let mut loans = live.handles.iter().map(|handle| handle.trusted());
+            if loans.any(|(loan, until)| !loan.is_empty() && local < until) {
+                return Err(Fault(format!("{index} has credit after its final close")));
+            }
         }
         self.carry(index);
 

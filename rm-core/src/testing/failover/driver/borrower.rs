@@ -47,6 +47,11 @@ pub(in crate::testing::failover) struct Borrowing {
     pub(in crate::testing::failover) is_client: bool,
     /// The members with which a short-lived client has no session yet.
     pub(in crate::testing::failover) deferred: Vec<RootId>,
+    /// The server of a session that precedes the first view. Its registration is 0.
+    pub(in crate::testing::failover) first_server: Option<RootId>,
+    /// Whether a standalone server has a second endpoint.
+    pub(in crate::testing::failover) has_alternative: bool,
+    pub(in crate::testing::failover) is_next_renewal_late: bool,
     /// The end of the startup, until that time has come.
     startup_end: Option<Time>,
     name: Vec<u8>,
@@ -73,6 +78,9 @@ impl Borrowing {
             party: incarnation,
             rules: Rc::default(),
             is_client: false,
+            first_server: None,
+            has_alternative: false,
+            is_next_renewal_late: false,
             deferred: Vec::new(),
             name: name.to_vec(),
             windows,
@@ -88,6 +96,15 @@ impl Borrowing {
         if self.domain.view().map(|known| known.epoch()) >= Some(view.epoch()) {
             return;
         }
+        if let Some(first) = self.first_server.take()
+            && let Some(upward) = self.upward.remove(&first)
+        {
+            let mut roots = view.members().iter().map(Member::id);
+            let root = roots.find(|root| root.node == first.node);
+            self.upward
+                .insert(root.expect("a lender is in its view"), upward);
+        }
+
         let is_dialed = |member: &Member| self.upward.contains_key(&member.id());
         self.deferred = self.rules.on_view(view, is_dialed);
         self.domain.adopt(view);
@@ -162,7 +179,9 @@ impl Borrowing {
 
             let upward = &self.upward[&root];
             if upward.session.termination_reason().is_none()
-                && upward.connectivity.should_abandon(now, false, false)
+                && upward
+                    .connectivity
+                    .should_abandon(now, false, self.has_alternative)
                 && upward.rules.try_abandon(&self.domain)
             {
                 self.bye(now, root, out)?;
@@ -194,6 +213,7 @@ impl Borrowing {
         let roots = view.iter().flat_map(|view| view.members()).map(Member::id);
         let is_broken = |upward: &Upward| matches!(upward.connectivity, Connectivity::Broken(_));
         roots
+            .chain(self.first_server)
             .filter(|root| !self.deferred.contains(root))
             .filter(|root| self.upward.get(root).is_none_or(is_broken))
             .map(|root| (root, *self.not_before.get(&root).unwrap_or(&Time::ZERO)))
@@ -287,6 +307,13 @@ impl Borrowing {
                 self.pauses.remove(&root);
             }
             SessionEffect::Extended { deadline } => {
+                if let Some(lease) = upward.rules.lease()
+                    && core::mem::take(&mut self.is_next_renewal_late)
+                {
+                    lease.is_good(Time::MAX);
+                    *out.counts.faults.entry("late renewal").or_default() += 1;
+                }
+
                 let is_first = upward.rules.establish(&self.domain, Some(root), deadline);
                 if !is_first && upward.rules.renew(&upward.session) == Renewal::TooLate {
                     upward.session.lapse(fx);
@@ -306,7 +333,23 @@ impl Borrowing {
                     check_reason(root, why)?;
                 }
                 upward.rules.on_terminated(&self.domain, &why);
+                self.first_server = None;
+
+                if let Some(bodies) = upward.session.take_withdrawal() {
+                    let line = Line::new(Side::Debtor, out.connect(root));
+                    let stamp = self.domain.stamps().highest();
+                    for body in bodies {
+                        line.put(PacketHeader { view: None, stamp }, body, out);
+                    }
+                    line.close(out);
+                }
+
                 let allowed_at = upward.rules.next_session_at(now);
+                if why == TerminationReason::Expired && allowed_at <= now {
+                    return Err(Fault(
+                        "the holders of an expired lease get no time to stop".into(),
+                    ));
+                }
                 self.back_off(now, root, allowed_at);
             }
             SessionEffect::JeopardyStarted { .. } => out.counts.jeopardies += 1,
