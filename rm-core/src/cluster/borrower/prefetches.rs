@@ -1,7 +1,7 @@
 //! The prefetches of a new client, and the sessions that the client defers because of them.
 //!
 //! The first hello precedes the view, so its server may not be the root of the resources. Each
-//! prefetch is therefore repeated in the hello to its root, if that is another member.
+//! prefetch is therefore repeated in the hello to its root in the first view.
 //!
 //! A client that uses only the locks that it prefetches *defers* its sessions with the members that
 //! it does not need. The deferral ends with the startup, at the next view, or when any connection
@@ -23,6 +23,7 @@ pub(super) struct Prefetches {
     pub(super) for_first_server: Vec<Prefetch>,
     pub(super) for_roots: Vec<Prefetch>,
     pub(super) may_defer: bool,
+    first_epoch: Option<u32>,
 }
 
 impl Prefetches {
@@ -41,6 +42,11 @@ impl Prefetches {
         view: &View,
         is_dialed: impl Fn(&Member) -> bool,
     ) -> Vec<RootId> {
+        // In a later view, the client may already have the credit, and must claim it first.
+        if *self.first_epoch.get_or_insert(view.epoch()) != view.epoch() {
+            self.for_roots.clear();
+        }
+
         if !core::mem::take(&mut self.may_defer) {
             return Vec::new();
         }
