@@ -12,7 +12,7 @@ use crate::access::Access;
 use crate::credit::{Classes, Credit, Level};
 use crate::effect::Effects;
 use crate::error::{LostReason, PeerMisbehaved};
-use crate::id::{Incarnation, LoanId, Note, Order, PeerId, Version};
+use crate::id::{Incarnation, LoanId, Note, Order, PeerId, Stamp, Version};
 use crate::message::{BLOCKERS_MAX, Blockers, Grant, Message, Refusal, Steps, Want};
 use crate::resource::{Lending, ResourceType};
 use crate::time::Time;
@@ -238,6 +238,12 @@ impl<T: ResourceType> Owner<T> {
 
         if !has_place || is_oversized || want.level.is_zero() || !self.is_possible(&want.level) {
             return Some(Refusal::Refused);
+        }
+
+        // The prefetch in a hello precedes the debtor's claim, which a second loan would defeat.
+        let expects_claims = || self.is_recovering() || self.debtors.has_absent();
+        if want.order.stamp == Stamp::PREFETCH && expects_claims() {
+            return Some(Refusal::Busy);
         }
         self.is_shutting_down().then_some(Refusal::ShuttingDown)
     }

@@ -281,6 +281,12 @@ impl<C: Credit> Debtors<C> {
             .map(|(peer, debtor)| (peer, &**debtor))
     }
 
+    /// Returns `true` if an absent debtor has a loan. Such debtors have the highest IDs.
+    pub(in crate::owner) fn has_absent(&self) -> bool {
+        let last = self.loan_holders.last();
+        last.is_some_and(|debtor| debtor.absent.is_some())
+    }
+
     /// Returns all debtors.
     pub(in crate::owner) fn iter(&self) -> impl Iterator<Item = (PeerId, &Debtor<C>)> {
         let all = self.loan_holders.iter().chain(self.requesters.iter());

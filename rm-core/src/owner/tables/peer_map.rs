@@ -115,6 +115,14 @@ impl<V, const N: usize> PeerMap<V, N> {
         }
     }
 
+    /// Returns the value of the peer with the highest ID.
+    pub(in crate::owner) fn last(&self) -> Option<&V> {
+        match self {
+            Self::Few(few) => few.last().map(|(_, value)| value),
+            Self::Many(many) => many.values().next_back(),
+        }
+    }
+
     /// Like [`iter`](Self::iter), with mutable values.
     #[inline]
     pub(in crate::owner) fn iter_mut(&mut self) -> impl Iterator<Item = (PeerId, &mut V)> {

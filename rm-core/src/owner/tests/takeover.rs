@@ -6,7 +6,7 @@ use crate::access::Access;
 use crate::credit::Classes;
 use crate::effect::Effect;
 use crate::fence::epoch_start;
-use crate::id::{Boot, Incarnation, LoanId, NodeId, PeerId};
+use crate::id::{Boot, Incarnation, LoanId, NodeId, PeerId, Stamp};
 use crate::ledger::{Inherited, Ledger, LedgerLoan, LoanHolder, Opening};
 use crate::message::{Claim, Claimed, Message, Unclaimed};
 use crate::owner::{Origin, Owner};
@@ -572,4 +572,24 @@ fn activation_with_free_opening_equals_a_new_root() {
             assert_eq!(owner, root);
         }
     }
+}
+
+#[test]
+fn prefetch_does_not_defeat_the_claim_that_follows_it() {
+    for mut root in [successor(1), recovering()] {
+        hear(&mut root, DEBTOR, want(Stamp::PREFETCH.0, 1));
+        root.activate(NOW, EPOCH, opening(1), &mut Fx::new());
+
+        let fx = hear(&mut root, DEBTOR, claim(1));
+        assert_eq!(answers(&fx), [(DEBTOR, None)]);
+    }
+}
+
+#[test]
+fn prefetch_is_granted_once_all_loans_are_claimed() {
+    let mut root = successor(1);
+    hear(&mut root, DEBTOR, claim(1));
+
+    let fx = hear(&mut root, OTHER, want(Stamp::PREFETCH.0, 1));
+    assert_eq!(granted(&fx), [Stamp::PREFETCH.0]);
 }
