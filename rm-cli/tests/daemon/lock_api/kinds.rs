@@ -1,8 +1,11 @@
 //! Tests of holds on a semaphore and on several locks.
 
+use std::time::Duration;
+
 use rm_test_support::cli::Daemon;
 use rm_test_support::net::connect;
 use rm_test_support::process::{Running, code};
+use rm_test_support::proxy::Proxy;
 use serde_json::{Value, json};
 
 use super::fixture::{Api, new_hold};
@@ -78,6 +81,21 @@ fn each_listed_name_gets_its_token_and_its_strongest_mode() {
     let read = server.run(&["lock", "-n", "-s", "b", "--", "true"]);
     assert_eq!(code(&read), Some(0));
     assert_eq!(attempt(&api, json!({"name": "b"})), 409);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn free_locks_at_a_distant_server_are_fetched_together() {
+    let server = Daemon::start();
+    let link = Proxy::to(&server.address).await;
+    link.set_delays(Duration::from_millis(100), Duration::ZERO);
+    let dir = tempfile::tempdir().unwrap();
+    let api = Api::at(&[], &link.endpoint, &dir, &[]);
+
+    // One round trip for each lock would take 8 s.
+    let lock = |number: u32| json!({ "name": number.to_string() });
+    let locks: Vec<_> = (0..80).map(lock).collect();
+    let (_, (_, answer)) = api.decide(&json!({"locks": locks, "timeout_ms": 5_000}));
+    assert_eq!(answer["state"], "held");
 }
 
 #[test]

@@ -14,6 +14,7 @@ use rm_core::time::Time;
 use rm_node::Client;
 use rm_node::internal::any_lock::{AnyGuard, FormerHold};
 use rm_node::internal::{ClientExt as _, Promise};
+use rm_rwlock::all::{AnyGuard as RwGuard, LockAllError};
 
 use super::losses::{HoldLoss, LossCause};
 use super::now;
@@ -209,7 +210,7 @@ impl ProxiedLock {
     }
 }
 
-/// Acquires the parts of a request one at a time, within one timeout. Cancel safe.
+/// Acquires the parts of a request within one timeout. Cancel safe.
 ///
 /// The guards have no promises yet, so a waiting request does not delay the revocation of a part.
 async fn acquire_parts(
@@ -219,17 +220,34 @@ async fn acquire_parts(
     timeout: Option<Duration>,
 ) -> Result<Vec<Box<dyn AnyGuard>>, HoldRefusal> {
     let label = request.body.label.as_deref();
-    let mut guards = Vec::new();
-    for part in &request.target.parts {
-        let left = time_left(timeout, received);
-        let age = now().since(received);
-        let guard = part.acquire(proxy.domain(), label, left, age).await;
-        guards.push(guard.map_err(|error| HoldRefusal {
-            error,
-            name: request.body.locks.is_some().then(|| part.describe()),
-        })?);
+    let left = time_left(timeout, received);
+    let age = now().since(received);
+    let Some(locks) = request.target.listed_locks() else {
+        let only = &request.target.parts[0];
+        return Ok(vec![only.acquire(proxy.domain(), label, left, age).await?]);
+    };
+
+    let all = match left {
+        Some(Duration::ZERO) => proxy.try_lock_all(locks),
+        Some(left) => proxy.lock_all(locks).timeout(left),
+        None => proxy.lock_all(locks),
+    };
+    match all.label(label.unwrap_or_default()).priority(age).await {
+        Ok(guards) => Ok(guards.into_iter().map(|(_, guard)| boxed(guard)).collect()),
+        Err(LockAllError::Lock { name, why: error }) => {
+            let name = Some(String::from_utf8_lossy(&name).into_owned());
+            Err(HoldRefusal { error, name })
+        }
+        Err(error) => Err(AcquireError::from(error).into()),
     }
-    Ok(guards)
+}
+
+fn boxed(guard: RwGuard) -> Box<dyn AnyGuard> {
+    match guard {
+        RwGuard::Read(guard) => Box::new(guard),
+        RwGuard::Upgradable(guard) => Box::new(guard),
+        RwGuard::Write(guard) => Box::new(guard),
+    }
 }
 
 fn time_left(timeout: Option<Duration>, received: Time) -> Option<Duration> {

@@ -9,8 +9,8 @@ use rm_core::modes::DeclaredType;
 use rm_core::resource::ResourceType as _;
 use rm_core::runtime::{AcquireError, Domain, Held};
 use rm_node::internal::any_lock::{AnyGuard, AnyMode, FormerHold};
-use rm_rwlock::all::LOCKS_MAX;
-use rm_rwlock::{LockMode, RwLockType};
+use rm_rwlock::RwLockType;
+use rm_rwlock::all::{LOCKS_MAX, LockSpec};
 use rm_types::semaphore::Units;
 use rm_types::{Semaphore, SemaphoreType};
 use serde::Serialize;
@@ -86,10 +86,10 @@ impl HoldTarget {
             |lock: &ListedLock| TargetPart::lock(&[], &lock.name, None, lock.mode.as_deref());
         let requested = locks.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
 
-        // `lock_all` uses the same order, so neither can deadlock with the other. A writer sorts
-        // before a reader of the same name, and is kept.
+        // `lock_all` returns its guards in this order. A writer sorts before a reader of the same
+        // name, and is kept.
         let mut parts = requested.clone();
-        parts.sort_by(|one, other| one.sort_key().cmp(&other.sort_key()));
+        parts.sort_by_cached_key(TargetPart::spec);
         parts.dedup_by(|next, first| next.name == first.name);
         if !(1..=LOCKS_MAX).contains(&parts.len()) {
             let error = format!("cannot acquire {} locks together", parts.len());
@@ -108,6 +108,12 @@ impl HoldTarget {
             TargetLevel::Mode(mode) => mode.type_id(),
             TargetLevel::Units(_) => SemaphoreType::ID,
         }
+    }
+
+    /// Returns the distinct locks of the field `locks`, if the request has that field.
+    pub(super) fn listed_locks(&self) -> Option<Vec<LockSpec>> {
+        self.listed.as_ref()?;
+        self.parts.iter().map(TargetPart::spec).collect()
     }
 
     /// Returns the number of names in the request, including duplicates.
@@ -185,12 +191,12 @@ impl TargetPart {
         Ok(Self { name, level })
     }
 
-    fn sort_key(&self) -> (&[u8], bool) {
-        let is_read = matches!(
-            self.level,
-            TargetLevel::Mode(AnyMode::ReadWrite(LockMode::Read))
-        );
-        (self.name.as_bytes(), is_read)
+    /// Describes a read-write lock for `lock_all`.
+    fn spec(&self) -> Option<LockSpec> {
+        let TargetLevel::Mode(AnyMode::ReadWrite(mode)) = self.level else {
+            return None;
+        };
+        Some(LockSpec::new(self.name.as_bytes(), mode))
     }
 
     /// Returns the name of the resource, for a message.
