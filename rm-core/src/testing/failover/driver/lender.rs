@@ -213,11 +213,9 @@ impl Lending {
         let Some(peer) = self.whose(id) else {
             return Ok(());
         };
-        let mut fx = SessionEffects::new();
-        if let Some(downward) = self.downward.get_mut(&peer) {
-            downward.session.on_packet(now, packet.body, &mut fx);
-        }
-        self.work_off(peer, fx, out)
+        self.input(peer, out, |session, fx| {
+            session.on_packet(now, packet.body, fx)
+        })
     }
 
     /// Handles a message from another member. A direct message arrives over a session that this
@@ -315,35 +313,33 @@ impl Lending {
         self.hand_over(out)?;
         let peers: Vec<_> = self.downward.keys().copied().collect();
         for peer in peers {
-            let mut fx = SessionEffects::new();
-            if let Some(downward) = self.downward.get_mut(&peer) {
-                downward.session.on_tick(now, &mut fx);
-            }
-            self.work_off(peer, fx, out)?;
+            self.input(peer, out, |session, fx| session.on_tick(now, fx))?;
         }
         Ok(())
     }
 
-    fn work_off(
+    /// Passes an input to the session with `peer`, and processes its effects.
+    fn input<R>(
         &mut self,
         peer: PeerId,
-        mut fx: SessionEffects,
         out: &mut Outbox,
-    ) -> Result<(), Fault> {
-        let effects: Vec<_> = fx.drain().collect();
-        for effect in effects {
+        input: impl FnOnce(&mut CreditorSession, &mut SessionEffects) -> R,
+    ) -> Result<R, Fault> {
+        let mut fx = SessionEffects::new();
+        let downward = self.downward.get_mut(&peer).expect("the session exists");
+        let result = input(&mut downward.session, &mut fx);
+        let incarnation = downward.session.party();
+        let now = self.fake_host.now();
+
+        for effect in fx.drain() {
             match effect {
                 SessionEffect::Deliver(item) => {
                     let delivered = self.domain.deliver(peer, item);
                     delivered.map_err(|violation| Fault(format!("debtor {peer} {violation}")))?;
                 }
                 SessionEffect::ClaimsSaid { epoch } => {
-                    if let Some(downward) = self.downward.get(&peer) {
-                        let incarnation = downward.session.party();
-                        let now = self.fake_host.now();
-                        if self.lender.on_claims_said(now, incarnation, epoch) {
-                            self.borrowers.on_claims_said(incarnation);
-                        }
+                    if self.lender.on_claims_said(now, incarnation, epoch) {
+                        self.borrowers.on_claims_said(incarnation);
                     }
                 }
                 SessionEffect::Heard => self.domain.on_debtor_heard(peer),
@@ -357,16 +353,13 @@ impl Lending {
                 SessionEffect::Void(why) => {
                     out.note(|| format!("  {} reclaims from {peer}: {why}", self.lender.id()));
                     self.domain.on_debtor_down(peer);
-                    if let Some(downward) = self.downward.get(&peer) {
-                        let incarnation = downward.session.party();
-                        self.sessions.remove(incarnation, peer);
-                        if why.is_final_close() {
-                            self.lender.on_closed(self.fake_host.now(), [incarnation]);
-                            self.borrowers.on_claims_said(incarnation);
-                        }
-                        if !self.is_own(incarnation) {
-                            self.borrowers.remove(incarnation);
-                        }
+                    self.sessions.remove(incarnation, peer);
+                    if why.is_final_close() {
+                        self.lender.on_closed(now, [incarnation]);
+                        self.borrowers.on_claims_said(incarnation);
+                    }
+                    if !self.is_own(incarnation) {
+                        self.borrowers.remove(incarnation);
                     }
                 }
                 SessionEffect::Established(_)
@@ -377,7 +370,7 @@ impl Lending {
             }
             self.hand_over(out)?;
         }
-        Ok(())
+        Ok(result)
     }
 
     /// Moves outgoing messages from the `Domain` into the sessions.
@@ -389,12 +382,11 @@ impl Lending {
             let Some(downward) = self.downward.get_mut(&peer) else {
                 continue;
             };
-            let mut fx = SessionEffects::new();
             if let Err(full) = downward.session.push(item) {
                 out.counts.overruns += 1;
-                downward.session.abandon(EndReason::Overrun(full), &mut fx);
+                let why = EndReason::Overrun(full);
+                self.input(peer, out, |session, fx| session.abandon(why, fx))?;
             }
-            self.work_off(peer, fx, out)?;
         }
         Ok(())
     }
