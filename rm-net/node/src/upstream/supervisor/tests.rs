@@ -2,12 +2,13 @@
 
 use std::sync::OnceLock;
 use std::task::{Context, Wake, Waker};
+use std::time::Instant;
 
 use bytes::BytesMut;
 use rm_core::id::{Boot, Stamp};
 use rm_core::owner::Settings;
 use rm_core::runtime::{Domain, DomainSettings, Role};
-use rm_core::session::packet::{Body, Packet, WIRE_VERSION, Welcome};
+use rm_core::session::packet::{Body, Hello, Packet, WIRE_VERSION, Welcome};
 use rm_core::time::Time;
 use rm_rwlock::RwLockType;
 use rm_wire::frame::PacketCodec;
@@ -16,7 +17,9 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_util::codec::{Decoder as _, Encoder as _};
 
 use super::*;
+use crate::node::Node;
 use crate::sys::executor::{Executor, Threads};
+use crate::sys::process_identity::fresh_ticket;
 use crate::transport::Transport;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -27,15 +30,21 @@ struct Server {
     stream: TcpStream,
     codec: PacketCodec,
     input: BytesMut,
+    lease: Duration,
 }
 
 impl Server {
     async fn accept(listener: &TcpListener) -> Self {
         let (stream, _) = within(listener.accept()).await.expect("accepted");
+        Self::over(stream)
+    }
+
+    fn over(stream: TcpStream) -> Self {
         Self {
             stream,
             codec: PacketCodec::new(),
             input: BytesMut::new(),
+            lease: LEASE,
         }
     }
 
@@ -73,7 +82,7 @@ impl Server {
             boot: Boot(1),
             reg: 1,
             next_expected: 1,
-            lease: LEASE,
+            lease: self.lease,
             accepts_fragments: true,
         }))
         .await;
@@ -88,7 +97,7 @@ impl Server {
         let Body::Renew { sent, .. } = body else {
             panic!("a renewal, not {body:?}");
         };
-        let length = LEASE;
+        let length = self.lease;
         self.say(Body::RenewAck { sent, length }).await;
     }
 
@@ -161,20 +170,30 @@ async fn dropped_client_stops_its_supervisor_before_it_ends_its_session() {
     assert_eq!(witness.was_open.get(), Some(&true));
 }
 
-#[tokio::test]
-async fn lease_observed_as_expired_is_not_revived_and_new_session_starts() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let (_domain, cluster, mut phase) = client(&listener);
-    let context = Arc::clone(cluster.context());
-    let running = tokio::spawn(cluster.run());
-    let mut server = Server::accept(&listener).await;
+/// Grants a client its first lease. Returns both ends of the session.
+async fn establish(
+    listener: &TcpListener,
+    context: &NodeContext,
+    mut phase: watch::Receiver<ClientPhase>,
+) -> (Server, Arc<Peer>) {
+    let mut server = Server::accept(listener).await;
     within(server.welcome()).await;
     within(server.renew()).await;
+
     let connected = phase.wait_for(|phase| matches!(phase, ClientPhase::Connected { .. }));
     let ClientPhase::Connected { peer, .. } = *within(connected).await.expect("running") else {
         unreachable!("waited for");
     };
-    let peer = context.peers.get(peer).expect("connected");
+    (server, context.peers.get(peer).expect("connected"))
+}
+
+#[tokio::test]
+async fn lease_observed_as_expired_is_not_revived_and_new_session_starts() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let (_domain, cluster, phase) = client(&listener);
+    let context = Arc::clone(cluster.context());
+    let running = tokio::spawn(cluster.run());
+    let (server, peer) = establish(&listener, &context, phase).await;
     // Simulate a task that checks the lease after the deadline but before the renewal is answered.
     assert!(!peer.lease().expect("acknowledged").is_good(Time::MAX));
     // The session ends even though the server keeps answering renewals.
@@ -184,4 +203,83 @@ async fn lease_observed_as_expired_is_not_revived_and_new_session_starts() {
     within(next.renew()).await;
     context.stopping.cancel();
     within(running).await.expect("no panic");
+}
+
+/// Another thread can write the `Bye` before the session's effects reach the domain.
+#[tokio::test]
+async fn lease_ends_together_with_its_session() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let (_domain, cluster, phase) = client(&listener);
+    tokio::spawn(Arc::clone(&cluster).run());
+    let (_server, peer) = establish(&listener, cluster.context(), phase).await;
+
+    peer.bye("done", drop);
+    assert_eq!(peer.lease().expect("acknowledged").deadline(), None);
+}
+
+#[tokio::test]
+async fn next_session_starts_only_when_the_borrower_allows_it() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let (_domain, cluster, phase) = client(&listener);
+    tokio::spawn(Arc::clone(&cluster).run());
+    let (mut server, peer) = establish(&listener, cluster.context(), phase).await;
+
+    // The answer to this renewal comes too late, and ends the session.
+    let renewal = within(server.hear()).await;
+    assert!(!peer.lease().expect("acknowledged").is_good(Time::MAX));
+    let allowed_at = peer.borrower.next_session_at(cluster.context().now());
+    server.answer(renewal).await;
+    drop(server);
+
+    Server::accept(&listener).await;
+    assert!(cluster.context().now() >= allowed_at);
+}
+
+/// Starts a relay whose only debtor has a lease and then stays silent. Returns the relay, its
+/// creditor, the debtor's connection, and the end of the debtor's lease.
+async fn relay_with_silent_debtor(listener: &TcpListener) -> (Node, Server, Server, Instant) {
+    let creditor = listener.local_addr().expect("bound").to_string();
+    let relay = Node::builder().listen("127.0.0.1:0").creditor(creditor);
+    let relay = relay.start().await.expect("started");
+    let mut server = Server::accept(listener).await;
+    server.lease = 3 * LEASE;
+    within(server.welcome()).await;
+    within(server.renew()).await;
+
+    let stream = TcpStream::connect(relay.addresses()[0].to_string()).await;
+    let mut debtor = Server::over(stream.expect("connected"));
+    let ticket = fresh_ticket();
+    let hello = Hello {
+        version: WIRE_VERSION,
+        name: b"debtor".to_vec(),
+        boot: ticket.boot(),
+        ticket,
+        session: 1,
+        reg: 0,
+        next_expected: 1,
+        capitals: Vec::new(),
+        options: Default::default(),
+    };
+    debtor.say(Body::Hello(hello)).await;
+    assert!(matches!(within(debtor.hear()).await, Body::Welcome(_)));
+
+    let sent_at = Instant::now();
+    debtor.say(Body::Renew { sent: 1, heard: 0 }).await;
+    let Body::RenewAck { length, .. } = within(debtor.hear()).await else {
+        panic!("the relay grants no lease");
+    };
+    (relay, server, debtor, sent_at + length)
+}
+
+#[tokio::test]
+async fn relay_opens_its_next_session_only_after_its_debtors_leases() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let (_relay, mut server, _debtor, valid_until) = relay_with_silent_debtor(&listener).await;
+
+    let reason = "unknown session".into();
+    server.say(Body::Gone { reason }).await;
+    drop(server);
+
+    Server::accept(&listener).await;
+    assert!(Instant::now() >= valid_until);
 }
