@@ -1,5 +1,5 @@
 //! The driver of a simulated node. It passes packets, clock readings and timer events between the
-//! production state machines, and makes no decisions itself.
+//! production state machines, and decides only when to dial.
 //!
 //! This module also serves as a specification for real drivers. Every process has a *borrower* (its
 //! debtor side), and a cluster member also has a *lender* (its creditor side). The borrower and the
