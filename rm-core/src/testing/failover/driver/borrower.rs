@@ -12,7 +12,7 @@ use super::{Fault, Line, Outbox, PacketHeader, Windows};
 use crate::cluster::borrower::{Borrower, BorrowerSession, Connectivity, Renewal, STARTUP_MAX};
 use crate::id::{Incarnation, PeerId};
 use crate::runtime::{Domain, Host as _};
-use crate::session::packet::Packet;
+use crate::session::packet::{Body, Packet};
 use crate::session::{
     DebtorConfig, DebtorSession, EndReason, SessionEffect, SessionEffects, TerminationReason,
     Ticket,
@@ -327,35 +327,49 @@ impl Borrowing {
                 self.back_off(now, root, now);
             }
             SessionEffect::Ended(why) => check_reason(root, &why)?,
-            SessionEffect::Void(why) => {
-                out.note(|| format!("  its session with {root} is terminated: {why}"));
-                if let TerminationReason::Ended(why) = &why {
-                    check_reason(root, why)?;
-                }
-                upward.rules.on_terminated(&self.domain, &why);
-                self.first_server = None;
-
-                if let Some(bodies) = upward.session.take_withdrawal() {
-                    let line = Line::new(Side::Debtor, out.connect(root));
-                    let stamp = self.domain.stamps().highest();
-                    for body in bodies {
-                        line.put(PacketHeader { view: None, stamp }, body, out);
-                    }
-                    line.close(out);
-                }
-
-                let allowed_at = upward.rules.next_session_at(now);
-                if why == TerminationReason::Expired && allowed_at <= now {
-                    return Err(Fault(
-                        "the holders of an expired lease get no time to stop".into(),
-                    ));
-                }
-                self.back_off(now, root, allowed_at);
-            }
+            SessionEffect::Void(why) => self.on_terminated(root, &why, out)?,
             SessionEffect::JeopardyStarted { .. } => out.counts.jeopardies += 1,
             SessionEffect::ClaimsSaid { .. } => {}
             SessionEffect::Silent | SessionEffect::Heard | SessionEffect::JeopardyCleared => {}
         }
+        Ok(())
+    }
+
+    fn on_terminated(
+        &mut self,
+        root: RootId,
+        why: &TerminationReason,
+        out: &mut Outbox,
+    ) -> Result<(), Fault> {
+        let now = self.fake_host.now();
+        let upward = self.upward.get_mut(&root).expect("the session exists");
+        out.note(|| format!("  its session with {root} is terminated: {why}"));
+        if let TerminationReason::Ended(why) = why {
+            check_reason(root, why)?;
+        }
+        upward.rules.on_terminated(&self.domain, why);
+        self.first_server = None;
+
+        if let Some(bodies) = upward.session.take_withdrawal() {
+            let last = self.rules.last_number();
+            let is_reserved = matches!(&bodies[0], Body::Hello(hello) if hello.session <= last);
+            assert!(is_reserved, "a withdrawal could end the next session");
+
+            let line = Line::new(Side::Debtor, out.connect(root));
+            let stamp = self.domain.stamps().highest();
+            for body in bodies {
+                line.put(PacketHeader { view: None, stamp }, body, out);
+            }
+            line.close(out);
+        }
+
+        let allowed_at = upward.rules.next_session_at(now);
+        if *why == TerminationReason::Expired && allowed_at <= now {
+            return Err(Fault(
+                "the holders of an expired lease get no time to stop".into(),
+            ));
+        }
+        self.back_off(now, root, allowed_at);
         Ok(())
     }
 
