@@ -19,6 +19,10 @@ use crate::sync::{AtomicBool, AtomicU64, Mutex, Ordering};
 use crate::time::Time;
 use crate::view::{Member, RootId, View};
 
+/// Initial pause between attempts to connect. Each further pause is twice as long.
+pub const PAUSE_MIN: Duration = Duration::from_millis(10);
+/// Maximum pause between attempts to connect.
+pub const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// How long prefetches wait for a session, and how long a session may be deferred.
 pub const STARTUP_MAX: Duration = Duration::from_secs(2);
 

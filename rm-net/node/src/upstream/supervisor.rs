@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rm_core::access::Identity;
-use rm_core::cluster::borrower::{BorrowerSession, Connectivity};
+use rm_core::cluster::borrower::{BorrowerSession, Connectivity, PAUSE_MAX, PAUSE_MIN};
 use rm_core::id::{Boot, Incarnation, PeerId};
 use rm_core::runtime::Host as _;
 use rm_core::session::packet::Welcome;
@@ -55,10 +55,6 @@ const LOG_TARGET: &str = "rm_net::supervisor";
 pub(crate) const ATTEMPT: Duration = Duration::from_secs(3);
 /// How long the first of several endpoints may stay silent before the others are probed.
 const HEAD_START: Duration = Duration::from_millis(400);
-/// Initial pause between attempts. Each further pause is twice as long.
-const PAUSE_MIN: Duration = Duration::from_millis(10);
-/// Maximum pause between attempts.
-const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Maximum pause after a relay has refused a resumption. A load balancer may need many attempts to
 /// choose the session's relay again.
 const PAUSE_AFTER_REFUSAL: Duration = Duration::from_millis(250);

@@ -9,7 +9,9 @@ use std::sync::Arc;
 use super::super::fake_host::DriftingHost;
 use super::super::network::{ConnectionId, Side};
 use super::{Fault, Line, Outbox, PacketHeader, Windows};
-use crate::cluster::borrower::{Borrower, BorrowerSession, Connectivity, Renewal, STARTUP_MAX};
+use crate::cluster::borrower::{
+    Borrower, BorrowerSession, Connectivity, PAUSE_MAX, PAUSE_MIN, Renewal, STARTUP_MAX,
+};
 use crate::id::{Incarnation, PeerId};
 use crate::runtime::{Domain, Host as _};
 use crate::session::packet::{Body, Packet};
@@ -20,10 +22,6 @@ use crate::session::{
 use crate::time::Time;
 use crate::view::{Member, RootId, View};
 
-/// Initial delay before reconnecting. The delay doubles after each consecutive failure, up to
-/// [`AGAIN_MAX`].
-const AGAIN: Duration = Duration::from_millis(50);
-const AGAIN_MAX: Duration = Duration::from_millis(1_600);
 /// How long a new session waits for its first responses.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -252,9 +250,9 @@ impl Borrowing {
 
     /// Schedules the next connection to `root`, no earlier than `allowed_at`.
     fn back_off(&mut self, now: Time, root: RootId, allowed_at: Time) {
-        let pause = self.pauses.entry(root).or_insert(AGAIN);
+        let pause = self.pauses.entry(root).or_insert(PAUSE_MIN);
         let retry_at = now.after(*pause).max(allowed_at);
-        *pause = (*pause * 2).min(AGAIN_MAX);
+        *pause = (*pause * 2).min(PAUSE_MAX);
         self.not_before.insert(root, retry_at);
 
         // The member may have died, and any other member may become its successor.
