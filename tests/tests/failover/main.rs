@@ -234,7 +234,7 @@ fn prefetches_and_deferred_sessions_are_safe_under_all_faults() {
 #[test]
 fn orderly_change_of_members_costs_no_holder_its_lock() {
     let extras = [Extra::ShortLivedClients, Extra::OrderlyChanges];
-    let sum = run_all_with(Kind::Deaths, &extras, 40, "orderly_change");
+    let sum = run_all_with(Kind::Deaths, &extras, 48, "orderly_change");
     assert!(sum.faults["orderly change"] > 100 && sum.faults["prefetch"] > 200);
     assert!(sum.carried > 50);
 }
@@ -346,8 +346,8 @@ fn counters_are_current_or_doubtful_after_any_failure() {
 
 #[test]
 fn classes_of_a_conflict_table_survive_every_failure() {
-    for kind in [Kind::Everything, Kind::Standalone] {
-        let sum = sum_of(run_with_table, kind, 8, "conflict_table");
+    for (kind, count) in [(Kind::Everything, 8), (Kind::Standalone, 32)] {
+        let sum = sum_of(run_with_table, kind, count, "conflict_table");
         assert!(sum.claimed > 10);
     }
 }
