@@ -89,7 +89,7 @@ impl Part {
             Self::Http => build_with_rmd(workspace, "rm-http", &[]),
             Self::Cache => {
                 let build = [&selection("rm-cache")[..], &["--features", "network"]].concat();
-                Cargo::program(workspace, &build, "rm-cache", &[])
+                Cargo::program(workspace, &build, "rm-cache", [""; 0])
             }
             Self::Transactions => peers::program(workspace, ["--transactions", "--seconds", "20"]),
         }?
