@@ -89,6 +89,10 @@ async fn count_denials<F: Future<Output = usize> + Send + 'static>(
     pairs: impl Iterator<Item = [usize; 2]>,
     task: impl Fn(Client, [String; 2]) -> F,
 ) -> usize {
+    // Each load needs most of a CPU, so one runs at a time.
+    static CPU: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(1);
+    let _turn = CPU.acquire().await;
+
     // Keep this load off the library's thread, which all tests in the process share.
     let cluster = Cluster::with(LONG, |server| server.without_thread()).await;
     let mut all = Vec::new();
