@@ -313,39 +313,70 @@ fn inherited_loans_are_reclaimed_together() {
     assert!(wakes < 8, "{wakes} times");
 }
 
+/// Makes `domain` the only member of a cluster, with a membership that lasts for one lease.
+fn sole_member(domain: &rm_core::runtime::Domain) -> Lender {
+    let member = Member {
+        name: "here".into(),
+        reg: 1,
+        address: "here:1".into(),
+        state: MemberState::Full,
+        weight: 1,
+    };
+    let mut lender = Lender::new(member.id(), domain);
+    lender.on_good_until(Time::ZERO, Time::ZERO.after(LEASE));
+    let view = View::new(1, LEASE, vec![member]).expect("one member");
+    let _ = lender.adopt(Time::ZERO, &Arc::new(view.founded_in(1)), &|_| None);
+    lender
+}
+
+fn read_request() -> Item {
+    single_node::item(Message::Want(Want {
+        order: single_node::order(),
+        version: Version(1),
+        level: Opaque::of(&single_node::READ),
+        try_only: false,
+        deadline: None,
+        note: None,
+    }))
+}
+
+fn has_grant(said: &[(PeerId, Item)]) -> bool {
+    said.iter()
+        .any(|(_, item)| matches!(item.message, Message::Grant(_)))
+}
+
 #[test]
 fn expired_member_does_not_grant_based_on_the_packet_arrival_time() {
     let lends = |is_known: bool, now: Duration| {
         let (domain, fake_host) = single_node::domain(single_node::ROOT);
-        let member = Member {
-            name: "here".into(),
-            reg: 1,
-            address: "here:1".into(),
-            state: MemberState::Full,
-            weight: 1,
-        };
-        let mut lender = Lender::new(member.id(), &domain);
-        lender.on_good_until(Time::ZERO, Time::ZERO.after(LEASE));
-        let view = View::new(1, LEASE, vec![member]).expect("one member");
-        let _ = lender.adopt(Time::ZERO, &Arc::new(view.founded_in(1)), &|_| None);
+        let _lender = sole_member(&domain);
         let _handle = is_known.then(|| single_node::lock(&domain));
         fake_host.clock.advance(now);
-        let want = Message::Want(Want {
-            order: single_node::order(),
-            version: Version(1),
-            level: Opaque::of(&single_node::READ),
-            try_only: false,
-            deadline: None,
-            note: None,
-        });
-        let delivered = domain.deliver_at(Some(Time::ZERO), PeerId(1), single_node::item(want));
+        let delivered = domain.deliver_at(Some(Time::ZERO), PeerId(1), read_request());
         delivered.expect("a correct debtor");
-        let said = fake_host.said();
-        said.iter()
-            .any(|(_, item)| matches!(item.message, Message::Grant(_)))
+        has_grant(&fake_host.said())
     };
     for is_known in [false, true] {
         assert!(lends(is_known, LEASE / 2));
         assert!(!lends(is_known, LEASE));
     }
+}
+
+#[test]
+fn request_is_granted_although_a_membership_expired_again_before_lending_resumed() {
+    let (domain, fake_host) = single_node::domain(single_node::ROOT);
+    let mut lender = sole_member(&domain);
+    fake_host.clock.advance(LEASE);
+    let delivered = domain.deliver(PeerId(1), read_request());
+    delivered.expect("a correct debtor");
+
+    let expiry = Time::ZERO.after(2 * LEASE);
+    lender.on_good_until(Time::ZERO.after(LEASE), expiry);
+    fake_host.clock.advance(LEASE);
+    domain.on_deadline(expiry);
+    assert!(!has_grant(&fake_host.said()));
+
+    lender.on_good_until(expiry, Time::MAX);
+    domain.on_deadline(expiry);
+    assert!(has_grant(&fake_host.said()));
 }

@@ -305,8 +305,9 @@ impl<T: ResourceType> ResourceState<T> {
 
         if may_lend && self.owner.is_suspended() {
             self.owner.resume(now, &mut self.fx);
-        } else if !may_lend && !self.owner.is_suspended() {
-            // Release pairs with the swap in `set_good_until`, which resumes all resources.
+        } else if !may_lend {
+            // Release pairs with the swap in `set_good_until`, which resumes all resources. Set the
+            // flag again for a suspended resource, because that resumption may have come too late.
             context.has_suspended.store(true, Ordering::Release);
             self.owner.suspend();
         }
