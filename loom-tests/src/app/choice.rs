@@ -4,6 +4,8 @@
 //! task or by injecting a fault. A [`Plan`] lists the deviations, so it identifies the execution.
 //! The exhaustive search extends plans by one deviation at a time. A sample draws its deviations at
 //! random, and records them as a plan that can be shortened and replayed.
+//!
+//! The points of local steps are numbered separately, so they do not affect any other plan.
 
 use core::fmt;
 use core::hash::{Hash, Hasher};
@@ -114,12 +116,42 @@ pub(super) enum Choice {
     /// Seeds the choices of `select!`. This can only be the first deviation.
     Reseed(u8),
     Inject(Fault),
+    /// Preempts a task at an await of a tokio type, after this many others. This is a local step.
+    Yield(u8),
+    /// Preempts a task that has released a lock or woken a task. This is a local step.
+    Suspend,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Deviation {
     point: u32,
     choice: Choice,
+}
+
+impl Deviation {
+    pub(super) const fn is_local(self) -> bool {
+        matches!(self.choice, Choice::Yield(_) | Choice::Suspend)
+    }
+
+    pub(super) const fn is_yield(self) -> bool {
+        matches!(self.choice, Choice::Yield(_))
+    }
+}
+
+/// The decision at the point of a local step.
+pub(super) enum LocalPoint {
+    Closed,
+    /// The search wants to know which deviations were possible.
+    Open(Opening),
+    Yield(u8),
+    Suspend,
+}
+
+/// A local point whose alternatives become known only later.
+#[derive(Clone, Copy)]
+pub(super) struct Opening {
+    point: u32,
+    fingerprint: u64,
 }
 
 /// The deviations of one execution, in order.
@@ -130,6 +162,10 @@ impl Plan {
     pub(super) fn class(&self) -> FaultClass {
         let deviations = self.0.iter().copied();
         deviations.fold(FaultClass::Faultless, FaultClass::after)
+    }
+
+    pub(super) fn has_local_step(&self) -> bool {
+        self.0.iter().any(|deviation| deviation.is_local())
     }
 
     pub(super) fn followed_by(&self, deviation: Deviation) -> Self {
@@ -172,6 +208,11 @@ pub(super) struct Chooser {
     is_after_fault: bool,
     /// Whether later points add to `alternatives`.
     is_collecting: bool,
+    local_points: u32,
+    /// Whether a suspension would only complete a yield, which a mutex makes while it is locked.
+    has_free_suspension: bool,
+    /// The index of the deviation that yields without a preemption, if this is a control.
+    control: Option<usize>,
     /// The seed for the choices of `select!`.
     pub(super) seed: u8,
     /// The number of points so far.
@@ -199,6 +240,14 @@ impl Chooser {
         };
         let remaining = plan.without_seed().0.into_iter().rev().collect();
         Self::new(ChoiceSource::Plan(remaining), budget, seed)
+    }
+
+    /// Like [`follow`](Self::follow), but the yield at `index` lets no other task run.
+    pub(super) fn control(plan: &Plan, index: usize, budget: Budget) -> Self {
+        Self {
+            control: Some(index),
+            ..Self::follow(plan, budget)
+        }
     }
 
     /// Creates a random chooser for an execution of about `points` points.
@@ -233,6 +282,9 @@ impl Chooser {
             hasher: DefaultHasher::new(),
             is_after_fault: false,
             is_collecting: true,
+            local_points: 0,
+            has_free_suspension: false,
+            control: None,
             seed,
             points: 0,
             made: Plan(reseeding.into_iter().collect()),
@@ -277,9 +329,9 @@ impl Chooser {
     pub(super) fn fault(&mut self, possible: impl FnOnce() -> Vec<Fault>) -> Option<Fault> {
         let is_considered = self.budget.faults > 0
             && match &mut self.source {
-                ChoiceSource::Plan(plan) => {
-                    plan.last().is_none_or(|next| next.point <= self.points)
-                }
+                ChoiceSource::Plan(plan) => plan
+                    .last()
+                    .is_none_or(|next| !next.is_local() && next.point <= self.points),
                 ChoiceSource::Sample(sampler) => sampler.random.one_in(sampler.points_per_fault),
             };
         if !is_considered {
@@ -342,6 +394,55 @@ impl Chooser {
         self.choose(option.as_slice(), random).is_some()
     }
 
+    /// Passes the point of a local step.
+    pub(super) fn local_point(&mut self) -> LocalPoint {
+        let point = self.local_points;
+        self.local_points += 1;
+
+        if let ChoiceSource::Plan(plan) = &mut self.source
+            && let Some(Deviation { choice, .. }) =
+                plan.pop_if(|next| next.is_local() && next.point <= point)
+            && self.can_afford(choice)
+        {
+            self.deviate(Deviation { point, choice });
+            return match choice {
+                Choice::Yield(awaits) => LocalPoint::Yield(awaits),
+                _ => LocalPoint::Suspend,
+            };
+        }
+
+        if !self.is_open() {
+            return LocalPoint::Closed;
+        }
+        let fingerprint = self.fingerprint();
+        LocalPoint::Open(Opening { point, fingerprint })
+    }
+
+    /// Returns `true` if the awaits of the running task must be counted.
+    pub(super) const fn is_open(&self) -> bool {
+        let is_past_plan = matches!(&self.source, ChoiceSource::Plan(plan) if plan.is_empty());
+        self.control.is_some()
+            || is_past_plan && self.is_collecting && self.can_afford(Choice::Suspend)
+    }
+
+    /// Returns `true` if the latest deviation is the yield of a [control](Self::control).
+    pub(super) fn is_control(&self) -> bool {
+        self.control
+            .is_some_and(|index| index + 1 == self.made.0.len())
+    }
+
+    /// Adds the alternatives of an earlier local point.
+    pub(super) fn offer(&mut self, opening: Opening, mut choices: Vec<Choice>) {
+        let Opening { point, fingerprint } = opening;
+        choices.retain(|&choice| self.can_afford(choice));
+        self.alternatives
+            .extend(choices.into_iter().map(|choice| Alternative {
+                deviation: Deviation { point, choice },
+                fingerprint,
+                follows_fault: false,
+            }));
+    }
+
     /// Lets the other tasks of a sample run before `task`, whose time slice has ended.
     pub(super) fn demote(&mut self, task: TaskId) {
         if let ChoiceSource::Sample(sampler) = &mut self.source {
@@ -350,7 +451,14 @@ impl Chooser {
     }
 
     const fn can_afford(&self, choice: Choice) -> bool {
-        !matches!(choice, Choice::Preempt(_) | Choice::Delay) || self.budget.preemptions > 0
+        !self.is_preemption(choice) || self.budget.preemptions > 0
+    }
+
+    const fn is_preemption(&self, choice: Choice) -> bool {
+        matches!(
+            choice,
+            Choice::Preempt(_) | Choice::Delay | Choice::Yield(_)
+        ) || matches!(choice, Choice::Suspend) && !self.has_free_suspension
     }
 
     /// Passes one point. A planned deviation that is not among `options` is skipped.
@@ -375,22 +483,29 @@ impl Chooser {
                 None
             }
             ChoiceSource::Plan(plan) => plan
-                .pop_if(|next| next.point <= point)
+                .pop_if(|next| !next.is_local() && next.point <= point)
                 .map(|next| next.choice),
         };
         let choice = wanted.filter(|choice| options.contains(choice))?;
-        match choice {
+        self.deviate(Deviation { point, choice });
+        Some(choice)
+    }
+
+    fn deviate(&mut self, deviation: Deviation) {
+        self.budget.preemptions -= u32::from(self.is_preemption(deviation.choice));
+        match deviation.choice {
             Choice::Switch(_) | Choice::Lose | Choice::Linger | Choice::Reseed(_) => {}
             Choice::End(_) => self.is_after_fault = true,
-            Choice::Preempt(_) | Choice::Delay => self.budget.preemptions -= 1,
+            Choice::Preempt(_) | Choice::Delay => {}
+            Choice::Yield(_) => self.has_free_suspension = true,
+            Choice::Suspend => self.has_free_suspension = false,
             Choice::Inject(_) => {
                 self.budget.faults -= 1;
                 self.is_after_fault = true;
             }
         }
         self.prefix = self.fingerprint();
-        self.made.0.push(Deviation { point, choice });
-        Some(choice)
+        self.made.0.push(deviation);
     }
 }
 
@@ -439,6 +554,8 @@ impl Choice {
             Self::End(index) => ('n', index),
             Self::Linger => ('g', 0),
             Self::Reseed(seed) => ('r', seed),
+            Self::Yield(awaits) => ('y', awaits),
+            Self::Suspend => ('w', 0),
             Self::Inject(Fault::Crash(NodeId(node))) => ('k', node),
             Self::Inject(Fault::Slow) => ('e', 0),
             Self::Inject(Fault::Outage(NodeId(node))) => ('o', node),
@@ -467,6 +584,8 @@ impl Choice {
             Self::End(number),
             Self::Linger,
             Self::Reseed(number),
+            Self::Yield(number),
+            Self::Suspend,
         ];
         let mut all = faults.map(Self::Inject).into_iter().chain(others);
         all.find(|choice| choice.code() == (letter, number))

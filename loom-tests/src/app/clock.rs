@@ -14,6 +14,9 @@ use tokio::runtime::{Builder, Handle, Runtime, RuntimeMetrics};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use super::execution::Execution;
+use super::ids::TaskId;
+
 /// Number of times in a row that a spawned task may yield before the model's other tasks run.
 const YIELDS_MAX: usize = 3;
 
@@ -88,6 +91,7 @@ impl TimerWatch {
 /// The waker of one task.
 // Relaxed ordering suffices because the flag guards no data.
 pub(super) struct WakeFlag {
+    task: TaskId,
     is_set: AtomicBool,
     any_wakeup: Arc<Notify>,
 }
@@ -97,6 +101,12 @@ impl WakeFlag {
         self.is_set.load(Ordering::Relaxed)
     }
 
+    /// Wakes the task on behalf of the model.
+    pub(super) fn set(&self) {
+        self.is_set.store(true, Ordering::Relaxed);
+        self.any_wakeup.notify_waiters();
+    }
+
     pub(super) fn clear(&self) {
         self.is_set.store(false, Ordering::Relaxed);
     }
@@ -104,8 +114,11 @@ impl WakeFlag {
 
 impl Wake for WakeFlag {
     fn wake(self: Arc<Self>) {
-        self.is_set.store(true, Ordering::Relaxed);
-        self.any_wakeup.notify_waiters();
+        let was_set = self.is_set();
+        self.set();
+        if !was_set && let Some(execution) = Execution::current() {
+            execution.on_wake(self.task, &self);
+        }
     }
 }
 
@@ -162,8 +175,13 @@ impl Clock {
         self.is_nested
     }
 
-    pub(super) fn wake_flag(&self) -> Arc<WakeFlag> {
+    pub(super) fn owns(&self, flag: &WakeFlag) -> bool {
+        Arc::ptr_eq(&self.any_wakeup, &flag.any_wakeup)
+    }
+
+    pub(super) fn wake_flag(&self, task: TaskId) -> Arc<WakeFlag> {
         Arc::new(WakeFlag {
+            task,
             is_set: AtomicBool::new(false),
             any_wakeup: Arc::clone(&self.any_wakeup),
         })

@@ -28,6 +28,8 @@ pub(super) type Coroutine = Generator<'static, (), ()>;
 #[derive(Default)]
 pub(super) struct Coroutines {
     running: Cell<Option<TaskId>>,
+    /// The stack of each task of the current execution. A spawned or running task has none.
+    stacks: RefCell<Vec<Option<Coroutine>>>,
     unused: RefCell<Vec<Coroutine>>,
 }
 
@@ -40,6 +42,12 @@ impl Scheduler for Coroutines {
         self.running.set(None);
         #[expect(deprecated, reason = "the scoped API cannot yield from a nested call")]
         generator::yield_with(());
+    }
+
+    fn resume_nested(&self, task: TaskId) {
+        let outer = self.running.get();
+        self.resume_own(task);
+        self.running.set(outer);
     }
 
     fn can_delay_polls(&self) -> bool {
@@ -67,6 +75,15 @@ impl Coroutines {
         self.running.take().is_none() || coroutine.is_done()
     }
 
+    /// Like [`resume`](Self::resume), for a task whose stack this scheduler owns.
+    fn resume_own(&self, task: TaskId) -> bool {
+        let stack = self.stacks.borrow_mut()[task.index()].take();
+        let mut stack = stack.expect("a paused task has a stack");
+        let has_paused = self.resume(task, &mut stack);
+        self.stacks.borrow_mut()[task.index()] = Some(stack);
+        has_paused
+    }
+
     /// Keeps the stacks of finished coroutines for the next execution.
     pub(super) fn recycle(&self, coroutines: impl Iterator<Item = Coroutine>) {
         self.unused.borrow_mut().extend(coroutines);
@@ -80,7 +97,6 @@ impl Coroutines {
         let mut driver = Driver {
             execution: &execution,
             scheduler: self,
-            coroutines: Vec::new(),
             queue: Vec::new(),
             slice: None,
             spurious_wakeups: 0,
@@ -88,10 +104,10 @@ impl Coroutines {
         driver.run_code(|| execution.run_scenario());
         driver.run_tasks();
         if driver.finish() {
-            self.recycle(driver.coroutines.into_iter().flatten());
+            self.recycle(self.stacks.take().into_iter().flatten());
         } else {
             // Neither the suspended tasks nor the checks can drop their loom objects.
-            core::mem::forget((driver, Rc::clone(&execution)));
+            core::mem::forget((self.stacks.take(), Rc::clone(&execution)));
         }
         Execution::uninstall();
         execution
@@ -102,8 +118,6 @@ impl Coroutines {
 struct Driver<'a> {
     execution: &'a Execution,
     scheduler: &'a Coroutines,
-    /// The stack of each task. A spawned task has none.
-    coroutines: Vec<Option<Coroutine>>,
     /// The tasks, starting with the one that ran least recently.
     queue: Vec<TaskId>,
     /// The task that ran last and can continue, and the steps that it has taken in a row.
@@ -117,6 +131,7 @@ impl Driver<'_> {
         let mut background_steps = 0..SLICE;
         execution.settle();
         while !execution.has_stopped() {
+            let preempted = execution.take_preempted();
             execution.inject_faults();
             execution.delay_requests();
             self.start_new_tasks();
@@ -127,7 +142,7 @@ impl Driver<'_> {
             if execution.has_stopped() {
                 return;
             }
-            match self.choose_task() {
+            match self.choose_task(preempted) {
                 Some(task) => self.take_turn(task),
                 None => self.on_stall(),
             }
@@ -135,9 +150,11 @@ impl Driver<'_> {
     }
 
     fn start_new_tasks(&mut self) {
-        for task in self.execution.task_ids().skip(self.coroutines.len()) {
+        for task in self.execution.task_ids().skip(self.queue.len()) {
             let start = || self.scheduler.start(task);
-            self.coroutines
+            self.scheduler
+                .stacks
+                .borrow_mut()
                 .push((!self.execution.is_spawned(task)).then(start));
             self.queue.push(task);
         }
@@ -170,8 +187,16 @@ impl Driver<'_> {
         self.queue.iter().copied().filter(can_run).collect()
     }
 
-    fn choose_task(&mut self) -> Option<TaskId> {
+    fn choose_task(&mut self, preempted: Option<TaskId>) -> Option<TaskId> {
         let (mut ready, mut chooser) = (self.ready_tasks(), self.execution.chooser.borrow_mut());
+
+        // A local step has paid for its preemption. Tokio may already have run a spawned task.
+        if let Some(preempted) = preempted {
+            self.slice = None;
+            if ready.len() > 1 && self.execution.clock.alive_tasks() == 0 {
+                ready.retain(|&task| task != preempted);
+            }
+        }
         if ready.is_empty() {
             return None;
         }
@@ -249,15 +274,14 @@ impl Driver<'_> {
     }
 
     fn resume(&mut self, task: TaskId) {
-        let Some(mut coroutine) = self.coroutines[task.index()].take() else {
+        if self.execution.is_spawned(task) {
             return self.execution.give_turn(task);
-        };
+        }
         self.run_code(|| {
-            if !self.scheduler.resume(task, &mut coroutine) {
+            if !self.scheduler.resume_own(task) {
                 self.execution.stop(Stop::BlocksInLoom);
             }
         });
-        self.coroutines[task.index()] = Some(coroutine);
     }
 
     fn run_code(&self, code: impl FnOnce()) {
@@ -295,12 +319,12 @@ impl Driver<'_> {
         loop {
             self.start_new_tasks();
             self.execution.settle();
-            let has_stack = |task: &TaskId| self.coroutines[task.index()].is_some();
+            let has_stack = |&task: &TaskId| !self.execution.is_spawned(task);
             let Some(task) = self.ready_tasks().into_iter().find(has_stack) else {
                 return true;
             };
             self.resume(task);
-            if !self.coroutines[task.index()]
+            if !self.scheduler.stacks.borrow()[task.index()]
                 .as_ref()
                 .is_some_and(Coroutine::is_done)
             {

@@ -12,6 +12,7 @@ mod cycles;
 mod delays;
 mod disruptions;
 mod faults;
+mod local;
 mod operations;
 mod origins;
 mod outages;
@@ -20,12 +21,14 @@ mod spawned;
 mod stalls;
 mod task;
 mod turns;
+mod wakeups;
 
 use core::any::Any;
 use core::cell::{Cell, LazyCell, RefCell};
 use core::fmt;
 use core::hash::Hash;
 use core::mem::ManuallyDrop;
+use core::panic::Location;
 use core::task::{Context, Poll, Waker};
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -43,6 +46,7 @@ use rm_node::internal::client_in_model;
 
 use self::cycles::TimedOutRequest;
 use self::disruptions::Disruptions;
+use self::local::{Handover, LocalSteps, StretchStart};
 use self::origins::Origins;
 use self::round_trip::Traffic;
 pub(super) use self::round_trip::{Leg, SentUpdate, Transit};
@@ -90,6 +94,9 @@ pub(super) trait Scheduler {
     /// Runs other tasks until it is the turn of the current task, which has set its status.
     fn switch(&self, execution: &Execution, task: TaskId);
 
+    /// Resumes a task of a stopped execution from within the code of another task.
+    fn resume_nested(&self, _: TaskId) {}
+
     /// Orders the current task's memory accesses with all other steps, without a switch.
     fn synchronize(&self) {}
 
@@ -102,6 +109,8 @@ pub(super) struct Setup {
     pub(super) model: Model,
     pub(super) scenario: Box<dyn Fn(&World)>,
     pub(super) counters: Arc<Counters>,
+    /// The handovers after which a task cannot be suspended.
+    pub(super) locked_handovers: RefCell<BTreeSet<Handover>>,
 }
 
 pub(super) struct Execution {
@@ -117,6 +126,7 @@ pub(super) struct Execution {
     pub(super) blind_spots: RefCell<BTreeSet<BlindSpot>>,
     /// Whether a task has accessed [`Shared`](super::Shared) data.
     pub(super) has_used_store: Cell<bool>,
+    pub(super) local: LocalSteps,
     scheduler: Rc<dyn Scheduler>,
     deployment: LazyDeployment,
     nodes: RefCell<Vec<Client>>,
@@ -194,6 +204,7 @@ impl Execution {
             trace: RefCell::default(),
             blind_spots: RefCell::default(),
             has_used_store: Cell::new(false),
+            local: LocalSteps::default(),
             scheduler,
             deployment: LazyCell::new(Box::new(deploy)),
             nodes: RefCell::default(),
@@ -287,9 +298,13 @@ impl Execution {
             lifetime,
             cancellation,
             future,
-            wake_flag: self.clock.wake_flag(),
+            wake_flag: self.clock.wake_flag(TaskId(index as u8)),
             traffic: Traffic::default(),
             turn: Turn::default(),
+            spawn_site: Location::caller(),
+            next_start: StretchStart::Step,
+            was_forced_to_yield: false,
+            handovers: 0,
             calls: 0,
             is_node_guessed: false,
             is_in_poll: false,
@@ -374,13 +389,14 @@ impl Execution {
         let waker = Waker::from(Arc::clone(&flag));
 
         while !self.must_end(task) {
-            flag.clear();
             let poll = || future.as_mut().poll(&mut Context::from_waker(&waker));
-            self.with_task(task, |task| task.is_in_poll = true);
+            self.begin_poll(task);
             let outcome = self.catch(&name, poll);
-            self.with_task(task, |task| task.is_in_poll = false);
+            let is_control = self.is_control_yield();
+            self.end_poll(task);
 
             match outcome {
+                Some(Poll::Pending) if is_control => {}
                 Some(Poll::Pending) if !self.must_end(task) => self.wait(task, &flag),
                 Some(Poll::Ready(result)) => {
                     self.catch(&name, || self.on_return(task, result));
@@ -432,6 +448,9 @@ impl Execution {
         }
 
         self.trace_waits(task);
+        if !has_yielded && !self.awaits_lock(task) && self.local.preempted.get().is_none() {
+            self.trace_event(task, "waits for a wakeup".into());
+        }
 
         let (status, turn) = match self.with_task(task, |task| task.turn.state) {
             TurnState::Requested => (TaskStatus::Ready(Pause::Open), TurnState::Granted),
@@ -498,13 +517,16 @@ impl Execution {
             return;
         };
 
-        let node = self.with_task(task, |task| task.node);
-        let is_neighbor = |other: &ModelTask| other.node == node && !other.has_ended();
-        let is_needed = self.count(is_neighbor) > 1 || self.clock.alive_tasks() > 0;
+        let is_needed = self.has_neighbor(task) || self.clock.alive_tasks() > 0;
         if is_needed && !self.has_stopped() && self.can_suspend(task, pause) {
             self.with_task(task, |task| task.status = TaskStatus::Ready(pause));
-            self.scheduler.switch(self, task);
+            self.switch(task);
         }
+    }
+
+    fn has_neighbor(&self, task: TaskId) -> bool {
+        let node = self.with_task(task, |task| task.node);
+        self.count(|other| other.node == node && !other.has_ended()) > 1
     }
 
     fn suspend(&self, task: TaskId, status: TaskStatus) {
@@ -514,7 +536,7 @@ impl Execution {
             task.traffic.is_rested = false;
         });
 
-        self.scheduler.switch(self, task);
+        self.switch(task);
         self.deployment.borrow().tick();
     }
 
@@ -616,6 +638,7 @@ impl Execution {
         if let Some(stop) = super::loom_threads::stop_for_panic(text) {
             return self.stop(stop);
         }
+        self.excuse_borrow_panic(text);
         if self.has_stopped() {
             return;
         }

@@ -12,8 +12,10 @@
 
 use core::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::io::Write as _;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind, set_hook, take_hook};
 use std::rc::Rc;
+use std::sync::Once;
 
 use generator::{Gn, LocalGenerator};
 use loom::model::Builder;
@@ -424,6 +426,27 @@ fn check(builder: &Builder, model: impl Fn() + 'static) -> Result<(), Stop> {
             }
         },
     )
+}
+
+/// Makes a deadlock of loom's types print its trace. Loom reports it with a panic, after which
+/// destructors panic too and abort the process.
+pub(super) fn print_deadlocks() {
+    static HOOK: Once = Once::new();
+    HOOK.call_once(|| {
+        let former = take_hook();
+        set_hook(Box::new(move |info| {
+            if panic_text(info.payload()).starts_with("deadlock; threads")
+                && let Some(execution) = Execution::current()
+            {
+                execution.trace_stuck_tasks(|task| !task.has_ended());
+
+                // An abort would discard the output that the test harness has captured.
+                let trace = execution.trace.borrow();
+                let _ = write!(std::io::stderr(), "deadlock on loom's types\n{trace}");
+            }
+            former(info);
+        }));
+    });
 }
 
 /// Returns the meaning of a panic with which loom rejects a scenario.

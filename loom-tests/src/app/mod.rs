@@ -2,7 +2,7 @@
 //!
 //! A [`Model`] runs your tasks on clients of a simulated server. The locks are the production
 //! implementation. The model explores the orders of the tasks' *steps*: their lock operations,
-//! their accesses to [`Shared`] data, and the points at which they wait. It can also inject
+//! their accesses to [`Shared`] data, and their awaits of tokio's types. It can also inject
 //! *faults*: slow tasks, lease loss, outages, failed requests, cancellation and crashes.
 //!
 //! A model runs in an ordinary `cargo test`. See docs/tutorial/model-checking.md for a guide, and
@@ -38,8 +38,18 @@
 //! also explores the operations on those types. Loom requires deterministic code and at most three
 //! tasks. Beyond those limits, the search is sampled and does not preempt such operations.
 
+#[cfg_attr(
+    not(all(
+        target_os = "linux",
+        target_env = "gnu",
+        any(target_arch = "x86_64", target_arch = "aarch64")
+    )),
+    path = "no_alarm.rs"
+)]
+mod alarm;
 mod choice;
 mod clock;
+mod coop;
 mod coroutines;
 mod execution;
 mod ids;
@@ -211,7 +221,8 @@ impl Model {
         self
     }
 
-    /// Fails the model instead of sampling if the search cannot be exhaustive.
+    /// Fails the model instead of sampling if the search cannot be exhaustive. The preemptions after
+    /// a release and at tokio's types have their own budget, whose end only causes a warning.
     pub fn exhaustive(mut self) -> Self {
         self.strategy = ModelStrategy::Exhaust;
         self

@@ -35,6 +35,12 @@ pub(super) enum BlindSpot {
     LongDisruption,
     ShortDelay,
     BeyondLoom,
+    LocalBudget,
+    LocalRandomness,
+    NoticedStep,
+    LockedHandover,
+    SpawnedAwait,
+    Unconstrained,
 }
 
 impl BlindSpot {
@@ -73,6 +79,30 @@ impl BlindSpot {
                  bound; it tried all orders only for the first 3 repetitions, and ran at most 64"
             }
             Self::BeyondLoom => "loom examined its types only in three tasks, and for 2,000 steps",
+            Self::LocalBudget => {
+                "the budget for local steps ran out, so some preemptions after a release or at \
+                 tokio's types were not tried; set a `time_limit`, or use fewer tasks"
+            }
+            Self::LocalRandomness => {
+                "the code made a random choice after a local step; add `biased;` to each `select!`"
+            }
+            Self::NoticedStep => {
+                "an execution failed, but perhaps only because the code noticed the forced yield or \
+                 pause of a local step; avoid `now_or_never` and `task_local!`, and make the \
+                 branches of `select!` and `timeout` cancel safe"
+            }
+            Self::LockedHandover => {
+                "a task could not be preempted after a release or a wakeup; unlock any mutex of \
+                 `std` or `RefCell` first, and run the model on Linux with glibc"
+            }
+            Self::SpawnedAwait => {
+                "a task of `tokio::spawn` awaited tokio's types, where only some orders can be \
+                 tried; also run its function with `Node::spawn`"
+            }
+            Self::Unconstrained => {
+                "tasks had no cooperative budget, so their awaits of tokio's types were not steps; \
+                 use a plain `#[test]`, and avoid `unconstrained`"
+            }
             Self::ShortDelay => {
                 "under loom, a task that is not at an `.await` can be slow for only one timer; use \
                  `read_async` and `send_update`"
@@ -146,13 +176,13 @@ impl fmt::Display for Report {
             Coverage::Sampled { reason } => write!(f, " (sampled, because {reason})")?,
         }
 
-        f.write_str("\nexplored: the order of lock operations and `Shared` accesses")?;
+        f.write_str("\nexplored: the order of the tasks' steps")?;
         self.faults
             .iter()
             .try_for_each(|fault| write!(f, ", {}", fault.name()))?;
         f.write_str(
-            "\nnot explored: your own memory, uncontended tokio mutexes, the order of spawned tasks \
-             between their steps, the clocks of `std`, rare random choices",
+            "\nnot explored: preemptions between two steps, tasks of `tokio::spawn` before their \
+             first step and after their last, the clocks of `std`, rare random choices",
         )?;
 
         for blind_spot in &self.blind_spots {

@@ -5,6 +5,7 @@
 //! 2. If all plans have run, samples are each run twice. Different fingerprints reveal hidden
 //!    randomness, which means that the first phase has not covered everything.
 //! 3. If the code is random or plans remain, samples follow.
+//! 4. The plans with [local steps](self::local) run last, but before a time limit extends a phase.
 //!
 //! **Budgets.** Each phase has a fixed number of executions for each class of faults, so the verdict
 //! does not depend on the machine. A time limit lets the first and third phases go on beyond that.
@@ -13,8 +14,10 @@
 //! another one.
 
 mod frontier;
+mod local;
 mod runner;
 
+use core::cell::RefCell;
 use core::time::Duration;
 use std::rc::Rc;
 use std::time::Instant;
@@ -22,11 +25,12 @@ use std::time::Instant;
 use rm_core::testing::quiet::quietly;
 use rm_core::testing::random::Random;
 
-use self::frontier::Frontier;
+use self::frontier::{Frontier, Tier};
+use self::local::LOCAL_PLANS;
 use self::runner::{Engine, Halt, LoomLimit, Runner};
 use super::choice::{Budget, CLASS_FAULTS_MAX, Chooser, Plan};
 use super::execution::{Execution, Setup};
-use super::loom_threads::{CRASHES, RANDOM, TOO_LARGE};
+use super::loom_threads::{self, CRASHES, RANDOM, TOO_LARGE};
 use super::report::BlindSpot;
 use super::watchdog::Watchdog;
 use super::{Coverage, Failure, Model, ModelStrategy, Report, World};
@@ -44,6 +48,9 @@ const EXHAUSTIVE_TIME_LIMIT: Duration = Duration::from_secs(240);
 /// The part of a time limit after which the systematic search leaves the rest to samples, which
 /// reach the executions with many deviations.
 const SYSTEMATIC_SHARE: f64 = 0.6;
+
+/// The corresponding part for the plans with local steps.
+const LOCAL_SHARE: f64 = 0.8;
 
 /// Number of executions that look for hidden randomness. They miss a choice that changes one
 /// execution in a hundred with a probability of 0.03 %. A plan of the systematic search counts as
@@ -104,6 +111,7 @@ impl Search {
             model,
             scenario,
             counters: watchdog.counters.clone(),
+            locked_handovers: RefCell::default(),
         });
         let seed = std::env::var_os("RM_SEED").map_or(0, |_| rm_core::testing::fresh_seed());
         Self {
@@ -122,6 +130,8 @@ impl Search {
             "a model cannot run within another model"
         );
         quietly(|| {
+            loom_threads::print_deadlocks();
+
             let mut engine = Engine::Coroutines;
             loop {
                 self.runner.restart(engine);
@@ -148,8 +158,10 @@ impl Search {
         if let ModelStrategy::Replay(schedule) = &model.strategy {
             return self.replay(schedule);
         }
+
+        let frontier = &mut Frontier::default();
         let obstacle = match self.runner.engine {
-            Engine::Coroutines => match self.exhaust_coroutines()? {
+            Engine::Coroutines => match self.exhaust_coroutines(frontier)? {
                 None if self.runner.blind_spots().is_empty() => {
                     let remaining = REPETITIONS.saturating_sub(self.runner.cost() / 2);
                     self.find_randomness(remaining.max(REPETITIONS_MIN))?
@@ -164,6 +176,10 @@ impl Search {
             Engine::Hosted(reason) => Some(reason),
         };
         let Some(reason) = obstacle else {
+            let plans = model.time_limit.map_or(LOCAL_PLANS, |_| u64::MAX);
+            if let Some(blind_spot) = self.search_local_steps(frontier, plans, 1.0)? {
+                self.runner.note_blind_spot(blind_spot);
+            }
             return Ok(Coverage::Exhaustive {
                 preemptions: self.preemptions(),
                 faults: model.faults,
@@ -179,26 +195,36 @@ impl Search {
         if self.runner.engine == Engine::LoomThreads {
             self.runner.engine = Engine::Hosted(reason);
         }
+        if model.time_limit.is_some() {
+            self.search_local_steps(frontier, LOCAL_PLANS, LOCAL_SHARE)?;
+        }
         match self.sample(self.extended(SAMPLES)) {
             // Loom's own search has covered some executions of this kind.
             Err(Halt::BlocksInLoom) if [OUT_OF_TIME, TOO_MANY].contains(&reason) => {}
             outcome => outcome?,
+        }
+
+        if self.search_local_steps(frontier, LOCAL_PLANS, 1.0)? == Some(BlindSpot::LocalBudget) {
+            self.runner.note_blind_spot(BlindSpot::LocalBudget);
         }
         Ok(Coverage::Sampled { reason })
     }
 
     /// Runs the systematic search. A time limit extends it only after the default samples have run,
     /// so that a generous limit delays no failure.
-    fn exhaust_coroutines(&mut self) -> Result<Option<&'static str>, Halt> {
-        let mut frontier = Frontier::default();
-        let obstacle = self.exhaust(&mut frontier, PLANS)?;
+    fn exhaust_coroutines(
+        &mut self,
+        frontier: &mut Frontier,
+    ) -> Result<Option<&'static str>, Halt> {
+        let obstacle = self.exhaust(frontier, PLANS)?;
         if obstacle != Some(TOO_MANY) || self.time_limit().is_none() {
             return Ok(obstacle);
         }
         if self.setup.model.strategy != ModelStrategy::Exhaust {
             self.sample(SAMPLES)?;
+            self.search_local_steps(frontier, LOCAL_PLANS, LOCAL_SHARE)?;
         }
-        self.exhaust(&mut frontier, u64::MAX)
+        self.exhaust(frontier, u64::MAX)
     }
 
     /// Runs loom's search. A time limit extends it only if loom can cover the whole scenario.
@@ -222,11 +248,24 @@ impl Search {
     ) -> Result<Option<&'static str>, Halt> {
         let must_exhaust = self.setup.model.strategy == ModelStrategy::Exhaust;
         let share = if must_exhaust { 1.0 } else { SYSTEMATIC_SHARE };
+        self.run_plans(frontier, plans, share)
+    }
+
+    /// Like [`exhaust`](Self::exhaust), but stops after this share of the time limit.
+    fn run_plans(
+        &mut self,
+        frontier: &mut Frontier,
+        plans: u64,
+        share: f64,
+    ) -> Result<Option<&'static str>, Halt> {
+        let is_local = frontier.tier == Tier::Local;
+        let must_exhaust = self.setup.model.strategy == ModelStrategy::Exhaust && !is_local;
         let budget = self.budget(self.preemptions().into());
 
         let mut randomness = None;
         while let Some(candidate) = frontier.pop(plans) {
             if self.is_past(share) && self.runner.executions() > 0 {
+                frontier.note_gap();
                 return Ok(randomness.or(Some(OUT_OF_TIME)));
             }
 
@@ -236,6 +275,9 @@ impl Search {
             };
             let (chooser, spent) = (Chooser::follow(&candidate.plan, budget), self.runner.cost());
             let run = match self.runner.run(chooser, self.preemptions(), limit) {
+                Err(Halt::Failed(_, Some(plan))) if self.may_be_artifact(&plan) => {
+                    runner::Run::default()
+                }
                 Err(Halt::Failed(failure, Some(plan))) => {
                     let failure = self.explain(failure, plan);
                     return Err(Halt::Failed(self.find_repeatable(frontier, failure), None));
@@ -247,10 +289,12 @@ impl Search {
             }
 
             // Random code still benefits from the order of the plans, because most points stay put.
-            if run
-                .prefix
-                .zip(candidate.fingerprint)
-                .is_some_and(|(seen, expected)| seen != expected)
+            let is_abandoned = is_local && run.points.is_none();
+            if !is_abandoned
+                && run
+                    .prefix
+                    .zip(candidate.fingerprint)
+                    .is_some_and(|(seen, expected)| seen != expected)
             {
                 randomness = Some(RANDOM);
                 if must_exhaust {
@@ -282,6 +326,7 @@ impl Search {
                 .run_once(Chooser::follow(&candidate.plan, budget))
             {
                 Ok(run) => frontier.extend(candidate, 1, &run.alternatives),
+                Err(Halt::Failed(_, Some(plan))) if self.may_be_artifact(&plan) => {}
                 Err(Halt::Failed(other, Some(plan))) => failure = self.explain(other, plan),
                 Err(_) => break,
             }
@@ -394,6 +439,9 @@ impl Search {
     }
 
     fn rerun(&mut self, plan: &Plan, preemptions: u8) -> Result<runner::Run, Halt> {
+        // A replay cannot depend on earlier executions.
+        self.setup.locked_handovers.take();
+
         let chooser = Chooser::follow(plan, self.budget(u32::MAX));
         self.runner.run(chooser, preemptions, UNLIMITED)
     }
@@ -430,6 +478,7 @@ impl Search {
                 candidate.0.remove(index);
                 if let Err(Halt::Failed(other, Some(made))) = self.rerun(&candidate, 0)
                     && other.message == failure.message
+                    && !self.may_be_artifact(&made)
                 {
                     (failure, index, plan) = (other, index.min(made.0.len()), made);
                 }

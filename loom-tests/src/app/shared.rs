@@ -201,10 +201,16 @@ impl<T: Debug> Shared<T> {
                 panic!("the closure of `update` must not use a lock or shared data")
             }
         };
-        let output = f(&mut value);
+
+        let execution = Execution::current();
+        let output = match &execution {
+            Some(execution) => execution.atomically(|| f(&mut value)),
+            None => f(&mut value),
+        };
         let action = format!("{verb} {} = {}", self.0.name, excerpt(&*value));
         drop(value);
-        if let Some(execution) = Execution::current() {
+
+        if let Some(execution) = execution {
             if execution.current_task().is_some() {
                 execution.has_used_store.set(true);
             }
@@ -306,6 +312,9 @@ async fn round_trip<R, F: FnOnce() -> R>(
     let mut reply = Transit::Unsent;
     poll_fn(|cx| poll_message(cx, Leg::Reply, &mut reply)).await;
     reliability.check(site)?;
+    if let Some(execution) = Execution::current() {
+        execution.return_to_task();
+    }
     Ok(output)
 }
 

@@ -24,6 +24,8 @@ pub(super) type CallSite = &'static Location<'static>;
 #[derive(Debug, Default)]
 pub(super) struct StepTrace {
     lines: Vec<TraceLine>,
+    /// The description of the stuck tasks.
+    stuck: String,
 }
 
 #[derive(Debug)]
@@ -95,6 +97,20 @@ impl StepTrace {
         shown
     }
 
+    /// Describes a stuck task by its `origin`, and by its last step that has a source line.
+    pub(super) fn add_stuck_task(&mut self, name: &str, origin: &str) {
+        let last_step = self.lines.iter().rev().find_map(|line| match line.site {
+            Site::Call(at) if *line.actor == *name => Some(format!(
+                "    last step: {}  {}:{}\n",
+                line.action,
+                at.file(),
+                at.line()
+            )),
+            _ => None,
+        });
+        self.stuck += &format!("  {name} {origin}\n{}", last_step.unwrap_or_default());
+    }
+
     /// Marks the last line as an operation on `lock` whose outcome is not known yet.
     pub(super) fn expect_outcome(&mut self, lock: &ResourceKey) {
         if let Some(last) = self.lines.last_mut() {
@@ -162,6 +178,6 @@ impl fmt::Display for StepTrace {
                 writeln!(f, "  ({folded} similar steps omitted)")?;
             }
         }
-        Ok(())
+        f.write_str(&self.stuck)
     }
 }

@@ -39,6 +39,10 @@ pub trait Monitor {
         let _ = (lock, end);
     }
 
+    /// Announces the end of a release. The monitor may run other tasks before it returns.
+    #[doc(hidden)]
+    fn after_release(&self) {}
+
     /// Records the outcome of the latest operation on `lock`.
     fn after(&self, lock: &ResourceKey, outcome: fmt::Arguments<'_>);
 

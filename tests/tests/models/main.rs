@@ -3,12 +3,15 @@
 mod model_basics;
 mod model_client;
 mod model_faults;
+mod model_local;
 mod model_outages;
+mod model_races;
 mod model_search;
 mod model_slow;
 mod model_spawn;
 mod model_store;
 mod model_tokio;
+mod model_traces;
 mod model_tutorial;
 mod model_verdicts;
 pub(crate) mod tickers;

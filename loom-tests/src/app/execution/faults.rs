@@ -5,8 +5,7 @@
 
 use core::task::{Context, Poll};
 use core::time::Duration;
-use std::sync::{Arc, Weak};
-use std::task::Wake as _;
+use std::sync::Weak;
 
 use rm_core::testing::trial::Deployment;
 use rm_core::time::Time;
@@ -56,11 +55,11 @@ impl Execution {
         if model.fires_timers_early && !is_stalled && self.may_have_timer() {
             faults.push(Fault::Slow);
         }
-        for (node, client) in NodeId::in_order().zip(self.nodes.borrow().iter()) {
+        for node in NodeId::in_order().take(self.nodes.borrow().len()) {
             if self.crashed_nodes.borrow().contains(&node) {
                 continue;
             }
-            if model.loses_leases && client.totals().holds > 0 {
+            if model.loses_leases && self.deployment.borrow().holds(node.index()) {
                 faults.push(Fault::LeaseLoss(node));
                 if is_stalled && self.can_reach_server(node) {
                     faults.push(Fault::Outage(node));
@@ -104,7 +103,7 @@ impl Execution {
     fn cancel(&self, task: TaskId) {
         let name = self.with_task(task, |task| {
             task.cancellation = Cancellation::Requested;
-            Arc::clone(&task.wake_flag).wake();
+            task.wake_flag.set();
             task.name.clone()
         });
         self.trace_fault(format!("{name} is canceled"));
@@ -184,8 +183,8 @@ impl Execution {
     /// Wakes the tasks that wait for something other than a lock.
     pub(in crate::app) fn wake_spuriously(&self) {
         for (id, task) in TaskId::in_order().zip(self.tasks.borrow().iter()) {
-            if self.waits.borrow().awaited_by(id).next().is_none() {
-                Arc::clone(&task.wake_flag).wake();
+            if !self.awaits_lock(id) {
+                task.wake_flag.set();
             }
         }
         self.settle();

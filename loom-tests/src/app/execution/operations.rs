@@ -12,6 +12,7 @@ use rm_core::runtime::{AcquireError, Domain, Observation, ObserveAt, WaitMode};
 use rm_core::testing::trial::Deployment;
 
 use super::disruptions::ROUNDS_MAX;
+use super::local::StretchStart;
 use super::task::Attempt;
 use super::{Execution, Pause};
 use crate::app::choice::Fault;
@@ -172,6 +173,12 @@ impl Monitor for Execution {
         }
     }
 
+    fn after_release(&self) {
+        if let Some(task) = self.running_task() {
+            self.begin_stretch(task, StretchStart::Handover);
+        }
+    }
+
     fn poll_request(
         &self,
         cx: &Context<'_>,
@@ -188,6 +195,7 @@ impl Monitor for Execution {
         self.note_attempt(task, lock);
         if let Some(error) = self.injected_error(lock, wait_mode) {
             self.after(lock, format_args!("fails (injected): {error}"));
+            self.return_to_task();
             return Poll::Ready(Err(error));
         }
         let is_conversion = matches!(operation, Operation::Convert(_));
@@ -221,6 +229,7 @@ impl Monitor for Execution {
                 self.step_within_node(Pause::WithinPoll);
             }
         }
+        self.return_to_task();
     }
 
     fn after(&self, lock: &ResourceKey, outcome: fmt::Arguments<'_>) {

@@ -163,6 +163,7 @@ impl Execution {
                 "gets an error from the store (injected)".into(),
                 Some(site),
             );
+            self.return_to_task();
         }
         fails
     }

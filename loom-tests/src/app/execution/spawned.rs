@@ -54,6 +54,15 @@ impl Execution {
         Some(task)
     }
 
+    /// Returns the running task, if it is known. This does not count as a call of the model.
+    pub(super) fn running_task(&self) -> Option<TaskId> {
+        match tokio::task::try_id() {
+            _ if std::thread::panicking() => None,
+            Some(id) if !self.clock.is_nested() => self.spawned.ids.borrow().get(&id).copied(),
+            Some(_) | None => self.scheduler.current(),
+        }
+    }
+
     fn add_spawned_task(&self, id: tokio::task::Id) -> TaskId {
         let origin = self.origin_of(id);
         let guess = self.running_node().or(self.spawned.spawning_node.get());
@@ -108,6 +117,7 @@ impl Execution {
             let calls = self.spawned.calls.get();
             self.wait_for_blocking_closures();
             self.clock.run_woken_tasks();
+            self.discard_stretch();
             self.check_spawned_panic();
             self.deliver_messages();
             if self.spawned.calls.get() == calls {

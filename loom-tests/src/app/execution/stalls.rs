@@ -49,6 +49,7 @@ impl Execution {
         } else if !self.must_continue() {
             self.wait_for_spawned_tasks();
         } else if !self.wait_for_timer() {
+            self.trace_stuck_tasks(ModelTask::is_blocked);
             self.fail(format!("deadlock: {}", self.describe_waits()));
         }
         self.settle();
@@ -79,10 +80,8 @@ impl Execution {
                 .push("*".into(), action, Site::Unknown);
         }
 
-        let is_waiting = |task| {
-            self.with_task(task, |task| task.is_blocked())
-                && self.waits.borrow().awaited_by(task).next().is_some()
-        };
+        let is_waiting =
+            |task| self.with_task(task, |task| task.is_blocked()) && self.awaits_lock(task);
         if activity == Activity::Idle && self.task_ids().any(is_waiting) {
             self.note_blind_spot(BlindSpot::UnfinishedRequest);
         }
@@ -133,6 +132,7 @@ impl Execution {
             return;
         }
 
+        self.trace_stuck_tasks(|task| !task.has_ended());
         let (name, waits) = (self.task_name(task), self.describe_waits());
         self.fail(if self.has_only_heartbeats() && !waits.is_empty() {
             format!("deadlock: {waits}, while {name} is still running after {STEPS_MAX} steps")

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use rm_core::id::ResourceKey;
 use rm_core::time::Time;
 
+use super::local::StretchStart;
 use super::round_trip::Traffic;
 use super::turns::Turn;
 use crate::app::clock::WakeFlag;
@@ -30,6 +31,14 @@ pub(in crate::app) struct ModelTask {
     pub(super) wake_flag: Arc<WakeFlag>,
     pub(super) traffic: Traffic,
     pub(super) turn: Turn,
+    /// The call of `Node::spawn`, for a task that comes from there.
+    pub(super) spawn_site: CallSite,
+    /// The event that precedes the next poll.
+    pub(super) next_start: StretchStart,
+    /// Whether a forced yield has ended the last poll.
+    pub(super) was_forced_to_yield: bool,
+    /// How often the task has released a lock or woken a task.
+    pub(super) handovers: usize,
     /// How often a spawned task has called the model.
     pub(super) calls: u64,
     /// Whether `node` is only a guess, which can be the case for a spawned task.
@@ -118,7 +127,7 @@ impl ModelTask {
         }
     }
 
-    pub(super) const fn has_ended(&self) -> bool {
+    pub(in crate::app) const fn has_ended(&self) -> bool {
         matches!(self.status, TaskStatus::Crashed | TaskStatus::Done)
     }
 

@@ -59,6 +59,7 @@ impl Execution {
             return cx.waker().wake_by_ref();
         }
 
+        self.end_spawned_stretch(task);
         if self.setup.model.crashes_nodes && self.known_node(task).is_none() {
             self.note_blind_spot(BlindSpot::UnknownNode);
         }
@@ -76,6 +77,15 @@ impl Execution {
 
     /// Lets a spawned task take one step, and run to its next pause.
     pub(in crate::app) fn give_turn(&self, task: TaskId) {
+        self.grant_turn(task);
+        self.run_spawned_tasks();
+
+        // The future that requested the turn may have been dropped.
+        self.with_task(task, |task| task.turn.state = TurnState::Unwanted);
+    }
+
+    /// Wakes a spawned task, which may then take one step.
+    pub(super) fn grant_turn(&self, task: TaskId) {
         let wakers = self.with_task(task, |task| {
             task.status = TaskStatus::Blocked;
             task.turn.state = TurnState::Granted;
@@ -85,9 +95,5 @@ impl Execution {
         });
         self.deployment.borrow().tick();
         wakers.into_iter().for_each(Waker::wake);
-        self.run_spawned_tasks();
-
-        // The future that requested the turn may have been dropped.
-        self.with_task(task, |task| task.turn.state = TurnState::Unwanted);
     }
 }

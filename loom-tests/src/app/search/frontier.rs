@@ -30,11 +30,26 @@ struct ClassQueue {
     spent: u64,
 }
 
+/// The plans without and with local steps, which have separate budgets.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Tier {
+    #[default]
+    Main,
+    Local,
+}
+
+#[derive(Debug, Default)]
+struct TierQueues {
+    classes: BTreeMap<FaultClass, ClassQueue>,
+    has_gaps: bool,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Frontier {
-    classes: BTreeMap<FaultClass, ClassQueue>,
+    /// The tier whose plans run.
+    pub(super) tier: Tier,
+    tiers: [TierQueues; 2],
     has_started: bool,
-    has_gaps: bool,
 }
 
 impl Frontier {
@@ -44,7 +59,7 @@ impl Frontier {
             return Some(Candidate::default());
         }
 
-        let open = self
+        let open = self.tiers[self.tier as usize]
             .classes
             .values_mut()
             .filter(|queue| queue.len > 0 && queue.spent < budget);
@@ -64,19 +79,32 @@ impl Frontier {
 
     /// Returns the cost of the plans of one class that have run.
     pub(super) fn spent(&self, class: FaultClass) -> u64 {
-        self.classes.get(&class).map_or(0, |queue| queue.spent)
+        self.tiers[self.tier as usize]
+            .classes
+            .get(&class)
+            .map_or(0, |queue| queue.spent)
     }
 
     /// Records the cost of a plan that has run, and adds its continuations.
     pub(super) fn extend(&mut self, parent: Candidate, cost: u64, alternatives: &[Alternative]) {
         let class = parent.plan.class();
-        self.classes.entry(class).or_default().spent += cost;
+        let classes = &mut self.tiers[self.tier as usize].classes;
+        classes.entry(class).or_default().spent += cost;
 
         let plan = Rc::new(parent.plan);
         for &next in alternatives {
-            let queue = self.classes.entry(class.after(next.deviation)).or_default();
+            let tier = if next.deviation.is_local() {
+                Tier::Local
+            } else {
+                self.tier
+            };
+            let queues = &mut self.tiers[tier as usize];
+            let queue = queues
+                .classes
+                .entry(class.after(next.deviation))
+                .or_default();
             if queue.len == QUEUE_MAX {
-                self.has_gaps = true;
+                queues.has_gaps = true;
                 continue;
             }
             let depth = parent.depth + usize::from(!next.follows_fault);
@@ -91,11 +119,12 @@ impl Frontier {
 
     /// Records that some executions of a plan were skipped.
     pub(super) const fn note_gap(&mut self) {
-        self.has_gaps = true;
+        self.tiers[self.tier as usize].has_gaps = true;
     }
 
     /// Returns `true` if every plan has run.
     pub(super) fn is_exhausted(&self) -> bool {
-        !self.has_gaps && self.classes.values().all(|queue| queue.len == 0)
+        let queues = &self.tiers[self.tier as usize];
+        !queues.has_gaps && queues.classes.values().all(|queue| queue.len == 0)
     }
 }

@@ -58,6 +58,8 @@ pub(super) struct Run {
     pub(super) prefix: Option<u64>,
     /// Whether a limit has ended loom's exploration.
     pub(super) is_cut: bool,
+    /// The number of counted awaits of tokio's types.
+    pub(super) awaits: usize,
 }
 
 pub(super) struct Runner {
@@ -79,6 +81,8 @@ struct SearchTotals {
     wait_cycle: RefCell<Option<String>>,
     blind_spots: RefCell<BTreeSet<BlindSpot>>,
     has_used_store: Cell<bool>,
+    /// Whether a local step may have distorted the last execution.
+    is_distorted: Cell<bool>,
 }
 
 impl Runner {
@@ -109,6 +113,10 @@ impl Runner {
 
     pub(super) fn points(&self) -> u32 {
         self.totals.points.get()
+    }
+
+    pub(super) fn is_distorted(&self) -> bool {
+        self.totals.is_distorted.get()
     }
 
     pub(super) fn forget_task_errors(&self) {
@@ -185,6 +193,10 @@ impl Runner {
         Failure::new(message, String::new())
     }
 
+    pub(super) fn note_blind_spot(&self, blind_spot: BlindSpot) {
+        self.totals.blind_spots.borrow_mut().insert(blind_spot);
+    }
+
     /// Returns the blind spots of all executions so far.
     pub(super) fn blind_spots(&self) -> Vec<BlindSpot> {
         // The other engines run only if the tasks have data in loom's types.
@@ -224,6 +236,9 @@ impl SearchTotals {
         let trace = || execution.trace.borrow().to_string();
         let cost = 1 + execution.steps.get() / STEPS_PER_COST;
         self.cost.update(|total| total + cost as u64);
+        self.is_distorted
+            .set(execution.local.is_distorted.get());
+
         let is_redundant = stop == Stop::Redundant;
         if !is_redundant {
             self.executions.update(|count| count + 1);
@@ -233,8 +248,9 @@ impl SearchTotals {
             halt(stop, trace(), Some(chooser.made.clone()))?;
         }
 
-        // A result that follows a fault says nothing about the other executions.
-        let is_faultless = chooser.made.class() == FaultClass::Faultless;
+        // A result that follows a fault or a forced yield says nothing about the other executions.
+        let is_faultless =
+            chooser.made.class() == FaultClass::Faultless && !chooser.made.has_local_step();
         let mut errors = self.errors.borrow_mut();
         for task in execution.tasks.borrow().iter() {
             let name = Rc::clone(&task.name);
@@ -265,6 +281,7 @@ impl SearchTotals {
             points: (!is_redundant).then_some(chooser.points),
             prefix: Some(chooser.prefix),
             is_cut: false,
+            awaits: execution.local.awaits.get(),
         })
     }
 }

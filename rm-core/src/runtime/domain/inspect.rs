@@ -110,6 +110,13 @@ impl Domain {
         totals
     }
 
+    /// Returns `true` if any resource is held. This is faster than [`totals`](Self::totals).
+    #[cfg(feature = "testing")]
+    pub(crate) fn has_holds(&self) -> bool {
+        let mut tables = self.tables().values();
+        tables.any(|table| table.resource_count() > 0 && table.totals().holds > 0)
+    }
+
     /// Returns the name of each resource type with the totals over its resources. Domain-wide
     /// counts, such as lost holds, appear only in [`totals`](Self::totals).
     ///

@@ -275,6 +275,10 @@ impl<T: ResourceType> Resource<T> {
             let held = self.context.host.now().since(since);
             shielded(|| observer.on_release(subject, held));
         }
+
+        if let Some(monitor) = monitor::current() {
+            monitor.after_release();
+        }
     }
 
     /// Releases a hold whose credit may be needed elsewhere.

@@ -101,6 +101,13 @@ impl Deployment {
         self.0.is_connected(client)
     }
 
+    /// Returns `true` if a client holds any lock.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn holds(&self, client: usize) -> bool {
+        self.0.holds(client)
+    }
+
     /// Returns the clients to which the server has lent credit of a resource.
     #[doc(hidden)]
     #[must_use]

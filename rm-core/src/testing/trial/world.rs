@@ -257,7 +257,7 @@ impl World {
 
     /// Returns `true` if the node currently holds any lock.
     pub(super) fn holds(&self, node: usize) -> bool {
-        self.nodes[node].domain.totals().holds > 0
+        self.nodes[node].domain.has_holds()
     }
 
     /// Injects a fault at a node, unless its session is already cut. Then advances time on all
