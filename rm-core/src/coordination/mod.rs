@@ -35,7 +35,8 @@
 //!   Nodes propose in rank order. A node whose proposal loses reads the store again.
 //! * A registration joins the view only after its node has written the record twice. A delayed
 //!   registration that its node does not know about therefore never joins. A registration also
-//!   waits until no other member has its name, and until its probation ends (`probation.rs`).
+//!   waits until no other member has its name, until its probation ends (`probation.rs`), and until
+//!   a member has reached it (`reachability.rs`).
 //! * Members can also extend each other's membership. `promises.rs` has the additional rules.
 //!
 //! # Why a node never relies on a membership that has ended
@@ -63,6 +64,7 @@ mod liveness;
 mod plan;
 mod probation;
 mod promises;
+mod reachability;
 mod recovery;
 mod refusal;
 mod registration;
@@ -94,6 +96,7 @@ use self::former_members::FormerMembers;
 use self::liveness::Liveness;
 use self::probation::FailureExpiry;
 use self::promises::Promises;
+use self::reachability::Reachability;
 use self::recovery::Recovery;
 
 /// Minimum interval between two epochs, in real time.
@@ -206,6 +209,7 @@ pub struct Coordination {
     promises: Promises,
     confirmation: Confirmation,
     cold_start: ColdStart,
+    reachability: Reachability,
 }
 
 impl Coordination {
@@ -242,6 +246,7 @@ impl Coordination {
             promises: Promises::default(),
             confirmation: Confirmation::default(),
             cold_start: ColdStart::default(),
+            reachability: Reachability::default(),
         })
     }
 
@@ -560,6 +565,7 @@ impl Coordination {
         self.begin_promises(now, &stored.value);
         self.recovery.on_accepted(&stored.value);
         self.former.on_view(&stored.value);
+        self.note_lone_start(now, &stored.value);
         self.view = Some(stored.value.clone());
         if let MembershipPhase::In(life) = &mut self.phase {
             let (was_member, reg) = (life.is_member, life.reg);

@@ -147,6 +147,7 @@ impl Coordination {
         let candidates = self.candidates(now, &remaining).into_iter();
         let joins = candidates
             .filter(|(_, entry)| self.probation(entry, &remaining).is_none())
+            .filter(|&(reg, _)| !self.must_be_reached(now, reg, &remaining))
             .map(|(reg, entry)| entry.record.member(&entry.key.name, reg));
         members.extend(joins.take(capacity));
 

@@ -73,12 +73,17 @@ impl Coordination {
         candidate: &LastHeartbeat,
         staying: &[Member],
     ) -> Option<Probation> {
+        let probation = self.probation_of(&candidate.key.name, staying)?;
+        (candidate.alive_for < probation.length).then_some(probation)
+    }
+
+    /// Returns the probation that a node called `name` must pass, even if the node has passed it.
+    pub(super) fn probation_of(&self, name: &[u8], staying: &[Member]) -> Option<Probation> {
         let is_root = |member: &Member| member.state == MemberState::Full;
         if !staying.iter().any(is_root) {
             return None;
         }
 
-        let name = &candidate.key.name;
         let entries = staying
             .iter()
             .filter_map(|member| self.liveness.entry(member.reg));
@@ -94,8 +99,8 @@ impl Coordination {
         let doublings = failures.checked_sub(1)?.min(DOUBLINGS_MAX);
         let first = (self.record.lease.member_length() / 2).min(FIRST_PROBATION_MAX);
         let length = first * 2_u32.pow(doublings);
-        (candidate.alive_for < length).then(|| Probation {
-            name: name.clone(),
+        Some(Probation {
+            name: name.to_vec(),
             failures,
             length,
         })

@@ -73,6 +73,15 @@ pub enum Refusal {
         /// How long the node must run before it joins.
         length: Duration,
     },
+    /// No member has reached the node.
+    #[error(
+        "no member has reached this server at {address}: check --advertise, the firewall and the \
+         TLS settings; the server joins as soon as a member can connect to it"
+    )]
+    Unreached {
+        /// The node's advertised address.
+        address: String,
+    },
     /// The coordinator does not have the node's cluster, but that cluster is still running.
     #[error(
         "the coordinator has no current record of this server's cluster, but other members of \

@@ -1,6 +1,8 @@
 //! Tests of the membership protocol against a store that commits immediately. Each test checks one
 //! rule.
 
+mod reachability;
+
 use core::time::Duration;
 use std::sync::Arc;
 

@@ -257,6 +257,11 @@ fn fault(warning: &str) -> Option<Finding> {
             "claims",
             "check those clients; only locks that they may hold wait for their leases",
         ),
+        WarningKind::UnreachedCandidate => (
+            "link",
+            "check that server's --advertise, its firewall and its TLS settings; it stays out of \
+             the cluster until a member has reached it",
+        ),
         WarningKind::BrokenLink => (
             "link",
             "check the route, the firewall and the access rules in both directions; until the \

@@ -462,6 +462,7 @@ fn of_warnings(warnings: &[String]) {
         match WarningKind::of(warning) {
             WarningKind::BrokenLink
             | WarningKind::EtcdServerLost
+            | WarningKind::UnreachedCandidate
             | WarningKind::WrongClock
             | WarningKind::Other => counted += 1,
             WarningKind::ClientCertificateExpiry => expires_soon = true,

@@ -9,6 +9,7 @@ pub(crate) const CERTIFICATE_EXPIRY: &str = "the certificate ";
 pub(crate) const CLIENT_CERTIFICATE_EXPIRY: &str = "the certificate of the client ";
 pub(crate) const ETCD_SERVER_LOST: &str = "etcd runs without its server ";
 pub(crate) const REFUSED: &str = "a connection was refused: ";
+pub(crate) const UNREACHED: &str = "cannot reach the joining server ";
 pub(crate) const WRONG_CLOCK: &str = "the wall clock of ";
 
 /// The subject of a warning.
@@ -26,6 +27,8 @@ pub enum WarningKind {
     EtcdServerLost,
     /// A connection was refused.
     RefusedConnection,
+    /// A node cannot join, because it does not answer at its advertised address.
+    UnreachedCandidate,
     /// A node's wall clock is skewed.
     WrongClock,
     /// The warning has no known prefix, like most warnings about the cluster coordinator.
@@ -44,6 +47,7 @@ impl WarningKind {
             (CERTIFICATE_EXPIRY, Self::CertificateExpiry),
             (ETCD_SERVER_LOST, Self::EtcdServerLost),
             (REFUSED, Self::RefusedConnection),
+            (UNREACHED, Self::UnreachedCandidate),
             (WRONG_CLOCK, Self::WrongClock),
         ];
         prefixes

@@ -103,7 +103,7 @@ impl EtcdCoordinator {
     }
 
     /// Like [`start`](Self::start), for a node that may have a data directory. A node that passes
-    /// `former_members` must answer [`State::former_members`].
+    /// `former_members` must answer [`State::former_members`] and [`State::unreached`].
     pub(crate) fn start_in(
         dir: Option<&MemberDir>,
         if_empty: IfEmpty,
@@ -133,7 +133,7 @@ impl EtcdCoordinator {
             machine = machine.remembering(remembered);
         }
         if let Some(recorded) = former_members {
-            machine = machine.asking_former_members(recorded);
+            machine = machine.asking_former_members(recorded).checking_addresses();
         }
         match if_empty {
             IfEmpty::Wait => machine = machine.wait_if_empty(),
@@ -242,6 +242,11 @@ impl EtcdHandle {
         self.ask(DriverRequest::FormerMembers(answers)).await;
     }
 
+    /// Reports that one of the [`State::unreached`] candidates has answered.
+    pub(crate) async fn on_reached(&self, reg: u64) {
+        self.ask(DriverRequest::Reached(reg)).await;
+    }
+
     /// Sets the node's weight, which determines its share of the resources.
     ///
     /// # Errors
@@ -271,6 +276,7 @@ enum DriverRequest {
     Leave,
     NewEpoch,
     Promise(RootId, PromiseMessage),
+    Reached(u64),
     Weight(u32),
 }
 
@@ -316,6 +322,7 @@ impl Core {
             DriverRequest::FormerMembers(answers) => self.machine.on_former_members(now, &answers),
             DriverRequest::Leave => self.machine.leave(now),
             DriverRequest::NewEpoch => self.machine.request_epoch(now),
+            DriverRequest::Reached(reg) => self.machine.on_reached(reg),
             // `EtcdHandle::set_weight` has already validated the weight.
             DriverRequest::Weight(weight) => drop(self.machine.set_weight(now, weight)),
         }
@@ -360,6 +367,7 @@ impl Core {
         };
         let machine = &self.machine;
         let connected = self.connected;
+        let unreached = machine.unreached(self.clock.now());
         self.state.send_if_modified(|state| {
             let epoch = state.view.as_ref().map(|view| view.epoch());
             let has_new_view = machine.view().map(View::epoch) != epoch;
@@ -374,6 +382,7 @@ impl Core {
                 && state.has_left == machine.has_left()
                 && state.waits_for == machine.waits_for()
                 && state.former_members.iter().eq(machine.former_members())
+                && state.unreached == unreached
                 && text(&state.problem) == text(&problem);
             if is_same {
                 return false;
@@ -397,6 +406,7 @@ impl Core {
             state.has_left = machine.has_left();
             state.waits_for = machine.waits_for();
             state.former_members = machine.former_members().cloned().collect();
+            state.unreached = unreached;
             state.problem = problem;
             true
         });

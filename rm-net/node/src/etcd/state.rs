@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use rm_core::coordination::SeenView;
 use rm_core::time::Time;
-use rm_core::view::View;
+use rm_core::view::{Member, View};
 
 use super::CoordinatorError;
 
@@ -40,6 +40,8 @@ pub struct State {
     pub has_promises: bool,
     /// The members to ask for their views before this node may reset the cluster.
     pub(crate) former_members: Vec<String>,
+    /// The nodes that join once this member has reached them.
+    pub(crate) unreached: Vec<Member>,
     /// The address under which this node registers.
     pub(super) address: String,
 }

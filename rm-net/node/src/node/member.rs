@@ -43,6 +43,7 @@ use crate::server::{NoServer, Server, ServerLimits, TreePosition, non_membership
 use crate::sys::executor::spawn_urgent;
 use crate::upstream::cluster_sessions::ClusterSessions;
 
+mod candidates;
 mod last_member;
 mod recorder;
 
@@ -156,6 +157,7 @@ impl ClusterMember {
         let executor = &self.cluster.context().executor;
         executor.spawn(Arc::clone(&self).forward_traffic());
         executor.spawn(Arc::clone(&self).ask_former_members());
+        executor.spawn(Arc::clone(&self).reach_candidates());
         spawn_urgent(Arc::clone(&self).extend_membership());
         tokio::join!(recorded, self.follow_coordinator());
     }

@@ -66,7 +66,7 @@ const SETTLED_EVERY: Duration = Duration::from_millis(20);
 pub(crate) struct ClusterSessions {
     context: Arc<NodeContext>,
     /// The connection settings.
-    transport: Transport,
+    pub(crate) transport: Transport,
     /// The endpoints to ask for a view.
     endpoints: Vec<String>,
     /// The newest view received.

@@ -55,6 +55,14 @@ pub(crate) async fn ask_over(
     context: &NodeContext,
     stream: Stream,
 ) -> std::io::Result<Option<Arc<View>>> {
+    Ok(match query(context, stream).await? {
+        Body::View(view) => Some(view),
+        _ => None,
+    })
+}
+
+/// Sends a request for the view over an unused connection, and returns the answer.
+pub(crate) async fn query(context: &NodeContext, stream: Stream) -> std::io::Result<Body> {
     // Record the connection, because the endpoint may be this node itself.
     let _outgoing = context.self_connections.note(&stream);
 
@@ -87,10 +95,7 @@ pub(crate) async fn ask_over(
     codec.on_session();
     loop {
         if let Some(packet) = codec.decode(&mut bytes).map_err(to_io_error)? {
-            return Ok(match packet.body {
-                Body::View(view) => Some(view),
-                _ => None,
-            });
+            return Ok(packet.body);
         }
         if stream.read_buf(&mut bytes).await? == 0 {
             return Err(std::io::ErrorKind::UnexpectedEof.into());

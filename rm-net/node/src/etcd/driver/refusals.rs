@@ -29,9 +29,10 @@ impl Core {
             failures: probation.failures,
             length: probation.length,
         });
+        let unreached = machine.address_refusal(self.clock.now());
         let waiting = match self.problem {
             Some(_) => None,
-            None => reset.or(founding).or(probation),
+            None => reset.or(founding).or(probation).or(unreached),
         };
         machine.refusal().cloned().or(waiting)
     }

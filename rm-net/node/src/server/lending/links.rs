@@ -35,6 +35,8 @@ pub(in crate::server) struct MemberLinks {
     early_reports: Mutex<BTreeMap<RootId, (Route, Body)>>,
     /// The time since which this node has had no session with each member.
     down_since: Mutex<BTreeMap<RootId, Time>>,
+    /// A warning for each joining node that this member has failed to reach.
+    unreached: Mutex<Vec<String>>,
     #[cfg(feature = "etcd")]
     coordinator: OnceLock<EtcdHandle>,
 }
@@ -145,7 +147,9 @@ impl Server {
         };
 
         let members = lender.view().into_iter().flat_map(|view| view.members());
-        members.filter(is_broken).map(warning).collect()
+        let unreached = self.links.unreached.lock().unpoisoned().clone();
+        let broken = members.filter(is_broken).map(warning);
+        broken.chain(unreached).collect()
     }
 }
 
@@ -182,5 +186,14 @@ impl Server {
         for id in down {
             down_since.entry(id).or_insert(now);
         }
+    }
+
+    /// Replaces the warnings about joining nodes, and logs the new ones.
+    pub(crate) fn warn_of_unreached(&self, warnings: Vec<String>) {
+        let mut unreached = self.links.unreached.lock().unpoisoned();
+        for why in warnings.iter().filter(|why| !unreached.contains(why)) {
+            tracing::warn!(target: LOG_TARGET, why, "a server cannot join the cluster yet");
+        }
+        *unreached = warnings;
     }
 }
