@@ -187,6 +187,7 @@ fn welcome(bytes: &mut Unstructured<'_>) -> Result<Welcome> {
             Duration::from_millis(hostile::number(bytes)?)
         },
         accepts_fragments: true,
+        checks_capitals: true,
     })
 }
 

@@ -36,7 +36,7 @@ use crate::io::output::Output;
 use crate::io::signals::Signals;
 
 /// Maximum duration of a shutdown, not counting the wait for holders.
-const SHUTDOWN_MARGIN: Duration = Duration::from_secs(5);
+pub(super) const SHUTDOWN_MARGIN: Duration = Duration::from_secs(5);
 
 /// A server that has reported readiness. The parts that use `node` are dropped before it.
 pub(super) struct RunningServer {

@@ -2,12 +2,14 @@
 //! agent leaves held locks to its successor, and any other server recalls all credit. A second
 //! signal ends the wait early.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rm_node::internal::NodeExt as _;
 use rm_node::{Client, Node};
 
 use super::event::ServeEvent;
+use super::notify;
+use super::running::SHUTDOWN_MARGIN;
 use crate::args::Rmd;
 use crate::io::signals::Signals;
 
@@ -15,6 +17,9 @@ const LOG_TARGET: &str = "rm_net::cli::serve::stop";
 
 /// Minimum time that an agent's clients get to return cached credit.
 const RECALL_MIN: Duration = Duration::from_millis(500);
+/// Maximum time that a stopping agent waits for the answers to its claims.
+const CLAIMS_TIMEOUT: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Hands this member's resources over to the members that will serve them next. Gives up after
 /// `within`, or when another signal arrives.
@@ -45,10 +50,24 @@ pub(super) fn may_have_successor(node: &Node, args: &Rmd) -> bool {
     args.agent && node.can_hand_over()
 }
 
-/// Waits up to `within` for the agent's clients to release their locks.
+/// Waits up to `within` for the agent's clients to release their locks. If some are still held,
+/// also waits for the answers to the agent's claims, which a successor could not complete.
 pub(super) async fn recall_idle_loans(node: &Node, within: Duration, signals: &mut Signals) {
+    let recalled = async {
+        let _ = tokio::time::timeout(within.max(RECALL_MIN), node.recall_idle_loans()).await;
+        if !node.domain().is_claiming() || node.totals().loans == 0 {
+            return;
+        }
+
+        tracing::warn!(target: LOG_TARGET, "the agent stops once the servers have confirmed the locks that have moved: a second signal ends the wait, and the holders then lose their locks");
+        notify::stopping(CLAIMS_TIMEOUT + SHUTDOWN_MARGIN);
+        let started = Instant::now();
+        while node.domain().is_claiming() && started.elapsed() < CLAIMS_TIMEOUT {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    };
     tokio::select! {
-        _ = tokio::time::timeout(within.max(RECALL_MIN), node.recall_idle_loans()) => {}
+        () = recalled => {}
         _ = signals.next() => {}
     }
 }

@@ -156,6 +156,7 @@ impl CreditorSession {
                 next_expected: 1,
                 lease: terms.length(),
                 accepts_fragments: true,
+                checks_capitals: true,
             },
             welcome_due: true,
             answer: None,

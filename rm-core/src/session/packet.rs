@@ -364,6 +364,8 @@ pub struct Welcome {
     pub lease: Duration,
     /// Whether the creditor accepts [fragments](crate::message::Fragment).
     pub accepts_fragments: bool,
+    /// Whether the creditor is known to check each [`StatedCapital`].
+    pub checks_capitals: bool,
 }
 
 /// The machine-readable reason why a session is refused.

@@ -305,6 +305,7 @@ fn welcome() -> impl Strategy<Value = Welcome> {
             next_expected,
             lease: lease.max(Duration::from_nanos(1)),
             accepts_fragments: boot % 2 == 0,
+            checks_capitals: boot % 3 == 0,
         }
     })
 }

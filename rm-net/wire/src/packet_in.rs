@@ -186,6 +186,7 @@ fn welcome(welcome: &pb::Welcome) -> Result<Welcome, WireError> {
         next_expected: welcome.next_expected,
         lease,
         accepts_fragments: welcome.accepts_fragments,
+        checks_capitals: welcome.checks_capitals,
     })
 }
 

@@ -142,6 +142,7 @@ fn welcome(welcome: &Welcome) -> Result<pb::Welcome, WireError> {
         next_expected: welcome.next_expected,
         lease_nanos: nanos(welcome.lease),
         accepts_fragments: welcome.accepts_fragments,
+        checks_capitals: welcome.checks_capitals,
     })
 }
 

@@ -517,6 +517,7 @@ fn welcome(lease: Duration) -> Welcome {
         next_expected: 5,
         lease,
         accepts_fragments: false,
+        checks_capitals: false,
     }
 }
 

@@ -156,7 +156,9 @@ impl Domain {
     }
 
     /// Returns `true` if the type is registered.
-    pub(crate) fn knows_type(&self, type_id: TypeId) -> bool {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn knows_type(&self, type_id: TypeId) -> bool {
         self.table(type_id).is_some()
     }
 

@@ -49,6 +49,7 @@ impl Bench {
             next_expected: 1,
             lease: L,
             accepts_fragments: true,
+            checks_capitals: true,
         };
         assert_eq!(bench.sent(), [Body::Welcome(welcome)]);
         assert_eq!(
@@ -113,6 +114,7 @@ fn welcome(next_expected: u64) -> Body {
         next_expected,
         lease: L,
         accepts_fragments: true,
+        checks_capitals: true,
     })
 }
 

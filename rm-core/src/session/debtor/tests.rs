@@ -103,6 +103,7 @@ fn welcome() -> Welcome {
         next_expected: 1,
         lease: L,
         accepts_fragments: true,
+        checks_capitals: true,
     }
 }
 

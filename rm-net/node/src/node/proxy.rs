@@ -93,7 +93,8 @@ fn restore<R>(
     let mut handover = saved.handover;
     let last_session = handover.last_session;
     context.node_state.borrower.continue_after(last_session);
-    let session = restore_creditor(context, domain, handover.creditors.pop()?).ok()?;
+    let creditor = handover.creditors.pop()?;
+    let session = restore_creditor(context, domain, creditor, &handover.domain).ok()?;
 
     // Until the holds are restored, their credit is cached, and a recall would return it.
     let recalls = take_recalls(&mut handover.domain);

@@ -12,7 +12,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rm_core::id::{Incarnation, NodeId, TypeId};
-use rm_core::runtime::Domain;
+use rm_core::resource::FIRST_CUSTOM_ID;
+use rm_core::runtime::{Domain, SavedDomain};
+use rm_core::session::packet::Capital;
 use rm_core::session::{BadLease, DebtorSession, Session, Ticket};
 use rm_core::view::RootId;
 use rm_process::Unpoisoned as _;
@@ -217,14 +219,12 @@ pub(super) fn restore(
         cluster.accept_view(view);
     }
     let creditors = handover.creditors.into_iter();
-    let creditors = creditors.map(|saved| restore_creditor(context, domain, saved));
+    let creditors =
+        creditors.map(|saved| restore_creditor(context, domain, saved, &handover.domain));
     let creditors = creditors.collect::<Result<Vec<_>, _>>()?;
     let debtors = handover.debtors.into_iter().map(|it| server.restore(it));
     let debtors = debtors.collect::<Option<Vec<_>>>();
     let debtors = debtors.ok_or(RestoreError::ClientLease)?;
-    if let Some(type_id) = domain.missing_type(&handover.domain) {
-        return Err(RestoreError::MissingType(type_id));
-    }
     if !domain.load(&handover.domain) {
         return Err(RestoreError::Resources);
     }
@@ -246,16 +246,10 @@ pub(super) fn restore_creditor(
     context: &NodeContext,
     domain: &Domain,
     saved: SavedPeer,
+    resources: &SavedDomain,
 ) -> Result<RestoredSession, RestoreError> {
-    let capitals = domain.capitals();
-    let mut announced = saved.session.hello.capitals.iter();
-    if let Some(changed) = announced.find(|capital| !capitals.contains(capital)) {
-        return Err(if capitals.iter().any(|it| it.type_id == changed.type_id) {
-            RestoreError::ChangedType(changed.type_id)
-        } else {
-            RestoreError::MissingType(changed.type_id)
-        });
-    }
+    check_types(domain, &saved, resources)?;
+
     let (welcome, deadline) = (saved.session.welcome.clone(), saved.session.deadline);
     let session = Session::Debtor(DebtorSession::restore(saved.session, WINDOW, ATTEMPT)?);
     let peer = Peer::new(
@@ -278,6 +272,29 @@ pub(super) fn restore_creditor(
         welcome,
         root,
     })
+}
+
+/// Checks the types whose capitals differ from those that the session's hello has announced.
+fn check_types(
+    domain: &Domain,
+    saved: &SavedPeer,
+    resources: &SavedDomain,
+) -> Result<(), RestoreError> {
+    if let Some(type_id) = domain.missing_type(resources) {
+        return Err(RestoreError::MissingType(type_id));
+    }
+
+    let capitals = domain.capitals();
+    let announced = saved.session.hello.capitals.iter();
+    for &Capital { type_id, .. } in announced.filter(|capital| !capitals.contains(capital)) {
+        // A saved resource may omit the default capital, and a creditor may rely on the hello.
+        let is_used = (resources.entries.iter()).any(|(_, item)| item.type_id == type_id);
+        let is_restated = type_id >= FIRST_CUSTOM_ID && saved.session.welcome.checks_capitals;
+        if domain.knows_type(type_id) && (is_used || !is_restated) {
+            return Err(RestoreError::ChangedType(type_id));
+        }
+    }
+    Ok(())
 }
 
 /// Returns the path of the first Unix socket among `addresses`.

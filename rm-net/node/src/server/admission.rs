@@ -202,6 +202,7 @@ impl Server {
                     next_expected: 1,
                     lease: self.config.terms.length(),
                     accepts_fragments: true,
+                    checks_capitals: true,
                 };
                 pending.permit = Some(permit.for_session());
                 return Arc::clone(server).serve(pending, welcome).await;

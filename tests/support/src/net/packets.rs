@@ -45,6 +45,7 @@ pub fn welcome(lease: Duration) -> Body {
         next_expected: 1,
         lease,
         accepts_fragments: true,
+        checks_capitals: true,
     })
 }
 

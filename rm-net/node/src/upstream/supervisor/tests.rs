@@ -84,6 +84,7 @@ impl Server {
             next_expected: 1,
             lease: self.lease,
             accepts_fragments: true,
+            checks_capitals: true,
         }))
         .await;
     }
