@@ -182,7 +182,10 @@ impl Age {
         let idle_ticks = round.now.since(self.used_at);
         let duration = Duration::from_nanos(u64::from(idle_ticks) << Tick::SHIFT);
 
-        if let Some(limit) = budget.first_use_time.filter(|_| self.is_first_use()) {
+        if let Some(limit) = budget.first_use_time
+            && self.is_first_use()
+            && debtors == 0
+        {
             // A delayed sweep would keep this credit beyond the limit.
             round.is_busy = true;
             if duration >= limit {

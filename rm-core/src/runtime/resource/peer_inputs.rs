@@ -13,6 +13,7 @@ use crate::id::{Note, Order, PeerId};
 use crate::message::Message;
 use crate::owner::Origin;
 use crate::resource::ResourceType;
+use crate::runtime::context::eviction::Tick;
 use crate::runtime::routing::node_event::NodeEvent;
 use crate::runtime::trace;
 use crate::time::Time;
@@ -61,6 +62,10 @@ impl<T: ResourceType> Resource<T> {
             // Record now whether the debtor is unresponsive, because a resource is notified of such
             // changes only while the debtor is waiting for it.
             inner.set_unresponsive(now, from, is_unresponsive);
+
+            if self.context.budget.first_use_time.is_some() {
+                self.note_want(inner, from);
+            }
         }
         if matches!(decoded, Message::Recall { .. }) {
             self.note_unused(inner);
@@ -117,7 +122,13 @@ impl<T: ResourceType> Resource<T> {
     }
 
     pub(in crate::runtime) fn on_debtor_down(&self, peer: PeerId) {
-        self.input_unused(|inner, now| inner.owner.on_debtor_down(now, peer, &mut inner.fx));
+        self.input_unused(|inner, now| {
+            // A relay's first use lasts until its loan has ended.
+            if inner.age.is_first_use() {
+                inner.age.refresh(Tick::at(now));
+            }
+            inner.owner.on_debtor_down(now, peer, &mut inner.fx);
+        });
     }
 
     /// Handles a node-wide event that affects this resource.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::{ClockPrecision, Resource, ResourceState};
+use crate::id::PeerId;
 use crate::owner::Owner;
 use crate::policy::Decision;
 use crate::resource::ResourceType;
@@ -97,6 +98,20 @@ impl<T: ResourceType> Resource<T> {
             if self.context.reuse.end_slow_sweeps() {
                 self.context.host.rearm();
             }
+        }
+    }
+
+    /// Counts the want of a relay's debtor as the first or a later use of the resource.
+    #[inline(never)]
+    pub(super) fn note_want(&self, inner: &mut ResourceState<T>, debtor: PeerId) {
+        if inner.owner.may_learn_from_first_use() {
+            match self.context.reuse.on_request(self.kind_id(), &self.key) {
+                FirstUse::Cache | FirstUse::Return => inner.age.begin_first_use(),
+                FirstUse::Repeated => inner.age.end_first_use(),
+            }
+        } else if !inner.owner.knows(debtor) {
+            // One use can take several wants, such as a prefetch and the request that follows it.
+            inner.age.end_first_use();
         }
     }
 

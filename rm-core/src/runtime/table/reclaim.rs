@@ -7,8 +7,8 @@
 //! * An unused resource with no loans is **evicted**. The shard keeps its high-water marks. During a
 //!   grace period, a root compacts such a resource instead.
 //! * A debtor **returns** credit that has not been used for
-//!   [`idle_time`](crate::runtime::DomainSettings::idle_time). A client returns credit that was
-//!   used only once much sooner, because it saves little and delays others after a crash.
+//!   [`idle_time`](crate::runtime::DomainSettings::idle_time). Clients and relays return credit that
+//!   was used only once much sooner, because it saves little and slows down a change of root.
 //! * A debtor that exceeds its cache limits returns the least recently used credit (see below).
 //! * A resource that has not been used since the last visit is **compacted** to a fifth of its
 //!   memory, or a third while a handle exists. The [compact

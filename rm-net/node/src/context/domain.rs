@@ -12,6 +12,9 @@ use crate::context::types::TypeList;
 /// How long a timed-out request waits for the server to report what blocked the request.
 const ANSWER_LIMIT: Duration = Duration::from_millis(500);
 
+/// How long credit that was used only once stays cached by default.
+pub(crate) const FIRST_USE_TIME: Duration = Duration::from_secs(2);
+
 /// Maximum time that a `try` request waits for peers. Servers also cap it at an eighth of the
 /// lease.
 pub(crate) const TRY_LIMIT: Duration = Duration::from_secs(1);

@@ -15,7 +15,7 @@ use super::{ClientBuilder, ClientStartup};
 use crate::client::exit::return_credit_at_exit;
 use crate::client::{Client, ClientBackend, ClientSessions, DEFAULT_ENDPOINT};
 use crate::context::client_options::ClientOptions;
-use crate::context::domain::{DomainLimits, start};
+use crate::context::domain::{DomainLimits, FIRST_USE_TIME, start};
 use crate::context::promises::Proxy;
 use crate::context::{NodeContext, in_process, maintenance};
 use crate::data_dir::state_file::ClientStateFile;
@@ -37,8 +37,6 @@ const STATE_FILE_RETRY: Duration = Duration::from_millis(20);
 const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a client that starts without a server waits for a refusal of its settings.
 const REFUSAL_TIMEOUT: Duration = Duration::from_millis(250);
-/// How long credit that was used only once stays cached by default.
-const FIRST_USE_TIME: Duration = Duration::from_secs(2);
 
 impl ClientBuilder {
     /// Creates a client that needs no server, like [`Client::in_process`]. Only the name, the

@@ -11,7 +11,7 @@ use rm_core::view::{self, MemberState, RootId, View};
 
 use super::{NodeBuilder, former_cluster};
 use crate::client::DEFAULT_ENDPOINT;
-use crate::context::domain::start;
+use crate::context::domain::{FIRST_USE_TIME, start};
 use crate::context::first_loans::FirstLoans;
 use crate::context::{NodeContext, maintenance};
 #[cfg(feature = "etcd")]
@@ -325,12 +325,9 @@ impl NodeBuilder {
     ) -> Result<Node, StartError> {
         let addresses = listeners.addresses().to_vec();
         let address = listeners.tcp();
-        let domain = start(
-            &context,
-            self.domain_limits.settings(&context),
-            Role::Debtor,
-            &self.types,
-        );
+        let mut settings = self.domain_limits.settings(&context);
+        settings.first_use_time = Some(FIRST_USE_TIME);
+        let domain = start(&context, settings, Role::Debtor, &self.types);
         // Use the boot ID as the registration number. The number must be unique to this process
         // incarnation, because a relay's loans end when the relay exits.
         let config = self.creditor_config(&context, terms, context.incarnation.boot.0);
