@@ -21,6 +21,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
 
 use rm_core::id::PeerId;
+use rm_core::session::LeaseTerms;
 use rm_core::view::{RootId, View};
 use rm_process::Unpoisoned as _;
 use tokio::sync::{oneshot, watch};
@@ -419,6 +420,10 @@ impl ClusterSessions {
             return;
         };
 
+        if domain.view().is_none() {
+            self.warn_of_short_lease(view);
+        }
+
         // Set the epoch first, so that later claims and requests carry the new epoch.
         self.context.node_state.set_epoch(view.epoch());
         if domain.adopt(view).is_some() {
@@ -427,6 +432,21 @@ impl ClusterSessions {
             self.context.lease_review.notify_one();
         }
         self.context.node_state.set_adopted(view.epoch());
+    }
+
+    /// Warns if this client's lease can expire before the cluster has replaced a crashed member.
+    fn warn_of_short_lease(&self, view: &View) {
+        let failover = LeaseTerms::wait(view.lease().member_length());
+        if let Some(lease) = self
+            .context
+            .client
+            .get()
+            .and_then(|client| client.hello.lease)
+            && lease.saturating_sub(LeaseTerms::renew_every(lease)) < failover
+            && !view.is_standalone()
+        {
+            tracing::warn!(target: LOG_TARGET, ?lease, ?failover, "this client's lease is too short to survive the crash of a member: use a longer lease, or shorten the servers' lease");
+        }
     }
 
     /// Ends the sessions with the members that are not in `view`.
