@@ -37,10 +37,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use rm_core::id::TypeId;
 use rm_core::monitor;
 use rm_core::testing::panic_text;
 use rm_core::testing::quiet::take_panic_site;
-use rm_core::testing::trial::Deployment;
+use rm_core::testing::trial::{Deployment, Trial};
 use rm_node::Client;
 use rm_node::internal::client_in_model;
 
@@ -62,7 +63,7 @@ use super::report::BlindSpot;
 use super::trace::{CallSite, Site, StepTrace};
 use super::waits::Waits;
 use super::watchdog::Counters;
-use super::{Model, World};
+use super::{Model, RegisterType, World};
 
 /// Maximum number of tasks in one execution. The number of nodes has the same limit.
 pub const TASKS_MAX: usize = 200;
@@ -107,6 +108,10 @@ pub(super) trait Scheduler {
 /// The parts of a model that all its executions share.
 pub(super) struct Setup {
     pub(super) model: Model,
+    /// The model's own types, and the built-in types that the scenario has used.
+    pub(super) types: RefCell<Trial>,
+    /// The other built-in types. Their tables would take a quarter of each execution's time.
+    pub(super) unused_types: RefCell<BTreeMap<TypeId, RegisterType>>,
     pub(super) scenario: Box<dyn Fn(&World)>,
     pub(super) counters: Arc<Counters>,
     /// The handovers after which a task cannot be suspended.
@@ -169,6 +174,8 @@ pub(super) enum Stop {
     Redundant,
     /// The scenario uses a type of loom, which works only within a loom model.
     NeedsLoom,
+    /// The scenario uses another built-in type, which later executions have.
+    NeedsType,
     /// The scenario exceeds the limits of loom, for this reason.
     ExceedsLoom(&'static str),
     /// A task blocks on a type of loom while the tasks are not loom threads.
@@ -188,7 +195,7 @@ impl Execution {
 
         let own_setup = Rc::clone(setup);
         let deploy = move || {
-            let deployment = Deployment::new(&own_setup.model.types);
+            let deployment = Deployment::new(&own_setup.types.borrow());
             deployment.server().on_epoch(EPOCH);
             RefCell::new(deployment)
         };

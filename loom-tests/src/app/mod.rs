@@ -265,12 +265,7 @@ impl Model {
     /// Fails if a task or a final check panics, if tasks wait or run forever, or if a task returns
     /// an error in every execution without a fault.
     pub fn explore(&self, scenario: impl Fn(&World) + 'static) -> Result<Report, Failure> {
-        // A registered type replaces the built-in type with the same ID.
-        let mut model = self.clone();
-        for (id, register) in BUILT_IN_TYPES {
-            model.types = model.types.with_missing_type(id, register);
-        }
-        Search::new(model, Box::new(scenario)).run()
+        Search::new(self.clone(), Box::new(scenario)).run()
     }
 
     const fn has_slow_tasks(&self) -> bool {

@@ -108,6 +108,8 @@ impl Search {
     pub(super) fn new(model: Model, scenario: Box<dyn Fn(&World)>) -> Self {
         let watchdog = Watchdog::start();
         let setup = Rc::new(Setup {
+            types: RefCell::new(model.types.clone()),
+            unused_types: RefCell::new(super::BUILT_IN_TYPES.into()),
             model,
             scenario,
             counters: watchdog.counters.clone(),

@@ -43,6 +43,10 @@ pub trait Monitor {
     #[doc(hidden)]
     fn after_release(&self) {}
 
+    /// Announces the use of a type that is not registered. The monitor may unwind.
+    #[doc(hidden)]
+    fn on_missing_type(&self, _: TypeId) {}
+
     /// Records the outcome of the latest operation on `lock`.
     fn after(&self, lock: &ResourceKey, outcome: fmt::Arguments<'_>);
 
@@ -158,5 +162,13 @@ pub(crate) fn after(lock: &ResourceKey, outcome: fmt::Arguments<'_>) {
 pub(crate) fn on_request_end(lock: &ResourceKey, end: RequestEnd<'_>) {
     if let Some(monitor) = current() {
         monitor.on_request_end(lock, end);
+    }
+}
+
+/// See [`Monitor::on_missing_type`].
+#[inline(always)]
+pub(crate) fn on_missing_type(id: TypeId) {
+    if let Some(monitor) = current() {
+        monitor.on_missing_type(id);
     }
 }

@@ -173,6 +173,20 @@ impl Monitor for Execution {
         }
     }
 
+    fn on_missing_type(&self, id: TypeId) {
+        let Some(register) = self.setup.unused_types.borrow_mut().remove(&id) else {
+            return;
+        };
+        let types = &self.setup.types;
+        types.replace_with(|types| types.clone().with_missing_type(id, register));
+
+        // The scenario must not see the error.
+        self.stop(Stop::NeedsType);
+        if !std::thread::panicking() {
+            std::panic::resume_unwind(Box::new(()));
+        }
+    }
+
     fn after_release(&self) {
         if let Some(task) = self.running_task() {
             self.begin_stretch(task, StretchStart::Handover);
@@ -254,6 +268,8 @@ impl Monitor for Execution {
         lock: &ResourceKey,
         at: ObserveAt,
     ) -> Option<Observation<'static>> {
+        self.on_missing_type(type_id);
+
         let lock = lock.clone();
         Some(Box::pin(async move {
             if at == ObserveAt::NextPoll {

@@ -34,7 +34,7 @@ pub(super) enum Engine {
 pub(super) enum Halt {
     /// The model has failed, in the execution with this plan if it can be replayed.
     Failed(Failure, Option<Plan>),
-    /// The search must start again with another engine.
+    /// The search must start again with this engine.
     Use(Engine),
     /// See [`Stop::BlocksInLoom`].
     BlocksInLoom,
@@ -236,8 +236,7 @@ impl SearchTotals {
         let trace = || execution.trace.borrow().to_string();
         let cost = 1 + execution.steps.get() / STEPS_PER_COST;
         self.cost.update(|total| total + cost as u64);
-        self.is_distorted
-            .set(execution.local.is_distorted.get());
+        self.is_distorted.set(execution.local.is_distorted.get());
 
         let is_redundant = stop == Stop::Redundant;
         if !is_redundant {
@@ -291,6 +290,7 @@ fn halt(stop: Stop, trace: String, plan: Option<Plan>) -> Result<(), Halt> {
     Err(match stop {
         Stop::Finished | Stop::Redundant => return Ok(()),
         Stop::Failed(message) => Halt::Failed(Failure::new(message, trace), plan),
+        Stop::NeedsType => Halt::Use(Engine::Coroutines),
         Stop::NeedsLoom => Halt::Use(Engine::LoomThreads),
         Stop::ExceedsLoom(reason) => Halt::Use(Engine::Hosted(reason)),
         Stop::BlocksInLoom => Halt::BlocksInLoom,

@@ -324,7 +324,10 @@ impl Domain {
             .tables()
             .get(&id)
             .and_then(|table| table.as_any().downcast_ref())
-            .ok_or(AcquireError::NotRegistered { type_name: T::NAME })?;
+            .ok_or_else(|| {
+                crate::monitor::on_missing_type(id);
+                AcquireError::NotRegistered { type_name: T::NAME }
+            })?;
 
         let resource = table.resource(key).ok_or(AcquireError::Refused)?;
         Ok(Handle {
