@@ -1,6 +1,6 @@
 //! Three `rmd` processes and the etcd that coordinates them. All are stopped on drop.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -10,6 +10,7 @@ use rm_net::testing::Etcd;
 use rm_net::{Client, ClientBuilder};
 use rm_test_support::built::artifact;
 use rm_test_support::process::Listening;
+use rustix::process::Signal;
 
 /// The member that is killed.
 pub const VICTIM: &str = "c";
@@ -28,6 +29,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 #[derive(Debug)]
 pub struct Servers {
     etcd: Etcd,
+    rmd: PathBuf,
+    lease: Duration,
     /// The members, in the order of [`NAMES`].
     members: Vec<Listening>,
 }
@@ -51,7 +54,12 @@ impl Servers {
         let etcd = Etcd::start().ok_or("this benchmark requires etcd")?;
         let start = |name| start_member(rmd, name, &etcd.endpoint(), lease);
         let members = NAMES.into_iter().map(start).collect::<Result<_, _>>()?;
-        Ok(Self { etcd, members })
+        Ok(Self {
+            etcd,
+            rmd: rmd.into(),
+            lease,
+            members,
+        })
     }
 
     /// Returns the address of a member other than [`VICTIM`].
@@ -74,6 +82,22 @@ impl Servers {
         let index = NAMES.iter().position(|&member| member == name);
         let member = &mut self.members[index.expect("the name of a member")];
         member.child.kill_and_wait();
+    }
+
+    /// Stops the member at `index` with `SIGTERM`, and starts it again.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `rmd` does not start.
+    pub async fn restart(&mut self, index: usize) -> Result<(), String> {
+        let member = &mut self.members[index];
+        member.child.signal(Signal::TERM);
+        while matches!(member.child.try_wait(), Ok(None)) {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+
+        *member = start_member(&self.rmd, NAMES[index], &self.etcd.endpoint(), self.lease)?;
+        Ok(())
     }
 
     /// Returns etcd's request rate per second while `work` runs.

@@ -5,9 +5,10 @@
 //! rm-failover faults restart crash-loop       runs only these rows
 //! rm-failover --programs DIR faults           measures the rmd and rmctl in DIR
 //! rm-failover first-use DIR                   compares rmd with the rmd in DIR
+//! rm-failover restarts                        restarts each member under many cached locks
 //! ```
 //!
-//! The modules `faults`, `many_locks` and `first_use` describe their methods, and
+//! The modules of these commands describe their methods, and
 //! docs/reference/performance.md has the results. The client library is always the one that this
 //! program was built with.
 
@@ -15,6 +16,7 @@ mod faults;
 mod first_use;
 mod many_locks;
 mod probes;
+mod restarts;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -47,6 +49,15 @@ enum Part {
     },
     /// Kill a member while a client holds many locks
     ManyLocks,
+    /// Restart each member in turn while clients cache many locks
+    Restarts {
+        /// The number of cached locks
+        #[arg(default_value_t = 2_500_000)]
+        cached: usize,
+        /// The number of restarts of each member
+        #[arg(default_value_t = 3)]
+        rounds: usize,
+    },
     /// Compare the first use of a lock in a cluster with that of another build
     FirstUse {
         /// The directory with the other build's rmd
@@ -103,6 +114,7 @@ async fn run(programs: &Path, options: &Options) -> Result<(), String> {
             faults::run(programs, &options.faults, rows).await
         }
         Some(Part::ManyLocks) => many_locks::run(&rmd, &options.many_locks).await,
+        Some(Part::Restarts { cached, rounds }) => restarts::run(&rmd, *cached, *rounds).await,
         Some(Part::FirstUse { baseline }) => first_use::run(&rmd, &baseline.join("rmd")).await,
         Some(Part::Trial { row, number }) => {
             faults::trial::run(programs, &options.faults, row, *number).await
