@@ -108,6 +108,13 @@ pub enum LoanHolder {
     Unknown,
 }
 
+impl LoanHolder {
+    /// Returns a holder that matches no process, so that its loans can only expire.
+    pub(crate) fn none() -> Self {
+        Self::Party(Incarnation::default())
+    }
+}
+
 #[doc(hidden)]
 pub use self::LoanHolder as Lessee;
 

@@ -214,6 +214,13 @@ fn describe(name: &str, loans: &[Released], omitted: u32, own_holds: u32) -> Str
                 .into(),
         );
     }
+    if loans.iter().any(|loan| loan.end != LoanEnd::Returned) {
+        lines.push(
+            "if the lock's server crashes within that time, a holder that has missed the release \
+             can keep the lock: repeat the command in that case"
+                .into(),
+        );
+    }
     format!("{name}:\n  {}", lines.join("\n  "))
 }
 

@@ -19,7 +19,7 @@ const LOG_TARGET: &str = "rm_net::cli::serve::stop";
 const RECALL_MIN: Duration = Duration::from_millis(500);
 /// Maximum time that a stopping agent waits for the answers to its claims.
 const CLAIMS_TIMEOUT: Duration = Duration::from_secs(120);
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Hands this member's resources over to the members that will serve them next. Gives up after
 /// `within`, or when another signal arrives.
@@ -55,14 +55,15 @@ pub(super) fn may_have_successor(node: &Node, args: &Rmd) -> bool {
 pub(super) async fn recall_idle_loans(node: &Node, within: Duration, signals: &mut Signals) {
     let recalled = async {
         let _ = tokio::time::timeout(within.max(RECALL_MIN), node.recall_idle_loans()).await;
-        if !node.domain().is_claiming() || node.totals().loans == 0 {
+        let must_wait = || node.domain().is_claiming() && node.totals().loans > 0;
+        if !must_wait() {
             return;
         }
 
         tracing::warn!(target: LOG_TARGET, "the agent stops once the servers have confirmed the locks that have moved: a second signal ends the wait, and the holders then lose their locks");
         notify::stopping(CLAIMS_TIMEOUT + SHUTDOWN_MARGIN);
         let started = Instant::now();
-        while node.domain().is_claiming() && started.elapsed() < CLAIMS_TIMEOUT {
+        while must_wait() && started.elapsed() < CLAIMS_TIMEOUT {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     };

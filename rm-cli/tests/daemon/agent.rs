@@ -14,8 +14,10 @@ use rustix::process::Signal;
 fn commands_find_the_agent_and_use_its_cache_while_server_is_unresponsive() {
     let server = Daemon::start_with_lease("60s");
     let agent = Agent::of(&server, "60s");
-    let output = agent.run(&["lock", "-s", "x", "--", "true"]);
-    assert_eq!(code(&output), Some(0), "{}", stderr(&output));
+    for _ in 0..2 {
+        let output = agent.run(&["lock", "-s", "x", "--", "true"]);
+        assert_eq!(code(&output), Some(0), "{}", stderr(&output));
+    }
     server.signal(Signal::STOP);
     let again = agent.run(&["lock", "-s", "-w", "10", "x", "--", "true"]);
     let other = agent.run(&["lock", "-s", "-w", "0.2", "other", "--", "true"]);

@@ -2,9 +2,11 @@
 
 use std::process::Output;
 
+use rm_test_support::cli::agent::Agent;
 use rm_test_support::cli::{Daemon, objects};
 use rm_test_support::net::connect;
-use rm_test_support::process::{code, stderr, stdout};
+use rm_test_support::process::{Running, code, stderr, stdout};
+use rustix::process::Signal;
 use tempfile::TempDir;
 
 /// A table with several class groups, in which each mode conflicts with its neighbors.
@@ -306,4 +308,35 @@ fn relay_with_many_types_can_connect() {
         "lock", "-w", "30", "--type", "t127", "-m", "B", "x", "--", "true",
     ]);
     assert_eq!(code(&output), Some(0), "{}", stderr(&output));
+}
+
+/// Restarts an agent with other `declarations` while a job holds a lock. Returns whether the job
+/// still holds the lock after a lease.
+fn hold_survives_restart(declarations: Option<&str>) -> bool {
+    let (server, types, dir) = server(&["--lease", "4s"]);
+    let mut agent = Agent::with(
+        &server,
+        "4s",
+        &["--drain-timeout=0", "--lock-types", &types],
+    );
+    let job = Running::start(agent.rmctl(&["lock", "x", "-c", "echo in; cat"]));
+    assert_eq!(job.lines.next().as_deref(), Some("in"));
+
+    agent.child.signal(Signal::TERM);
+    agent.child.wait().expect("it exits");
+    let flag = declarations.map(|text| format!("--lock-types={}", file(&dir, "new.toml", text)));
+    agent.start_again(&server, "4s", flag.as_deref().as_slice());
+
+    code(&server.run(&["lock", "-w", "5", "x", "--", "true"])) == Some(1)
+}
+
+#[test]
+fn agent_keeps_its_holds_when_an_unused_type_is_removed() {
+    assert!(hold_survives_restart(None));
+}
+
+#[test]
+fn agent_keeps_its_holds_when_an_unused_type_changes() {
+    let changed = CHAIN.replace(r#"["C"] }"#, r#"["C", "D"] }"#);
+    assert!(hold_survives_restart(Some(&changed)));
 }

@@ -8,6 +8,8 @@ mod connections;
 mod http_cluster;
 #[cfg(all(feature = "etcd", feature = "http"))]
 mod http_locks;
+#[cfg(all(feature = "etcd", feature = "http"))]
+mod maintenance;
 #[cfg(feature = "etcd")]
 mod other_services;
 #[cfg(feature = "objects")]

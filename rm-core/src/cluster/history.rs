@@ -25,6 +25,7 @@ use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+pub(crate) use self::floor::Floor;
 use super::lender::MissingValues;
 use super::pseudo_debtors::PseudoDebtors;
 use super::report::{DOUBTED_TYPES_MAX, ReportedPast};
@@ -36,6 +37,8 @@ use crate::ledger::LoanHolder;
 use crate::session::lease::LeaseTerms;
 use crate::time::Time;
 use crate::view::{Member, MemberState, RootId, View};
+
+mod floor;
 
 /// Maximum number of past views that a member retains.
 pub const PAST_MAX: usize = 8;
@@ -210,14 +213,20 @@ impl History {
         now: Time,
         others: Vec<ReportedHistory>,
         former_lease: Duration,
+        floor: Floor,
         pseudo_debtors: &mut PseudoDebtors,
     ) {
         // This member's own report can omit the list of types with possibly stale values, because
         // each local resource already has its own staleness flag.
+        let as_of = if now < floor.until {
+            floor.adopted_at
+        } else {
+            now
+        };
         let own = ReportedHistory {
             member: self.me,
-            arrived: now,
-            past: self.reported(now, &BTreeSet::new()),
+            arrived: as_of,
+            past: self.reported(as_of, &BTreeSet::new()),
         };
         let Some(current) = self.past.last_mut() else {
             return;
@@ -239,7 +248,7 @@ impl History {
             MissingLedger::Unknown(pseudo_debtor, until)
         };
         let histories: Vec<_> = (histories.into_iter())
-            .map(|reported| MemberHistory::new(reported, &mut lent_until))
+            .map(|reported| MemberHistory::new(reported, floor, &mut lent_until))
             .collect();
 
         // No report covers the resources of a failed root. That root stopped lending before its
@@ -465,6 +474,7 @@ impl Activation {
 impl MemberHistory {
     fn new(
         reported: ReportedHistory,
+        floor: Floor,
         lent_until: &mut impl FnMut(Time, NameSummary) -> MissingLedger,
     ) -> Self {
         let ReportedHistory {
@@ -475,14 +485,14 @@ impl MemberHistory {
         let doubted_types = past.iter().flat_map(|past| &past.doubted_types);
         let doubted_types = doubted_types.copied().collect();
 
-        // A reported duration counts from the report's arrival, so a delay only lengthens the wait.
         let past = past.into_iter().map(|past| {
             let is_by_type = !past.doubted_types.is_empty();
             let missing = past.remaining.map(|remaining| {
                 if remaining.is_zero() || (is_by_type && remaining == DOUBT) {
                     return MissingLedger::Free;
                 }
-                lent_until(arrived.after(LeaseTerms::wait(remaining)), past.unclaimed)
+                let (until, names) = floor.apply(arrived, remaining, past.unclaimed);
+                lent_until(until, names)
             });
             ReportedView {
                 view: past.view,

@@ -22,6 +22,8 @@
 //!    still a member. Otherwise the resource is treated as having no ledger, and
 //!    [`history`](super::history) determines its state.
 //!
+//! The loans that have moved stay valid meanwhile, through [`renewals`].
+//!
 //! # Invariants
 //!
 //! * This member's membership is valid until `good_until`. From then on, the lender grants no
@@ -40,6 +42,8 @@ use std::sync::Arc;
 
 use self::activation::PendingActivation;
 use self::copies::{Copies, LedgerCopy};
+use self::renewals::Renewals;
+use self::revocations::Revocations;
 use self::succession::InheritedLoans;
 pub use self::succession::{MissingValues, SavedLedgers};
 use self::waiting::ClaimWait;
@@ -64,6 +68,8 @@ mod copies;
 mod handover;
 mod listing;
 mod messages;
+mod renewals;
+mod revocations;
 mod succession;
 mod waiting;
 
@@ -140,6 +146,8 @@ pub struct Lender {
     /// This member's own process, if it never takes locks.
     non_borrower: Option<Incarnation>,
     detours: Detours,
+    renewals: Renewals,
+    revocations: Revocations,
     /// How many times this lender was able to stop waiting early for a previous root's leases to
     /// expire, because all borrowers had claimed their loans.
     settled: u64,
@@ -190,6 +198,8 @@ impl Lender {
             closed: ClosedLog::default(),
             non_borrower: None,
             detours: Detours::default(),
+            renewals: Renewals::default(),
+            revocations: Revocations::default(),
             settled: 0,
             saved: None,
             inherited: None,
@@ -279,6 +289,7 @@ impl Lender {
         self.continue_activation(now, &domain, usize::MAX);
         self.release_withheld(Time::MAX, &domain);
 
+        self.carry_renewals(now);
         self.history.adopt(Arc::clone(view));
         self.lists.adopt(view.epoch() == former + 1);
         self.claimed.clear();
@@ -334,11 +345,15 @@ impl Lender {
 
         let (epoch, part) = (report.epoch, report.part);
         let borrowers = report.borrowers.take();
+        let renewals = report.renewals;
         self.doubt_later_types(&mut report);
         match self.reporting.on_report(now, from, report) {
             Arrival::Unexpected => return None,
             Arrival::Known => {}
             Arrival::Fresh(ledgers) => {
+                if part == 0 {
+                    self.on_reported_renewals(now, renewals);
+                }
                 for ledger in ledgers {
                     self.store_copy(now, ledger);
                 }
@@ -423,6 +438,7 @@ impl Lender {
             return;
         };
         self.closed.prune(now);
+        self.revocations.prune(now);
         self.review_list(now, &domain);
 
         // Until all ledgers are restored, more loans may still be assigned to any pseudo debtor.
@@ -490,8 +506,9 @@ impl Lender {
     /// does not know the resource's type, or the view has no root.
     #[must_use]
     pub fn stores_loans(&self, now: Time) -> bool {
-        let rootless = self.copies.get(&None);
-        self.unserved.has_loans(now) || rootless.is_some_and(|copies| copies.has_loans(now))
+        let stored = self.copies.get(&None).into_iter().chain([&self.unserved]);
+        let mut expiries = stored.flat_map(Copies::loans);
+        expiries.any(|until| now < until.max(self.renewals.floor.until))
     }
 
     /// Returns how long loans unknown to this lender may remain valid. Zero means that the lender

@@ -46,7 +46,7 @@ pub use pseudo_debtors::is_pseudo_debtor;
 pub use pseudo_debtors::is_pseudo_debtor as is_ghost;
 pub use report::{
     DOUBTED_TYPES_MAX, LEDGER_LOANS_MAX, MemberNote, PART_BYTES, PART_LEDGERS_MAX, Report,
-    ReportedLedger, ReportedPast,
+    ReportedLedger, ReportedPast, ReportedRenewals,
 };
 pub use reporting::AGAIN;
 pub use summary::{NameSummary, PATTERNS_MAX, SummaryPattern};

@@ -42,6 +42,11 @@ pub(crate) fn round_up_expiry(until: Time, lease: Duration) -> Time {
     later.map_or(Time::MAX, Time::from_nanos)
 }
 
+/// Returns the expiry `until`, raised to `floor` unless it has passed.
+pub(super) fn postponed(now: Time, until: Time, floor: Time) -> Time {
+    if now < until { until.max(floor) } else { until }
+}
+
 /// All of one lender's placeholders for debtors without a session.
 #[derive(Clone, Debug)]
 pub(crate) struct PseudoDebtors {
@@ -99,13 +104,21 @@ impl PseudoDebtors {
 
     /// Makes the pseudo debtors of `incarnation` expire immediately.
     pub(crate) fn expire(&mut self, incarnation: Incarnation) {
-        let holder = LoanHolder::Party(incarnation);
+        self.reschedule(LoanHolder::Party(incarnation), |_| Time::ZERO);
+    }
+
+    /// Makes the pseudo debtors of `holder` last at least until `floor`, unless they have expired.
+    pub(crate) fn postpone(&mut self, now: Time, holder: LoanHolder, floor: Time) {
+        self.reschedule(holder, |until| postponed(now, until, floor));
+    }
+
+    fn reschedule(&mut self, holder: LoanHolder, expiry: impl Fn(Time) -> Time) {
         let own = (holder, PeerId(FIRST))..=(holder, PeerId(u64::MAX));
         for &(_, peer) in self.holders.range(own) {
             if let Some(pseudo_debtor) = self.all.get_mut(&peer) {
                 self.ends.remove(&(pseudo_debtor.until, peer));
-                pseudo_debtor.until = Time::ZERO;
-                self.ends.insert((Time::ZERO, peer));
+                pseudo_debtor.until = expiry(pseudo_debtor.until);
+                self.ends.insert((pseudo_debtor.until, peer));
             }
         }
     }

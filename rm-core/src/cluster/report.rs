@@ -62,8 +62,20 @@ pub struct Report {
     pub borrowers: Option<BorrowerChanges>,
     /// The reporter's own process, if that process never takes locks.
     pub non_borrower: Option<Incarnation>,
+    /// Set only in the first part, and not by older releases.
+    pub renewals: Option<ReportedRenewals>,
     /// A message that is not part of a handover. See [`Report::of_note`].
     pub note: Option<MemberNote>,
+}
+
+/// What the receiver of a report must know about the renewal of orphaned loans.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "the wire format encodes it")]
+pub struct ReportedRenewals {
+    /// How long any inherited loan may remain valid, whatever its ledger says.
+    pub floor: Duration,
+    /// How long no orphaned loan may be renewed, because of a forced release.
+    pub pause: Duration,
 }
 
 /// A message between members that is not part of a handover.

@@ -27,7 +27,7 @@ use crate::view::RootId;
 /// the lease if that is shorter.
 pub const AGAIN: Duration = Duration::from_millis(500);
 
-/// Maximum number of unacknowledged parts for one member. Moved loans are not renewed during a
+/// Maximum number of unacknowledged parts for one member. Moved locks are not granted during a
 /// handover, so it must take few round trips.
 pub(super) const PARTS_IN_FLIGHT: usize = 16;
 
@@ -77,6 +77,7 @@ struct ReceivedReports {
     arrived: Time,
     keeps_borrowers: bool,
     accepts_additions: bool,
+    honors_floor: bool,
     kept: Vec<KeptBorrowers>,
     non_borrower: Option<Incarnation>,
     /// Whether the most recently received part of the report must be acknowledged again.
@@ -89,6 +90,8 @@ pub(crate) struct Reporting {
     epoch: u32,
     /// The retransmission interval for unacknowledged parts.
     retry_interval: Duration,
+    /// The time before which only a member that honors the reported floor gets the last part.
+    pub(super) floor: Time,
     outgoing: BTreeMap<RootId, UnsentReports>,
     incoming: BTreeMap<RootId, ReceivedReports>,
 }
@@ -158,6 +161,7 @@ impl Reporting {
         incoming.past.extend(report.past);
         incoming.keeps_borrowers |= report.keeps_borrowers;
         incoming.accepts_additions |= report.accepts_additions;
+        incoming.honors_floor |= report.renewals.is_some();
         incoming.kept.extend(report.kept);
         incoming.non_borrower = incoming.non_borrower.or(report.non_borrower);
         Arrival::Fresh(report.books)
@@ -222,7 +226,9 @@ impl Reporting {
         window: usize,
     ) -> Option<ReportPart> {
         let outgoing = self.outgoing.get_mut(&to)?;
-        let window_end = outgoing.parts.len().min(outgoing.next + window);
+        let withholds_last = now < self.floor && !self.incoming.get(&to)?.honors_floor;
+        let available = outgoing.parts.len() - usize::from(withholds_last);
+        let window_end = available.min(outgoing.next + window);
         if !(outgoing.is_flowing && outgoing.sent < window_end) {
             if outgoing.next_send_time(self.retry_interval)? > now {
                 return None;
@@ -231,6 +237,9 @@ impl Reporting {
             outgoing.sent = outgoing.next;
         }
         outgoing.sent_at = Some(now);
+        if withholds_last && outgoing.sent >= available {
+            return None;
+        }
 
         let Some(part) = outgoing.parts.get(outgoing.sent) else {
             // The member has the whole report. Resend the last part without content, only to ask
@@ -244,6 +253,11 @@ impl Reporting {
     /// Returns `true` if every other member has reported for the current view.
     pub(crate) fn is_complete(&self) -> bool {
         self.incoming.values().all(|incoming| incoming.is_complete)
+    }
+
+    /// Returns `true` if every other member has started to report, and has thus adopted the view.
+    pub(crate) fn has_first_parts(&self) -> bool {
+        self.incoming.values().all(|incoming| incoming.parts > 0)
     }
 
     /// Returns `true` if every other member has acknowledged all parts of this member's report and
@@ -347,6 +361,14 @@ pub(crate) fn parts(
         ..first.without_content()
     };
     let mut parts = vec![ReportPart::without_ledgers(first.clone())];
+
+    // The last part may be withheld until the receiver's first part has arrived.
+    if first
+        .renewals
+        .is_some_and(|renewals| !renewals.floor.is_zero())
+    {
+        parts.push(ReportPart::without_ledgers(part(1)));
+    }
 
     for list in kept {
         // Even an empty borrower list takes up one part of the report.

@@ -3,6 +3,7 @@
 use core::time::Duration;
 use std::collections::BTreeMap;
 
+use super::pseudo_debtors::postponed;
 use super::summary::NameSummary;
 use crate::id::{PeerId, ResourceKey};
 use crate::session::lease::LeaseTerms;
@@ -23,6 +24,13 @@ struct LostLoans {
 impl UnclaimedLoans {
     pub(super) fn insert(&mut self, pseudo_debtor: PeerId, until: Time, names: NameSummary) {
         self.0.insert(pseudo_debtor, LostLoans { until, names });
+    }
+
+    /// Makes the loans last at least until `floor`, unless they have expired.
+    pub(super) fn postpone(&mut self, now: Time, floor: Time) {
+        for unclaimed in self.0.values_mut() {
+            unclaimed.until = postponed(now, unclaimed.until, floor);
+        }
     }
 
     /// Records that `pseudo_debtor` has no loans outside `names`.

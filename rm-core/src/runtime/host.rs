@@ -85,6 +85,12 @@ pub trait Host: Send + Sync + 'static {
         let _ = (creditor, epoch);
     }
 
+    /// Called while `creditor` is slow to answer the claims of view `epoch`. The host should send the
+    /// session's [`orphan_renewal`](crate::session::DebtorSession::orphan_renewal).
+    fn renew_orphans(&self, creditor: PeerId, epoch: u32) {
+        let _ = (creditor, epoch);
+    }
+
     /// Called when a grant starts to wait for another member. The host must send its
     /// [`Lender`](crate::cluster::Lender)'s messages soon. Called under a resource's lock.
     fn on_borrowers_changed(&self) {}

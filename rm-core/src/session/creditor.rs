@@ -262,6 +262,7 @@ impl CreditorSession {
             | Body::Look(_)
             | Body::Types { .. }
             | Body::Report(_)
+            | Body::RenewOrphans(_)
             | Body::Semaphore(..)
             | Body::View(_) => Ok(()),
             Body::ReportAck { .. } => Err(Misbehaviour::Unexpected {

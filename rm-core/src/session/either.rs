@@ -58,6 +58,15 @@ impl Session {
         }
     }
 
+    /// Returns the numbers of the last acknowledged message and of the last queued one.
+    #[must_use]
+    pub fn progress(&self) -> (u64, u64) {
+        match self {
+            Self::Creditor(session) => session.progress(),
+            Self::Debtor(session) => session.progress(),
+        }
+    }
+
     /// Returns the number of sent messages that the peer has not acknowledged.
     #[must_use]
     pub const fn in_flight(&self) -> usize {

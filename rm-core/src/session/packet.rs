@@ -16,6 +16,7 @@ use crate::deadlock::Probe;
 use crate::id::{Boot, Incarnation, NodeId, Note, ResourceKey, Stamp, TypeId};
 use crate::inspect::{Answer, Query};
 use crate::message::Message;
+use crate::time::Time;
 use crate::view::View;
 
 /// The wire protocol version that this code implements. A [`Hello`] with any other version is
@@ -179,6 +180,9 @@ pub enum Body {
         /// The `sent` value of the newest `RenewAck` that the debtor has received.
         heard: u64,
     },
+    /// From the debtor: asks the new root to renew the loans that it has not confirmed yet. The root
+    /// agrees by sending the packet back. Either packet may be lost, and older versions skip it.
+    RenewOrphans(OrphanRenewal),
     /// Member to member: confirms that a view was adopted, and hands over the resources for which
     /// the receiver is now the root. The sender uses a session in which it is the creditor. The
     /// receiver opened that session by connecting to the address in the view, so it knows the
@@ -212,6 +216,16 @@ pub enum Body {
     View(Arc<View>),
     /// From the creditor: accepts the session.
     Welcome(Welcome),
+}
+
+/// The terms of a [`Body::RenewOrphans`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "the wire format encodes it")]
+pub struct OrphanRenewal {
+    /// The epoch of the debtor's view.
+    pub epoch: u32,
+    /// A deadline that the root has already granted to the session, on the debtor's clock.
+    pub deadline: Time,
 }
 
 /// A debtor's request to open or resume a session.

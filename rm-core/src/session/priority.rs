@@ -30,6 +30,7 @@ impl Body {
             | Self::ListTypes { .. }
             | Self::Look(_)
             | Self::Types { .. }
+            | Self::RenewOrphans(_)
             | Self::Report(_)
             | Self::ReportAck { .. }
             | Self::Semaphore(..) => true,

@@ -20,6 +20,7 @@ mod cluster;
 mod idle_locks;
 mod other_types;
 mod relay;
+mod renewals;
 mod summaries;
 
 const LEASE: Duration = Duration::from_secs(15);

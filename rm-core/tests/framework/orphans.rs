@@ -10,6 +10,7 @@ use rm_core::error::LostReason;
 use rm_core::fake::FakeHost;
 use rm_core::id::PeerId;
 use rm_core::runtime::{Domain, LeaseDeadline, Role};
+use rm_core::session::packet::OrphanRenewal;
 use rm_core::time::Time;
 use rm_core::view::{Member, MemberState, View};
 
@@ -87,4 +88,31 @@ fn no_lease_starts_after_a_final_close() {
     let (domain, ..) = claiming();
     domain.end_leases();
     assert_eq!(move_to(&domain, 3, PeerId(8), LEASE).deadline(), None);
+}
+
+/// The deadline of the session with the new root, after a renewal.
+const LATER: Time = LEASE.after(Duration::from_secs(1));
+
+/// Returns the deadline of a hold after an answer to a renewal of orphans has arrived at `now`.
+fn renewed_until(now: Time, epoch: u32, deadline: Time) -> Option<Time> {
+    let (domain, host, held, lease) = claiming();
+    assert!(lease.extend(LATER));
+    host.clock.set(now);
+    domain.on_orphans_renewed(NEW_ROOT, OrphanRenewal { epoch, deadline });
+    held.valid_for().map(|left| now.after(left))
+}
+
+#[test]
+fn the_new_root_renews_a_loan_up_to_the_deadline_of_its_session() {
+    assert_eq!(renewed_until(EARLIER, 2, Time::MAX), Some(LATER));
+}
+
+#[test]
+fn a_renewal_from_another_epoch_extends_nothing() {
+    assert_eq!(renewed_until(EARLIER, 1, LATER), Some(LEASE));
+}
+
+#[test]
+fn a_late_renewal_does_not_revive_a_loan() {
+    assert!(renewed_until(LEASE, 2, LATER) <= Some(LEASE));
 }

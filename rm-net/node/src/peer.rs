@@ -370,6 +370,13 @@ impl Peer {
         self.state().session.take_back_at()
     }
 
+    /// Returns the numbers of the last acknowledged message and of the last queued one, unless the
+    /// session has ended and discarded its queue.
+    pub(crate) fn progress(&self) -> Option<(u64, u64)> {
+        let progress = self.state().session.progress();
+        self.can_resume().then_some(progress)
+    }
+
     fn is_terminated(&self) -> bool {
         self.state().session.is_terminated()
     }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use rm_core::policy::Decision;
-use rm_net::Client;
-use rm_test_support::net::{Cluster, long_cache};
+use rm_net::{Client, Node};
+use rm_test_support::net::{Cluster, connect, long_cache};
 
 const LOCKS: u64 = 200;
 
@@ -86,4 +86,30 @@ async fn tokens_increase_across_returns_that_evict_the_lock() {
         client.close().await;
     }
     assert!(tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
+}
+
+#[tokio::test]
+async fn relay_keeps_only_the_locks_that_recur() {
+    let cluster = Cluster::new(Duration::from_secs(60)).await;
+    let relay = Node::builder().name("relay").listen("127.0.0.1:0");
+    let relay = relay
+        .creditor(&cluster.endpoint)
+        .start()
+        .await
+        .expect("started");
+    let endpoint = relay.local_addr().expect("it listens").to_string();
+    let run_job = async |lock| {
+        let job = connect(&endpoint, "job").await;
+        use_lock(&job, lock).await;
+        job.close().await;
+    };
+
+    for lock in ["recurring", "recurring", "once"] {
+        run_job(lock).await;
+    }
+    let has_one_loan = |server: &Node| server.domain().totals().loans == 1;
+    cluster.until("one lock has returned", has_one_loan).await;
+
+    run_job("recurring").await;
+    assert!(has_one_loan(&cluster.server));
 }

@@ -87,6 +87,7 @@ fn body() -> impl Strategy<Value = Body> {
         any::<(u64, u64)>().prop_map(|(sent, heard)| Body::Renew { sent, heard }),
         any::<(u64, u64)>().prop_map(|(sent, heard)| Body::RenewIdle { sent, heard }),
         any::<u32>().prop_map(|epoch| Body::ClaimsSaid { epoch }),
+        notes::orphan_renewal().prop_map(Body::RenewOrphans),
         (any::<u64>(), duration(LEASE_MAX))
             .prop_map(|(sent, length)| Body::RenewAck { sent, length }),
         members().prop_map(Body::View),
@@ -183,6 +184,7 @@ fn report() -> impl Strategy<Value = Report> {
         any::<(bool, bool)>(),
         vec(borrowers::kept(), 0..3),
         option::of(borrowers::changes()),
+        option::of(notes::renewals()),
     );
     (
         numbers,
@@ -194,7 +196,7 @@ fn report() -> impl Strategy<Value = Report> {
     )
         .prop_map(
             |((epoch, reg, part, is_last), past, ledgers, lists, non_borrower, note)| {
-                let ((keeps_borrowers, accepts_additions), kept, borrowers) = lists;
+                let ((keeps_borrowers, accepts_additions), kept, borrowers, renewals) = lists;
                 Report {
                     epoch,
                     reg,
@@ -207,6 +209,7 @@ fn report() -> impl Strategy<Value = Report> {
                     kept,
                     borrowers,
                     non_borrower,
+                    renewals,
                     note,
                 }
             },

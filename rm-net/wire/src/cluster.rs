@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message as _;
-use rm_core::cluster::{DOUBTED_TYPES_MAX, MemberNote, Report, ReportedLedger, ReportedPast};
+use rm_core::cluster::{
+    DOUBTED_TYPES_MAX, MemberNote, Report, ReportedLedger, ReportedPast, ReportedRenewals,
+};
 use rm_core::coordination::PromiseMessage;
 use rm_core::credit::{Classes, Opaque};
 use rm_core::id::{Boot, Incarnation, NodeId, TypeId};
@@ -108,6 +110,10 @@ pub(super) fn report_out(report: &Report) -> Result<pb::Report, WireError> {
         kept: report.kept.iter().map(kept_out).collect::<Result<_, _>>()?,
         borrowers: report.borrowers.as_ref().map(changes_out).transpose()?,
         non_borrower: report.non_borrower.map(run_out),
+        renewals: report.renewals.map(|renewals| pb::ReportedRenewals {
+            floor_nanos: message_out::duration(renewals.floor),
+            pause_nanos: message_out::duration(renewals.pause),
+        }),
         note: report.note.as_ref().map(note_out).transpose()?,
     })
 }
@@ -190,7 +196,15 @@ pub(super) fn report_in(report: pb::Report) -> Result<Report, WireError> {
             .collect::<Result<_, _>>()?,
         borrowers: report.borrowers.map(changes_in).transpose()?,
         non_borrower: report.non_borrower.map(run_in),
+        renewals: report.renewals.map(renewals_in).transpose()?,
         note: report.note.map(note_in),
+    })
+}
+
+fn renewals_in(renewals: pb::ReportedRenewals) -> Result<ReportedRenewals, WireError> {
+    Ok(ReportedRenewals {
+        floor: message_in::duration("ReportedRenewals.floor", renewals.floor_nanos)?,
+        pause: message_in::duration("ReportedRenewals.pause", renewals.pause_nanos)?,
     })
 }
 

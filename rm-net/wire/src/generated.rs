@@ -16,7 +16,10 @@ pub struct Packet {
     /// decision. A creditor sends it to indicate that `stamp` is its current time.
     #[prost(fixed64, tag = "16")]
     pub wall_nanos: u64,
-    #[prost(oneof = "packet::Body", tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 32, 33, 34, 35, 37")]
+    #[prost(
+        oneof = "packet::Body",
+        tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 32, 33, 34, 35, 37, 38"
+    )]
     pub body: ::core::option::Option<packet::Body>,
 }
 /// Nested message and enum types in `Packet`.
@@ -59,6 +62,8 @@ pub mod packet {
         Look(super::Look),
         #[prost(message, tag = "37")]
         SemaphoreNotice(super::SemaphoreNotice),
+        #[prost(message, tag = "38")]
+        RenewOrphans(super::RenewOrphans),
     }
 }
 /// Debtor to creditor: opens or resumes a session. This is the first packet of a connection.
@@ -153,6 +158,9 @@ pub struct Welcome {
     /// not, the debtor must keep its loans below that size.
     #[prost(bool, tag = "15")]
     pub accepts_fragments: bool,
+    /// Whether the creditor is known to check `Item.capital` and `Item.capital_digest`.
+    #[prost(bool, tag = "16")]
+    pub checks_capitals: bool,
 }
 /// Either side: announces the newest view that the sender has adopted. A node sends a new view on
 /// each connection before any packet that carries the view's epoch.
@@ -261,6 +269,9 @@ pub struct Report {
     /// Whether the reporter understands `BorrowerChange.is_addition`. Sent in the first part.
     #[prost(bool, tag = "16")]
     pub accepts_additions: bool,
+    /// Sent in the first part. Absent if the reporter neither renews orphaned loans nor honors a floor.
+    #[prost(message, optional, tag = "17")]
+    pub renewals: ::core::option::Option<ReportedRenewals>,
     /// A message that is not part of a handover. A report with a note has no other field than `reg`.
     /// Its epoch is thus 0, and a receiver that does not know the note discards the report.
     #[prost(oneof = "report::Note", tags = "11, 12, 13, 14, 15")]
@@ -288,6 +299,27 @@ pub mod report {
         #[prost(message, tag = "15")]
         Promise(super::Promise),
     }
+}
+/// What the receiver of a report must know about `RenewOrphans`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReportedRenewals {
+    /// How long any inherited loan may remain valid, whatever its ledger says.
+    #[prost(uint64, tag = "1")]
+    pub floor_nanos: u64,
+    /// How long no orphaned loan may be renewed, because of a forced release.
+    #[prost(uint64, tag = "2")]
+    pub pause_nanos: u64,
+}
+/// Debtor to creditor: asks a new root to renew the loans that it has not confirmed yet. The root
+/// agrees by sending the message back. Either message may be lost.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RenewOrphans {
+    /// The epoch of the debtor's view.
+    #[prost(uint32, tag = "1")]
+    pub epoch: u32,
+    /// A deadline that the root has granted to the session. Only the debtor interprets it.
+    #[prost(uint64, tag = "2")]
+    pub deadline: u64,
 }
 /// A batch of process incarnations that have sent a final close or were proved dead.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -652,7 +684,10 @@ pub struct Item {
     /// Replaces a `capital` of more than 64 bytes with its digest: the little-endian xxh3_128 hash.
     #[prost(bytes = "bytes", optional, tag = "18")]
     pub capital_digest: ::core::option::Option<::prost::bytes::Bytes>,
-    #[prost(oneof = "item::Message", tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 32")]
+    #[prost(
+        oneof = "item::Message",
+        tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 32"
+    )]
     pub message: ::core::option::Option<item::Message>,
 }
 /// Nested message and enum types in `Item`.
@@ -1094,16 +1129,13 @@ pub struct ShowQuery {
 }
 /// Asks for the node's overall status.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct StatusQuery {
-}
+pub struct StatusQuery {}
 /// Asks for the node's view of the cluster and its own membership state.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct MembersQuery {
-}
+pub struct MembersQuery {}
 /// Asks for health information about the node and its machine.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct HealthQuery {
-}
+pub struct HealthQuery {}
 /// Asks for the resources with the most credit transfers and the longest-waiting requests.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TopQuery {
@@ -1116,8 +1148,7 @@ pub struct TopQuery {
 }
 /// Asks for the node's resource types. Every peer that may connect may ask.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct TypesQuery {
-}
+pub struct TypesQuery {}
 /// Answers `TypesQuery`.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TypesAnswer {
@@ -1634,8 +1665,7 @@ pub struct ElsewhereOutcome {
 }
 /// The node is draining.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct DrainingOutcome {
-}
+pub struct DrainingOutcome {}
 /// The outcome of a forced release.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReleasedOutcome {

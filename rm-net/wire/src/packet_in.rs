@@ -8,10 +8,11 @@ use core::time::Duration;
 use rm_core::credit::Opaque;
 use rm_core::id::{Boot, NodeId, Stamp, TypeId};
 use rm_core::session::packet::{
-    Body, Capital, EarlyData, Hello, HelloOptions, Packet, Predecessor, RefuseCode,
+    Body, Capital, EarlyData, Hello, HelloOptions, OrphanRenewal, Packet, Predecessor, RefuseCode,
     SemaphoreNotice, WIRE_VERSION, Welcome,
 };
 use rm_core::session::{TICKET_BYTES, Ticket};
+use rm_core::time::Time;
 
 use super::limits::{self, LEASE_MAX};
 use super::message_in::{item, key, text, unknown};
@@ -56,6 +57,10 @@ fn body(body: pb::packet::Body) -> Result<Body, WireError> {
             heard: renew.heard,
         },
         In::ClaimsSaid(said) => Body::ClaimsSaid { epoch: said.epoch },
+        In::RenewOrphans(renewal) => Body::RenewOrphans(OrphanRenewal {
+            epoch: renewal.epoch,
+            deadline: Time::from_nanos(renewal.deadline),
+        }),
         In::RenewAck(ack) => {
             let length = Duration::from_nanos(ack.length_nanos);
             limits::duration("RenewAck.length", length, Duration::ZERO, LEASE_MAX)?;

@@ -27,6 +27,10 @@ fn body(body: &Body) -> Result<pb::packet::Body, WireError> {
             is_final: *is_final,
             reason: text(reason),
         }),
+        Body::RenewOrphans(renewal) => Out::RenewOrphans(pb::RenewOrphans {
+            epoch: renewal.epoch,
+            deadline: renewal.deadline.as_nanos(),
+        }),
         Body::ClaimsSaid { epoch } => Out::ClaimsSaid(pb::ClaimsSaid { epoch: *epoch }),
         Body::Command { id, command } => Out::Command(command::command_out(*id, command)),
         Body::Commanded { id, outcome } => Out::Commanded(command::outcome_out(*id, outcome)?),

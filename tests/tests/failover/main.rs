@@ -27,6 +27,7 @@
 //! * Clients prefetch shared and exclusive locks, and defer their sessions with most members.
 //! * A lease is seen to expire while the answer to its renewal is applied.
 //! * Members start without the resource type.
+//! * Reports and claims take longer than a lease, and a client runs behind a relay.
 //! * Operators release locks by force.
 //!
 //! # Invariants
@@ -350,6 +351,37 @@ fn classes_of_a_conflict_table_survive_every_failure() {
         let sum = sum_of(run_with_table, kind, count, "conflict_table");
         assert!(sum.claimed > 10);
     }
+}
+
+/// Runs schedules with slow handovers, a relay and `others`.
+fn run_slow(kind: Kind, others: &[Extra], count: u64, test: &str) {
+    let extras = [&[Extra::SlowHandovers, Extra::Relays], others].concat();
+    let sum = run_all_with(kind, &extras, count, test);
+    assert!(sum.faults["renewal of orphans"] >= count);
+}
+
+#[test]
+fn slow_orderly_changes_cost_no_hold() {
+    run_slow(Kind::Moves, &[Extra::OrderlyChanges], 12, "slow_orderly");
+}
+
+#[test]
+fn slow_handovers_are_safe_under_all_faults() {
+    for kind in [Kind::Everything, Kind::Forced, Kind::Visits, Kind::Together] {
+        run_slow(kind, &[], 8, "safe_under_all");
+    }
+}
+
+#[test]
+fn slow_handovers_are_safe_with_other_releases_and_types() {
+    for other in [Extra::ReleasedMember, Extra::MixedTypes] {
+        run_slow(Kind::Everything, &[other], 8, "other_releases_and");
+    }
+}
+
+#[test]
+fn slow_claims_are_safe_across_restarts() {
+    run_slow(Kind::Standalone, &[Extra::CleanStops], 16, "slow_claims");
 }
 
 #[test]

@@ -56,7 +56,13 @@ fn at(seconds: u64) -> Time {
 fn founder(pseudo_debtors: &mut PseudoDebtors) -> History {
     let mut history = History::new(id("a", 1));
     history.adopt(view(1, &[("a", 1)]));
-    history.activate(at(0), Vec::new(), Duration::ZERO, pseudo_debtors);
+    history.activate(
+        at(0),
+        Vec::new(),
+        Duration::ZERO,
+        Floor::default(),
+        pseudo_debtors,
+    );
     history
 }
 
@@ -79,7 +85,13 @@ fn root_of_later_view_waits_one_lease_without_reports() {
         history.root_status(at(0), TYPE, &key),
         RootStatus::Recovering
     );
-    history.activate(at(10), Vec::new(), Duration::ZERO, &mut pseudo_debtors);
+    history.activate(
+        at(10),
+        Vec::new(),
+        Duration::ZERO,
+        Floor::default(),
+        &mut pseudo_debtors,
+    );
     let until = at(10).after(LeaseTerms::wait(L));
     let root_status = |now| history.root_status(now, TYPE, &key);
     assert!(
@@ -108,7 +120,13 @@ fn resource_without_ledger_is_immediately_free_at_new_member() {
         at(5),
         a.reported(at(5), &BTreeSet::new()),
     )];
-    b.activate(at(5), reports, Duration::ZERO, &mut pseudo_debtors);
+    b.activate(
+        at(5),
+        reports,
+        Duration::ZERO,
+        Floor::default(),
+        &mut pseudo_debtors,
+    );
     assert_eq!(
         b.root_status(at(5), TYPE, &moved),
         RootStatus::Active(MissingLedger::Free)
@@ -124,7 +142,13 @@ fn resource_without_ledger_is_immediately_free_at_new_member() {
         reported_by(id("a", 1), at(6), a.reported(at(6), &BTreeSet::new())),
         reported_by(id("b", 2), at(6), b.reported(at(6), &BTreeSet::new())),
     ];
-    c.activate(at(6), reports, Duration::ZERO, &mut pseudo_debtors);
+    c.activate(
+        at(6),
+        reports,
+        Duration::ZERO,
+        Floor::default(),
+        &mut pseudo_debtors,
+    );
     let moved = key(&["a", "b", "c"]);
     assert_eq!(
         c.root_status(at(6), TYPE, &moved),
@@ -137,9 +161,21 @@ fn only_resources_of_dead_root_are_unknown() {
     let mut pseudo_debtors = PseudoDebtors::new();
     let mut a = founder(&mut pseudo_debtors);
     a.adopt(view(2, &[("a", 1), ("b", 2)]));
-    a.activate(at(1), Vec::new(), Duration::ZERO, &mut pseudo_debtors);
+    a.activate(
+        at(1),
+        Vec::new(),
+        Duration::ZERO,
+        Floor::default(),
+        &mut pseudo_debtors,
+    );
     a.adopt(view(3, &[("a", 1)]));
-    a.activate(at(100), Vec::new(), Duration::ZERO, &mut pseudo_debtors);
+    a.activate(
+        at(100),
+        Vec::new(),
+        Duration::ZERO,
+        Floor::default(),
+        &mut pseudo_debtors,
+    );
     let lost = a.root_status(at(100), TYPE, &key(&["a", "b"]));
     assert!(
         matches!(lost, RootStatus::Active(MissingLedger::Unknown(..))),
@@ -161,12 +197,24 @@ fn previous_roots_report_is_ignored_after_its_successor_dies() {
     let mut a = founder(&mut pseudo_debtors);
     let moved = key(&["a", "b"]);
     a.adopt(view(2, &[("a", 1), ("b", 2)]));
-    a.activate(at(1), Vec::new(), Duration::ZERO, &mut pseudo_debtors);
+    a.activate(
+        at(1),
+        Vec::new(),
+        Duration::ZERO,
+        Floor::default(),
+        &mut pseudo_debtors,
+    );
     // Member `b` may have lent the resource. A node that registers again under the same name counts
     // as a different member.
     a.adopt(view(3, &[("a", 1), ("c", 3)]));
     let c = vec![reported_by(id("c", 3), at(2), Vec::new())];
-    a.activate(at(2), c, Duration::ZERO, &mut pseudo_debtors);
+    a.activate(
+        at(2),
+        c,
+        Duration::ZERO,
+        Floor::default(),
+        &mut pseudo_debtors,
+    );
     let back = view(3, &[("a", 1), ("c", 3)]).root_id(TYPE, &moved);
     if back == Some(id("a", 1)) {
         let root_status = a.root_status(at(2), TYPE, &moved);
@@ -187,7 +235,13 @@ fn resource_that_returns_from_departed_member_is_unknown() {
     a.adopt(view(2, &[("a", 1), ("b", 2)]));
     // `b` never became active, because the resource was reassigned before `a`'s report reached it.
     a.adopt(view(3, &[("a", 1)]));
-    a.activate(at(9), Vec::new(), Duration::ZERO, &mut pseudo_debtors);
+    a.activate(
+        at(9),
+        Vec::new(),
+        Duration::ZERO,
+        Floor::default(),
+        &mut pseudo_debtors,
+    );
     // Member `a` cannot know that `b` never served the resource. It knows only that the resource
     // was assigned to `b`, which has since left.
     assert!(matches!(
@@ -237,7 +291,13 @@ fn members_that_join_before_founder_is_active_do_not_wait() {
         reported_by(id("a", 1), at(1), unopened(&[&views[0], &views[2]])),
         reported_by(id("b", 2), at(1), unopened(&[&views[1], &views[2]])),
     ];
-    c.activate(at(1), others, Duration::ZERO, &mut pseudo_debtors);
+    c.activate(
+        at(1),
+        others,
+        Duration::ZERO,
+        Floor::default(),
+        &mut pseudo_debtors,
+    );
     let came = key(&["a", "b", "c"]);
     assert_eq!(
         c.root_status(at(1), TYPE, &came),
@@ -257,7 +317,13 @@ fn departed_member_of_young_cluster_may_have_lent_credit() {
         at(1),
         unopened(&[&views[0], &views[1]]),
     )];
-    c.activate(at(1), others, Duration::ZERO, &mut pseudo_debtors);
+    c.activate(
+        at(1),
+        others,
+        Duration::ZERO,
+        Floor::default(),
+        &mut pseudo_debtors,
+    );
     let came = key(&["a", "c"]);
     let root_status = c.root_status(at(1), TYPE, &came);
     assert!(matches!(
@@ -274,7 +340,13 @@ fn view_older_than_its_cluster_does_not_count_as_young() {
     let view = View::new(5, L, vec![member("a", 1)]).unwrap();
     let mut history = History::new(id("a", 1));
     history.adopt(Arc::new(view.founded_in(9)));
-    history.activate(at(1), Vec::new(), Duration::ZERO, &mut pseudo_debtors);
+    history.activate(
+        at(1),
+        Vec::new(),
+        Duration::ZERO,
+        Floor::default(),
+        &mut pseudo_debtors,
+    );
     assert!(history.grace(at(1)) >= L);
 }
 
@@ -288,7 +360,13 @@ fn rootless_view_does_not_cover_resources_of_departed_member() {
     let of = |epoch, members| Arc::new(View::new(epoch, L, members).unwrap());
     let mut a = History::new(id("a", 1));
     a.adopt(view(1, &[("a", 1), ("b", 2)]));
-    a.activate(at(0), Vec::new(), Duration::ZERO, &mut pseudo_debtors);
+    a.activate(
+        at(0),
+        Vec::new(),
+        Duration::ZERO,
+        Floor::default(),
+        &mut pseudo_debtors,
+    );
     a.adopt(of(2, vec![leaving("a", 1), leaving("b", 2)]));
     let mut c = History::new(id("c", 3));
     c.adopt(of(3, vec![leaving("a", 1), member("c", 3)]));
@@ -297,7 +375,13 @@ fn rootless_view_does_not_cover_resources_of_departed_member() {
         at(1),
         a.reported(at(1), &BTreeSet::new()),
     )];
-    c.activate(at(1), reports, Duration::ZERO, &mut pseudo_debtors);
+    c.activate(
+        at(1),
+        reports,
+        Duration::ZERO,
+        Floor::default(),
+        &mut pseudo_debtors,
+    );
     let reported = c.reported(at(1), &BTreeSet::new());
     assert!(reported[0].remaining >= Some(L), "{reported:?}");
 }

@@ -45,7 +45,7 @@ impl PendingActivation {
     /// placeholder that keeps a loan until the loan is claimed or reclaimed.
     fn peers_of(
         &mut self,
-        now: Time,
+        not_before: Time,
         copy: &LedgerCopy,
         pseudo_debtors: &mut PseudoDebtors,
     ) -> Vec<PeerId> {
@@ -53,7 +53,7 @@ impl PendingActivation {
         let loans = copy.ledger.loans.iter().zip(&copy.until);
         let peer = |(loan, &until): (&LedgerLoan<Opaque>, &Time)| {
             // Loans that have already expired are reclaimed once all ledgers are restored.
-            let until = round_up_expiry(until.max(now), self.lease);
+            let until = round_up_expiry(until.max(not_before), self.lease);
             let nth = seen.entry((loan.lessee, until)).or_insert(0);
             *nth += 1;
             let peer = self.peers.entry((loan.lessee, until, *nth));
@@ -115,8 +115,13 @@ impl Lender {
         let histories = self.reporting.histories();
         let borrowers = self.lost_borrowers(&histories);
         let wait = self.former_lease.max(self.not_before.since(now));
-        self.history
-            .activate(now, histories, wait, &mut self.pseudo_debtors);
+        self.history.activate(
+            now,
+            histories,
+            wait,
+            self.renewals.floor,
+            &mut self.pseudo_debtors,
+        );
         if let Some(borrowers) = borrowers {
             self.begin_wait(now, view.epoch(), borrowers);
         }
@@ -195,7 +200,8 @@ impl Lender {
         }
 
         if domain.knows_type(*type_id) {
-            let peers = pending.peers_of(now, &copy, &mut self.pseudo_debtors);
+            let not_before = now.max(self.renewals.floor.until);
+            let peers = pending.peers_of(not_before, &copy, &mut self.pseudo_debtors);
             pending.is_readable &=
                 domain.open(*type_id, name, copy.ledger, &peers, pending.unknown);
         } else {

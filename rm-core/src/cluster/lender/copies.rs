@@ -116,11 +116,6 @@ impl Copies {
             .map(|&(_, until)| until)
     }
 
-    /// Returns `true` if any loan may be valid after `now`.
-    pub(super) fn has_loans(&self, now: Time) -> bool {
-        self.loans().any(|until| now < until)
-    }
-
     /// Sorts the copies by resource, and keeps only the newest copy of each.
     pub(super) fn keep_newest(&mut self) {
         let mut copies = Vec::from(take(&mut self.0));

@@ -41,7 +41,8 @@ impl Lender {
         domain.give_up(
             is_mine,
             &freeze,
-            &mut |key, RemovedLedger { ledger, until }| {
+            &mut |key, RemovedLedger { mut ledger, until }| {
+                self.revocations.apply(&key, &mut ledger);
                 assign(
                     &mut self.copies,
                     view,
@@ -56,7 +57,9 @@ impl Lender {
             if is_mine(key.0, &key.1) {
                 self.unserved.push(key, copy);
             } else {
-                let copy = LedgerCopy::own(version, copy.ledger, copy.until);
+                let floor = self.renewals.floor.until;
+                let until = copy.until.iter().map(|&until| until.max(floor)).collect();
+                let copy = LedgerCopy::own(version, copy.ledger, until);
                 assign(&mut self.copies, view, key, copy);
             }
         }
@@ -85,6 +88,7 @@ impl Lender {
             keeps_borrowers: true,
             accepts_additions: true,
             non_borrower: self.non_borrower,
+            renewals: Some(self.reported_renewals(now)),
             ..Report::default()
         };
 
@@ -99,6 +103,7 @@ impl Lender {
         });
         let reports = reports.collect();
         self.reporting.begin(view.epoch(), view.lease(), reports);
+        self.reporting.floor = self.renewals.reported_floor;
     }
 
     /// Returns the number of loans that have moved, and that their new roots may not have yet.

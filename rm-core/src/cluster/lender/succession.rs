@@ -64,7 +64,7 @@ pub enum MissingValues {
 #[derive(Debug)]
 pub(super) struct InheritedLoans {
     /// The time at which the last of the loans expires.
-    until: Time,
+    pub(super) until: Time,
     /// The pseudo debtors to which the predecessor's loans are assigned. Set once all ledgers are
     /// restored.
     debtors: Option<Vec<PeerId>>,

@@ -98,6 +98,7 @@ impl Lender {
             wait.remove(now, incarnation);
         }
         self.pseudo_debtors.expire(incarnation);
+        self.renewals.since.remove(&incarnation);
     }
 
     /// Limits the unreported loans of view `epoch` to the summaries of `borrowers`. Call this before

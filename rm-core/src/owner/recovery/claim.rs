@@ -1,7 +1,7 @@
 //! The debtor's side of a root change: claiming its loan at the new root.
 //!
 //! When a view assigns the resource to another root, the debtor's loan becomes *orphaned*. Its held
-//! and cached credit remains usable until the lease deadline, which the caller no longer extends.
+//! and cached credit remains usable until the lease deadline, which the former root cannot extend.
 //! The loan neither shrinks nor grows until the new root answers the claim. It then becomes a
 //! normal loan or is lost.
 //!

@@ -24,6 +24,7 @@ use crate::credit::{Credit, Level as _};
 use crate::effect::{Effect, Effects};
 use crate::error::LostReason;
 use crate::id::{LoanId, PeerId};
+use crate::ledger::LoanHolder;
 use crate::message::{Message, Refusal};
 use crate::owner::{Owner, Requester, Spare, Waiting};
 use crate::resource::{Lending, ResourceType};
@@ -41,6 +42,17 @@ impl<T: ResourceType> Owner<T> {
             {
                 let reason = Arc::clone(reason);
                 fx.send(to, Message::Revoke { loan, reason });
+            }
+        }
+    }
+
+    /// Makes the loans of debtors without a session impossible to claim. Those debtors receive no
+    /// revocation, so a claim would let them keep the credit.
+    pub(crate) fn refuse_claims(&mut self) {
+        let peers: Vec<_> = self.debtors.loan_holders().map(|(peer, _)| peer).collect();
+        for peer in peers {
+            if let Some(debtor) = self.debtors.get_mut(peer) {
+                debtor.absent = debtor.absent.and(Some(LoanHolder::none()));
             }
         }
     }

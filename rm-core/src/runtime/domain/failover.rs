@@ -72,6 +72,13 @@ impl Domain {
         *self.context().term.lock() = Some(term);
     }
 
+    /// Applies [`History::postpone`] to the stored history, which may lag behind the lender's.
+    pub(crate) fn postpone_unknown_loans(&self, now: Time, floor: Time) {
+        if let Some(term) = &mut *self.context().term.lock() {
+            Arc::make_mut(term).postpone(now, floor);
+        }
+    }
+
     /// Allows lending only before `until`. If `until` is later than `now`, resources that had
     /// stopped lending resume in batches. A resource that is used before its batch runs resumes at
     /// that point.

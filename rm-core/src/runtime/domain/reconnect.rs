@@ -30,20 +30,55 @@ use crate::id::{PeerId, ResourceKey, TypeId};
 use crate::runtime::routing::lease_deadline::LeaseDeadline;
 use crate::runtime::routing::node_event::NodeEvent;
 use crate::runtime::routing::routes::CreditorLink;
+use crate::session::packet::OrphanRenewal;
+use crate::sync::Mutex;
 use crate::time::Time;
 use crate::view::{RootId, View};
 
+/// The remaining time of an orphaned loan, divided by the pause between two requests to renew it.
+const RENEWAL_DIVISOR: u32 = 12;
+
 /// The batch job that sends the claims and requests of the resources queued for one session.
-struct ConnectAll(Arc<CreditorLink>);
+struct ConnectAll {
+    link: Arc<CreditorLink>,
+    /// When the job started, or last asked for a renewal of the orphaned loans.
+    asked_at: Mutex<Time>,
+}
+
+impl ConnectAll {
+    /// Asks the root to renew the orphaned loans that expire before the session. Each request waits
+    /// for a part of their remaining time, so a fast handover needs none.
+    fn renew_orphans(&self, domain: &Domain) {
+        let (host, link) = (domain.host(), &self.link);
+        let now = host.now();
+
+        let routes = domain.context().routes();
+        let deadlines = routes
+            .claimed_over(now, link)
+            .filter_map(LeaseDeadline::deadline);
+        let earliest = deadlines.min();
+        let epoch = routes.epoch();
+        drop(routes);
+
+        let waited = now.since(*self.asked_at.lock());
+        if earliest < link.lease.deadline()
+            && earliest.is_some_and(|deadline| waited >= deadline.since(now) / RENEWAL_DIVISOR)
+        {
+            *self.asked_at.lock() = now;
+            host.renew_orphans(link.peer, epoch);
+        }
+    }
+}
 
 impl BatchJob for ConnectAll {
     fn next_batch(&self, domain: &Domain) -> BatchProgress {
-        let Self(link) = self;
+        let link = &self.link;
         let host = &domain.context().host;
         connect_batch(domain, link);
 
         let is_over = link.lease.why_over().is_some();
         let Some(claimed_epoch) = link.connects.finish(is_over) else {
+            self.renew_orphans(domain);
             return BatchProgress::More;
         };
 
@@ -113,6 +148,13 @@ impl Domain {
         routes.find(type_id, key).map(|link| link.peer)
     }
 
+    /// Handles the answer to a request from [`Host::renew_orphans`](crate::runtime::Host).
+    #[doc(hidden)]
+    pub fn on_orphans_renewed(&self, peer: PeerId, answer: OrphanRenewal) {
+        let now = self.host().now();
+        self.context().routes().renew_orphans(now, peer, answer);
+    }
+
     /// Notifies the resources if a lease has ended by `now`.
     pub(super) fn expire_leases(&self, now: Time) {
         let has_expired = self.context().routes().take_expired(now);
@@ -168,7 +210,10 @@ impl Domain {
         link.connects.end_listing(epoch);
 
         if link.connects.begin() {
-            self.run_job(Arc::new(ConnectAll(Arc::clone(link))));
+            self.run_job(Arc::new(ConnectAll {
+                link: Arc::clone(link),
+                asked_at: Mutex::new(self.host().recent()),
+            }));
         }
     }
 }

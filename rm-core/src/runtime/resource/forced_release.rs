@@ -15,7 +15,10 @@ impl<T: ResourceType> Resource<T> {
             lent = Lent::of(&inner.owner);
 
             match force {
-                Force::Polite => inner.owner.revoke(None, reason, &mut inner.fx),
+                Force::Polite => {
+                    inner.owner.revoke(None, reason, &mut inner.fx);
+                    inner.owner.refuse_claims();
+                }
                 Force::Now => inner.owner.close_loans(now, None, reason, &mut inner.fx),
             }
         });

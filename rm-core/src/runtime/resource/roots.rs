@@ -2,8 +2,8 @@
 //! end, and when a view moves the resource to another root.
 //!
 //! **Which lease applies.** The lease of `link` limits the use of borrowed credit. A loan is an
-//! *orphan* from the time its root changes until the new root confirms it. Meanwhile, `link` keeps
-//! its last deadline without renewals, and `next_link` is the session over which the loan was
+//! *orphan* from the time its root changes until the new root confirms it. Meanwhile, `link` has a
+//! deadline that only the new root extends, and `next_link` is the session over which the loan was
 //! claimed. Once the claim is confirmed or the orphan is lost, `next_link` replaces `link`.
 
 use std::sync::Arc;

@@ -226,7 +226,7 @@ impl LeaseDeadline {
         self.update(|word| (is_deadline(word) && word > wanted).then_some(wanted));
     }
 
-    /// Returns a new lease with this lease's current deadline, which is never extended.
+    /// Returns a new lease with this lease's current deadline, which does not follow its renewals.
     pub(super) fn frozen(&self) -> Self {
         Self::until(self.deadline().unwrap_or(Time::ZERO))
     }

@@ -7,7 +7,7 @@
 //! # Adopting a view
 //!
 //! When a resource's root changes, its loan becomes an *orphan* and is claimed from the new root.
-//! An orphan stays valid until its existing deadline, which is never extended. To ensure this,
+//! An orphan stays valid until its existing deadline, which only its new root may extend. Hence
 //! lease extensions on all sessions are deferred while the resources are notified of the new view
 //! ([`LeaseDeadline::defer_extensions`]), and the orphan gets a separate `LeaseDeadline` with the
 //! same time.
@@ -31,6 +31,7 @@ use super::connect_queue::{ConnectQueue, Urgency};
 use super::lease_deadline::{EndedSessions, LeaseDeadline, SessionNumbers};
 use super::onward::{DebtorScan, OnwardLending};
 use crate::id::{PeerId, ResourceKey, TypeId};
+use crate::session::packet::OrphanRenewal;
 use crate::sync::{Mutex, Ordering};
 use crate::time::Time;
 use crate::view::{RootId, View};
@@ -406,7 +407,7 @@ impl Routes {
             return group.link.clone();
         }
 
-        // The former root's renewals no longer cover the loan, so its deadline is never extended.
+        // The former root's renewals no longer cover the loan.
         let lease = Arc::new(former.lease.frozen());
         let orphan = self.new_link(former.root, former.peer, lease, ended);
 
@@ -422,6 +423,33 @@ impl Routes {
             link: orphan.clone(),
         });
         orphan
+    }
+
+    /// Returns the leases of the orphans that are claimed over `link` and are valid at `now`.
+    pub(in crate::runtime) fn claimed_over(
+        &self,
+        now: Time,
+        link: &CreditorLink,
+    ) -> impl Iterator<Item = &LeaseDeadline> {
+        let groups = self.orphans.iter();
+        let claimed = groups.filter(|group| group.new_root == link.root);
+        let leases = claimed.map(|group| &*group.link.lease);
+        leases.filter(move |lease| lease.is_good(now))
+    }
+
+    /// Applies the answer of the new root `peer` to a renewal of orphans.
+    pub(in crate::runtime) fn renew_orphans(&self, now: Time, peer: PeerId, answer: OrphanRenewal) {
+        // The answer does not cover the loans that another view moves.
+        if answer.epoch == self.epoch()
+            && !self.is_adopting
+            && let Some(link) = self.find_peer(peer)
+            && let Some(limit) = link.lease.deadline()
+        {
+            // The root may have confirmed a loan already, and reclaims that loan with the session.
+            for lease in self.claimed_over(now, link) {
+                let _ = lease.extend(answer.deadline.min(limit));
+            }
+        }
     }
 
     /// Finishes adopting a view after all resources have been notified. Returns the peers that have

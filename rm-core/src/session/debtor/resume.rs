@@ -63,6 +63,7 @@ impl DebtorSession {
             | Body::Look(_)
             | Body::Types { .. }
             | Body::Report(_)
+            | Body::RenewOrphans(_)
             | Body::Semaphore(..)
             | Body::ReportAck { .. }
             | Body::View(_) => {}

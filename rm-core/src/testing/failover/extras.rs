@@ -41,6 +41,10 @@ pub enum Extra {
     OrderlyChanges,
     /// Another thread sees a lease expire just before the answer to its renewal is applied.
     LateRenewals,
+    /// Reports and claims often take longer than a lease, as they do with millions of locks.
+    SlowHandovers,
+    /// The callers of one client run behind a relay.
+    Relays,
 }
 
 /// The release that a simulated member runs.
@@ -61,6 +65,7 @@ impl Release {
         };
 
         report.accepts_additions = false;
+        report.renewals = None;
         for change in report
             .borrowers
             .iter_mut()

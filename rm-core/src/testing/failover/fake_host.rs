@@ -1,5 +1,6 @@
 //! The simulated environment of a `Domain`, with a drifting clock and an outgoing message queue.
 
+use core::time::Duration;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard};
@@ -54,6 +55,11 @@ struct Inner {
     /// The creditors that have been sent all claims, each paired with the epoch of the view that
     /// prompted the claims.
     claimed: Vec<(PeerId, u32)>,
+    /// The creditors to ask for a renewal of orphaned loans, each with the epoch of the request.
+    renewals: Vec<(PeerId, u32)>,
+    /// The time before which bulk messages, such as claims, must wait.
+    congested_until: Time,
+    stranded: Vec<PeerId>,
 }
 
 impl DriftingHost {
@@ -78,6 +84,25 @@ impl DriftingHost {
     /// creditor is paired with the epoch of the view that prompted the claims.
     pub(super) fn take_claimed(&self) -> Vec<(PeerId, u32)> {
         core::mem::take(&mut self.inner().claimed)
+    }
+
+    pub(super) fn take_renewals(&self) -> Vec<(PeerId, u32)> {
+        core::mem::take(&mut self.inner().renewals)
+    }
+
+    /// Delays all claims until `until`, as the claims of many other locks would.
+    pub(super) fn congest(&self, until: Time) {
+        self.inner().congested_until = until;
+    }
+
+    /// Delays a timer during congestion, when a job would poll for room a hundred times a second.
+    pub(super) fn coarsen(&self, due: Time) -> Time {
+        let next_poll = self.now().after(Duration::from_millis(200));
+        due.max(next_poll.min(self.inner().congested_until))
+    }
+
+    pub(super) fn is_stranded(&self, debtor: PeerId) -> bool {
+        self.inner().stranded.contains(&debtor)
     }
 
     /// Records which process, and which restart of that process, a debtor is.
@@ -107,6 +132,18 @@ impl Host for DriftingHost {
 
     fn on_claims_said(&self, creditor: PeerId, epoch: u32) {
         self.inner().claimed.push((creditor, epoch));
+    }
+
+    fn renew_orphans(&self, creditor: PeerId, epoch: u32) {
+        self.inner().renewals.push((creditor, epoch));
+    }
+
+    fn has_room(&self, _: PeerId) -> bool {
+        self.now() >= self.inner().congested_until
+    }
+
+    fn on_debtor_stranded(&self, debtor: PeerId) {
+        self.inner().stranded.push(debtor);
     }
 
     fn party(&self, peer: PeerId) -> Option<Incarnation> {

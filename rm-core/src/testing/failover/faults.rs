@@ -504,6 +504,7 @@ impl Faults {
     /// Ends all faults and restarts all stopped processes.
     pub(super) fn heal<T: ResourceType>(&mut self, world: &mut World<T>) -> Result<(), Fault> {
         world.plan.mixes_types = false;
+        world.plan.has_slow_handovers = false;
         for (_, cure) in core::mem::take(&mut self.follow_ups) {
             run_follow_up(world, cure)?;
         }

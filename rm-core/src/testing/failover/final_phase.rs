@@ -29,6 +29,10 @@ impl<T: ResourceType> World<T> {
         for process in &mut self.processes {
             if let Some(live) = &mut process.live {
                 live.callers.iter_mut().for_each(|it| it.hurry(healed));
+                live.borrower.backlog.end();
+                if let Some(lending) = &mut live.lending {
+                    lending.backlog.end();
+                }
             }
         }
         self.go_on(healed.after(HEALED), |world| world.is_quiet())?;
@@ -54,6 +58,10 @@ impl<T: ResourceType> World<T> {
         for process in &mut self.processes {
             if let Some(live) = &mut process.live {
                 live.borrower.fake_host.set(process.clock, self.now);
+                if let Some(client) = &live.borrower.relayed {
+                    client.domain.return_idle();
+                    (live.borrower).hand_over(process.clock.read(self.now), &mut self.out)?;
+                }
                 live.handles.iter().for_each(|handle| handle.return_spare());
                 live.borrower
                     .hand_over(process.clock.read(self.now), &mut self.out)?;

@@ -212,10 +212,12 @@ impl<T: ResourceType> Live<T> {
     pub(super) fn call(&mut self, index: usize, stage: &mut Stage<'_, T>) -> Result<(), Fault> {
         let local = self.borrower.fake_host.now();
         let waker = self.bell.waker();
+        let relayed = self.borrower.relayed.as_ref().map(|client| &client.domain);
+        let domain = relayed.unwrap_or(&self.borrower.domain).clone();
         let mut has_rung = true;
         while has_rung {
             for (number, caller) in self.callers.iter_mut().enumerate() {
-                caller.step((index, number), &self.borrower.domain, &waker, stage)?;
+                caller.step((index, number), &domain, &waker, stage)?;
                 self.borrower.hand_over(local, stage.out)?;
             }
             has_rung = self.bell.take_woken();

@@ -208,6 +208,8 @@ impl<T: ResourceType> Schedule<'_, T> {
             has_short_lived_clients: extras.contains(&Extra::ShortLivedClients),
             is_orderly: extras.contains(&Extra::OrderlyChanges),
             has_late_renewals: extras.contains(&Extra::LateRenewals),
+            has_slow_handovers: extras.contains(&Extra::SlowHandovers),
+            has_relay: extras.contains(&Extra::Relays),
             mixes_types: extras.contains(&Extra::MixedTypes),
             expects_refusals: extras.contains(&Extra::MixedTypes),
             ..plan

@@ -83,6 +83,10 @@ pub(super) struct Plan<T: ResourceType> {
     pub(super) is_orderly: bool,
     /// Whether leases are seen to expire while they are renewed.
     pub(super) has_late_renewals: bool,
+    /// Whether reports and claims are delayed.
+    pub(super) has_slow_handovers: bool,
+    /// Whether the first client is a relay.
+    pub(super) has_relay: bool,
     /// Whether members may start without the resource type.
     pub(super) mixes_types: bool,
     /// Whether requests may be refused, even shortly after the faults have ended.
@@ -168,6 +172,8 @@ impl<T: ResourceType> Plan<T> {
             has_short_lived_clients: false,
             is_orderly: false,
             has_late_renewals: false,
+            has_slow_handovers: false,
+            has_relay: false,
             mixes_types: false,
             expects_refusals: false,
             changes_lease: kind == Kind::Standalone && random.percent(50),

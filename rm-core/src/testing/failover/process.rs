@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::Kind;
 use super::callers::{Caller, Stage};
-use super::driver::{Borrowing, Fault, Lending, Outbox};
+use super::driver::{Backlog, Borrowing, Fault, Lending, Outbox, RelayedClient};
 use super::fake_host::{Clock, DriftingHost};
 use super::incarnation::{Live, RegistrationSource, Ticket};
 use super::network::Arrival;
@@ -122,6 +122,13 @@ impl<T: ResourceType> Process<T> {
         let handles = handles.collect::<Result<_, _>>().unwrap_or_default();
         let mut borrower = Borrowing::new(&self.name, incarnation, domain, fake_host, plan.windows);
         borrower.is_client = self.index >= plan.members;
+        if plan.has_slow_handovers {
+            borrower.backlog = Backlog::new(boot.0);
+        }
+        if plan.has_relay && self.index == plan.members {
+            let client = self.domain(plan, Boot(!boot.0), Role::Debtor, &borrower.fake_host);
+            borrower.relayed = Some(RelayedClient::new(client));
+        }
         let only_lends =
             plan.kind == Kind::Heirs && matches!(seat, Some(RegistrationSource::Coordinated(_)));
         let callers = if only_lends { 0 } else { plan.callers };
@@ -230,6 +237,9 @@ impl<T: ResourceType> Process<T> {
             let mut lending = lending;
             if live.callers.is_empty() {
                 lending.lender.never_borrow(live.borrower.party);
+            }
+            if plan.has_slow_handovers {
+                lending.backlog = Backlog::new(boot.0 ^ reg);
             }
             if self.index == 1 {
                 lending.release = plan.older_release;
@@ -380,6 +390,10 @@ impl<T: ResourceType> Process<T> {
             return now.max(self.paused_until);
         }
         let mut local = live.borrower.next_tick().min(live.sweep_at);
+        let timer = live.borrower.domain.next_deadline();
+        if timer.is_some_and(|due| due <= live.notify_by) {
+            local = local.min(live.notify_by);
+        }
         if !live.borrower.is_settled() {
             local = local.min(live.ask_at);
         }

@@ -208,6 +208,8 @@ impl<T: ResourceType> World<T> {
                 continue;
             }
             lending.fake_host.set(process.clock, now);
+            let revoked = lending.domain.lent(T::ID, key);
+            (lending.lender).on_revoking(process.clock.read(now), T::ID, key, &revoked);
             let lent = lending
                 .domain
                 .release(T::ID, key, force, &Arc::from("a test"));

@@ -83,6 +83,8 @@ pub(super) struct Cluster {
     pub(super) network: Arc<FakeNetwork<usize>>,
     lenders: [(Lender, Domain); 3],
     running: Vec<usize>,
+    /// The member that is no root in the following views.
+    pub(super) leaving: Option<usize>,
     pub(super) view: Arc<View>,
     /// The links that lose the first member's requests to the second.
     pub(super) cut: BTreeSet<(usize, usize)>,
@@ -106,6 +108,7 @@ impl Cluster {
             network,
             lenders,
             running: Vec::new(),
+            leaving: None,
             view: Arc::new(View::new(0, LEASE, Vec::new()).expect("a view")),
             cut: BTreeSet::new(),
             rewrite: |_, _| {},
@@ -143,7 +146,14 @@ impl Cluster {
 
     pub(super) fn change_to(&mut self, running: &[usize]) {
         self.running = running.to_vec();
-        let members = running.iter().copied().map(member).collect();
+        let in_view = |&index: &usize| match self.leaving == Some(index) {
+            true => Member {
+                state: MemberState::Leaving,
+                ..member(index)
+            },
+            false => member(index),
+        };
+        let members = running.iter().map(in_view).collect();
         let view = View::new(self.view.epoch() + 1, LEASE, members).expect("a view");
         self.view = Arc::new(view.founded_in(1));
 

@@ -115,6 +115,14 @@ impl Host for NodeContext {
         }
     }
 
+    fn renew_orphans(&self, creditor: PeerId, epoch: u32) {
+        if let Some(peer) = self.peers.get(creditor)
+            && let Some(Some(request)) = peer.as_debtor(|session| session.orphan_renewal(epoch))
+        {
+            peer.send_out_of_band(request);
+        }
+    }
+
     fn on_borrowers_changed(&self) {
         self.lender_changed.notify_one();
     }

@@ -234,6 +234,7 @@ const fn is_out_of_band(body: &Body) -> bool {
             | Body::ListTypes { .. }
             | Body::Look(_)
             | Body::Report(_)
+            | Body::RenewOrphans(_)
             | Body::Semaphore(..)
             | Body::ReportAck { .. }
             | Body::View(_)

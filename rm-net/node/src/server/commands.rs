@@ -87,7 +87,7 @@ impl Server {
         });
     }
 
-    async fn execute(&self, command: Command) -> Outcome {
+    async fn execute(self: &Arc<Self>, command: Command) -> Outcome {
         let Command { action, reason, by } = command;
         if action != Action::Unknown && reason.trim().is_empty() {
             return refused(
@@ -206,7 +206,7 @@ impl Server {
     }
 
     async fn release(
-        &self,
+        self: &Arc<Self>,
         type_id: TypeId,
         key: &ResourceKey,
         force: Force,
@@ -215,7 +215,15 @@ impl Server {
         let Some(domain) = self.context.domain() else {
             return refused("the server is stopping");
         };
+
+        // The lender must know of the release before it can hand the resource over.
+        let revoked = domain.lent(type_id, key);
+        if let Some(mut lender) = self.lender() {
+            lender.on_revoking(self.context.now(), type_id, key, &revoked);
+        }
         let lent = domain.release(type_id, key, force, reason);
+        let delivery = Arc::clone(self).await_delivery(type_id, key.clone(), revoked);
+        self.context.executor.spawn(delivery);
         self.context
             .operators
             .count_forced_releases(lent.loans.len());
@@ -248,6 +256,27 @@ impl Server {
         }
     }
 
+    /// Tells the lender which debtors acknowledge their revocations within [`TIMEOUT`].
+    async fn await_delivery(self: Arc<Self>, type_id: TypeId, key: ResourceKey, revoked: Lent) {
+        let progress = |debtor| self.context.peers.get(debtor)?.progress();
+        let awaited = |(debtor, loan)| Some((debtor, loan, progress(debtor)?.1));
+        let mut pending: Vec<_> = revoked.loans.into_iter().filter_map(awaited).collect();
+
+        let deadline = Instant::now() + TIMEOUT;
+        while !pending.is_empty() && Instant::now() < deadline {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            pending.retain(|&(debtor, loan, last)| {
+                // A session is removed only once its debtor has given up all credit.
+                let is_delivered = self.context.peers.get(debtor).is_none()
+                    || progress(debtor).is_some_and(|(acknowledged, _)| acknowledged >= last);
+                if is_delivered && let Some(mut lender) = self.lender() {
+                    lender.on_revoked(type_id, &key, loan);
+                }
+                !is_delivered
+            });
+        }
+    }
+
     /// Returns the maximum remaining time for which a debtor may consider its lease valid.
     pub(super) fn valid_for(&self, debtor: PeerId) -> Duration {
         let now = self.context.now();
@@ -255,7 +284,12 @@ impl Server {
             Some(peer) => peer.take_back_at(),
             // The debtor has no session here, because its loan was made before this server started
             // or became the resource's root.
-            None => Some(now.after(self.members().grace)),
+            None => {
+                let inherited = self
+                    .lender()
+                    .and_then(|lender| lender.inherited_until(debtor));
+                inherited.or_else(|| Some(now.after(self.members().grace)))
+            }
         };
         let longest = LeaseTerms::wait(self.config.terms.length());
         until.map_or(longest, |until| until.since(now))

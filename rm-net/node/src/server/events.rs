@@ -77,6 +77,7 @@ impl Handler for ServerHandler<'_> {
                 let types = domain.describe_types();
                 peer.send_out_of_band(Body::Types { id, types });
             }
+            Body::RenewOrphans(request) => server.renew_orphans(peer, request),
             Body::Look(probe) => domain.on_probe(peer.id, *probe),
             _ => return Err("sent a packet that only a creditor may send".into()),
         }

@@ -16,11 +16,13 @@ use std::time::Duration;
 use rm_core::cluster::{Adopted, Frozen, Lender, Route, SavedLedgers};
 use rm_core::id::PeerId;
 use rm_core::runtime::Host as _;
+use rm_core::session::packet::{Body, OrphanRenewal};
 use rm_core::time::Time;
 use rm_core::view::View;
 use rm_process::Unpoisoned as _;
 
 use super::Server;
+use crate::peer::Peer;
 
 pub(crate) mod awaited;
 pub(crate) mod links;
@@ -106,6 +108,17 @@ impl Server {
             party: incarnation,
             until,
         })
+    }
+
+    /// Answers a debtor's request to renew its orphaned loans, if the lender agrees.
+    pub(super) fn renew_orphans(&self, peer: &Peer, request: OrphanRenewal) {
+        let parties = self.freeze_lease(peer.id).zip(self.lender());
+        let is_agreed = parties.is_some_and(|(debtor, mut lender)| {
+            lender.renew_orphans(self.context.now(), debtor, request.epoch)
+        });
+        if is_agreed {
+            peer.send_out_of_band(Body::RenewOrphans(request));
+        }
     }
 
     /// Allows lease renewals until `until`, without waiting for the lender's lock.

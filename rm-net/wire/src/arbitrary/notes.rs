@@ -2,8 +2,9 @@
 
 use proptest::collection::vec;
 use proptest::prelude::*;
-use rm_core::cluster::MemberNote;
+use rm_core::cluster::{MemberNote, ReportedRenewals};
 use rm_core::coordination::PromiseMessage;
+use rm_core::session::packet::OrphanRenewal;
 use rm_core::time::Time;
 
 use super::incarnation;
@@ -26,4 +27,14 @@ pub(super) fn member_note() -> impl Strategy<Value = MemberNote> {
         any::<(u32, u64, u64)>().prop_map(promise),
     ]
     .boxed()
+}
+
+pub(super) fn renewals() -> impl Strategy<Value = ReportedRenewals> {
+    let duration = || super::duration(crate::limits::DURATION_MAX);
+    (duration(), duration()).prop_map(|(floor, pause)| ReportedRenewals { floor, pause })
+}
+
+pub(super) fn orphan_renewal() -> impl Strategy<Value = OrphanRenewal> {
+    let deadline = any::<u64>().prop_map(Time::from_nanos);
+    (any::<u32>(), deadline).prop_map(|(epoch, deadline)| OrphanRenewal { epoch, deadline })
 }

@@ -387,6 +387,12 @@ fn report_that_accepts_additions_encoding_is_stable() {
 }
 
 #[test]
+fn renewal_of_orphans_encoding_is_stable() {
+    assert_round_trip("0801110700000000000000 b202 04 0809 1005");
+    assert_round_trip("0801110700000000000000 72 12 0803 110200000000000000 8a01 04 0805 1006");
+}
+
+#[test]
 fn borrower_addition_encoding_is_stable() {
     assert_round_trip(
         "0801110700000000000000 72 33 110200000000000000 4a 28 0801 1a 24 0a 12 \

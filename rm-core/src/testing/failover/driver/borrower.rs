@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::super::fake_host::DriftingHost;
 use super::super::network::{ConnectionId, Side};
-use super::{Fault, Line, Outbox, PacketHeader, Windows};
+use super::{Backlog, Fault, Line, Outbox, PacketHeader, RelayedClient, Windows};
 use crate::cluster::borrower::{
     Borrower, BorrowerSession, Connectivity, PAUSE_MAX, PAUSE_MIN, Renewal, STARTUP_MAX,
 };
@@ -50,6 +50,9 @@ pub(in crate::testing::failover) struct Borrowing {
     /// Whether a standalone server has a second endpoint.
     pub(in crate::testing::failover) has_alternative: bool,
     pub(in crate::testing::failover) is_next_renewal_late: bool,
+    pub(in crate::testing::failover) backlog: Backlog,
+    /// The client in which the callers run, if this borrower is a relay.
+    pub(in crate::testing::failover) relayed: Option<RelayedClient>,
     /// The end of the startup, until that time has come.
     startup_end: Option<Time>,
     name: Vec<u8>,
@@ -80,6 +83,8 @@ impl Borrowing {
             has_alternative: false,
             is_next_renewal_late: false,
             deferred: Vec::new(),
+            backlog: Backlog::default(),
+            relayed: None,
             name: name.to_vec(),
             windows,
             not_before: BTreeMap::new(),
@@ -105,6 +110,10 @@ impl Borrowing {
 
         let is_dialed = |member: &Member| self.upward.contains_key(&member.id());
         self.deferred = self.rules.on_view(view, is_dialed);
+        if self.domain.view().is_some() {
+            let delay = self.backlog.delay();
+            self.fake_host.congest(self.fake_host.now().after(delay));
+        }
         self.domain.adopt(view);
 
         let stamp = self.domain.stamps().highest();
@@ -135,6 +144,10 @@ impl Borrowing {
         let Some(root) = self.whose(id) else {
             return Ok(());
         };
+        if let Body::RenewOrphans(answer) = packet.body {
+            *out.counts.faults.entry("renewal of orphans").or_default() += 1;
+            (self.domain).on_orphans_renewed(self.upward[&root].rules.peer, answer);
+        }
         self.input(root, out, |session, fx| {
             session.on_packet(now, packet.body, fx)
         })
@@ -180,12 +193,16 @@ impl Borrowing {
                 && upward
                     .connectivity
                     .should_abandon(now, false, self.has_alternative)
+                && (self.relayed.is_none() || self.domain.stop_lending(upward.rules.peer))
                 && upward.rules.try_abandon(&self.domain)
             {
                 self.bye(now, root, out)?;
             }
         }
         self.domain.on_deadline(now);
+        if let Some(client) = &mut self.relayed {
+            client.on_time(now, &self.domain, &self.fake_host);
+        }
         self.hand_over(now, out)?;
         self.connect(now, out)
     }
@@ -383,6 +400,9 @@ impl Borrowing {
                 .iter_mut()
                 .find(|(_, one)| one.rules.peer == peer);
             let Some((&root, upward)) = found else {
+                if let Some(client) = &self.relayed {
+                    client.deliver(&self.domain, peer, item)?;
+                }
                 continue;
             };
             if let Err(full) = upward.session.push(item) {
@@ -407,11 +427,18 @@ impl Borrowing {
             view: view.as_ref(),
             stamp,
         };
+        let renewals = self.fake_host.take_renewals();
         self.upward.retain(|_, upward| {
             let Some(line) = &mut upward.line else {
                 return upward.session.termination_reason().is_none();
             };
             while let Some(body) = upward.session.transmit(now, self.windows.batch) {
+                line.say(header, body, out);
+            }
+            let asked = renewals
+                .iter()
+                .filter(|(peer, _)| *peer == upward.rules.peer);
+            for body in asked.filter_map(|&(_, epoch)| upward.session.orphan_renewal(epoch)) {
                 line.say(header, body, out);
             }
             if !upward.session.is_connected() {
@@ -432,7 +459,9 @@ impl Borrowing {
         let sessions = self.upward.values();
         let ticks = sessions.filter_map(|upward| upward.session.next_tick());
         let dials = self.dials().into_iter().map(|(_, at)| at);
-        let all = ticks.chain(dials).chain(self.domain.next_deadline());
+        let timer = (self.domain.next_deadline()).map(|due| self.fake_host.coarsen(due));
+        let all = ticks.chain(dials).chain(timer);
+        let all = all.chain(self.relayed.as_ref().map(RelayedClient::next_tick));
         all.chain(self.startup_end).min().unwrap_or(Time::MAX)
     }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::super::extras::Release;
 use super::super::fake_host::DriftingHost;
 use super::super::network::{ConnectionId, Side};
-use super::{Fault, Line, Out, Outbox, PacketHeader, Windows};
+use super::{Backlog, Fault, Line, Out, Outbox, PacketHeader, Windows};
 use crate::cluster::{Adopted, Borrowers, Frozen, Lender, Route, SavedLedgers};
 use crate::id::{Boot, Incarnation, NodeId, PeerId};
 use crate::runtime::{Domain, Host as _};
@@ -65,6 +65,7 @@ pub(in crate::testing::failover) struct Lending {
     unanswered: BTreeMap<RootId, u32>,
     /// The release that this member runs.
     pub(in crate::testing::failover) release: Release,
+    pub(in crate::testing::failover) backlog: Backlog,
     jump: JumpWatch,
     peers: u64,
     /// The list of process incarnations that may have valid loans. A standalone server keeps this
@@ -109,6 +110,7 @@ impl Lending {
             release: Release::Current,
             jump: JumpWatch::new(now, terms),
             peers: 0,
+            backlog: Backlog::default(),
             borrowers: Borrowers::after(None),
             settled: 0,
         }
@@ -213,6 +215,14 @@ impl Lending {
         let Some(peer) = self.whose(id) else {
             return Ok(());
         };
+        if let (Body::RenewOrphans(request), Release::Current) = (&packet.body, self.release)
+            && let Some(downward) = self.downward.get_mut(&peer)
+            && let (Some(debtor), Some(line)) = (downward.frozen(), &mut downward.line)
+            && self.lender.renew_orphans(now, debtor, request.epoch)
+        {
+            let (view, stamp) = (self.lender.view(), packet.stamp);
+            line.say(PacketHeader { view, stamp }, packet.body.clone(), out);
+        }
         self.input(peer, out, |session, fx| {
             session.on_packet(now, packet.body, fx)
         })
@@ -227,8 +237,15 @@ impl Lending {
         body: Body,
         out: &mut Outbox,
     ) -> Result<(), Fault> {
-        let body = self.release.filter(body);
+        let mut body = self.release.filter(body);
+        let rest = match &mut body {
+            Body::Report(report) => self.backlog.stretch(now, report),
+            _ => None,
+        };
         let answer = self.lender.on_message(now, from, route, body);
+        if let Some(rest) = rest {
+            let _ = self.lender.on_report(now, from, rest);
+        }
         self.hand_over(out)?;
         match (answer, route) {
             (Some(answer), Route::Direct) => self.tell(from, &answer, out),

@@ -15,13 +15,17 @@
 //! * **Connections.** Connections can break at any time. A session continues on the next
 //!   connection.
 
+mod backlog;
 mod borrower;
 mod lender;
+mod relayed;
 
 use std::sync::Arc;
 
+pub(super) use self::backlog::Backlog;
 pub(super) use self::borrower::Borrowing;
 pub(super) use self::lender::Lending;
+pub(super) use self::relayed::RelayedClient;
 use super::network::ConnectionId;
 use crate::id::{ResourceKey, Stamp};
 use crate::message::Message;

@@ -48,6 +48,12 @@ impl Faults {
             return world.start(0);
         }
 
+        // A slow handover can outlast the pause between two changes.
+        let mut running = world.processes.iter().flat_map(|process| &process.live);
+        if running.any(|live| live.is_draining) {
+            return Ok(());
+        }
+
         let is_stopped = |member: &usize| world.processes[*member].live.is_none();
         let Some(stopped) = (0..world.plan.members).find(is_stopped) else {
             drain(world, self.random.index(world.plan.members));

@@ -1,0 +1,126 @@
+//! The renewal of orphaned loans, which keeps locks valid during a slow change of root.
+//!
+//! A debtor whose claims stay unanswered asks the new root to let its orphaned loans last as long as
+//! its session. The root needs no ledger for that. It only promises to reclaim nothing that the
+//! debtor might have before the session's deadline. The latest such time is the *floor*.
+//!
+//! # Rules
+//!
+//! 1. The root agrees only in the debtor's epoch, with a valid membership, and after the first part
+//!    of every member's report. All former roots have then stopped, so a loan that is still valid
+//!    when the answer arrives has not been reclaimed.
+//! 2. The root first postpones the expiry of the loans that it has inherited. Loans that it inherits
+//!    later expire no earlier than the floor. Its reports pass these times on like any others.
+//! 3. If the view changes before the root has inherited the loans, the root reports the floor itself.
+//!    An older release would ignore the floor, so its report stays incomplete until then.
+//! 4. A former root does not know such a floor, and omits the loans that it considers expired from
+//!    its history. Each of its resources whose ledger was lost then counts as lent.
+//! 5. No root agrees while a debtor may have missed a forced release. See `revocations.rs`.
+//! 6. A debtor that does not finish claiming is refused after [`LEASES_MAX`] leases, in any view.
+//!
+//! If the root fails, its successors discard the ledgers that were assigned to it, and wait a lease.
+
+use core::time::Duration;
+use std::collections::BTreeMap;
+
+use super::{Frozen, Lender};
+use crate::cluster::history::Floor;
+use crate::cluster::report::ReportedRenewals;
+use crate::id::Incarnation;
+use crate::ledger::LoanHolder;
+use crate::session::lease::LeaseTerms;
+use crate::time::Time;
+
+/// The number of leases for which one debtor's orphaned loans are renewed.
+const LEASES_MAX: u32 = 8;
+
+#[derive(Debug, Default)]
+pub(super) struct Renewals {
+    pub(super) floor: Floor,
+    /// The floor that this member must report, under rule 3.
+    pub(super) reported_floor: Time,
+    /// The end of the pause of rule 5, as the other members have reported it.
+    paused_until: Time,
+    /// The time of the first renewal for each debtor that has not finished claiming.
+    pub(super) since: BTreeMap<Incarnation, Time>,
+}
+
+impl Lender {
+    /// Handles a request to renew the loans that `debtor` claims in view `epoch`. Returns `true` if
+    /// the driver must send the request back, as the answer.
+    #[must_use]
+    pub fn renew_orphans(&mut self, now: Time, debtor: Frozen, epoch: u32) -> bool {
+        let (Some(domain), Some(view)) = (self.domain.upgrade(), self.view()) else {
+            return false;
+        };
+        let lease = view.lease().length();
+
+        let is_root = view.epoch() == epoch && now < self.good_until && !self.is_over;
+        if !is_root || !self.reporting.has_first_parts() || now < self.paused_until() {
+            return false;
+        }
+        let since = *self.renewals.since.entry(debtor.party).or_insert(now);
+        if now.since(since) > lease * LEASES_MAX {
+            return false;
+        }
+
+        // An idle lease is longer, but it covers no credit.
+        let until = debtor.until.min(now.after(LeaseTerms::wait(lease)));
+        self.renewals.floor.until = self.renewals.floor.until.max(until);
+
+        for holder in [LoanHolder::Party(debtor.party), LoanHolder::Unknown] {
+            self.pseudo_debtors.postpone(now, holder, until);
+        }
+        self.history.postpone(now, until);
+        domain.postpone_unknown_loans(now, until);
+        if let Some(inherited) = &mut self.inherited {
+            inherited.until = inherited.until.max(until);
+        }
+        true
+    }
+
+    /// Carries the renewals over to the next view. Call this before the history adopts that view.
+    pub(super) fn carry_renewals(&mut self, now: Time) {
+        let renewals = &mut self.renewals;
+        if !self.history.is_active() {
+            renewals.reported_floor = renewals.floor.until;
+        }
+        renewals.floor.adopted_at = now;
+        renewals.floor.predates_view = now < renewals.reported_floor;
+
+        if renewals.floor.until <= now {
+            renewals.since.clear();
+        }
+    }
+
+    pub(super) fn reported_renewals(&self, now: Time) -> ReportedRenewals {
+        ReportedRenewals {
+            floor: LeaseTerms::remaining(self.renewals.reported_floor.since(now)),
+            pause: LeaseTerms::remaining(self.paused_until().since(now)),
+        }
+    }
+
+    /// Applies the first part of another member's report.
+    pub(super) fn on_reported_renewals(&mut self, now: Time, reported: Option<ReportedRenewals>) {
+        // An older release does not report its forced releases.
+        let lease = self.view().map(|view| view.lease().length());
+        let ReportedRenewals { floor, pause } = reported.unwrap_or(ReportedRenewals {
+            floor: Duration::ZERO,
+            pause: lease.unwrap_or_default(),
+        });
+
+        let renewals = &mut self.renewals;
+        let end_of = |duration| now.after(LeaseTerms::wait(duration));
+        if !floor.is_zero() {
+            renewals.floor.until = renewals.floor.until.max(end_of(floor));
+            renewals.floor.predates_view = true;
+        }
+        if !pause.is_zero() {
+            renewals.paused_until = renewals.paused_until.max(end_of(pause));
+        }
+    }
+
+    fn paused_until(&self) -> Time {
+        self.renewals.paused_until.max(self.revocations.end())
+    }
+}

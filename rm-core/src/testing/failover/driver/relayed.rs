@@ -1,0 +1,86 @@
+//! A client that borrows through the process's borrower, which then acts as a relay.
+//!
+//! Both have one clock and exchange messages without a delay. The client's session is reduced to its
+//! lease, which the relay's domain limits.
+
+use core::time::Duration;
+use std::sync::Arc;
+
+use super::super::fake_host::DriftingHost;
+use super::super::plan::LEASE;
+use super::Fault;
+use crate::error::LostReason;
+use crate::id::PeerId;
+use crate::runtime::{Domain, LeaseDeadline};
+use crate::session::packet::Item;
+use crate::time::Time;
+
+const RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The ID before that of the first session. The relay's own sessions have lower IDs.
+const FIRST_PEER: u64 = 1 << 32;
+
+#[derive(Debug)]
+pub(in crate::testing::failover) struct RelayedClient {
+    pub(in crate::testing::failover) domain: Domain,
+    /// The relay's ID for the client. The client's ID for the relay is the next number.
+    peer: PeerId,
+    lease: Option<Arc<LeaseDeadline>>,
+    renew_at: Time,
+}
+
+impl RelayedClient {
+    /// Creates a client whose `domain` has the same host as its relay.
+    pub(in crate::testing::failover) const fn new(domain: Domain) -> Self {
+        Self {
+            domain,
+            peer: PeerId(FIRST_PEER),
+            lease: None,
+            renew_at: Time::ZERO,
+        }
+    }
+
+    const fn relay_id(&self) -> PeerId {
+        PeerId(self.peer.0 + 1)
+    }
+
+    /// Delivers a message if it belongs to the current session.
+    pub(super) fn deliver(&self, relay: &Domain, to: PeerId, item: Item) -> Result<(), Fault> {
+        let delivered = match self.lease {
+            Some(_) if to == self.peer => self.domain.deliver(self.relay_id(), item),
+            Some(_) if to == self.relay_id() => relay.deliver(self.peer, item),
+            Some(_) | None => Ok(()),
+        };
+        delivered.map_err(|violation| Fault(format!("a relay or its client {violation}")))
+    }
+
+    pub(super) fn on_time(&mut self, now: Time, relay: &Domain, host: &DriftingHost) {
+        self.domain.on_deadline(now);
+        if self.lease.take_if(|lease| !lease.is_good(now)).is_some() {
+            (self.domain).on_creditor_down(self.relay_id(), LostReason::LeaseExpired);
+            relay.on_debtor_down(self.peer);
+            self.peer = PeerId(self.peer.0 + 2);
+        }
+        if now < self.renew_at {
+            return;
+        }
+
+        self.renew_at = now.after(RENEWAL_INTERVAL);
+        relay.review_leases();
+        let deadline = now.after(relay.lease_for(self.peer, LEASE).unwrap_or_default());
+        match &self.lease {
+            _ if deadline == now || host.is_stranded(self.peer) => {}
+            Some(lease) => _ = lease.extend(deadline),
+            None => {
+                let lease = Arc::new(LeaseDeadline::until(deadline));
+                self.lease = Some(Arc::clone(&lease));
+                self.domain.on_creditor_up(self.relay_id(), lease);
+            }
+        }
+    }
+
+    pub(super) fn next_tick(&self) -> Time {
+        let deadline = self.domain.next_deadline().unwrap_or(Time::MAX);
+        deadline.min(self.renew_at)
+    }
+}

@@ -1,0 +1,294 @@
+//! Tests of the renewal of orphaned loans, and of forced releases during a change of root.
+
+use rm_core::cluster::{Frozen, Report};
+use rm_core::command::Force;
+use rm_core::credit::Opaque;
+use rm_core::id::ResourceKey;
+use rm_core::message::{Claim, Grant, Message};
+use rm_core::resource::ResourceType as _;
+use rm_core::runtime::Host as _;
+use rm_core::session::packet::{Body, Item};
+use rm_core::time::Time;
+use rm_core::view::View;
+use rm_rwlock::RwLockType;
+
+use super::LEASE;
+use super::cluster::{CLIENT, Cluster, member, names_at};
+use crate::single_node;
+
+/// A cluster of the members 0 and 1, in which `CLIENT` has borrowed a lock from member 0. Member 2
+/// becomes the lock's root if it joins.
+struct Scene {
+    cluster: Cluster,
+    key: ResourceKey,
+    grant: Grant<Opaque>,
+}
+
+impl Scene {
+    fn new() -> Self {
+        let mut cluster = Cluster::new();
+        cluster.change_to(&[0, 1]);
+
+        let all = View::new(1, LEASE, (0..3).map(member).collect()).expect("a view");
+        let key = names_at(&all, member(2).id(), "jobs/").find(|key| cluster.root_of(key) == 0);
+        let key = key.expect("a name");
+        let grant = cluster.borrow(cluster.connect(0, CLIENT), &key);
+        Self {
+            cluster,
+            key,
+            grant,
+        }
+    }
+
+    /// Starts a view whose reports stay incomplete.
+    fn change_slowly(&mut self, running: &[usize]) {
+        self.cluster.rewrite = |_, body| {
+            if let Body::Report(report) = body {
+                report.is_last = false;
+            }
+        };
+        self.cluster.change_to(running);
+        self.cluster.rewrite = |_, _| {};
+    }
+
+    /// Completes the reports to the lock's root.
+    fn complete_reports(&mut self) {
+        let (now, epoch) = (self.cluster.network.now(), self.cluster.view.epoch());
+        let root = self.cluster.lender(self.cluster.root_of(&self.key));
+        for part in 1..4 {
+            for from in root.missing().collect::<Vec<_>>() {
+                let last = Report {
+                    epoch,
+                    part,
+                    is_last: true,
+                    ..Report::default()
+                };
+                let _ = root.on_report(now, from, last);
+            }
+        }
+        assert!(root.is_active());
+    }
+
+    fn renew_in(&mut self, epoch: u32) -> bool {
+        let now = self.cluster.network.now();
+        let debtor = Frozen {
+            party: CLIENT,
+            until: now.after(LEASE),
+        };
+        let root = self.cluster.root_of(&self.key);
+        self.cluster.lender(root).renew_orphans(now, debtor, epoch)
+    }
+
+    fn renew(&mut self) -> bool {
+        self.renew_in(self.cluster.view.epoch())
+    }
+
+    fn renew_for_two_leases(&mut self) {
+        for _ in 0..4 {
+            self.cluster.pass(LEASE / 2);
+            assert!(self.renew());
+        }
+    }
+
+    #[track_caller]
+    fn assert_lent_for_one_lease(&mut self) {
+        self.cluster.pass(LEASE * 99 / 100);
+        assert!(!self.cluster.is_free(&self.key), "the lock has two holders");
+        (0..2).for_each(|_| self.cluster.pass(LEASE / 16));
+        assert!(self.cluster.is_free(&self.key), "the lock stays blocked");
+    }
+
+    /// Releases the lock by force. The holder does not learn of that.
+    fn release(&mut self, force: Force) {
+        let (now, root) = (self.cluster.network.now(), self.cluster.root_of(&self.key));
+        let lent = self.cluster.domain(root).lent(RwLockType::ID, &self.key);
+        (self.cluster.lender(root)).on_revoking(now, RwLockType::ID, &self.key, &lent);
+        (self.cluster.domain(root)).release(RwLockType::ID, &self.key, force, &"a test".into());
+    }
+
+    fn is_claim_confirmed(&mut self) -> bool {
+        let claim = single_node::item(Message::Claim(Claim {
+            epoch: self.cluster.view.epoch(),
+            loan: self.grant.loan,
+            amount: self.grant.delta.clone(),
+            fence: self.grant.fence,
+            value: None,
+            classes: self.grant.classes,
+        }));
+        let key = self.key.clone();
+        let session = self.cluster.connect(self.cluster.root_of(&key), CLIENT);
+        self.cluster.send(session, Item { key, ..claim });
+        self.cluster.exchange();
+
+        let answers = self.cluster.network.take_for(session.peer);
+        matches!(answers[0].message, Message::Claimed(_))
+    }
+}
+
+/// Makes member 0 read and write its reports like an older release.
+fn as_older_release((from, to): (usize, usize), body: &mut Body) {
+    if let (0, Body::Report(report)) = (from.min(to), body) {
+        report.renewals = None;
+    }
+}
+
+#[test]
+fn loan_is_renewed_before_its_ledger_arrives() {
+    let mut scene = Scene::new();
+    scene.change_slowly(&[0, 1, 2]);
+    scene.renew_for_two_leases();
+    scene.complete_reports();
+    scene.assert_lent_for_one_lease();
+}
+
+#[test]
+fn loan_is_renewed_until_its_claim_arrives() {
+    let mut scene = Scene::new();
+    scene.cluster.change_to(&[0, 1, 2]);
+    scene.renew_for_two_leases();
+    assert!(scene.is_claim_confirmed());
+}
+
+#[test]
+fn loan_of_a_crashed_root_is_renewed() {
+    for is_lock_open in [false, true] {
+        let mut scene = Scene::new();
+        scene.cluster.change_to(&[1]);
+        assert!(!is_lock_open || !scene.cluster.is_free(&scene.key));
+        scene.renew_for_two_leases();
+        scene.assert_lent_for_one_lease();
+    }
+}
+
+#[test]
+fn renewal_after_a_crash_binds_a_member_that_joins() {
+    let mut scene = Scene::new();
+    scene.cluster.change_to(&[1]);
+    scene.renew_for_two_leases();
+    scene.cluster.change_to(&[1, 2]);
+    scene.assert_lent_for_one_lease();
+}
+
+#[test]
+fn renewal_covers_a_loan_that_its_former_root_considers_expired() {
+    let mut scene = Scene::new();
+    scene.cluster.change_to(&[1]);
+    scene.change_slowly(&[1, 2]);
+    scene.renew_for_two_leases();
+    scene.cluster.change_to(&[1, 2]);
+    scene.assert_lent_for_one_lease();
+}
+
+#[test]
+fn renewal_covers_an_unknown_loan_that_has_moved_away_and_back() {
+    let mut scene = Scene::new();
+    scene.cluster.change_to(&[1]);
+    scene.change_slowly(&[1, 2]);
+    scene.cluster.leaving = Some(2);
+    scene.change_slowly(&[1, 2]);
+    scene.renew_for_two_leases();
+    scene.complete_reports();
+    scene.assert_lent_for_one_lease();
+}
+
+/// Returns a scene in which member 2 has renewed the loan without its ledger, and is about to leave.
+fn renewed_by_a_visitor() -> Scene {
+    let mut scene = Scene::new();
+    scene.change_slowly(&[0, 1, 2]);
+    scene.renew_for_two_leases();
+    scene.cluster.leaving = Some(2);
+    scene
+}
+
+#[test]
+fn renewal_without_a_ledger_binds_the_next_root() {
+    let mut scene = renewed_by_a_visitor();
+    scene.cluster.change_to(&[0, 1, 2]);
+    assert!(scene.cluster.lender(0).is_active());
+    scene.assert_lent_for_one_lease();
+}
+
+#[test]
+fn renewal_without_a_ledger_binds_an_older_release() {
+    let mut scene = renewed_by_a_visitor();
+    scene.cluster.rewrite = as_older_release;
+    scene.cluster.change_to(&[0, 1, 2]);
+    scene.assert_lent_for_one_lease();
+}
+
+#[test]
+fn renewal_waits_until_every_member_has_stopped_lending() {
+    let mut scene = Scene::new();
+    scene.cluster.cut.insert((0, 2));
+    scene.cluster.change_to(&[0, 1, 2]);
+    assert!(!scene.renew());
+}
+
+#[test]
+fn renewal_needs_the_current_epoch_and_a_valid_membership() {
+    let mut scene = Scene::new();
+    scene.cluster.change_to(&[0, 1, 2]);
+    assert!(!scene.renew_in(1));
+    scene
+        .cluster
+        .lender(2)
+        .on_good_until(Time::ZERO, Time::ZERO);
+    assert!(!scene.renew());
+}
+
+#[test]
+fn renewals_end_after_eight_leases_despite_new_views() {
+    let mut scene = Scene::new();
+    for _ in 0..4 {
+        scene.cluster.change_to(&[0, 1, 2]);
+        scene.renew_for_two_leases();
+    }
+    scene.cluster.pass(LEASE * 3 / 4);
+    assert!(!scene.renew());
+}
+
+#[test]
+fn missed_release_pauses_renewals_even_after_its_root_has_left() {
+    let mut scene = Scene::new();
+    scene.release(Force::Now);
+    for running in [&[0, 1][..], &[1, 2]] {
+        scene.cluster.change_to(running);
+        assert!(!scene.renew());
+    }
+}
+
+#[test]
+fn delivered_release_pauses_no_renewal() {
+    let mut scene = Scene::new();
+    scene.release(Force::Now);
+    let loan = Some(scene.grant.loan);
+    (scene.cluster.lender(0)).on_revoked(RwLockType::ID, &scene.key, loan);
+    scene.cluster.change_to(&[0, 1, 2]);
+    assert!(scene.renew());
+}
+
+#[test]
+fn older_release_pauses_renewals() {
+    let mut scene = Scene::new();
+    scene.cluster.rewrite = as_older_release;
+    scene.cluster.change_to(&[0, 1, 2]);
+    assert!(!scene.renew());
+}
+
+#[test]
+fn loan_that_was_revoked_before_it_moved_cannot_be_claimed() {
+    let mut scene = Scene::new();
+    scene.release(Force::Polite);
+    scene.cluster.change_to(&[0, 1, 2]);
+    assert!(!scene.is_claim_confirmed());
+    scene.assert_lent_for_one_lease();
+}
+
+#[test]
+fn loan_that_was_revoked_after_it_moved_cannot_be_claimed() {
+    let mut scene = Scene::new();
+    scene.cluster.change_to(&[0, 1, 2]);
+    scene.release(Force::Polite);
+    assert!(!scene.is_claim_confirmed());
+    scene.assert_lent_for_one_lease();
+}
