@@ -27,6 +27,7 @@ use super::logs::Logs;
 use super::plan::{Coordinator, ServePlan};
 use super::reload::Reload;
 use super::settings::DaemonSettings;
+use super::stop::SHUTDOWN_MARGIN;
 use super::{Invocation, builder, checked_plan, notify, stop};
 #[cfg(target_os = "linux")]
 use crate::args::{self, ServingArgs};
@@ -34,9 +35,6 @@ use crate::args::{Rmd, agent};
 use crate::io::exit::Failure;
 use crate::io::output::Output;
 use crate::io::signals::Signals;
-
-/// Maximum duration of a shutdown, not counting the wait for holders.
-pub(super) const SHUTDOWN_MARGIN: Duration = Duration::from_secs(5);
 
 /// A server that has reported readiness. The parts that use `node` are dropped before it.
 pub(super) struct RunningServer {

@@ -9,7 +9,6 @@ use rm_node::{Client, Node};
 
 use super::event::ServeEvent;
 use super::notify;
-use super::running::SHUTDOWN_MARGIN;
 use crate::args::Rmd;
 use crate::io::signals::Signals;
 
@@ -17,6 +16,8 @@ const LOG_TARGET: &str = "rm_net::cli::serve::stop";
 
 /// Minimum time that an agent's clients get to return cached credit.
 const RECALL_MIN: Duration = Duration::from_millis(500);
+/// Maximum duration of a shutdown, not counting the wait for holders.
+pub(super) const SHUTDOWN_MARGIN: Duration = Duration::from_secs(5);
 /// Maximum time that a stopping agent waits for the answers to its claims.
 const CLAIMS_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
