@@ -22,8 +22,11 @@ use crate::guard::{
     Guard, OwnedReadGuard, OwnedUpgradableGuard, OwnedWriteGuard, ReadGuard, UpgradableGuard,
     WriteGuard,
 };
-use crate::mode::{Mode, Read, Upgradable, Write};
-use crate::request::Request;
+use crate::mode::Mode;
+use crate::request::{
+    OwnedReadRequest, OwnedUpgradableRequest, OwnedWriteRequest, ReadRequest, Request,
+    UpgradableRequest, WriteRequest,
+};
 
 /// A handle to a named, distributed read-write lock.
 ///
@@ -108,7 +111,7 @@ impl RwLock {
     /// timeout.
     #[inline]
     #[track_caller]
-    pub fn read(&self) -> Request<Read, &Resource<RwLockType>> {
+    pub fn read(&self) -> ReadRequest<'_> {
         Request::new(self.borrowed(), WaitLimit::Forever)
     }
 
@@ -124,7 +127,7 @@ impl RwLock {
     /// timeout.
     #[inline]
     #[track_caller]
-    pub fn upgradable_read(&self) -> Request<Upgradable, &Resource<RwLockType>> {
+    pub fn upgradable_read(&self) -> UpgradableRequest<'_> {
         Request::new(self.borrowed(), WaitLimit::Forever)
     }
 
@@ -137,7 +140,7 @@ impl RwLock {
     /// timeout.
     #[inline]
     #[track_caller]
-    pub fn write(&self) -> Request<Write, &Resource<RwLockType>> {
+    pub fn write(&self) -> WriteRequest<'_> {
         Request::new(self.borrowed(), WaitLimit::Forever)
     }
 
@@ -153,7 +156,7 @@ impl RwLock {
     /// Other [`AcquireError`]s are also possible.
     #[inline]
     #[track_caller]
-    pub fn try_read(&self) -> Request<Read, &Resource<RwLockType>> {
+    pub fn try_read(&self) -> ReadRequest<'_> {
         Request::new(self.borrowed(), WaitLimit::Never)
     }
 
@@ -166,7 +169,7 @@ impl RwLock {
     /// Other [`AcquireError`]s are also possible.
     #[inline]
     #[track_caller]
-    pub fn try_upgradable_read(&self) -> Request<Upgradable, &Resource<RwLockType>> {
+    pub fn try_upgradable_read(&self) -> UpgradableRequest<'_> {
         Request::new(self.borrowed(), WaitLimit::Never)
     }
 
@@ -181,7 +184,7 @@ impl RwLock {
     /// Other [`AcquireError`]s are also possible.
     #[inline]
     #[track_caller]
-    pub fn try_write(&self) -> Request<Write, &Resource<RwLockType>> {
+    pub fn try_write(&self) -> WriteRequest<'_> {
         Request::new(self.borrowed(), WaitLimit::Never)
     }
 
@@ -217,7 +220,7 @@ impl RwLock {
     /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
     /// timeout.
     #[track_caller]
-    pub fn read_owned(&self) -> Request<Read, Handle<RwLockType>> {
+    pub fn read_owned(&self) -> OwnedReadRequest {
         Request::new(self.owned(), WaitLimit::Forever)
     }
 
@@ -229,7 +232,7 @@ impl RwLock {
     /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
     /// timeout.
     #[track_caller]
-    pub fn upgradable_read_owned(&self) -> Request<Upgradable, Handle<RwLockType>> {
+    pub fn upgradable_read_owned(&self) -> OwnedUpgradableRequest {
         Request::new(self.owned(), WaitLimit::Forever)
     }
 
@@ -241,7 +244,7 @@ impl RwLock {
     /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
     /// timeout.
     #[track_caller]
-    pub fn write_owned(&self) -> Request<Write, Handle<RwLockType>> {
+    pub fn write_owned(&self) -> OwnedWriteRequest {
         Request::new(self.owned(), WaitLimit::Forever)
     }
 
@@ -253,7 +256,7 @@ impl RwLock {
     /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
     /// Other [`AcquireError`]s are also possible.
     #[track_caller]
-    pub fn try_read_owned(&self) -> Request<Read, Handle<RwLockType>> {
+    pub fn try_read_owned(&self) -> OwnedReadRequest {
         Request::new(self.owned(), WaitLimit::Never)
     }
 
@@ -265,7 +268,7 @@ impl RwLock {
     /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
     /// Other [`AcquireError`]s are also possible.
     #[track_caller]
-    pub fn try_upgradable_read_owned(&self) -> Request<Upgradable, Handle<RwLockType>> {
+    pub fn try_upgradable_read_owned(&self) -> OwnedUpgradableRequest {
         Request::new(self.owned(), WaitLimit::Never)
     }
 
@@ -277,7 +280,7 @@ impl RwLock {
     /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
     /// Other [`AcquireError`]s are also possible.
     #[track_caller]
-    pub fn try_write_owned(&self) -> Request<Write, Handle<RwLockType>> {
+    pub fn try_write_owned(&self) -> OwnedWriteRequest {
         Request::new(self.owned(), WaitLimit::Never)
     }
 
