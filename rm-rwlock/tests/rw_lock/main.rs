@@ -15,6 +15,7 @@ mod lock_all;
 mod modes;
 mod open_data;
 mod options;
+mod scenarios;
 mod standalone;
 mod threads;
 mod trial;
