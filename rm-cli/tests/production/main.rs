@@ -12,6 +12,7 @@
 ))]
 #![allow(clippy::print_stderr, reason = "a skipped test prints a notice")]
 
+mod leader;
 mod site;
 
 use rm_test_support::process::{Running, code};

@@ -62,6 +62,15 @@ pub(crate) struct SimulatedSite {
 
 impl SimulatedSite {
     pub(crate) fn boot(addressing: Addressing) -> Option<Self> {
+        Self::boot_machines(&NAMES, addressing)
+    }
+
+    /// Boots only the management host.
+    pub(crate) fn boot_one_host() -> Option<Self> {
+        Self::boot_machines(&[], Addressing::Names)
+    }
+
+    fn boot_machines(names: &[&str], addressing: Addressing) -> Option<Self> {
         let (system, world) = (debian_system()?, tempfile::tempdir().expect("a directory"));
         let package = Path::new(env!("CARGO_MANIFEST_DIR"));
         let mut init = program("unshare");
@@ -71,7 +80,7 @@ impl SimulatedSite {
             .arg("boot")
             .args([world.path(), &system, &package.join("..")])
             .arg(Path::new(&*RMCTL).parent().expect("a folder"));
-        for (index, name) in NAMES.iter().chain(&["management"]).enumerate() {
+        for (index, name) in names.iter().chain(&["management"]).enumerate() {
             let name = addressing.translate(name);
             init.arg(format!("{name}={}", addressing.address(index)));
         }
