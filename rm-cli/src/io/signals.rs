@@ -3,6 +3,7 @@
 use std::io;
 use std::task::{Context, Poll};
 
+use nix::libc;
 use nix::sys::signal::SigSet;
 use rustix::process::Signal;
 use tokio::signal::unix::{SignalKind, signal};
@@ -27,10 +28,7 @@ impl Signals {
     /// to ignore it too. Installing a handler would reset the signal to its default action in those
     /// children. That makes no difference for the [`HARMLESS`] signals.
     pub(crate) fn listen(wanted: &[Signal]) -> io::Result<Self> {
-        let ignored = ignored_mask();
-        let is_heard = |signal: &Signal| {
-            HARMLESS.contains(signal) || ignored >> (signal.as_raw() - 1) & 1 == 0
-        };
+        let is_heard = |signal: &Signal| HARMLESS.contains(signal) || !is_ignored(signal.as_raw());
         let heard: Vec<_> = wanted.iter().copied().filter(is_heard).collect();
         Self::listen_even_if_ignored(&heard)
     }
@@ -70,28 +68,13 @@ impl Signals {
     }
 }
 
-/// Returns the mask of ignored signals, in which bit `n - 1` stands for signal `n`. Returns 0 if
-/// the system does not report the mask.
-fn ignored_mask() -> u64 {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    parse_ignored(&status).unwrap_or(0)
-}
-
-fn parse_ignored(status: &str) -> Option<u64> {
-    let mask = status
-        .lines()
-        .find_map(|line| line.strip_prefix("SigIgn:"))?;
-    u64::from_str_radix(mask.trim(), 16).ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn ignored_signal_mask_is_parsed_from_proc_status() {
-        let status = "Name:\trmctl\nSigIgn:\t0000000000001001\nSigCgt:\t0\n";
-        assert_eq!(parse_ignored(status), Some(0x1001));
-        assert_eq!(parse_ignored("Name:\trmctl\n"), None);
+/// Returns `true` if this process ignores the signal with this `number`.
+#[expect(unsafe_code, reason = "every safe wrapper also changes the action")]
+pub(crate) fn is_ignored(number: i32) -> bool {
+    // SAFETY: Zero is valid for each field, and without a new action the call only writes `action`.
+    unsafe {
+        let mut action: libc::sigaction = std::mem::zeroed();
+        libc::sigaction(number, std::ptr::null(), &raw mut action);
+        action.sa_sigaction == libc::SIG_IGN
     }
 }

@@ -27,8 +27,6 @@ use crate::host::lease_watch::LeaseWatch;
 use crate::io::exit::{Exit, Failure};
 use crate::io::inherited;
 use crate::io::output::{Output, duration, readable};
-use crate::io::runtime::one_thread;
-use crate::io::signals::Signals;
 use crate::remote::connect::{SessionOptions, disconnect};
 use crate::remote::old_servers;
 use crate::remote::wait_limit::CommandWait;
@@ -63,7 +61,7 @@ pub(crate) fn run(endpoints: &[String], args: &LockArgs, output: Output) -> Resu
             })
         } else if args.no_fork && !args.close {
             // With `--close`, only `rmctl` holds the locks, so it has to keep running.
-            one_thread()?.block_on(exec_with_files(&target, args, output))
+            supervision::run_interruptible(exec_with_files(&target, args, output))
         } else {
             supervision::run_in_both(
                 async |front| hold_files(&target, args, front, output).await,
@@ -92,9 +90,7 @@ async fn exec_with_files(
     args: &LockArgs,
     output: Output,
 ) -> Result<Exit, Failure> {
-    let signals = Signals::listen(&FORWARDED);
-    let mut signals =
-        signals.map_err(|error| Failure::system("cannot listen for signals", &error))?;
+    let mut signals = supervision::listen(&FORWARDED)?;
 
     let started = Instant::now();
     let _files = tokio::select! {

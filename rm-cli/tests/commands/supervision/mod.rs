@@ -4,5 +4,6 @@ mod descendants;
 mod endings;
 mod interrupted;
 mod killed;
+mod like_flock;
 mod sessions;
 mod terminal;

@@ -15,7 +15,7 @@ const AWAITED: &str = r#"setsid -fw sh -c "$WORK"; true"#;
 
 /// Returns `true` if `script` succeeds. Otherwise, reports that a test is skipped.
 #[allow(clippy::print_stderr, reason = "a skipped test says so")]
-fn is_permitted(script: &str) -> bool {
+pub(crate) fn is_permitted(script: &str) -> bool {
     let output = Command::new("sh").args(["-c", script]).output();
     let is_permitted = output.is_ok_and(|output| output.status.success());
     if !is_permitted {

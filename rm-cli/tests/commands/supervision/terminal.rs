@@ -6,6 +6,7 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::Write as _;
+use std::time::{Duration, Instant};
 
 use rm_test_support::cli::{Daemon, RMCTL};
 use rm_test_support::process::{ChildGuard, Lines, program};
@@ -14,6 +15,7 @@ use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 
 use super::descendants::{is_alive, signal};
 use super::killed::is_granted;
+use super::sessions::is_permitted;
 
 /// A simulated user at a terminal that runs `rmctl lock x -- sh -c script`.
 struct TerminalUser {
@@ -108,7 +110,8 @@ fn ctrl_z_without_a_shell_does_not_leave_the_command_stopped() {
 #[test]
 fn ctrl_z_stops_the_job_until_the_shell_resumes_it() {
     let daemon = Daemon::start();
-    let job = r#""$0" lock x -- sh -c 'echo name?; read name; echo hello $name'"#;
+    // `stty` waits until the command has the terminal.
+    let job = r#""$0" lock x -- sh -c 'stty echo; echo name?; read name; echo hello $name'"#;
     let script = format!("set -m; {job}; echo stopped with $?; read line; fg >/dev/null");
     let mut person = TerminalUser::runs(&daemon, &["bash", "-c", &script, &RMCTL]);
     assert!(person.sees("name?"));
@@ -136,7 +139,8 @@ fn ctrl_c_stops_the_job_of_a_command_that_handles_it() {
 fn command_that_succeeds_after_ctrl_c_leaves_its_background_jobs() {
     let daemon = Daemon::start();
     let script = "trap : INT; sleep 100 <&- >&- 2>&- & echo job $!; read line; exit 0";
-    let mut person = TerminalUser::starts(&daemon, &format!("trap '' HUP; {script}"));
+    // `stty` waits until the command has the terminal.
+    let mut person = TerminalUser::starts(&daemon, &format!("stty echo; trap '' HUP; {script}"));
     let line = person.screen.find("job ").expect("the job starts");
     person.types(b"\x03\n");
     assert_eq!(person.code(), Some(0));
@@ -144,4 +148,61 @@ fn command_that_succeeds_after_ctrl_c_leaves_its_background_jobs() {
     let job = line.trim_start_matches("job ").trim();
     assert!(is_alive(job));
     signal(job, Signal::KILL);
+}
+
+#[test]
+fn only_later_sessions_become_daemons_after_ctrl_c() {
+    let daemon = Daemon::start();
+    let script = "trap : INT; setsid -fw sh -c 'echo job $$; exec sleep 100'
+        while sleep 0.3; do setsid -f sleep 5; done";
+    let args = [&RMCTL, "lock", "--verbose", "x", "--", "sh", "-c", script];
+    let mut person = TerminalUser::runs(&daemon, &args);
+    let line = person.screen.find("job ").expect("the job starts");
+    person.types(CTRL_C);
+    assert!(person.sees("is a daemon"));
+
+    person.child.signal(Signal::TERM);
+    assert!(is_granted(&daemon, "20", &[]));
+    assert!(!is_alive(line.trim_start_matches("job ").trim()));
+}
+
+#[test]
+fn prompt_of_an_orphaned_job_does_not_spin() {
+    let daemon = Daemon::start();
+    let prompt = "trap : CONT; for try in 1 2 3 4 5 6; do read word </dev/tty; done; echo ended";
+    let script = r#"set -m; (sh -c 'read go <"$2"; "$0" lock x -- dash -c "$1"' "$0" "$@" &)
+        echo >"$2"; read line"#;
+    let script = format!(r#"mkfifo "$2"; {script}"#);
+    let gate = daemon.dir.path().join("gate").display().to_string();
+
+    let started = Instant::now();
+    let person = TerminalUser::runs(&daemon, &["dash", "-c", &script, &RMCTL, prompt, &gate]);
+    assert!(person.sees("ended"));
+    assert!(started.elapsed() >= Duration::from_millis(500));
+}
+
+#[test]
+fn ignored_sighup_stays_ignored_without_proc() {
+    if !is_permitted("unshare --mount mount -t tmpfs none /proc") {
+        return;
+    }
+    let daemon = Daemon::start();
+    let script = r#"mount -t tmpfs none /proc; trap '' HUP; "$0" lock x -- sh -c 'kill -HUP $$'"#;
+    let args = ["unshare", "--mount", "sh", "-ec", script, &RMCTL];
+    assert_eq!(TerminalUser::runs(&daemon, &args).code(), Some(0));
+}
+
+#[test]
+fn ctrl_c_reaches_a_caller_that_is_the_first_process_of_a_container() {
+    if !is_permitted("unshare --pid --fork --mount-proc true") {
+        return;
+    }
+    let daemon = Daemon::start();
+    let script = r#"trap 'exit 9' INT; "$0" lock x -- sh -c 'stty echo; echo ready; exec cat'"#;
+    let container = ["unshare", "--pid", "--kill-child", "--mount-proc"];
+    let caller = ["setsid", "--ctty", "sh", "-c", script, &RMCTL];
+    let mut person = TerminalUser::runs(&daemon, &[&container[..], &caller].concat());
+    assert!(person.sees("ready"));
+    person.types(CTRL_C);
+    assert_eq!(person.code(), Some(9));
 }

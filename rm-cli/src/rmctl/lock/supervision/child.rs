@@ -7,7 +7,6 @@ use std::process::ExitStatus;
 use rustix::process::Signal;
 
 use super::guard::{ChildGuard, EndCause};
-use super::terminal::Terminal;
 use super::{ECHO, Keeper};
 use crate::host::lease_watch::LeaseWatch;
 use crate::io::exit::{Exit, Failure};
@@ -40,27 +39,26 @@ pub(crate) async fn run(
     keeper: &mut Keeper,
     output: Output,
 ) -> Result<CommandEnd, Failure> {
-    let job = keeper.job;
     let mut guard = ChildGuard::start(taken, watch, command, keeper, output)?;
 
-    let mut terminal = Terminal::new(guard.command, job);
     let status = loop {
         if let Some(status) = guard.status {
             break status;
         }
         match guard.next_signal().await {
             // The guard has just checked the locks, whose lease kept running during the stop.
-            Some(Signal::CONT | ECHO) => terminal.on_continue(),
-            // The kernel does not stop an orphaned job, and then the command must not stay stopped
-            // either. The echo arrives once the front runs, whether or not it has stopped.
-            Some(Signal::CHILD) if terminal.on_child_change() => guard.keeper.request_echo(),
-            Some(Signal::CHILD) => {}
+            Some(Signal::CONT | ECHO) => guard.terminal.on_continue(),
+            Some(Signal::CHILD) | None => {}
             Some(signal) => guard.forward(signal),
-            None => {}
+        }
+
+        // The kernel does not stop an orphaned job, and then the command must not stay stopped
+        // either. The echo arrives once the front runs, whether or not it has stopped.
+        if guard.terminal.follow_stop() {
+            guard.keeper.request_echo();
         }
         guard.search_for_daemons();
     };
-    drop(terminal);
 
     let cause = guard.finish(status).await;
     let exit = match cause {

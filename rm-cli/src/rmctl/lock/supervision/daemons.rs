@@ -6,7 +6,9 @@
 //! sessions are those of [`setsid JOB &`](classify_child_of_shell).
 //!
 //! A signal can kill a job's parent, after which the job looks detached. A session is therefore a
-//! daemon only if two consecutive walks find it detached before any stop has begun.
+//! daemon only if two consecutive walks find it detached before any stop has begun. A command may
+//! also survive a signal. The sessions that are work just after that signal remain work, and only
+//! later sessions can become daemons.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -25,6 +27,8 @@ pub(super) const DAEMONS_MAX: usize = 4096;
 const WALK_PAUSE_MIN: Duration = Duration::from_millis(250);
 /// Minimum ratio of that pause to the CPU time of a walk, which limits the cost for a large tree.
 const WALK_PAUSE_FACTOR: u32 = 50;
+/// Number of walks after a signal whose sessions remain work.
+const WALKS_AFTER_SIGNAL: u8 = 4;
 
 /// The periodic search for daemons.
 #[derive(Debug)]
@@ -32,6 +36,10 @@ pub(super) struct DaemonSearch {
     next_walk: Instant,
     /// The sessions that the latest walk found detached.
     candidates: BTreeSet<i32>,
+    /// The sessions that a signal may have detached. None is removed, because a walk can miss one.
+    interrupted: BTreeSet<i32>,
+    /// The number of further walks that add to `interrupted`.
+    walks_after_signal: u8,
 }
 
 /// What a walk has found out about a session.
@@ -48,7 +56,14 @@ impl DaemonSearch {
         Self {
             next_walk: Instant::now() + WALK_PAUSE_MIN,
             candidates: BTreeSet::new(),
+            interrupted: BTreeSet::new(),
+            walks_after_signal: 0,
         }
+    }
+
+    /// Records that the command has received a signal that may end it.
+    pub(super) fn on_signal(&mut self) {
+        self.walks_after_signal = WALKS_AFTER_SIGNAL;
     }
 
     /// Returns the time until the next walk is due.
@@ -63,7 +78,7 @@ impl DaemonSearch {
             return Vec::new();
         }
         let cpu_before = cpu_time();
-        let found = walk(command);
+        let found = walk(command, &self.interrupted);
         let cost = cpu_time().saturating_sub(cpu_before);
         self.next_walk = Instant::now() + WALK_PAUSE_MIN.max(cost * WALK_PAUSE_FACTOR);
 
@@ -79,6 +94,14 @@ impl DaemonSearch {
         let exists = |session: &i32| detached.contains(session) || group_exists(*session);
         daemons.retain(|session| exists(session) && !awaited.contains(session));
 
+        if self.walks_after_signal > 0 {
+            self.walks_after_signal -= 1;
+            let sessions = found.iter().map(|(session, _)| *session);
+            let work = sessions.filter(|session| !daemons.contains(session));
+            self.interrupted.extend(work);
+        }
+
+        let detached = &detached - &self.interrupted;
         let confirmed = detached.intersection(&self.candidates).copied();
         let new = confirmed.filter(|session| !daemons.contains(session));
         let new = new.take(DAEMONS_MAX - daemons.len()).collect();
@@ -88,7 +111,7 @@ impl DaemonSearch {
 }
 
 /// Returns the evidence for each descendant whose session differs from its parent's.
-fn walk(command: i32) -> Vec<(i32, Evidence)> {
+fn walk(command: i32, interrupted: &BTreeSet<i32>) -> Vec<(i32, Evidence)> {
     let table = ProcessTable::read();
     let root = getpid().as_raw_pid();
     let mut found = Vec::new();
@@ -114,7 +137,7 @@ fn walk(command: i32) -> Vec<(i32, Evidence)> {
             };
 
             found.push((session, evidence));
-            if evidence != Evidence::Detached {
+            if evidence != Evidence::Detached || interrupted.contains(&session) {
                 parents.push(child);
             }
         }
@@ -128,7 +151,7 @@ fn walk(command: i32) -> Vec<(i32, Evidence)> {
 /// State that both processes have inherited is no evidence. Returns `None` if there is no evidence,
 /// or if any of it cannot be read.
 fn classify_child_of_shell(table: &ProcessTable, leader: i32, shell: i32) -> Option<Evidence> {
-    if !is_shell(shell) || session_of(leader)? != leader {
+    if !is_shell(shell)? || session_of(leader)? != leader {
         return None;
     }
 

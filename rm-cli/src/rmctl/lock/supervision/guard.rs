@@ -13,13 +13,14 @@ use rustix::process::{Pid, Signal, WaitOptions, wait};
 
 use super::daemons::DaemonSearch;
 use super::link::Report;
-use super::witness::Witness;
+use super::terminal::{self, Terminal};
+use super::witness::{Observation, Witness};
 use super::work::{EXIT_GRACE, Work, sweep_pause};
 use super::{ECHO, FORWARDED, Keeper, exec, is_stop_request, keeper, refused};
 use crate::host::lease_watch::{LeaseWatch, SUSPENDED_NOTICE, WatchAction};
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{Output, millis};
-use crate::io::signals::ENDING;
+use crate::io::signals::{ENDING, is_ignored};
 use crate::rmctl::lock::acquire::Taken;
 
 /// How long a signal that has killed the command may take to reach `rmctl` too. Some tools signal
@@ -41,7 +42,7 @@ pub(crate) enum EndCause {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum StopStage {
     Running,
-    /// A request to end was forwarded to the command. From now on, no session becomes a daemon.
+    /// A request to end was forwarded to the command, or the terminal has hung up.
     Signaled,
     /// The work was sent SIGTERM because of its lease or its time limit.
     Terminated,
@@ -57,7 +58,7 @@ pub(super) struct ChildGuard<'a> {
     watch: LeaseWatch,
     pub(super) keeper: &'a mut Keeper,
     /// The ID of the command's first process.
-    pub(super) command: Pid,
+    command: Pid,
     /// The exit status of that process, once it has been reaped.
     pub(super) status: Option<ExitStatus>,
     started: Instant,
@@ -69,8 +70,9 @@ pub(super) struct ChildGuard<'a> {
     /// The latest signal that asked `rmctl` to end.
     request_to_end: Option<Signal>,
     witness: Option<Witness>,
-    /// The signal that the terminal has sent to the command.
-    terminal_signal: Option<Signal>,
+    /// The latest SIGINT or SIGQUIT that a witness has reported.
+    observed_signal: Option<Signal>,
+    pub(super) terminal: Terminal,
     output: Output,
     notices: Vec<JoinHandle<()>>,
 }
@@ -98,6 +100,11 @@ impl<'a> ChildGuard<'a> {
         let command = spawned.inspect_err(|_| drop(keeper.link.send_report(None)))?;
         work.group = Some(command.as_raw_pid());
 
+        // The witness must be in the command's group before that group gets the terminal.
+        let device = terminal::open();
+        let witness = device.as_ref().and_then(|_| Witness::start(command));
+        let terminal = Terminal::new(device, command, keeper.job);
+
         let mut guard = Self {
             taken,
             watch,
@@ -111,8 +118,9 @@ impl<'a> ChildGuard<'a> {
             // The terminal sends these signals directly to the command's group.
             group_signals: vec![Signal::INT, Signal::QUIT],
             request_to_end: None,
-            witness: Witness::start(command),
-            terminal_signal: None,
+            witness,
+            observed_signal: None,
+            terminal,
             output,
             notices: Vec::new(),
         };
@@ -141,6 +149,10 @@ impl<'a> ChildGuard<'a> {
     /// Reaps children, sends the signals that are due, and reports the result to the front.
     fn check(&mut self) {
         self.reap();
+        if self.terminal.take_hangup() && !is_ignored(Signal::HUP.as_raw()) {
+            self.keeper.terminal_signal = Some(Signal::HUP);
+            self.on_request_to_end(Signal::HUP);
+        }
 
         if self.keeper.link.receive_intervention()
             && let Some(action) = self.watch.on_intervention()
@@ -166,10 +178,36 @@ impl<'a> ChildGuard<'a> {
         while let Ok(Some((id, status))) = wait(WaitOptions::NOHANG) {
             if id == self.command && self.status.is_none() {
                 self.status = Some(ExitStatus::from_raw(status.as_raw()));
-            } else if self.witness.take_if(|witness| witness.id == id).is_some() {
-                self.terminal_signal = Witness::signal_in(status);
+            } else if self.witness.take_if(|witness| witness.id == id).is_some()
+                && let Some(observation) = Witness::signal_in(status)
+            {
+                self.witness = Witness::start(self.command);
+                self.on_observation(&observation);
             }
         }
+    }
+
+    fn on_observation(&mut self, observation: &Observation) {
+        // On other systems, a witness cannot distinguish a forwarded signal from the terminal's.
+        let signal = observation.signal;
+        let may_be_forwarded = !cfg!(target_os = "linux") && self.request_to_end == Some(signal);
+        let is_from_terminal = observation.is_from_terminal && !may_be_forwarded;
+        if is_from_terminal {
+            self.keeper.terminal_signal = Some(signal);
+        }
+
+        if signal != Signal::HUP {
+            self.observed_signal = Some(signal);
+            self.daemon_search.on_signal();
+        } else if is_from_terminal {
+            self.on_request_to_end(signal);
+        }
+    }
+
+    fn on_request_to_end(&mut self, signal: Signal) {
+        self.stage = self.stage.max(StopStage::Signaled);
+        self.request_to_end = Some(signal);
+        self.daemon_search.on_signal();
     }
 
     fn send_report(&mut self) {
@@ -182,8 +220,7 @@ impl<'a> ChildGuard<'a> {
     pub(super) fn search_for_daemons(&mut self) {
         let command = self.command.as_raw_pid();
         let found = self.daemon_search.run(command, &mut self.work.daemons);
-        let may_be_ending = self.stage != StopStage::Running || self.terminal_signal.is_some();
-        if found.is_empty() || may_be_ending || self.status.is_some() {
+        if found.is_empty() || self.stage >= StopStage::Terminated || self.status.is_some() {
             return;
         }
 
@@ -202,8 +239,7 @@ impl<'a> ChildGuard<'a> {
     /// Passes a signal that `rmctl` has received to the command's group.
     pub(super) fn forward(&mut self, signal: Signal) {
         if ENDING.contains(&signal) {
-            self.stage = self.stage.max(StopStage::Signaled);
-            self.request_to_end = Some(signal);
+            self.on_request_to_end(signal);
         }
 
         self.work.signal_group(signal);
@@ -235,9 +271,11 @@ impl<'a> ChildGuard<'a> {
     /// Ends the supervision of a command that has exited with `status`. Stops the remaining work,
     /// unless the command has ended by itself. Does not return if the front has died.
     pub(super) async fn finish(mut self, status: ExitStatus) -> EndCause {
-        if let Some(witness) = self.witness.take() {
-            self.terminal_signal = witness.finish();
+        self.terminal.take_back();
+        if let Some(observation) = self.witness.take().and_then(Witness::finish) {
+            self.on_observation(&observation);
         }
+
         let fatal = status.signal().and_then(Signal::from_named_raw);
         if self.stage == StopStage::Running && self.work.remains() {
             self.collect_late_signals(fatal).await;
@@ -246,11 +284,7 @@ impl<'a> ChildGuard<'a> {
         // A command that traps the signal and then exits has not ended by itself either. However, an
         // interactive program continues after Ctrl-C, and its success shows that.
         let fatal = fatal.filter(|signal| self.group_signals.contains(signal));
-        let trapped = if status.success() {
-            None
-        } else {
-            self.terminal_signal
-        };
+        let trapped = self.observed_signal.filter(|_| !status.success());
         let interruption = fatal.or(self.request_to_end).or(trapped);
         let is_forced = self.watch.has_signaled() || self.has_killed();
         if let (Some(signal), false) = (interruption, is_forced) {

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::process::{Pid, Signal, getpid, getppid, kill_process, setpgid};
+use rustix::process::{
+    Pid, Signal, getpid, getppid, kill_current_process_group, kill_process, setpgid,
+};
 use tokio::sync::Notify;
 
 use super::link::Link;
@@ -15,6 +17,7 @@ use super::process_table::{self, is_stopped};
 use super::{ECHO, FORWARDED, adopt_orphans, exec};
 use crate::args::SessionArgs;
 use crate::host::lease_watch::CHECK_INTERVAL_MAX;
+use crate::io::exit::Exit;
 use crate::io::signals::Signals;
 use crate::remote::connect::{Reclaim, SessionOptions};
 
@@ -25,6 +28,8 @@ pub(crate) struct Keeper {
     /// The front's process group, which is the caller's job. `None` if the group is outside this
     /// PID namespace, as it may be for a container's first process.
     pub(super) job: Option<Pid>,
+    /// The latest signal that the terminal has sent to the command instead of the caller's job.
+    pub(super) terminal_signal: Option<Signal>,
     pub(super) link: Link,
     signals: Signals,
     /// Notified if the runtime wakes up while the front is stopped.
@@ -51,6 +56,7 @@ impl Keeper {
         Ok(Self {
             front,
             job,
+            terminal_signal: None,
             link,
             signals,
             front_stop,
@@ -142,6 +148,21 @@ impl Keeper {
 
     pub(super) fn is_front_stopped(&self) -> bool {
         is_stopped(self.front) && !self.is_front_dead()
+    }
+
+    /// Sends the terminal's signal to the caller's job, if that signal has ended the command.
+    ///
+    /// Call this last, because a caller such as Python reacts by killing `rmctl`.
+    pub(super) fn relay_terminal_signal(&self, exit: Exit) {
+        if let (Some(job), Some(signal)) = (self.job, self.terminal_signal)
+            && exit == Exit::signaled(signal.as_raw())
+            // Join the job, because `kill` cannot name the group 1 of a container's first process.
+            && setpgid(None, Some(job)).is_ok()
+        {
+            // SIGCHLD marks the relay for the witness of an enclosing `rmctl`.
+            let _ = kill_current_process_group(Signal::CHILD);
+            let _ = kill_current_process_group(signal);
+        }
     }
 
     /// Asks the front to send [`ECHO`] back.

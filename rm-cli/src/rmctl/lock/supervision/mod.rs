@@ -15,6 +15,9 @@
 //! ends by itself, the locks are kept until the keeper's only children are daemons. All work
 //! descends from one of those children, so a walk that misses a process only delays a signal.
 //!
+//! The command has its own process group. If that group has the terminal, the caller gets the
+//! terminal's signal only after the signal has ended the command and its work.
+//!
 //! ```text
 //! front          forwards signals, and stops the work if the keeper cannot
 //! keeper         the keeper's view of the front
@@ -25,22 +28,24 @@
 //! daemons        recognizes the sessions that are not work
 //! exec           starts the command so that it dies with the keeper
 //! terminal       hands the terminal to the command, so that it receives Ctrl-C and Ctrl-Z
-//! witness        observes Ctrl-C in the command's process group
+//! witness        observes Ctrl-C and hangups in the command's process group
 //! process_table  reads processes from /proc
 //! ```
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
-use nix::sys::signal::{SigHandler, SigSet, Signal as NixSignal};
-use nix::unistd::{ForkResult, fork, getpgrp};
+use nix::sys::signal::{SigHandler, SigSet, Signal as NixSignal, raise};
+use nix::unistd::{ForkResult, fork, getpgrp, getppid};
 use rustix::process::{Pid, Signal, getpid};
 use tokio::sync::Notify;
+use tokio::time::timeout;
 
 pub(super) use self::front::Front;
 pub(crate) use self::keeper::Keeper;
 use self::link::Link;
-use self::process_table::is_stopped;
+use self::process_table::{is_shell, is_stopped};
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::Output;
 use crate::io::runtime::{one_thread, one_thread_with};
@@ -72,6 +77,9 @@ pub(super) const FORWARDED: [Signal; 6] = [
 /// that the front is running, and has forwarded every earlier signal.
 const ECHO: Signal = Signal::URG;
 
+/// How long to let the runtime collect a signal that the process has already received.
+const SIGNAL_WAIT: Duration = Duration::from_millis(10);
+
 /// The signals that both processes handle, from the highest priority to the lowest.
 fn handled_signals() -> Vec<Signal> {
     [&FORWARDED[..], &[Signal::CONT, ECHO, Signal::CHILD]].concat()
@@ -85,8 +93,8 @@ fn blocked_signals() -> SigSet {
     handled.chain([NixSignal::SIGTTOU]).collect()
 }
 
-fn listen() -> Result<Signals, Failure> {
-    let signals = Signals::listen(&handled_signals());
+pub(super) fn listen(wanted: &[Signal]) -> Result<Signals, Failure> {
+    let signals = Signals::listen(wanted);
     signals.map_err(|error| Failure::system("cannot listen for signals", &error))
 }
 
@@ -132,14 +140,9 @@ pub(super) fn run_in_both(
             let keeper = Pid::from_raw(child.as_raw()).expect("a child has a process ID");
             drop(keeper_link);
             front_link.resume_when_closed();
-            one_thread()?.block_on(async {
-                lead(Front::new(
-                    keeper,
-                    front_link,
-                    inherited_children,
-                    listen()?,
-                ))
-                .await
+            run_interruptible(async {
+                let signals = listen(&handled_signals())?;
+                lead(Front::new(keeper, front_link, inherited_children, signals)).await
             })
         }
         ForkResult::Child => {
@@ -154,11 +157,41 @@ pub(super) fn run_in_both(
                 }
             });
             runtime?.block_on(async {
-                let keeper = Keeper::new(front, job, keeper_link, listen()?, front_stop);
-                keep(&mut keeper.map_err(refused)?).await
+                let signals = listen(&handled_signals())?;
+                let keeper = Keeper::new(front, job, keeper_link, signals, front_stop);
+                let mut keeper = keeper.map_err(refused)?;
+
+                let done = keep(&mut keeper).await;
+                done.inspect(|exit| keeper.relay_terminal_signal(*exit))
             })
         }
     }
+}
+
+/// Runs `task` in the process that the caller started. Dies of SIGINT if Ctrl-C has ended `task`
+/// and the caller may be a shell.
+///
+/// Bash continues its script after Ctrl-C unless its child has died of that signal. Other callers
+/// get the documented exit code.
+#[expect(unsafe_code, reason = "`signal` is a system call")]
+pub(super) fn run_interruptible(
+    task: impl Future<Output = Result<Exit, Failure>>,
+) -> Result<Exit, Failure> {
+    one_thread()?.block_on(async {
+        let mut interrupts = listen(&[Signal::INT])?;
+        let exit = task.await?;
+
+        if exit == Exit::signaled(Signal::INT.as_raw())
+            && terminal::open().is_some()
+            && is_shell(getppid().as_raw()) != Some(false)
+            && timeout(SIGNAL_WAIT, interrupts.next()).await.is_ok()
+        {
+            // SAFETY: The call installs no handler.
+            let _ = unsafe { nix::sys::signal::signal(NixSignal::SIGINT, SigHandler::SigDfl) };
+            let _ = raise(NixSignal::SIGINT);
+        }
+        Ok(exit)
+    })
 }
 
 /// Returns the failure for a system call that supervision needs.

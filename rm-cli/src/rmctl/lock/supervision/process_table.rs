@@ -165,9 +165,10 @@ pub(super) fn is_keeper(id: i32) -> bool {
     name.is_some_and(|name| name.trim_end() == KEEPER_NAME)
 }
 
-pub(super) fn is_shell(id: i32) -> bool {
-    let program = file_of(id, "exe").and_then(|path| fs::read_link(path).ok());
-    program.is_some_and(|program| SHELLS.iter().any(|shell| program.ends_with(shell)))
+/// Returns whether the process is a shell, or `None` if its program cannot be identified.
+pub(super) fn is_shell(id: i32) -> Option<bool> {
+    let program = fs::read_link(file_of(id, "exe")?).ok()?;
+    Some(SHELLS.iter().any(|shell| program.ends_with(shell)))
 }
 
 /// Returns the name of the kernel function in which a process sleeps.

@@ -1,9 +1,7 @@
-//! Observes Ctrl-C, which the terminal sends only to the command's process group.
+//! Observes Ctrl-C and hangups, which the terminal signals only to the command's process group.
 //!
 //! A command can handle Ctrl-C, kill the parent of a job, and exit later. Without a process in that
 //! group, the keeper would take the job for a daemon, or the exit for an ordinary end.
-
-use std::io::{self, IsTerminal as _};
 
 use nix::libc;
 use nix::sys::signal::{SigSet, SigmaskHow, Signal as NixSignal};
@@ -13,22 +11,33 @@ use rustix::process::{
 };
 
 use super::exec::request_parent_death_signal;
+use crate::io::signals::is_ignored;
 
-/// A child in the command's group. Its exit code is the number of the first signal that it gets.
+/// The signals with which a terminal ends a job.
+const OBSERVED: [NixSignal; 3] = [NixSignal::SIGHUP, NixSignal::SIGINT, NixSignal::SIGQUIT];
+/// The bit of a witness's exit code that marks a signal from the terminal.
+const FROM_TERMINAL: i32 = 0x40;
+
+/// A child in the command's group. Its exit code describes the first signal that it gets.
 #[derive(Debug)]
 pub(super) struct Witness {
     pub(super) id: Pid,
 }
 
+/// A signal that the command's group has received.
+pub(super) struct Observation {
+    pub(super) signal: Signal,
+    /// Whether the terminal may have sent the signal. Only Linux can rule that out.
+    pub(super) is_from_terminal: bool,
+}
+
 impl Witness {
-    /// Starts a witness in `group`, if the command may get the terminal.
+    /// Starts a witness in `group`. It skips the signals that the caller ignores.
     #[expect(unsafe_code, reason = "`fork` and `_exit` are system calls")]
     pub(super) fn start(group: Pid) -> Option<Self> {
-        if !io::stdin().is_terminal() {
-            return None;
-        }
         let keeper = getpid();
-        let awaited = SigSet::from_iter([NixSignal::SIGINT, NixSignal::SIGQUIT, NixSignal::SIGURG]);
+        let heard = OBSERVED.into_iter().filter(|it| !is_ignored(*it as i32));
+        let awaited: SigSet = heard.chain([NixSignal::SIGURG]).collect();
 
         // The child must never run the keeper's signal handlers.
         let mask = SigSet::all().thread_swap_mask(SigmaskHow::SIG_SETMASK);
@@ -36,12 +45,9 @@ impl Witness {
         let forked = unsafe { fork() };
         if let Ok(ForkResult::Child) = forked {
             let is_tied = request_parent_death_signal(Signal::KILL).is_ok();
-            let signal = (is_tied && getppid() == Some(keeper)).then(|| awaited.wait());
-            let code = signal
-                .and_then(Result::ok)
-                .map_or(0, |signal| signal as i32);
+            let code = (is_tied && getppid() == Some(keeper)).then(|| observe(&awaited));
             // SAFETY: `_exit` is async-signal-safe.
-            unsafe { libc::_exit(code) };
+            unsafe { libc::_exit(code.flatten().unwrap_or(0)) };
         }
         let _ = mask.and_then(|mask| mask.thread_set_mask());
 
@@ -54,9 +60,9 @@ impl Witness {
         Some(Self { id })
     }
 
-    /// Ends the witness, and returns the signal from the terminal that it has received.
-    pub(super) fn finish(self) -> Option<Signal> {
-        // A pending SIGINT or SIGQUIT takes precedence over SIGURG, because its number is lower.
+    /// Ends the witness, and returns the signal that it has received.
+    pub(super) fn finish(self) -> Option<Observation> {
+        // Any other pending signal takes precedence over SIGURG, because its number is lower.
         for signal in [Signal::URG, Signal::CONT] {
             let _ = kill_process(self.id, signal);
         }
@@ -66,9 +72,32 @@ impl Witness {
         Self::signal_in(status)
     }
 
-    /// Returns the signal from the terminal that a witness reports by exiting with `status`.
-    pub(super) fn signal_in(status: WaitStatus) -> Option<Signal> {
-        let signal = Signal::from_named_raw(status.exit_status()?);
-        signal.filter(|signal| *signal != Signal::URG)
+    /// Returns the signal that a witness reports by exiting with `status`.
+    pub(super) fn signal_in(status: WaitStatus) -> Option<Observation> {
+        let code = status.exit_status()?;
+        let signal = Signal::from_named_raw(code & !FROM_TERMINAL)?;
+        (signal != Signal::URG).then_some(Observation {
+            signal,
+            is_from_terminal: code & FROM_TERMINAL != 0,
+        })
     }
+}
+
+/// Waits for one of the `awaited` signals, and returns the witness's exit code.
+#[cfg(target_os = "linux")]
+fn observe(awaited: &SigSet) -> Option<i32> {
+    use nix::sys::signalfd::{SfdFlags, SignalFd};
+
+    let read = |set: &SigSet, flags| SignalFd::with_flags(set, flags).ok()?.read_signal().ok()?;
+    let info = read(awaited, SfdFlags::empty())?;
+
+    // A witness has no children, so SIGCHLD shows that a nested keeper has relayed the signal.
+    let is_relayed = read(&NixSignal::SIGCHLD.into(), SfdFlags::SFD_NONBLOCK).is_some();
+    let is_from_terminal = info.ssi_code == libc::SI_KERNEL || is_relayed;
+    Some(info.ssi_signo.cast_signed() | if is_from_terminal { FROM_TERMINAL } else { 0 })
+}
+
+#[cfg(not(target_os = "linux"))]
+fn observe(awaited: &SigSet) -> Option<i32> {
+    Some(awaited.wait().ok()? as i32 | FROM_TERMINAL)
 }
