@@ -357,7 +357,9 @@ fn classes_of_a_conflict_table_survive_every_failure() {
 fn run_slow(kind: Kind, others: &[Extra], count: u64, test: &str) {
     let extras = [&[Extra::SlowHandovers, Extra::Relays], others].concat();
     let sum = run_all_with(kind, &extras, count, test);
-    assert!(sum.faults["renewal of orphans"] >= count);
+
+    // Few runs have a renewal beside an older release, which pauses them.
+    assert!(sum.faults["renewal of orphans"] >= count / 2);
 }
 
 #[test]
@@ -381,7 +383,7 @@ fn slow_handovers_are_safe_with_other_releases_and_types() {
 
 #[test]
 fn slow_claims_are_safe_across_restarts() {
-    run_slow(Kind::Standalone, &[Extra::CleanStops], 16, "slow_claims");
+    run_slow(Kind::Standalone, &[Extra::CleanStops], 120, "slow_claims");
 }
 
 #[test]

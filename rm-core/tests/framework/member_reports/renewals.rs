@@ -272,6 +272,7 @@ fn older_release_pauses_renewals() {
     let mut scene = Scene::new();
     scene.cluster.rewrite = as_older_release;
     scene.cluster.change_to(&[0, 1, 2]);
+    scene.cluster.pass(LEASE * 9 / 10);
     assert!(!scene.renew());
 }
 
