@@ -10,6 +10,8 @@ use std::time::{Duration, Instant};
 use rm_bench::servers::{self, NAMES, Servers};
 use rm_bench::{client, table};
 use rm_net::Client;
+use tokio::runtime::Builder;
+use tokio::sync::oneshot::{Receiver, channel};
 
 use crate::many_locks::take;
 
@@ -26,17 +28,10 @@ pub(crate) async fn run(rmd: &Path, cached: usize, rounds: usize) -> Result<(), 
     let mut servers = Servers::start_from(rmd, LEASE)?;
     let prober = servers.client("prober").await?;
 
+    let start = |number| start_cache(servers.address().into(), number, cached / CACHING_CLIENTS);
     let mut caches = Vec::new();
-    for number in 0..CACHING_CLIENTS {
-        let builder = || client::builder(servers.address()).cache_for(CACHE_TIME);
-        let cache = servers::connect_to_all(builder, NAMES.len()).await?;
-        take(
-            &cache,
-            servers::name("idle", number).leak(),
-            cached / CACHING_CLIENTS,
-        )
-        .await?;
-        caches.push(cache);
+    for started in Vec::from_iter((0..CACHING_CLIENTS).map(start)) {
+        caches.push(started.await.map_err(|error| error.to_string())??);
     }
 
     let mut holders = Vec::new();
@@ -66,6 +61,30 @@ pub(crate) async fn run(rmd: &Path, cached: usize, rounds: usize) -> Result<(), 
         println!("| {member} | {took:.1?} | {longest:.1?} | {losers} | {kept} |");
     }
     Ok(())
+}
+
+/// Starts a client that caches `locks`. It stands for a host, so it has a thread of its own.
+fn start_cache(address: String, number: usize, locks: usize) -> Receiver<Result<Client, String>> {
+    let fill = async move {
+        let builder = || {
+            client::builder(&address)
+                .without_thread()
+                .cache_for(CACHE_TIME)
+        };
+        let cache = servers::connect_to_all(builder, NAMES.len()).await?;
+        take(&cache, servers::name("idle", number).leak(), locks).await?;
+        Ok(cache)
+    };
+
+    let (sender, receiver) = channel();
+    std::thread::spawn(move || {
+        let runtime = Builder::new_current_thread().enable_all().build();
+        runtime.expect("a runtime").block_on(async {
+            let _ = sender.send(fill.await);
+            std::future::pending::<()>().await;
+        });
+    });
+    receiver
 }
 
 /// Restarts one member, and waits until each member has granted a lock in the resulting view.
