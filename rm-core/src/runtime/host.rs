@@ -11,7 +11,7 @@ use crate::access::Allowance;
 use crate::deadlock::Probe;
 use crate::id::{Incarnation, PeerId, ResourceKey, TypeId};
 use crate::inspect::ResourceView;
-use crate::session::packet::Item;
+use crate::session::packet::{Item, OrphanRenewal};
 use crate::time::Time;
 use crate::timestamp::Clocks;
 
@@ -85,10 +85,9 @@ pub trait Host: Send + Sync + 'static {
         let _ = (creditor, epoch);
     }
 
-    /// Called while `creditor` is slow to answer the claims of view `epoch`. The host should send the
-    /// session's [`orphan_renewal`](crate::session::DebtorSession::orphan_renewal).
-    fn renew_orphans(&self, creditor: PeerId, epoch: u32) {
-        let _ = (creditor, epoch);
+    /// Called while `creditor` is slow to answer claims. The host should send `request` to it.
+    fn renew_orphans(&self, creditor: PeerId, request: OrphanRenewal) {
+        let _ = (creditor, request);
     }
 
     /// Called when a grant starts to wait for another member. The host must send its

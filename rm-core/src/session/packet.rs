@@ -224,7 +224,7 @@ pub enum Body {
 pub struct OrphanRenewal {
     /// The epoch of the debtor's view.
     pub epoch: u32,
-    /// A deadline that the root has already granted to the session, on the debtor's clock.
+    /// The end of the view's lease if it starts with this request, on the debtor's clock.
     pub deadline: Time,
 }
 

@@ -317,7 +317,7 @@ pub struct RenewOrphans {
     /// The epoch of the debtor's view.
     #[prost(uint32, tag = "1")]
     pub epoch: u32,
-    /// A deadline that the root has granted to the session. Only the debtor interprets it.
+    /// The end of a lease that starts with the request. Only the debtor interprets it.
     #[prost(uint64, tag = "2")]
     pub deadline: u64,
 }

@@ -1,8 +1,8 @@
 //! The renewal of orphaned loans, which keeps locks valid during a slow change of root.
 //!
-//! A debtor whose claims stay unanswered asks the new root to let its orphaned loans last as long as
-//! its session. The root needs no ledger for that. It only promises to reclaim nothing that the
-//! debtor might have before the session's deadline. The latest such time is the *floor*.
+//! A debtor whose claims stay unanswered asks the new root to renew its orphaned loans. The root needs
+//! no ledger for that. It only promises to reclaim no unconfirmed loan that the debtor might have for
+//! one lease. The end of the latest promise is the *floor*.
 //!
 //! # Rules
 //!
@@ -23,7 +23,7 @@
 use core::time::Duration;
 use std::collections::BTreeMap;
 
-use super::{Frozen, Lender};
+use super::Lender;
 use crate::cluster::history::Floor;
 use crate::cluster::report::ReportedRenewals;
 use crate::id::Incarnation;
@@ -49,7 +49,7 @@ impl Lender {
     /// Handles a request to renew the loans that `debtor` claims in view `epoch`. Returns `true` if
     /// the driver must send the request back, as the answer.
     #[must_use]
-    pub fn renew_orphans(&mut self, now: Time, debtor: Frozen, epoch: u32) -> bool {
+    pub fn renew_orphans(&mut self, now: Time, debtor: Incarnation, epoch: u32) -> bool {
         let (Some(domain), Some(view)) = (self.domain.upgrade(), self.view()) else {
             return false;
         };
@@ -59,16 +59,15 @@ impl Lender {
         if !is_root || !self.reporting.has_first_parts() || now < self.paused_until() {
             return false;
         }
-        let since = *self.renewals.since.entry(debtor.party).or_insert(now);
+        let since = *self.renewals.since.entry(debtor).or_insert(now);
         if now.since(since) > lease * LEASES_MAX {
             return false;
         }
 
-        // An idle lease is longer, but it covers no credit.
-        let until = debtor.until.min(now.after(LeaseTerms::wait(lease)));
+        let until = now.after(LeaseTerms::wait(lease));
         self.renewals.floor.until = self.renewals.floor.until.max(until);
 
-        for holder in [LoanHolder::Party(debtor.party), LoanHolder::Unknown] {
+        for holder in [LoanHolder::Party(debtor), LoanHolder::Unknown] {
             self.pseudo_debtors.postpone(now, holder, until);
         }
         self.history.postpone(now, until);

@@ -22,6 +22,7 @@
 //! or too many claims are unanswered. A root answers only the claims it has received, so the second
 //! limit bounds how much the root must send once it starts answering.
 
+use core::time::Duration;
 use std::sync::Arc;
 
 use super::Domain;
@@ -30,6 +31,7 @@ use crate::id::{PeerId, ResourceKey, TypeId};
 use crate::runtime::routing::lease_deadline::LeaseDeadline;
 use crate::runtime::routing::node_event::NodeEvent;
 use crate::runtime::routing::routes::CreditorLink;
+use crate::session::LeaseTerms;
 use crate::session::packet::OrphanRenewal;
 use crate::sync::Mutex;
 use crate::time::Time;
@@ -37,6 +39,9 @@ use crate::view::{RootId, View};
 
 /// The remaining time of an orphaned loan, divided by the pause between two requests to renew it.
 const RENEWAL_DIVISOR: u32 = 12;
+
+/// The number of claims that the first such request must not wait behind.
+const BACKLOG_MIN: usize = 1_024;
 
 /// The batch job that sends the claims and requests of the resources queued for one session.
 struct ConnectAll {
@@ -46,27 +51,38 @@ struct ConnectAll {
 }
 
 impl ConnectAll {
-    /// Asks the root to renew the orphaned loans that expire before the session. Each request waits
-    /// for a part of their remaining time, so a fast handover needs none.
-    fn renew_orphans(&self, domain: &Domain) {
-        let (host, link) = (domain.host(), &self.link);
-        let now = host.now();
-
-        let routes = domain.context().routes();
-        let deadlines = routes
-            .claimed_over(now, link)
-            .filter_map(LeaseDeadline::deadline);
-        let earliest = deadlines.min();
-        let epoch = routes.epoch();
-        drop(routes);
-
+    /// Renews the orphaned loans after a part of their remaining time, so a fast handover needs no
+    /// renewal.
+    fn renew_if_due(&self, domain: &Domain) {
+        let now = domain.host().now();
         let waited = now.since(*self.asked_at.lock());
-        if earliest < link.lease.deadline()
-            && earliest.is_some_and(|deadline| waited >= deadline.since(now) / RENEWAL_DIVISOR)
+        if self
+            .remaining(domain, now)
+            .is_some_and(|remaining| waited >= remaining / RENEWAL_DIVISOR)
         {
-            *self.asked_at.lock() = now;
-            host.renew_orphans(link.peer, epoch);
+            self.renew(domain, now);
         }
+    }
+
+    /// Returns the time until the first orphaned loan expires.
+    fn remaining(&self, domain: &Domain, now: Time) -> Option<Duration> {
+        let routes = domain.context().routes();
+        let leases = routes.claimed_over(now, &self.link);
+        let earliest = leases.filter_map(LeaseDeadline::deadline).min();
+        earliest.map(|deadline| deadline.since(now))
+    }
+
+    fn renew(&self, domain: &Domain, now: Time) {
+        let Some(view) = domain.view() else {
+            return;
+        };
+        let request = OrphanRenewal {
+            epoch: view.epoch(),
+            deadline: now.after(LeaseTerms::local_validity(view.lease().length())),
+        };
+
+        *self.asked_at.lock() = now;
+        domain.host().renew_orphans(self.link.peer, request);
     }
 }
 
@@ -78,7 +94,7 @@ impl BatchJob for ConnectAll {
 
         let is_over = link.lease.why_over().is_some();
         let Some(claimed_epoch) = link.connects.finish(is_over) else {
-            self.renew_orphans(domain);
+            self.renew_if_due(domain);
             return BatchProgress::More;
         };
 
@@ -210,10 +226,15 @@ impl Domain {
         link.connects.end_listing(epoch);
 
         if link.connects.begin() {
-            self.run_job(Arc::new(ConnectAll {
+            let now = self.host().recent();
+            let job = ConnectAll {
                 link: Arc::clone(link),
-                asked_at: Mutex::new(self.host().recent()),
-            }));
+                asked_at: Mutex::new(now),
+            };
+            if link.connects.queued() >= BACKLOG_MIN && job.remaining(self, now).is_some() {
+                job.renew(self, now);
+            }
+            self.run_job(Arc::new(job));
         }
     }
 }

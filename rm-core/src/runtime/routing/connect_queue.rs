@@ -104,6 +104,11 @@ impl<R> ConnectQueue<R> {
         has_work && !core::mem::replace(&mut list.is_job_running, true)
     }
 
+    /// Returns the number of queued resources.
+    pub(in crate::runtime) fn queued(&self) -> usize {
+        self.list.lock().queues.iter().map(VecDeque::len).sum()
+    }
+
     /// Takes the most urgent resource.
     pub(in crate::runtime) fn next(&self) -> Option<R> {
         let mut list = self.list.lock();

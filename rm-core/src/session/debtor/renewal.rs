@@ -12,7 +12,7 @@ use crate::message::Message;
 use crate::session::effect::{SessionEffect, SessionEffects};
 use crate::session::lease::Renewed;
 use crate::session::link::unexpected;
-use crate::session::packet::{Body, Item, OrphanRenewal};
+use crate::session::packet::{Body, Item};
 use crate::time::Time;
 
 /// Number of renewals without a credit message after which a session may become idle.
@@ -68,14 +68,6 @@ impl DebtorSession {
             DebtorState::Live(live) => live.idle.ordinary_lease,
             DebtorState::Connecting { .. } | DebtorState::Terminated(_) => None,
         }
-    }
-
-    /// Returns a request to let the orphaned loans of view `epoch` last as long as this session.
-    /// Returns `None` under an idle lease, which covers no credit.
-    #[must_use]
-    pub fn orphan_renewal(&self, epoch: u32) -> Option<Body> {
-        let deadline = self.deadline()?;
-        (!self.is_idle()).then_some(Body::RenewOrphans(OrphanRenewal { epoch, deadline }))
     }
 
     /// Sends the next renewal without waiting for the renewal interval.

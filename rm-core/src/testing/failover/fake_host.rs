@@ -9,7 +9,7 @@ use rm_process::Unpoisoned as _;
 
 use crate::id::{Incarnation, PeerId};
 use crate::runtime::Host;
-use crate::session::packet::Item;
+use crate::session::packet::{Item, OrphanRenewal};
 use crate::time::Time;
 
 /// A monotonic clock that runs at its own rate and keeps running during suspend.
@@ -55,8 +55,8 @@ struct Inner {
     /// The creditors that have been sent all claims, each paired with the epoch of the view that
     /// prompted the claims.
     claimed: Vec<(PeerId, u32)>,
-    /// The creditors to ask for a renewal of orphaned loans, each with the epoch of the request.
-    renewals: Vec<(PeerId, u32)>,
+    /// The creditors to ask for a renewal of orphaned loans, each with its request.
+    renewals: Vec<(PeerId, OrphanRenewal)>,
     /// The time before which bulk messages, such as claims, must wait.
     congested_until: Time,
     stranded: Vec<PeerId>,
@@ -86,7 +86,7 @@ impl DriftingHost {
         core::mem::take(&mut self.inner().claimed)
     }
 
-    pub(super) fn take_renewals(&self) -> Vec<(PeerId, u32)> {
+    pub(super) fn take_renewals(&self) -> Vec<(PeerId, OrphanRenewal)> {
         core::mem::take(&mut self.inner().renewals)
     }
 
@@ -134,8 +134,8 @@ impl Host for DriftingHost {
         self.inner().claimed.push((creditor, epoch));
     }
 
-    fn renew_orphans(&self, creditor: PeerId, epoch: u32) {
-        self.inner().renewals.push((creditor, epoch));
+    fn renew_orphans(&self, creditor: PeerId, request: OrphanRenewal) {
+        self.inner().renewals.push((creditor, request));
     }
 
     fn has_room(&self, _: PeerId) -> bool {

@@ -1,6 +1,6 @@
 //! Tests of the renewal of orphaned loans, and of forced releases during a change of root.
 
-use rm_core::cluster::{Frozen, Report};
+use rm_core::cluster::Report;
 use rm_core::command::Force;
 use rm_core::credit::Opaque;
 use rm_core::id::ResourceKey;
@@ -71,12 +71,8 @@ impl Scene {
 
     fn renew_in(&mut self, epoch: u32) -> bool {
         let now = self.cluster.network.now();
-        let debtor = Frozen {
-            party: CLIENT,
-            until: now.after(LEASE),
-        };
         let root = self.cluster.root_of(&self.key);
-        self.cluster.lender(root).renew_orphans(now, debtor, epoch)
+        self.cluster.lender(root).renew_orphans(now, CLIENT, epoch)
     }
 
     fn renew(&mut self) -> bool {

@@ -13,7 +13,7 @@ use rm_core::id::{Incarnation, PeerId, ResourceKey, TypeId};
 use rm_core::message::{Message, Refusal};
 use rm_core::resource::ResourceType as _;
 use rm_core::runtime::{Host, Observation, ObserveAt};
-use rm_core::session::packet::{Body, Item};
+use rm_core::session::packet::{Body, Item, OrphanRenewal};
 use rm_core::time::Time;
 use rm_core::timestamp::Clocks;
 use rm_process::Unpoisoned as _;
@@ -115,11 +115,9 @@ impl Host for NodeContext {
         }
     }
 
-    fn renew_orphans(&self, creditor: PeerId, epoch: u32) {
-        if let Some(peer) = self.peers.get(creditor)
-            && let Some(Some(request)) = peer.as_debtor(|session| session.orphan_renewal(epoch))
-        {
-            peer.send_out_of_band(request);
+    fn renew_orphans(&self, creditor: PeerId, request: OrphanRenewal) {
+        if let Some(peer) = self.peers.get(creditor) {
+            peer.send_out_of_band(Body::RenewOrphans(request));
         }
     }
 

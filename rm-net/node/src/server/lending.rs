@@ -114,7 +114,7 @@ impl Server {
     pub(super) fn renew_orphans(&self, peer: &Peer, request: OrphanRenewal) {
         let parties = self.freeze_lease(peer.id).zip(self.lender());
         let is_agreed = parties.is_some_and(|(debtor, mut lender)| {
-            lender.renew_orphans(self.context.now(), debtor, request.epoch)
+            lender.renew_orphans(self.context.now(), debtor.party, request.epoch)
         });
         if is_agreed {
             peer.send_out_of_band(Body::RenewOrphans(request));

@@ -438,8 +438,8 @@ impl Borrowing {
             let asked = renewals
                 .iter()
                 .filter(|(peer, _)| *peer == upward.rules.peer);
-            for body in asked.filter_map(|&(_, epoch)| upward.session.orphan_renewal(epoch)) {
-                line.say(header, body, out);
+            for &(_, request) in asked {
+                line.say(header, Body::RenewOrphans(request), out);
             }
             if !upward.session.is_connected() {
                 line.close(out);

@@ -218,7 +218,7 @@ impl Lending {
         if let (Body::RenewOrphans(request), Release::Current) = (&packet.body, self.release)
             && let Some(downward) = self.downward.get_mut(&peer)
             && let (Some(debtor), Some(line)) = (downward.frozen(), &mut downward.line)
-            && self.lender.renew_orphans(now, debtor, request.epoch)
+            && self.lender.renew_orphans(now, debtor.party, request.epoch)
         {
             let (view, stamp) = (self.lender.view(), packet.stamp);
             line.say(PacketHeader { view, stamp }, packet.body.clone(), out);
