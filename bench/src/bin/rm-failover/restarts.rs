@@ -12,6 +12,7 @@ use rm_bench::{client, table};
 use rm_net::Client;
 use tokio::runtime::Builder;
 use tokio::sync::oneshot::{Receiver, channel};
+use tokio::task::JoinSet;
 
 use crate::many_locks::take;
 
@@ -20,6 +21,7 @@ const HOLDERS: usize = 24;
 /// Enough for each holder to depend on every member.
 const LOCKS_PER_HOLDER: usize = 16;
 const CACHING_CLIENTS: usize = 10;
+const CACHE_NICENESS: i32 = 10;
 const CACHE_TIME: Duration = Duration::from_secs(86_400);
 const PROBE_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -28,10 +30,10 @@ pub(crate) async fn run(rmd: &Path, cached: usize, rounds: usize) -> Result<(), 
     let mut servers = Servers::start_from(rmd, LEASE)?;
     let prober = servers.client("prober").await?;
 
-    let start = |number| start_cache(servers.address().into(), number, cached / CACHING_CLIENTS);
     let mut caches = Vec::new();
-    for started in Vec::from_iter((0..CACHING_CLIENTS).map(start)) {
-        caches.push(started.await.map_err(|error| error.to_string())??);
+    for _ in 0..CACHING_CLIENTS {
+        let started = start_cache(servers.address().into()).await;
+        caches.push(started.map_err(|error| error.to_string())??);
     }
 
     let mut holders = Vec::new();
@@ -43,6 +45,8 @@ pub(crate) async fn run(rmd: &Path, cached: usize, rounds: usize) -> Result<(), 
 
     table::print_header("| member | restart | longest wait | holders with a loss | still cached |");
     for step in 0..rounds * NAMES.len() {
+        fill(&caches, cached).await?;
+
         let (index, started) = (step % NAMES.len(), Instant::now());
         let is_done = AtomicBool::new(false);
         let restarted = async {
@@ -63,24 +67,35 @@ pub(crate) async fn run(rmd: &Path, cached: usize, rounds: usize) -> Result<(), 
     Ok(())
 }
 
-/// Starts a client that caches `locks`. It stands for a host, so it has a thread of its own.
-fn start_cache(address: String, number: usize, locks: usize) -> Receiver<Result<Client, String>> {
-    let fill = async move {
+/// Makes the clients cache this number of `locks` in total, even if they have lost some.
+async fn fill(caches: &[Client], locks: usize) -> Result<(), String> {
+    let mut tasks = JoinSet::new();
+    for (number, cache) in caches.iter().cloned().enumerate() {
+        let (kind, share) = (&*servers::name("idle", number).leak(), locks / caches.len());
+        if cache.totals().resources < share as u64 {
+            tasks.spawn(async move { take(&cache, kind, share).await.map(drop) });
+        }
+    }
+    tasks.join_all().await.into_iter().collect()
+}
+
+/// Starts a client that stands for another host. Its thread leaves the CPUs to the members.
+fn start_cache(address: String) -> Receiver<Result<Client, String>> {
+    let connect = async move {
+        rustix::process::nice(CACHE_NICENESS).map_err(|error| error.to_string())?;
         let builder = || {
             client::builder(&address)
                 .without_thread()
                 .cache_for(CACHE_TIME)
         };
-        let cache = servers::connect_to_all(builder, NAMES.len()).await?;
-        take(&cache, servers::name("idle", number).leak(), locks).await?;
-        Ok(cache)
+        servers::connect_to_all(builder, NAMES.len()).await
     };
 
     let (sender, receiver) = channel();
     std::thread::spawn(move || {
         let runtime = Builder::new_current_thread().enable_all().build();
         runtime.expect("a runtime").block_on(async {
-            let _ = sender.send(fill.await);
+            let _ = sender.send(connect.await);
             std::future::pending::<()>().await;
         });
     });
