@@ -10,8 +10,6 @@ use std::time::{Duration, Instant};
 use rm_bench::servers::{self, NAMES, Servers};
 use rm_bench::{client, table};
 use rm_net::Client;
-use tokio::runtime::Builder;
-use tokio::sync::oneshot::{Receiver, channel};
 use tokio::task::JoinSet;
 
 use crate::many_locks::take;
@@ -21,29 +19,31 @@ const HOLDERS: usize = 24;
 /// Enough for each holder to depend on every member.
 const LOCKS_PER_HOLDER: usize = 16;
 const CACHING_CLIENTS: usize = 10;
-const CACHE_NICENESS: i32 = 10;
 const CACHE_TIME: Duration = Duration::from_secs(86_400);
 const PROBE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Prints one row for each restart.
 pub(crate) async fn run(rmd: &Path, cached: usize, rounds: usize) -> Result<(), String> {
     let mut servers = Servers::start_from(rmd, LEASE)?;
-    let prober = servers.client("prober").await?;
+
+    // The caching clients stand for other hosts, so only they use the background thread.
+    let independent = || client::builder(servers.address()).without_thread();
+    let prober = servers::connect_to_all(independent, NAMES.len()).await?;
 
     let mut caches = Vec::new();
     for _ in 0..CACHING_CLIENTS {
-        let started = start_cache(servers.address().into()).await;
-        caches.push(started.map_err(|error| error.to_string())??);
+        let builder = || client::builder(servers.address()).cache_for(CACHE_TIME);
+        caches.push(servers::connect_to_all(builder, NAMES.len()).await?);
     }
 
     let mut holders = Vec::new();
     for number in 0..HOLDERS {
         let name = servers::name("holder", number).leak();
-        let holder = servers.client(name).await?;
+        let holder = servers::connect_to_all(independent, NAMES.len()).await?;
         holders.push((take(&holder, name, LOCKS_PER_HOLDER).await?, holder));
     }
 
-    table::print_header("| member | restart | longest wait | holders with a loss | still cached |");
+    table::print_header("| member | restart | longest wait | holders with a loss |");
     for step in 0..rounds * NAMES.len() {
         fill(&caches, cached).await?;
 
@@ -60,9 +60,8 @@ pub(crate) async fn run(rmd: &Path, cached: usize, rounds: usize) -> Result<(), 
         let losers = guards
             .filter(|guards| guards.iter().any(|guard| !guard.is_valid()))
             .count();
-        let kept: u64 = caches.iter().map(|cache| cache.totals().resources).sum();
         let (member, took) = (NAMES[index], started.elapsed());
-        println!("| {member} | {took:.1?} | {longest:.1?} | {losers} | {kept} |");
+        println!("| {member} | {took:.1?} | {longest:.1?} | {losers} |");
     }
     Ok(())
 }
@@ -72,34 +71,9 @@ async fn fill(caches: &[Client], locks: usize) -> Result<(), String> {
     let mut tasks = JoinSet::new();
     for (number, cache) in caches.iter().cloned().enumerate() {
         let (kind, share) = (&*servers::name("idle", number).leak(), locks / caches.len());
-        if cache.totals().resources < share as u64 {
-            tasks.spawn(async move { take(&cache, kind, share).await.map(drop) });
-        }
+        tasks.spawn(async move { take(&cache, kind, share).await.map(drop) });
     }
     tasks.join_all().await.into_iter().collect()
-}
-
-/// Starts a client that stands for another host. Its thread leaves the CPUs to the members.
-fn start_cache(address: String) -> Receiver<Result<Client, String>> {
-    let connect = async move {
-        rustix::process::nice(CACHE_NICENESS).map_err(|error| error.to_string())?;
-        let builder = || {
-            client::builder(&address)
-                .without_thread()
-                .cache_for(CACHE_TIME)
-        };
-        servers::connect_to_all(builder, NAMES.len()).await
-    };
-
-    let (sender, receiver) = channel();
-    std::thread::spawn(move || {
-        let runtime = Builder::new_current_thread().enable_all().build();
-        runtime.expect("a runtime").block_on(async {
-            let _ = sender.send(connect.await);
-            std::future::pending::<()>().await;
-        });
-    });
-    receiver
 }
 
 /// Restarts one member, and waits until each member has granted a lock in the resulting view.
