@@ -41,6 +41,8 @@
 //!
 //! The default features include the daemon and its dependencies. A program that only takes locks
 //! should set `default-features = false` and add the features that it needs, such as `tls`.
+//! On Windows it must do so, because `cli`, `etcd`, `http`, `objects`, `programs`, `testing` and
+//! `top` need Unix.
 //!
 //! | Feature | Default | Adds |
 //! |---|---|---|
@@ -82,10 +84,10 @@
 //! # }).unwrap();
 //! ```
 
-#[cfg(all(feature = "cli", unix))]
+#[cfg(feature = "cli")]
 #[doc(hidden)]
 pub use rm_cli as cli;
-#[cfg(all(feature = "cli", unix))]
+#[cfg(feature = "cli")]
 #[doc(inline)]
 pub use rm_cli::Daemon;
 pub use rm_core as framework;
@@ -109,7 +111,7 @@ pub use rm_node::objects;
 #[cfg(feature = "metrics")]
 #[doc(inline)]
 pub use rm_node::telemetry;
-#[cfg(all(feature = "testing", unix))]
+#[cfg(feature = "testing")]
 #[doc(hidden)]
 pub use rm_node::testing;
 #[cfg(feature = "tower")]

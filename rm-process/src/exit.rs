@@ -1,7 +1,8 @@
 //! Handlers for the normal exit of a process.
 
 /// Makes the C library call `handler` when `main` returns or the process calls `exit`. A signal,
-/// `abort` and `_exit` bypass the handler. A forked child inherits it.
+/// `abort` and `_exit` bypass the handler. A forked child inherits it. On Windows,
+/// `std::process::exit` bypasses it too.
 ///
 /// Other threads still run during the call, and the calling thread's thread-locals are destroyed.
 #[expect(unsafe_code, reason = "the standard library has no exit handlers")]

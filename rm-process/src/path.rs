@@ -1,7 +1,7 @@
 //! Paths that keep their meaning when the working directory changes.
 
 use std::fmt;
-use std::os::fd::OwnedFd;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -35,7 +35,7 @@ struct PathForms {
     /// The resolved path, or `None` if `given` does not depend on the working directory.
     resolved: Option<PathBuf>,
     /// The descriptor that `resolved` refers to, if any.
-    _directory: Option<OwnedFd>,
+    _directory: Option<File>,
 }
 
 impl FixedPath {
@@ -75,7 +75,7 @@ impl FixedPath {
     }
 }
 
-fn resolve(relative: &Path, bytes_max: usize) -> (PathBuf, Option<OwnedFd>) {
+fn resolve(relative: &Path, bytes_max: usize) -> (PathBuf, Option<File>) {
     let directory = std::env::current_dir().ok();
     let is_reachable = directory.as_deref().is_some_and(Path::is_dir);
     let absolute = directory.map_or_else(PathBuf::new, |directory| directory.join(relative));
@@ -90,18 +90,18 @@ fn resolve(relative: &Path, bytes_max: usize) -> (PathBuf, Option<OwnedFd>) {
 
 /// Opens the working directory. Returns its short path under `/proc/self/fd`, and the descriptor.
 #[cfg(any(target_os = "android", target_os = "linux"))]
-fn open_working_directory() -> Option<(PathBuf, OwnedFd)> {
+fn open_working_directory() -> Option<(PathBuf, File)> {
     use std::os::fd::AsRawFd as _;
 
     use rustix::fs::{Mode, OFlags};
 
     let descriptor = rustix::fs::open(".", OFlags::PATH | OFlags::CLOEXEC, Mode::empty()).ok()?;
     let link = PathBuf::from(format!("/proc/self/fd/{}", descriptor.as_raw_fd()));
-    link.is_dir().then_some((link, descriptor))
+    link.is_dir().then_some((link, descriptor.into()))
 }
 
 #[cfg(not(any(target_os = "android", target_os = "linux")))]
-const fn open_working_directory() -> Option<(PathBuf, OwnedFd)> {
+const fn open_working_directory() -> Option<(PathBuf, File)> {
     None
 }
 

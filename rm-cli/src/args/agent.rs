@@ -5,13 +5,11 @@
 //! stays cached at the agent, under the agent's lease. The next process can then acquire the lock
 //! without network traffic.
 
-use std::fs::DirBuilder;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 use std::sync::LazyLock;
 
-use rm_node::internal::default_agent_socket;
 pub(crate) use rm_node::internal::find_agent as found;
+use rm_node::internal::{create_agent_dir, default_agent_socket};
 
 use crate::io::exit::{Exit, Failure};
 
@@ -57,8 +55,7 @@ pub(crate) fn make_dir(listen: &[String]) -> Result<(), Failure> {
 pub(crate) fn make_own_dir() -> Result<(), Failure> {
     let dir = own_dir();
     // The directory can be world-readable, because the socket's own mode controls access.
-    let made = DirBuilder::new().recursive(true).mode(0o755).create(&dir);
-    made.map_err(|error| {
+    create_agent_dir(&dir).map_err(|error| {
         let what = format!("cannot create the directory {}", dir.display());
         Failure::system(&what, &error)
             .hint("choose another socket path with --listen unix:PATH or RM_LISTEN")

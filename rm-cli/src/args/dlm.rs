@@ -36,9 +36,17 @@ impl FromStr for LossPolicy {
     }
 }
 
+/// File name of the `libdlm` socket.
+const SOCKET: &str = "dlm.sock";
+
 /// Returns the default path of the `libdlm` socket, which is in the agent's socket directory.
 pub(crate) fn default_dlm_socket() -> PathBuf {
-    agent::own_dir().join("dlm.sock")
+    agent::own_dir().join(SOCKET)
+}
+
+/// Returns the path at which `rmctl` expects the `libdlm` socket.
+pub(crate) fn find_dlm_socket() -> PathBuf {
+    rm_node::internal::find_agent_socket(SOCKET)
 }
 
 /// The flags that configure an agent to serve `libdlm` programs.

@@ -14,7 +14,9 @@ use rm_core::id::ResourceKey;
 
 pub(crate) use self::counter::CounterArgs;
 #[cfg(target_os = "linux")]
-pub(crate) use self::dlm::{DlmArgs, DlmCommand, LossPolicy, ServingArgs, default_dlm_socket};
+pub(crate) use self::dlm::{
+    DlmArgs, DlmCommand, LossPolicy, ServingArgs, default_dlm_socket, find_dlm_socket,
+};
 pub(crate) use self::inspect::{
     CompletionsArgs, ManArgs, SchemaArgs, SchemaFormat, Sort, TopArgs, TreeArgs, TypesArgs, Until,
     WaitArgs, WatchArgs, WhyArgs,

@@ -15,7 +15,7 @@ use rm_dlm::packet::{
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::args::{DlmArgs, DlmCommand, default_dlm_socket};
+use crate::args::{DlmArgs, DlmCommand, find_dlm_socket};
 use crate::host::dlm_files::Files;
 use crate::host::dlm_socket::DlmCaller;
 use crate::io::exit::{Exit, Failure};
@@ -44,7 +44,7 @@ pub(crate) struct SpaceLine {
 }
 
 pub(crate) fn run(args: DlmArgs, output: Output) -> Result<Exit, Failure> {
-    let socket = args.socket.unwrap_or_else(default_dlm_socket);
+    let socket = args.socket.unwrap_or_else(find_dlm_socket);
     match args.command {
         DlmCommand::Ls => list(&socket, output),
         DlmCommand::Join { name } => join(&socket, &name),

@@ -41,6 +41,7 @@ mod confirm;
 #[cfg(target_os = "linux")]
 mod dlm;
 pub(super) mod event;
+mod file_limit;
 #[cfg(feature = "http")]
 mod http;
 mod liveness;
@@ -104,6 +105,7 @@ pub(crate) async fn run(
         return change_lease::run(settings, output).await;
     }
 
+    file_limit::raise();
     let mut server = RunningServer::start(invocation, types, output).await?;
     let request = server.wait_for_stop().await;
     server.shut_down(request).await?;

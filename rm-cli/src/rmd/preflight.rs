@@ -12,7 +12,7 @@ use std::path::Path;
 
 use rm_node::Address;
 use rm_node::error::StartError;
-use rm_node::internal::{check_data_dir, check_directory};
+use rm_node::internal::{check_agent_dir, check_data_dir, check_directory};
 use rustix::fs::{Access, access};
 use tokio::net::TcpSocket;
 
@@ -118,6 +118,9 @@ fn check_socket_path(path: &Path, creates_dir: bool) -> io::Result<()> {
     let dir = parent(path);
     if creates_dir && !dir.exists() {
         return check_creatable_dir(dir);
+    }
+    if creates_dir {
+        check_agent_dir(dir)?;
     }
     check_writable_dir(dir)?;
     check_directory(path)?;

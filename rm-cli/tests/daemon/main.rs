@@ -20,3 +20,5 @@ mod rules;
 mod service;
 #[cfg(feature = "tls")]
 mod tls;
+#[cfg(target_os = "linux")]
+mod without_systemd;

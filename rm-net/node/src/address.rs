@@ -112,6 +112,15 @@ pub enum AddressError {
         /// The rejected text.
         text: String,
     },
+    /// Unix sockets are not supported on Windows.
+    #[error(
+        "'{text}' is a Unix socket, which is not available on Windows: use a host and port, such \
+         as 127.0.0.1:7600"
+    )]
+    NoUnixSockets {
+        /// The rejected text.
+        text: String,
+    },
 }
 
 impl FromStr for Address {
@@ -136,6 +145,7 @@ fn unix(text: &str, name: &str) -> Result<Address, AddressError> {
         return Err(unknown(text));
     }
     match path {
+        _ if cfg!(windows) => Err(AddressError::NoUnixSockets { text: text.into() }),
         None => Ok(Address::Unix(name.into())),
         Some(name) if cfg!(any(target_os = "linux", target_os = "android")) => {
             Ok(Address::Abstract(name.into()))

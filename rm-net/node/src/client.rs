@@ -74,7 +74,8 @@ pub const DEFAULT_ENDPOINT: &str = "127.0.0.1:7600";
 /// returns its idle credit, which delays the exit by at most 2 s. A lock whose guard is still alive
 /// is treated as after a crash. The exiting thread's requests fail immediately with
 /// [`ShuttingDown`](rm_rwlock::AcquireError::ShuttingDown). Other threads' requests stay pending,
-/// and fail only if the process still runs 2 s later.
+/// and fail only if the process still runs 2 s later. On Windows, `std::process::exit` skips
+/// all of this, so cached locks stay blocked until their lease expires.
 ///
 /// The library installs no signal handler. Calling `exit` in a signal handler is unsupported: POSIX
 /// forbids the call, and the process can hang while it keeps its locks.

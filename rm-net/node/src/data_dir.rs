@@ -60,6 +60,7 @@ pub(crate) use self::membership::{OriginValue, recorded_cluster};
 pub(crate) use self::monitor::DataDirMonitor;
 use crate::error::StartError;
 use crate::sys::durable::{found, publish, stage_private};
+use crate::sys::os;
 use crate::sys::process_identity::fresh_ticket;
 
 const LOG_TARGET: &str = "rm_net::store";
@@ -339,8 +340,8 @@ impl Store {
 /// Fails as a start would if the lock file is not writable, or a state file is unreadable or
 /// damaged. For a cluster member, also fails if a standalone server may have left loans.
 pub fn check_contents(dir: &Path, is_member: bool) -> Result<(), StartError> {
-    let writable = rustix::fs::access(dir.join(LockedDir::LOCK), rustix::fs::Access::WRITE_OK);
-    found(writable.map_err(io::Error::from)).map_err(|source| StartError::DataDir {
+    let writable = os::file::check_writable(&dir.join(LockedDir::LOCK));
+    found(writable).map_err(|source| StartError::DataDir {
         path: dir.into(),
         source,
     })?;

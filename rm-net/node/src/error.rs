@@ -73,7 +73,7 @@ pub enum StartError {
     )]
     NoDataDir,
     /// The data directory cannot be used.
-    #[error("cannot use the data directory {path}: {source}; {}choose a different directory with --data-dir", remedy(source), path = path.display())]
+    #[error("cannot use the data directory {path}: {source}; {}", remedy(source), path = path.display())]
     DataDir {
         /// The path of the directory.
         path: PathBuf,
@@ -138,13 +138,13 @@ pub enum StartError {
     System(#[from] io::Error),
 }
 
-/// Returns the first part of the advice in the error message for an unusable data directory. If the
-/// error is about the directory's contents, it already includes a remedy, so this returns only the
-/// word "otherwise".
+/// Returns the advice in the error message for an unusable data directory.
 fn remedy(source: &io::Error) -> &'static str {
     match source.kind() {
-        io::ErrorKind::InvalidData => "otherwise ",
-        _ => "make it writable for this user, or ",
+        _ if cfg!(windows) => "run the server on Linux, or use `Client::in_process()` in tests",
+        // An error about the directory's contents already includes a remedy.
+        io::ErrorKind::InvalidData => "otherwise choose a different directory with --data-dir",
+        _ => "make it writable for this user, or choose a different directory with --data-dir",
     }
 }
 

@@ -11,7 +11,7 @@
 //! |---|---|
 //! | `address` | Server addresses: host and port, or a Unix socket |
 //! | `error` | Public error types |
-//! | `sys` | Clocks, threads, timers and durable files |
+//! | `sys` | System calls for Unix and Windows: clocks, threads, sockets and files |
 //! | `transport`, `data_dir`, `telemetry` | TCP, TLS and Unix sockets; the data directory; metrics |
 //! | `peer` | One session and its successive connections |
 //! | `context` | The state that all sessions of a node share |
@@ -41,7 +41,7 @@ pub mod objects;
 pub mod operator;
 #[cfg(feature = "metrics")]
 pub mod telemetry;
-#[cfg(all(feature = "testing", unix))]
+#[cfg(feature = "testing")]
 #[doc(hidden)]
 pub mod testing;
 #[cfg(feature = "tower")]

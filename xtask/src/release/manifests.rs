@@ -78,7 +78,7 @@ impl PublicNames {
             (chart, format!(" image: {image}\n")),
             (container, format!("image.source=\"{repository}\"")),
             (container, format!("image.version=\"{version}\"")),
-            (container, format!("FROM rust:{}-", super::OLDEST_RUST)),
+            (container, format!("/library/rust:{}-", super::OLDEST_RUST)),
             ("CHANGELOG.md", format!("\n## {version}\n")),
         ]
     }

@@ -54,8 +54,6 @@ impl DlmServer {
         args: &ServingArgs,
         output: Output,
     ) -> io::Result<Self> {
-        // Each handle takes four descriptors, which soon exhausts the usual soft limit of 1,024.
-        crate::host::raise_file_limit();
         let listener = DlmListener::bind(&args.dlm_socket, args.dlm_socket_mode).await?;
         let files = Files::create(&args.dlm_socket, &args.dlm_cluster)?;
         abandon::on_panic(args.dlm_on_lost.clone(), output);

@@ -4,7 +4,6 @@ mod environment;
 mod startup;
 
 use std::fmt;
-use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -21,12 +20,13 @@ use super::Client;
 use crate::address::mask_password;
 use crate::context::types::TypeList;
 use crate::error::ConnectError;
+use crate::sys::OwnedFd;
 use crate::sys::executor::Threads;
+use crate::sys::exit_proof::ExitProof;
 #[cfg(feature = "tls")]
 use crate::transport::TlsConfig;
 use crate::transport::Transport;
-use crate::transport::agent::discover_endpoints;
-use crate::transport::exit_proof::ExitProof;
+use crate::transport::discovery::discover_endpoints;
 
 /// Default timeout for connecting.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -270,6 +270,8 @@ impl ClientBuilder {
     ///
     /// If the file is locked, [`connect`](Self::connect) waits for up to the connection timeout. A
     /// forked child of a crashed process keeps the lock until the child exits or calls `exec`.
+    ///
+    /// On Windows, a client with a state file fails to connect.
     #[must_use]
     pub fn state_file(mut self, path: impl Into<PathBuf>) -> Self {
         self.state_file = Some(path.into());
@@ -351,6 +353,8 @@ impl ClientBuilder {
     /// report whether a runtime has an I/O driver.
     /// With `true`, every runtime that makes requests must have one, as those of `#[tokio::main]`
     /// do. Otherwise the task panics, and the background thread continues to read.
+    ///
+    /// This setting has no effect on Windows.
     #[must_use]
     pub const fn read_on_runtime(mut self, is_enabled: bool) -> Self {
         self.reads_on_runtime = is_enabled;

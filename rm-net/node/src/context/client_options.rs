@@ -9,7 +9,7 @@ use super::NodeContext;
 use super::peer_table::PeerTable;
 use super::promises::Proxy;
 use crate::data_dir::state_file::ClientStateFile;
-use crate::transport::exit_proof::OfferedProof;
+use crate::sys::exit_proof::OfferedProof;
 
 /// The options that apply to all sessions of a client.
 #[derive(Debug)]

@@ -21,7 +21,6 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -30,6 +29,7 @@ use rm_core::id::{ResourceKey, TypeId};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::sys::durable::{create_private, publish, staged};
+use crate::sys::os::file::inode;
 
 /// The resource type of counters, whose crate is optional.
 pub(crate) const COUNTER_TYPE: TypeId = TypeId(8);
@@ -179,7 +179,7 @@ fn header(file: &fs::Metadata) -> String {
     let created = file.created().unwrap_or(SystemTime::UNIX_EPOCH);
     let created = created.duration_since(SystemTime::UNIX_EPOCH);
     let created = created.unwrap_or_default().as_nanos();
-    format!("counters 1 {} {created}\n", file.ino())
+    format!("counters 1 {} {created}\n", inode(file).number)
 }
 
 fn line(change: &NameChange) -> String {

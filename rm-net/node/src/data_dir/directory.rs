@@ -1,6 +1,5 @@
 //! Locks a data directory, and detects whether the directory is a copy of another one.
 
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -11,14 +10,13 @@ use crate::error::StartError;
 use crate::sys::durable::{
     ExclusiveFlock, create_private_dir, found, make_private, publish, stage_private, sync_dir,
 };
+use crate::sys::os;
+use crate::sys::os::file::inode;
 
 const LOG_TARGET: &str = "rm_net::store::directory";
 
 /// The file with the name of the server that last used the directory.
 const NAME: &str = "name";
-
-/// The file in which Linux provides a random ID for the current boot.
-const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
 /// The identity of a directory's lock file.
 ///
@@ -36,9 +34,9 @@ pub(super) struct LockIdentity {
 impl LockIdentity {
     pub(super) fn of(file: &fs::Metadata) -> Self {
         Self {
-            boot_id: boot_id(),
-            device: file.dev(),
-            inode: file.ino(),
+            boot_id: os::process::boot_id(),
+            device: inode(file).device,
+            inode: inode(file).number,
         }
     }
 
@@ -79,6 +77,7 @@ impl LockedDir {
             path: path.given().into(),
             source,
         };
+        os::file::require_inodes().map_err(unusable)?;
         if !dir.join(Self::LOCK).exists() {
             create(dir).map_err(unusable)?;
         }
@@ -116,9 +115,9 @@ impl LockedDir {
             return Err(io::Error::other(text));
         }
         let (locked, named) = (self.handle.metadata()?, found(fs::metadata(self.path()))?);
-        let is_same = named.is_some_and(|it| (it.dev(), it.ino()) == (locked.dev(), locked.ino()));
+        let is_same = named.is_some_and(|it| inode(&it).id() == inode(&locked).id());
         // A deleted directory cannot become out of date.
-        if is_same || locked.nlink() == 0 {
+        if is_same || inode(&locked).links == 0 {
             return Ok(());
         }
         let text = "the data directory was renamed or replaced while the server was \
@@ -170,11 +169,6 @@ fn create(dir: &Path) -> io::Result<()> {
         }
     }
     Ok(())
-}
-
-fn boot_id() -> Option<String> {
-    let id = fs::read_to_string(BOOT_ID).ok()?;
-    Some(id.trim().to_owned()).filter(|id| !id.is_empty() && !id.contains(char::is_whitespace))
 }
 
 #[cfg(test)]

@@ -13,7 +13,6 @@
 //! The file consists of one line of JSON, a sequence of length-delimited `Book` messages (see
 //! `rm.proto`), and a little-endian XXH3 checksum of the preceding bytes.
 
-use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 use std::{fs, io};
@@ -28,6 +27,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::directory::LockedDir;
 use super::{FORMAT, millis};
 use crate::sys::durable::{create_private, found, publish, stage_private, sync_dir};
+use crate::sys::os::file::inode;
 
 const LOG_TARGET: &str = "rm_net::store::ledgers";
 
@@ -69,10 +69,10 @@ impl SealIdentity {
         let created = file.created().ok();
         let created = created.and_then(|at| at.duration_since(SystemTime::UNIX_EPOCH).ok());
         // Use the change time only as a fallback, because `chown` and `chmod` also update it.
-        let changed = i128::from(file.ctime()) * 1_000_000_000 + i128::from(file.ctime_nsec());
+        let changed = inode(&file).changed_nanos;
         let created = created.and_then(|at| i128::try_from(at.as_nanos()).ok());
         Ok(Self {
-            inode: file.ino(),
+            inode: inode(&file).number,
             created_nanos: created.unwrap_or(changed),
         })
     }

@@ -10,9 +10,9 @@ use std::{fs, io};
 
 use rm_core::inspect::DataDirView;
 use rm_process::Unpoisoned as _;
-use rustix::fs::{StatVfsMountFlags, statvfs};
 
 use crate::sys::durable::{stage_private, staged};
+use crate::sys::os;
 
 /// Minimum time between two test writes.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
@@ -48,17 +48,8 @@ impl DataDirMonitor {
 
     /// Returns the free space and, if the directory cannot be written, the reason. Blocks.
     pub(crate) fn check(&self) -> DataDirView {
-        let (free_bytes, error) = match statvfs(&self.dir) {
-            Ok(volume) if volume.f_flag.contains(StatVfsMountFlags::RDONLY) => {
-                (0, Some("the file system is mounted read-only".into()))
-            }
-            Ok(volume) if volume.f_bavail == 0 || volume.f_favail == 0 && volume.f_files > 0 => {
-                (0, Some("the disk is full".into()))
-            }
-            Ok(volume) => {
-                let free_bytes = volume.f_bavail.saturating_mul(volume.f_frsize);
-                (free_bytes, self.write_error())
-            }
+        let (free_bytes, error) = match os::file::free_bytes(&self.dir) {
+            Ok(free_bytes) => (free_bytes, self.write_error()),
             Err(error) => (0, Some(error.to_string())),
         };
         DataDirView {

@@ -11,9 +11,8 @@
 //! The file also records the boot ID and the time namespace, because it contains clock readings.
 //! It consists of one Protocol Buffers message and a little-endian XXH3 checksum.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -27,12 +26,13 @@ use rm_core::session::packet::{Body, Item, Packet};
 use rm_core::session::{SavedSequences, SavedSession, Ticket};
 use rm_core::time::Time;
 use rm_core::view::View;
-use rustix::fs::OFlags;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::FORMAT;
 use super::directory::LockIdentity;
-use crate::sys::durable::{PRIVATE_MODE, found};
+use crate::sys::durable::found;
+use crate::sys::os;
+use crate::sys::os::file::{inode, private_options};
 
 /// Everything that a relay passes to its successor.
 #[derive(Debug)]
@@ -143,8 +143,8 @@ struct StoredPeer {
 impl Handover {
     /// Writes the file that belongs to `socket`.
     pub(crate) fn write(self, socket: &Path) -> io::Result<()> {
-        let mut options = OpenOptions::new();
-        options.write(true).create_new(true).mode(PRIVATE_MODE);
+        let mut options = private_options();
+        options.write(true).create_new(true);
         let mut file = options.open(path_for(socket))?;
         let stored = StoredHandover {
             seal: seal(&file, socket)?,
@@ -179,15 +179,12 @@ impl Handover {
     /// Removes the file that belongs to `socket` and returns its content, if it exists.
     pub(crate) fn take(socket: &Path) -> io::Result<Option<Self>> {
         let path = path_for(socket);
-        let mut options = OpenOptions::new();
-        options.read(true).write(true);
-        options.custom_flags(OFlags::NOFOLLOW.bits().cast_signed());
-        let Some(mut file) = found(options.open(&path))? else {
+        let Some(mut file) = found(os::file::open_without_following(&path))? else {
             return Ok(None);
         };
         let (metadata, seal) = (file.metadata()?, seal(&file, socket)?);
-        let is_own = metadata.uid() == rustix::process::geteuid().as_raw();
-        if !metadata.is_file() || !is_own || metadata.nlink() > 1 {
+        let is_own = os::file::is_own(&metadata);
+        if !metadata.is_file() || !is_own || inode(&metadata).links > 1 {
             let text = "the file belongs to another user, has a hard link or is a special file";
             return Err(io::Error::other(text));
         }
@@ -254,7 +251,7 @@ fn seal(file: &File, socket: &Path) -> io::Result<String> {
     }
     let created = metadata.created().ok();
     let created = created.and_then(|at| at.duration_since(SystemTime::UNIX_EPOCH).ok());
-    let clock_offsets = fs::read_to_string("/proc/self/timens_offsets").ok();
+    let clock_offsets = os::process::clock_offsets();
     Ok(serde_json::to_string(&(
         identity,
         created,

@@ -7,9 +7,8 @@
 //! The file consists of one fixed line and one line of JSON. It is rewritten in place, because the
 //! proof depends on its inode. It needs no sync, because the proof does not survive a reboot.
 
-use std::fs::{File, OpenOptions, Permissions};
+use std::fs::File;
 use std::io::{self, Read as _};
-use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::Path;
 
 use rm_core::id::NodeId;
@@ -18,7 +17,8 @@ use rm_core::session::{TICKET_BYTES, Ticket};
 use serde::{Deserialize, Serialize};
 
 use super::directory::LockIdentity;
-use crate::sys::durable::{ExclusiveFlock, PRIVATE_MODE};
+use crate::sys::durable::ExclusiveFlock;
+use crate::sys::os;
 
 const LOG_TARGET: &str = "rm_net::state_file";
 
@@ -59,9 +59,10 @@ impl ClientStateFile {
     /// Locks the file and records `own` in it, if given. Returns `None` if another client has the
     /// lock.
     pub(crate) fn try_take(path: &Path, own: Option<Predecessor>) -> io::Result<Option<Self>> {
-        let mut options = OpenOptions::new();
+        os::file::require_inodes()?;
+        let mut options = os::file::private_options();
         options.read(true).write(true).create(true).truncate(false);
-        let Some(lock) = ExclusiveFlock::try_lock(options.mode(PRIVATE_MODE).open(path)?)? else {
+        let Some(lock) = ExclusiveFlock::try_lock(options.open(path)?)? else {
             return Ok(None);
         };
         let (file, identity) = (lock.file(), LockIdentity::of(&lock.metadata()?));
@@ -69,7 +70,7 @@ impl ClientStateFile {
         let recorded = recorded.filter(|recorded| recorded.listed == ListedClients::Reclaimable);
         let mut clients = recorded.map_or_else(Vec::new, |recorded| recorded.clients);
         clients.truncate(PREDECESSORS_MAX);
-        if !is_local(file) {
+        if !os::file::is_local(file) {
             tracing::warn!(target: LOG_TARGET, path = %path.display(), "the state file has no effect, because it is not on a known local file system: move it, for example to /run");
             clients.clear();
         }
@@ -87,9 +88,7 @@ impl ClientStateFile {
             listed: ListedClients::Reclaimable,
         };
         let bytes = [HEADER, &serde_json::to_vec(&recorded)?, b"\n"].concat();
-        file.set_permissions(Permissions::from_mode(PRIVATE_MODE))?;
-        file.write_all_at(&bytes, 0)?;
-        file.set_len(bytes.len() as u64)?;
+        os::file::overwrite_private(file, &bytes)?;
         Ok(Some(Self { lock, predecessors }))
     }
 
@@ -117,29 +116,6 @@ fn read(file: &File) -> io::Result<Option<RecordedClients>> {
         None if is_unwritten || HEADER.starts_with(&bytes) => Ok(None),
         None => Err(foreign()),
     }
-}
-
-/// Returns `true` if only this kernel manages the file's locks. A network file system may drop the
-/// lock of a process that is still running.
-#[cfg(target_os = "linux")]
-fn is_local(file: &File) -> bool {
-    const LOCAL: [u32; 9] = [
-        0xCA45_1A4E, // bcachefs
-        0x9123_683E, // btrfs
-        0x0000_EF53, // ext2, ext3, ext4
-        0xF2F5_2010, // f2fs
-        0x794C_7630, // overlayfs
-        0x8584_58F6, // ramfs
-        0x0102_1994, // tmpfs
-        0x5846_5342, // xfs
-        0x2FC1_2FC1, // zfs
-    ];
-    rustix::fs::fstatfs(file).is_ok_and(|system| LOCAL.contains(&(system.f_type as u32)))
-}
-
-#[cfg(not(target_os = "linux"))]
-fn is_local(_: &File) -> bool {
-    false
 }
 
 #[cfg(all(test, target_os = "linux"))]

@@ -4,7 +4,6 @@
 //! these types.
 
 use std::io;
-use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -15,6 +14,7 @@ use rm_core::view::RootId;
 use rm_core::wait_histogram::Waits;
 
 use crate::context::types::TypeList;
+use crate::sys::OwnedFd;
 use crate::{
     Client, ClientBuilder, ConnectError, InspectError, Node, NodeBuilder, Operator, StartError,
     Transport,

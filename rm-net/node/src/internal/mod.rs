@@ -48,10 +48,16 @@ pub use crate::sys::executor::available;
 pub use crate::sys::heap::fix_heap_thresholds;
 pub use crate::sys::process_identity::host_name;
 pub use crate::sys::task;
-pub use crate::transport::agent::{default_agent_socket, discover_endpoints, find_agent};
-pub use crate::transport::exit_proof::ExitWatch;
+#[cfg(unix)]
+pub use crate::sys::unix::{
+    agent::{
+        check_agent_dir, create_agent_dir, default_agent_socket, find_agent, find_agent_socket,
+    },
+    exit_proof::ExitWatch,
+    unix_socket::{SocketFile, check_directory, place},
+};
+pub use crate::transport::discovery::discover_endpoints;
 pub use crate::transport::stagger::first_success;
-pub use crate::transport::unix::{SocketFile, check_directory, place};
 
 /// Returns the counters in a newly started server's status report. Tests check that each counter
 /// has a metric.

@@ -4,7 +4,6 @@
 //! earlier connection sees the mismatch and sends nothing, so no packet is dequeued for an
 //! abandoned stream.
 
-use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -20,6 +19,7 @@ use tokio_util::codec::Encoder as _;
 use crate::peer::connection_limiter::ConnectionPermit;
 use crate::peer::inbox::Inbox;
 use crate::peer::self_connections::{MadeConnection, SelfConnections};
+use crate::sys::{AsFd, BorrowedFd};
 use crate::transport::Stream;
 
 /// How long to keep a rejected connection open so that the peer can read the reason.

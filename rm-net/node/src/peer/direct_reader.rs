@@ -44,7 +44,7 @@ use super::reading::Reading;
 use super::{Handler, Peer, ProtocolResult};
 use crate::sys::clock::read_lease_clock;
 use crate::sys::executor::AbortOnDrop;
-use crate::transport::socket::Registration;
+use crate::sys::os::socket::{Registration, poll_input};
 
 pub(crate) mod blocking;
 mod mode;
@@ -268,10 +268,9 @@ impl Peer {
 
         // A closed socket and an idle client are left to the session's task.
         let mut should_read = due.read;
-        while let Poll::Ready(event) = registration.poll_read_ready(cx) {
-            match event {
-                Ok(mut event) if !event.ready().is_read_closed() && !is_idle => event.clear_ready(),
-                _ => return Poll::Ready(()),
+        while let Poll::Ready(is_open) = poll_input(registration, cx) {
+            if !is_open || is_idle {
+                return Poll::Ready(());
             }
             should_read = true;
         }

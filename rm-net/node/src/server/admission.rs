@@ -22,6 +22,7 @@ use crate::peer::connection::{PendingConnection, send_and_close};
 use crate::peer::connection_limiter::{ConnectionLimiter, ConnectionPermit};
 use crate::peer::role::is_operator;
 use crate::sys::clock::stamp_now;
+use crate::sys::os::unix_socket;
 use crate::transport::CallerAddress;
 use crate::transport::{Caller, Stream, Unopened};
 
@@ -65,11 +66,8 @@ impl Server {
 
     /// Returns one end of a new connection from this process, and serves the other end.
     pub(crate) fn connect_within_process(self: Arc<Self>) -> std::io::Result<Stream> {
-        let (near, far) = std::os::unix::net::UnixStream::pair()?;
-        let register = |end: std::os::unix::net::UnixStream| {
-            end.set_nonblocking(true)?;
-            Stream::unix(tokio::net::UnixStream::from_std(end)?)
-        };
+        let (near, far) = unix_socket::pair()?;
+        let register = |end| Stream::unix(unix_socket::register(end)?);
 
         let executor = self.context.executor.clone();
         let ended = self.context.ended.clone();

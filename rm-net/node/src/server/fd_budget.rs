@@ -6,11 +6,11 @@ use rm_core::inspect::HealthView;
 use rm_core::runtime::Host as _;
 use rm_core::session::Refusal;
 use rm_core::session::packet::{Hello, RefuseCode};
-use rustix::process::{Resource, getrlimit};
 
 use super::Server;
 use super::access::CallerRole;
 use crate::peer::role::is_operator;
+use crate::sys::os::process::files_max;
 
 const LOG_TARGET: &str = "rm_net::server::files";
 
@@ -39,7 +39,7 @@ impl Server {
         identity: &Identity,
         open: u64,
     ) -> Result<(), Refusal> {
-        let most = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+        let most = files_max();
         let left = most.saturating_sub(open);
         if open < for_clients(most) || has_reserve(&hello.name, self.role_of(identity), left) {
             return Ok(());

@@ -12,7 +12,6 @@ use rm_core::runtime::Host as _;
 use rm_core::session::packet::WIRE_VERSION;
 use rm_core::time::Time;
 use rm_core::view::{MemberState, RootId, View};
-use rustix::process::{Resource, getrlimit};
 
 use super::client_certificates::CertifiedClient;
 use super::{SESSIONS_MAX, Server};
@@ -20,6 +19,7 @@ use crate::context::NodeContext;
 use crate::context::warning_kind::REFUSED;
 use crate::error::ConnectError;
 use crate::sys::clock::{BootClock, CLOCK_NAME, COUNTS_SUSPEND, stamp_now};
+use crate::sys::os::process::{files_max, open_files};
 
 impl Server {
     /// Returns the state of the cluster as this node sees it.
@@ -142,7 +142,7 @@ impl Server {
             rules,
             anonymous,
             files,
-            files_max: getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX),
+            files_max: files_max(),
             sessions_max: u32::try_from(SESSIONS_MAX).unwrap_or(u32::MAX),
             data_dir,
         }
@@ -178,11 +178,4 @@ fn check_data_dir(context: &NodeContext) -> Option<DataDirView> {
         return Some(DataDirView { error, ..view });
     }
     Some(view)
-}
-
-/// Returns the number of file descriptors that this process has open, or 0 if the operating system
-/// does not report it.
-fn open_files() -> u64 {
-    let open = std::fs::read_dir("/proc/self/fd").map(Iterator::count);
-    open.map_or(0, |count| count as u64)
 }

@@ -24,7 +24,6 @@
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
-use std::os::fd::AsFd;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -34,6 +33,7 @@ use rm_core::time::Time;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use smallvec::SmallVec;
 
+use crate::sys::AsFd;
 use crate::sys::clock::read_lease_clock;
 
 const LOG_TARGET: &str = "rm_net::busy_poll";
@@ -133,7 +133,9 @@ impl Poller {
         }
         let open = self.sockets.iter().filter_map(Weak::upgrade);
         let open: SmallVec<[_; SOCKETS_MAX]> = open.collect();
-        let watched = open.iter().map(|socket| PollFd::new(socket, PollFlags::IN));
+        let watched = open
+            .iter()
+            .map(|socket| PollFd::from_borrowed_fd(socket.as_fd(), PollFlags::IN));
         let mut watched: SmallVec<[_; SOCKETS_MAX]> = watched.collect();
         while !watched.is_empty() {
             // An error also ends the poll and returns control to the runtime.

@@ -4,18 +4,15 @@
 //! without writing anything. After a failure, a caller must therefore rewrite the temporary file
 //! and rename it again, instead of repeating only the sync.
 
-use std::fs::{self, DirBuilder, File, Metadata, OpenOptions, Permissions};
+use std::fs::{self, File, Metadata, OpenOptions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use rm_process::Process;
-use rustix::fs::{FlockOperation, flock};
 
-const LOG_TARGET: &str = "rm_net::durable";
-
-/// The permission bits for a file that only its owner can access.
-pub(crate) const PRIVATE_MODE: u32 = 0o600;
+use crate::sys::os;
+pub use crate::sys::os::file::sync_dir;
+pub(crate) use crate::sys::os::file::{create_private_dir, make_private};
 
 /// An exclusive `flock`, held until it is dropped in the process that took it.
 #[derive(Debug)]
@@ -39,11 +36,7 @@ impl ExclusiveFlock {
     /// Locks an open file. Returns `None` if it is already locked.
     pub(crate) fn try_lock(file: File) -> io::Result<Option<Self>> {
         let owner = Process::current();
-        match flock(&file, FlockOperation::NonBlockingLockExclusive) {
-            Ok(()) => Ok(Some(Self { file, owner })),
-            Err(rustix::io::Errno::WOULDBLOCK) => Ok(None),
-            Err(errno) => Err(errno.into()),
-        }
+        Ok(os::file::try_lock(&file)?.then(|| Self { file, owner }))
     }
 
     /// Returns the locked file.
@@ -62,7 +55,7 @@ impl Drop for ExclusiveFlock {
         // Closing the file does not unlock it while a forked child has a copy of the descriptor.
         // Conversely, an explicit unlock in that child would release the parent's lock.
         if self.owner.is_current() {
-            let _ = flock(&self.file, FlockOperation::Unlock);
+            os::file::unlock(&self.file);
         }
     }
 }
@@ -85,29 +78,8 @@ fn write_synced(mut file: File, bytes: &[u8]) -> io::Result<()> {
 
 /// Creates or truncates a file. A newly created file is accessible only to its owner.
 pub(crate) fn create_private(path: &Path) -> io::Result<File> {
-    let mut options = OpenOptions::new();
-    options.write(true).create(true).truncate(true);
-    options.mode(PRIVATE_MODE).open(path)
-}
-
-/// Creates a directory that only its owner can use, unless the directory exists. Missing parents
-/// get the default permissions.
-pub(crate) fn create_private_dir(dir: &Path) -> io::Result<()> {
-    dir.parent().map_or(Ok(()), fs::create_dir_all)?;
-    DirBuilder::new().recursive(true).mode(0o700).create(dir)
-}
-
-/// Removes the permissions of other users from a file, if it exists. A failure is only logged,
-/// because the file may belong to another user, or be on a file system without permissions.
-pub(crate) fn make_private(path: &Path) {
-    let Ok(mode) = fs::metadata(path).map(|file| file.permissions().mode()) else {
-        return;
-    };
-    if mode & 0o077 != 0
-        && let Err(error) = fs::set_permissions(path, Permissions::from_mode(mode & 0o700))
-    {
-        tracing::warn!(target: LOG_TARGET, %error, "cannot make {} private", path.display());
-    }
+    let mut options = os::file::private_options();
+    options.write(true).create(true).truncate(true).open(path)
 }
 
 /// Returns the temporary path to which new content is written before it is renamed to `path`.
@@ -123,11 +95,6 @@ pub(crate) fn staged(path: &Path) -> PathBuf {
 pub(crate) fn publish(path: &Path) -> io::Result<()> {
     fs::rename(staged(path), path)?;
     path.parent().map_or(Ok(()), sync_dir)
-}
-
-/// Syncs the entries of a directory.
-pub fn sync_dir(dir: &Path) -> io::Result<()> {
-    File::open(dir)?.sync_all()
 }
 
 /// Converts the error for a missing file into `None`.

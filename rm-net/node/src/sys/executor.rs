@@ -50,6 +50,7 @@ use tokio::task::JoinHandle;
 
 use crate::error::INHERITED;
 use crate::sys::busy_poll;
+use crate::sys::os::process::threads;
 use crate::sys::standby::Standby;
 use crate::sys::suspend::{SuspendWatch, Suspendable};
 use crate::sys::task::{self, BlockingTask};
@@ -442,9 +443,4 @@ pub fn available(wanted: usize) -> io::Result<usize> {
         thread::sleep(Duration::from_millis(1));
     }
     count
-}
-
-/// Returns the number of threads in this process, or 0 if the system does not report it.
-fn threads() -> usize {
-    std::fs::read_dir("/proc/self/task").map_or(0, Iterator::count)
 }

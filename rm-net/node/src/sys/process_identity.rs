@@ -4,15 +4,13 @@
 use rm_core::session::Ticket;
 
 use crate::sys::clock::stamp_now;
+use crate::sys::os;
 
 const LOG_TARGET: &str = "rm_net::process_identity";
 
 /// Returns the host name, or `node` if the system has none.
 pub fn host_name() -> String {
-    let name = rustix::system::uname()
-        .nodename()
-        .to_string_lossy()
-        .into_owned();
+    let name = os::process::host_name();
     if name.is_empty() { "node".into() } else { name }
 }
 

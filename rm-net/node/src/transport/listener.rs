@@ -16,14 +16,14 @@ use rm_core::access::Identity;
 use rm_process::ProcessBound;
 #[cfg(feature = "tls")]
 use rm_process::ProcessLocal;
-use rustix::net::{Shutdown, shutdown};
-use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
+use tokio::net::{TcpListener, TcpStream};
 #[cfg(feature = "tls")]
 use tokio::sync::Semaphore;
 
-use super::unix::{self, SocketFile};
 use super::{Address, Stream, Transport, resolve};
 use crate::error::StartError;
+use crate::sys::os::unix_socket::{self, SocketFile, UnixListener, UnixStream};
+use crate::sys::{AsFd as _, Shutdown, shutdown};
 
 /// Maximum number of addresses that one server listens on.
 pub(crate) const LISTENERS_MAX: usize = 16;
@@ -69,8 +69,8 @@ impl Drop for Listener {
     /// Stops listening. Closing the socket is not enough while a forked child has a copy of it.
     fn drop(&mut self) {
         let _ = match self {
-            Self::Tcp(socket) => shutdown(socket, Shutdown::Both),
-            Self::Unix { socket, .. } => shutdown(socket, Shutdown::Both),
+            Self::Tcp(socket) => shutdown(socket.as_fd(), Shutdown::Both),
+            Self::Unix { socket, .. } => shutdown(socket.as_fd(), Shutdown::Both),
         };
     }
 }
@@ -245,7 +245,7 @@ impl Caller {
         };
         match self.socket {
             AcceptedSocket::Unix(stream) => {
-                let identity = unix::identity(&stream).map_err(failed)?;
+                let identity = unix_socket::identity(&stream).map_err(failed)?;
                 Ok((Stream::unix(stream).map_err(failed)?, identity))
             }
             #[cfg(feature = "tls")]
@@ -326,12 +326,12 @@ async fn bind(
             Err(ListenError::System(last.unwrap_or_else(none)))
         }
         Address::Unix(path) => {
-            let (socket, file) = unix::listen(path, mode).await?;
+            let (socket, file) = unix_socket::listen(path, mode).await?;
             let _file = Some(file);
             Ok(Listener::Unix { socket, _file })
         }
         Address::Abstract(name) => {
-            let (socket, _file) = (unix::listen_abstract(name)?, None);
+            let (socket, _file) = (unix_socket::listen_abstract(name)?, None);
             Ok(Listener::Unix { socket, _file })
         }
     }

@@ -1,13 +1,12 @@
 //! Byte transport between processes, over plain TCP, TLS or Unix sockets.
 //!
 //! ```text
+//! discovery default endpoints
 //! resolve   host name resolution
 //! routes    connections to the addresses of a host name
 //! stagger   concurrent connection attempts
-//! socket    a socket and its registration with a poller
 //! stream    a connection of any kind, with non-blocking I/O from any thread
 //! listener  listening sockets, and the identity of callers
-//! unix      Unix socket files, their permissions and their ownership
 //! tls       certificates, handshakes, records and error diagnostics
 //! ```
 //!
@@ -33,31 +32,30 @@ use rm_process::{FixedPath, Process};
 use thiserror::Error;
 #[cfg(feature = "tls")]
 use tokio::net::TcpStream;
-use tokio::net::UnixStream;
 use tokio_util::sync::CancellationToken;
 
 use crate::error::{ConnectError, INHERITED};
 use crate::sys::executor::Executor;
+use crate::sys::os::unix_socket::{self, UnixStream};
 
-pub(crate) mod agent;
+pub(crate) mod discovery;
 pub(crate) mod early;
-pub(crate) mod exit_proof;
 mod listener;
 mod resolve;
 mod routes;
-pub(crate) mod socket;
 pub(crate) mod stagger;
 mod stream;
 #[cfg(feature = "tls")]
 mod tls;
-pub(crate) mod unix;
 
 pub(crate) use self::listener::{Caller, CallerAddress, Listeners, Unopened};
 pub(crate) use self::stream::Stream;
 #[cfg(feature = "tls")]
 pub use self::tls::{CertificateRole, CertificateView, TlsConfig, TlsError, TlsFiles};
-pub use self::unix::SOCKET_MODE_DEFAULT;
 pub use crate::address::{Address, AddressError, HostPort, UNIX_PATH_BYTES_MAX};
+
+/// The default permissions of a Unix socket, which allow only its owner to connect.
+pub const SOCKET_MODE_DEFAULT: u32 = 0o600;
 
 /// Settings for making and accepting connections.
 ///
@@ -236,7 +234,7 @@ impl Transport {
                 let fixed = self.sockets.iter().find(|fixed| fixed.given() == path);
                 dial_unix(fixed.map_or(path.as_path(), FixedPath::resolved)).await
             }
-            Address::Abstract(name) => dial_unix(unix::abstract_path(&name)).await,
+            Address::Abstract(name) => dial_unix(unix_socket::abstract_path(&name)).await,
         }
     }
 

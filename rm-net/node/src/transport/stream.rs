@@ -14,21 +14,22 @@
 use std::cell::Cell;
 use std::io;
 use std::net::SocketAddr;
-use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd};
 use std::time::SystemTime;
 
 use bytes::BytesMut;
 #[cfg(feature = "objects")]
 use rm_core::access::Identity;
 use rm_process::ProcessBound;
-use rustix::net::{Shutdown, shutdown};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::TcpStream;
 
-use super::exit_proof::{ExitWatch, OfferedProof, UnixConnection};
-use super::socket::Socket;
 #[cfg(feature = "tls")]
 use super::tls::TlsStream;
 use crate::error::INHERITED;
+use crate::sys::exit_proof::OfferedProof;
+use crate::sys::os::exit_proof::{ExitWatch, UnixConnection};
+use crate::sys::os::socket::Socket;
+use crate::sys::os::unix_socket::UnixStream;
+use crate::sys::{AsFd, BorrowedFd, Shutdown};
 
 /// Maximum number of bytes that [`Stream::read_buf`] reads per call.
 const ONE_READ_BYTES: usize = 4 << 10;
@@ -125,10 +126,9 @@ impl Stream {
         Some((plain(ends.0), plain(ends.1)))
     }
 
-    /// Returns a lower bound on the number of open file descriptors. This relies on the operating
-    /// system always assigning the lowest free descriptor number.
+    /// Returns a lower bound on the number of open file descriptors.
     pub(crate) fn open_files(&self) -> u64 {
-        u64::try_from(self.as_fd().as_raw_fd()).unwrap_or(0)
+        self.socket().open_files()
     }
 
     /// Returns the name and the expiry time of the peer's certificate, if it presented one.
@@ -220,19 +220,15 @@ impl Stream {
     }
 
     fn shut(&self, how: Shutdown) {
-        let Ok(kind) = self.usable() else {
+        if self.is_inherited() {
             return;
-        };
-        // Ignore errors, because a broken connection is already closed.
-        let _ = match kind {
-            StreamKind::Tcp(stream) => shutdown(stream, how),
-            StreamKind::Unix(stream) => shutdown(stream, how),
-            #[cfg(feature = "tls")]
-            StreamKind::Tls(stream) => {
-                stream.send_close_notify();
-                shutdown(stream.socket(), how)
-            }
-        };
+        }
+
+        #[cfg(feature = "tls")]
+        if let StreamKind::Tls(stream) = &*self.0 {
+            stream.send_close_notify();
+        }
+        self.socket().shut_down(how);
     }
 
     /// Waits for data and reads it. Returns 0 at the end of the stream. Cancel safe.
@@ -273,7 +269,7 @@ impl Stream {
 impl Drop for Stream {
     fn drop(&mut self) {
         if !self.is_inherited() {
-            let _ = shutdown(&*self, Shutdown::Write);
+            self.socket().shut_down(Shutdown::Write);
         }
     }
 }

@@ -221,7 +221,7 @@ impl LockListener {
         let restore = |proxy: &Client, saved: &[u8]| handover::restore(proxy, &declared, saved);
         let (proxy, restored) = node.proxy(builder, restore).await?;
 
-        let holds_max = HOLDS_MAX.min(crate::host::raise_file_limit() / 4) as usize;
+        let holds_max = HOLDS_MAX.min(crate::rmd::file_limit::current() / 4) as usize;
         let api: &LockApi = Box::leak(Box::new(LockApi {
             node: node.clone(),
             proxy,

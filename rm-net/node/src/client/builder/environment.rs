@@ -9,7 +9,7 @@ use crate::client::DEFAULT_ENDPOINT;
 use crate::error::ConnectError;
 #[cfg(not(feature = "tls"))]
 use crate::transport::Address;
-use crate::transport::agent::discover_endpoints;
+use crate::transport::discovery::discover_endpoints;
 #[cfg(feature = "tls")]
 use crate::transport::{TlsConfig, TlsFiles};
 

@@ -25,9 +25,10 @@ use crate::objects::ObjectClient;
 #[cfg(feature = "txn")]
 use crate::objects::operation::PendingBegins;
 use crate::sys::executor::{Executor, Threads};
+use crate::sys::exit_proof::ExitProof;
+use crate::sys::os::socket::Socket;
 use crate::sys::process_identity::{fresh_ticket, host_name};
 use crate::transport::Address;
-use crate::transport::exit_proof::ExitProof;
 use crate::upstream::cluster_sessions::ClusterSessions;
 use crate::upstream::supervisor::ClientPhase;
 
@@ -86,7 +87,7 @@ impl ClientBuilder {
             let borrower = &context.node_state.borrower;
             borrower.prefetch(self.prefetches.clone(), self.uses_only_prefetches);
         }
-        if self.reads_on_runtime && self.threads == Threads::Own {
+        if self.reads_on_runtime && self.threads == Threads::Own && Socket::CAN_REGISTER {
             let reads_directly = &context.node_state.reads_directly;
             reads_directly.store(true, Ordering::Relaxed);
         }
@@ -213,6 +214,7 @@ impl ClientBuilder {
                 }
                 Ok(None) => break "another client or its forked child has locked it; stop that process, or give \
                            each client its own file".into(),
+                Err(error) if cfg!(windows) => break format!("{error}; do not set `state_file`"),
                 Err(error) => break format!("{error}; choose a new file in a writable directory"),
             }
         };

@@ -5,13 +5,13 @@
 
 use std::cell::Cell;
 use std::fmt;
-use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 
 use super::mode::Wake;
 use crate::peer::Peer;
 use crate::peer::connection::Connection;
 use crate::sys::clock::read_lease_clock;
+use crate::sys::{AsFd, BorrowedFd};
 
 thread_local! {
     /// Whether this thread has offered to read the answer to its next request.

@@ -4,7 +4,6 @@
 
 use std::fs::{self, File};
 use std::io::Read as _;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
@@ -19,26 +18,21 @@ use x509_parser::prelude::{X509Certificate, X509Version};
 
 use super::{TlsError, hints};
 use crate::error::tls_text::in_plain_words;
+use crate::sys::inode::Inode;
+use crate::sys::os::file::inode;
 
 /// Maximum file size in bytes.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 /// Maximum number of certificates in a file.
 const CERTIFICATES_MAX: usize = 512;
 
-/// The metadata used to detect that a file has changed: modification time, status change time,
-/// size, device and inode.
-pub(super) type Stamp = ([i64; 2], [i64; 2], u64, u64, u64);
+/// The metadata used to detect that a file has changed: modification time, size and inode.
+pub(super) type Stamp = (Option<SystemTime>, u64, Inode);
 
 /// Returns the file's change-detection metadata, or `None` if it cannot be read.
 pub(super) fn stamp(file: &Path) -> Option<Stamp> {
     let file = fs::metadata(file).ok()?;
-    Some((
-        [file.mtime(), file.mtime_nsec()],
-        [file.ctime(), file.ctime_nsec()],
-        file.len(),
-        file.dev(),
-        file.ino(),
-    ))
+    Some((file.modified().ok(), file.len(), inode(&file)))
 }
 
 /// The purpose of a certificate.
@@ -110,7 +104,7 @@ pub(super) fn own(
     }
 
     let text = read(key)?;
-    let is_open = fs::metadata(key.resolved()).is_ok_and(|file| file.mode() & 0o004 != 0);
+    let is_open = fs::metadata(key.resolved()).is_ok_and(|file| inode(&file).is_world_readable);
     let (cert, key) = (cert.given(), key.given());
     let parsed = PrivateKeyDer::from_pem_slice(&text);
     let parsed = parsed.map_err(|_| useless(key, hints::no_key(&text, key)))?;

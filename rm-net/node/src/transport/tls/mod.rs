@@ -33,7 +33,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::files::{Stamp, Validity, stamp};
 use super::DialError;
-use super::socket::Socket;
+use crate::sys::os::socket::Socket;
 use crate::sys::task;
 
 mod diagnosis;

@@ -23,7 +23,7 @@ use thiserror::Error;
 
 use super::diagnosis::{self, TlsSide};
 use super::{Loaded, files};
-use crate::transport::socket::Socket;
+use crate::sys::os::socket::Socket;
 
 /// Maximum number of bytes taken from the socket per read call. Limiting only the plaintext would
 /// not bound the work, since records yield less plaintext than their size, and some yield none.
@@ -192,7 +192,7 @@ impl Write for Wire<'_> {
     }
 
     fn write_vectored(&mut self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
-        self.0.try_write_message(parts, &mut Default::default())
+        self.0.try_write_vectored(parts)
     }
 
     fn flush(&mut self) -> io::Result<()> {

@@ -13,9 +13,8 @@
 //! Never open these files with `std::fs` while SQLite has them open: closing any descriptor
 //! releases all of the process's `fcntl` locks on the file.
 
-use std::fs::{self, OpenOptions};
+use std::fs::{self};
 use std::io;
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
@@ -27,7 +26,8 @@ use rusqlite::{Connection, OpenFlags};
 use thiserror::Error;
 
 use super::{FILE, Log, failure, out};
-use crate::sys::durable::{PRIVATE_MODE, found, make_private};
+use crate::sys::durable::{found, make_private};
+use crate::sys::os::file::{inode, private_options};
 
 const LOG_TARGET: &str = "rm_net::objects::home::log::files";
 
@@ -92,8 +92,8 @@ impl DatabaseFiles {
     /// Creates the database file if necessary, and makes all files private to this user. SQLite
     /// gives a new log the permissions of the database file.
     pub(super) fn prepare(dir: &Path) -> io::Result<Self> {
-        let mut options = OpenOptions::new();
-        options.write(true).create_new(true).mode(PRIVATE_MODE);
+        let mut options = private_options();
+        options.write(true).create_new(true);
         match options.open(dir.join(FILE)) {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
             _ => FILES.iter().for_each(|name| make_private(&dir.join(name))),
@@ -133,7 +133,7 @@ impl DatabaseFiles {
         database.set_prepared_statement_cache_capacity(64);
         // The first read opens the log.
         database.query_row("SELECT count(*) FROM sqlite_schema", [], |_| Ok(()))?;
-        let identity = |name| fs::metadata(self.path(name)).map(|it| (it.dev(), it.ino()));
+        let identity = |name| fs::metadata(self.path(name)).map(|it| inode(&it).id());
         *lock(&self.opened) = FILES.map(|name| identity(name).ok());
         Ok(database)
     }
@@ -162,7 +162,7 @@ impl DatabaseFiles {
         let size = |index: usize, fault: fn(PathBuf) -> FileFault| {
             let path = self.path(FILES[index]);
             match fs::metadata(&path) {
-                Ok(file) if Some((file.dev(), file.ino())) == opened[index] => Ok(file.len()),
+                Ok(file) if Some(inode(&file).id()) == opened[index] => Ok(file.len()),
                 _ => Err(fault(path)),
             }
         };

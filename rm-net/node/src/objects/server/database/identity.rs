@@ -30,7 +30,6 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::ops::Range;
-use std::os::unix::fs::MetadataExt as _;
 use std::time::{Duration, UNIX_EPOCH};
 
 use rm_txn::{Attempt, ServerId, TransactionId, Version};
@@ -41,6 +40,7 @@ use super::check::{self, ServerName};
 use super::{FILE, Log, number, out, server, since_2020};
 use crate::sys::clock::stamp_now;
 use crate::sys::durable::{publish, stage_private};
+use crate::sys::os::file::inode;
 
 const LOG_TARGET: &str = "rm_net::objects::home::log::identity";
 
@@ -162,7 +162,11 @@ impl Log {
         };
         let created = file.created().ok();
         let created = created.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-        format!("{} {}", file.ino(), created.unwrap_or_default().as_nanos())
+        format!(
+            "{} {}",
+            inode(&file).number,
+            created.unwrap_or_default().as_nanos()
+        )
     }
 
     /// Returns a description of the mismatch if this database conflicts with the record `known`.

@@ -11,7 +11,6 @@
 //! contains that record.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::os::unix::fs::{MetadataExt as _, lchown};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
@@ -30,6 +29,7 @@ use crate::data_dir::LockedDir;
 use crate::error::StartError;
 use crate::objects::server::{Change, Participant, Participants, Rejected};
 use crate::sys::durable::{create_private, create_private_dir, found, sync_dir};
+use crate::sys::os;
 
 /// The subdirectory in which a restore builds the database.
 const STAGING: &str = "restoring";
@@ -420,11 +420,8 @@ pub fn rename(dir: &Path, from: &str, to: &str) -> Result<(), OfflineError> {
 /// the data directory.
 fn give_to_owner(dir: &Path) -> io::Result<()> {
     let owner = fs::metadata(dir)?;
-    if !rustix::process::geteuid().is_root() || owner.uid() == 0 {
-        return Ok(());
-    }
     for name in FILES.into_iter().chain([LockedDir::LOCK]) {
-        found(lchown(dir.join(name), Some(owner.uid()), Some(owner.gid())))?;
+        found(os::file::copy_owner(&owner, &dir.join(name)))?;
     }
     Ok(())
 }

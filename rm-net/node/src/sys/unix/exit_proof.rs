@@ -1,11 +1,4 @@
-//! Proof from the kernel that a client on a Unix socket has exited.
-//!
-//! The client attaches a file descriptor to the first bytes of each connection. The descriptor
-//! becomes readable when nothing can use the client's locks anymore. Usually it is a pidfd of the
-//! client's process. A client that guards other processes passes an eventfd instead.
-//!
-//! A proxy that copies bytes does not forward the descriptor, and older servers discard it. The
-//! lease then applies as usual.
+//! Sends, receives and watches the descriptor of an [`ExitProof`].
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
@@ -21,25 +14,17 @@ use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
     SendAncillaryMessage, recvmsg,
 };
-use rustix::process::{Resource, getrlimit};
 use tokio::net::UnixStream;
 use tokio::net::unix::pipe::Receiver;
 
+use super::process::files_max;
 use super::socket::Socket;
+use crate::sys::exit_proof::{ExitProof, OfferedProof};
 
 #[cfg(target_os = "linux")]
 const RECV_FLAGS: RecvFlags = RecvFlags::CMSG_CLOEXEC;
 #[cfg(not(target_os = "linux"))]
 const RECV_FLAGS: RecvFlags = RecvFlags::empty();
-
-/// The descriptor that a client passes to its creditor.
-#[derive(Clone, Debug)]
-pub(crate) enum ExitProof {
-    /// A pidfd of this process, if the system provides one.
-    OwnProcess,
-    /// A descriptor that another process makes readable.
-    Signaled(Arc<OwnedFd>),
-}
 
 impl ExitProof {
     fn open(&self) -> Option<Arc<OwnedFd>> {
@@ -55,9 +40,6 @@ impl ExitProof {
         }
     }
 }
-
-/// The proof that all connections of one client offer, until the client withdraws it.
-pub(crate) type OfferedProof = Arc<Mutex<Option<ExitProof>>>;
 
 /// A descriptor that becomes readable when a client has exited.
 #[derive(Debug)]
@@ -79,7 +61,7 @@ impl ExitWatch {
     fn from_client(descriptor: OwnedFd) -> Option<Self> {
         // Keep the upper half of the descriptors for connections. Descriptor numbers are assigned
         // in ascending order.
-        let most = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+        let most = files_max();
         let has_room = u64::try_from(descriptor.as_raw_fd()).is_ok_and(|open| open < most / 2);
         // A pipe or socket also becomes readable when its other end is merely closed.
         let kind = FileType::from_raw_mode(fstat(&descriptor).ok()?.st_mode);
@@ -114,37 +96,37 @@ impl ExitWatch {
 
 /// A Unix stream whose first bytes can carry an [`ExitProof`].
 #[derive(Debug)]
-pub(super) struct UnixConnection {
+pub(crate) struct UnixConnection {
     stream: Socket,
     /// The identity of the user at the other end.
     #[cfg(feature = "objects")]
-    pub(super) identity: rm_core::access::Identity,
+    pub(crate) identity: rm_core::access::Identity,
     /// The proof to send with the first write.
     offered: Mutex<Option<OfferedProof>>,
     received: Mutex<Option<ExitWatch>>,
 }
 
 impl UnixConnection {
-    pub(super) fn new(stream: UnixStream) -> io::Result<Self> {
+    pub(crate) fn new(stream: UnixStream) -> io::Result<Self> {
         Ok(Self {
             #[cfg(feature = "objects")]
-            identity: super::unix::identity(&stream).unwrap_or_default(),
+            identity: super::unix_socket::identity(&stream).unwrap_or_default(),
             stream: Socket::unix(stream)?,
             offered: Mutex::default(),
             received: Mutex::default(),
         })
     }
 
-    pub(super) fn offer(&self, proof: &OfferedProof) {
+    pub(crate) fn offer(&self, proof: &OfferedProof) {
         *self.offered.lock().unpoisoned() = Some(Arc::clone(proof));
     }
 
-    pub(super) fn take_watch(&self) -> Option<ExitWatch> {
+    pub(crate) fn take_watch(&self) -> Option<ExitWatch> {
         self.received.lock().unpoisoned().take()
     }
 
     /// Writes a prefix of `bytes`, with the offered proof if this is the first write.
-    pub(super) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
+    pub(crate) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
         let offered = self.offered.lock().unpoisoned().take();
         let descriptor = offered.and_then(|proof| proof.lock().unpoisoned().as_ref()?.open());
         if let Some(descriptor) = descriptor {
@@ -162,7 +144,7 @@ impl UnixConnection {
     }
 
     /// Reads the connection's first byte, and keeps any descriptor that it carries.
-    pub(super) async fn read_first(&self, input: &mut BytesMut) -> io::Result<()> {
+    pub(crate) async fn read_first(&self, input: &mut BytesMut) -> io::Result<()> {
         let mut receive = || {
             let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
             let (mut control, mut byte) = (RecvAncillaryBuffer::new(&mut space), [0]);

@@ -12,6 +12,7 @@
 use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io;
+use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{
     FileTypeExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _,
@@ -21,10 +22,8 @@ use std::path::{Path, PathBuf};
 use rm_core::access::Identity;
 use rm_process::{FixedPath, Process};
 use rustix::fs::{FlockOperation, OFlags, flock};
-use tokio::net::{UnixListener, UnixSocket, UnixStream};
-
-/// The default permissions of a Unix socket, which allow only its owner to connect.
-pub const SOCKET_MODE_DEFAULT: u32 = 0o600;
+use tokio::net::UnixSocket;
+pub(crate) use tokio::net::{UnixListener, UnixStream};
 
 /// Maximum number of connections waiting to be accepted.
 const BACKLOG: u32 = 1024;
@@ -99,6 +98,19 @@ pub(crate) fn listen_abstract(name: &str) -> io::Result<UnixListener> {
 pub(crate) fn abstract_path(name: &str) -> PathBuf {
     let bytes = [b"\0", name.as_bytes()].concat();
     OsStr::from_bytes(&bytes).into()
+}
+
+/// Returns two connected sockets that belong to no runtime yet.
+pub(crate) fn pair() -> io::Result<(OwnedFd, OwnedFd)> {
+    let (near, far) = std::os::unix::net::UnixStream::pair()?;
+    Ok((near.into(), far.into()))
+}
+
+/// Registers one end of a [`pair`] with the current runtime.
+pub(crate) fn register(end: OwnedFd) -> io::Result<UnixStream> {
+    let end = std::os::unix::net::UnixStream::from(end);
+    end.set_nonblocking(true)?;
+    UnixStream::from_std(end)
 }
 
 /// Returns the identity of the peer's user.

@@ -6,6 +6,9 @@
 //! manager created, if there is one. Otherwise it is in `/run/rm` for root, and in
 //! `$XDG_RUNTIME_DIR/rm` for other users.
 //!
+//! A user who has no runtime directory and cannot write to `/run/rm` gets the *private directory*
+//! `/tmp/rm-UID`. The path ignores `TMPDIR`, so that all of the user's processes find the agent.
+//!
 //! # Trusted sockets
 //!
 //! A process that listens on the socket could grant locks that it does not have, so clients check
@@ -13,13 +16,19 @@
 //! system agent's socket may also belong to the owner of its directory, because only root can
 //! create directories in `/run`. Any other socket is ignored, as is a socket in a group- or
 //! world-writable directory.
+//!
+//! Any user can create a name in `/tmp`. Agents and clients therefore use the private directory only
+//! if it belongs to their user, and if no other user has access to it.
 
 use std::ffi::OsString;
-use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
-use std::{env, fs};
+use std::{env, fs, io};
 
+use rustix::fs::{Access, AtFlags, CWD, accessat};
 use rustix::process::getuid;
+
+use super::unix_socket::check_directory;
 
 /// File name of the agent's socket.
 const SOCKET: &str = "agent.sock";
@@ -34,24 +43,60 @@ const GROUP_OR_WORLD_WRITE: u32 = 0o022;
 /// Returns the default socket of an agent that runs in this process.
 #[must_use]
 pub fn default_agent_socket() -> PathBuf {
-    own_socket(getuid().as_raw(), |name| env::var_os(name))
-}
+    let me = getuid().as_raw();
+    let usual = own_socket(me, |name| env::var_os(name));
 
-/// Returns the addresses in `RM_ENDPOINTS`, or else the address of a trusted agent if there is one.
-#[must_use]
-pub fn discover_endpoints() -> Vec<String> {
-    let listed = env::var_os("RM_ENDPOINTS").unwrap_or_default();
-    let listed = crate::address::mask_password(&listed.to_string_lossy());
-    let listed = listed.split(',').map(str::trim).filter(|it| !it.is_empty());
-    let mut found: Vec<_> = listed.map(str::to_owned).collect();
-    if found.is_empty() {
-        found.extend(find_agent());
+    // An explicit runtime directory is never replaced, so that a mistake in a unit is reported.
+    let is_fallback = usual.starts_with(SYSTEM_DIR) && env::var_os("RUNTIME_DIRECTORY").is_none();
+    if is_fallback && me != ROOT && !can_use(Path::new(SYSTEM_DIR)) {
+        return private_dir().join(SOCKET);
     }
-    found
+    usual
 }
 
-/// Returns the address of a trusted agent on this machine, if there is one. The user's agent takes
-/// precedence over the system agent.
+/// Creates an agent's socket directory, unless it exists.
+///
+/// # Errors
+///
+/// Fails if the directory cannot be created, or if [`check_agent_dir`] rejects it.
+pub fn create_agent_dir(dir: &Path) -> io::Result<()> {
+    let mode = if dir == private_dir() { 0o700 } else { 0o755 };
+    fs::DirBuilder::new()
+        .recursive(true)
+        .mode(mode)
+        .create(dir)?;
+    check_agent_dir(dir)
+}
+
+/// Checks an agent's existing socket directory.
+///
+/// # Errors
+///
+/// Fails if `dir` is the private directory, and another user could use or replace it.
+pub fn check_agent_dir(dir: &Path) -> io::Result<()> {
+    if dir != private_dir() {
+        return Ok(());
+    }
+
+    let found = fs::symlink_metadata(dir)?;
+    if !found.is_dir() || found.uid() != getuid().as_raw() || found.mode() & 0o077 != 0 {
+        let text = "the directory must belong to this user, have mode 700 and not be a link: \
+                    remove it, or set XDG_RUNTIME_DIR";
+        return Err(io::Error::new(io::ErrorKind::PermissionDenied, text));
+    }
+    check_directory(dir)
+}
+
+/// Returns the path at which a client expects the agent's further socket `name`.
+#[must_use]
+pub fn find_agent_socket(name: &str) -> PathBuf {
+    let usual = own_socket(getuid().as_raw(), |name| env::var_os(name)).with_file_name(name);
+    let private = private_socket(name).filter(|_| !usual.exists());
+    private.unwrap_or(usual)
+}
+
+/// Returns the address of a trusted agent on this machine, if there is one. The search order is
+/// the user's runtime directory, the system directory and the private directory.
 #[must_use]
 pub fn find_agent() -> Option<String> {
     let user = env::var_os("XDG_RUNTIME_DIR").map(|dir| user_socket(Path::new(&dir)));
@@ -61,9 +106,28 @@ pub fn find_agent() -> Option<String> {
     let found = user.or_else(|| {
         let owner = fs::symlink_metadata(SYSTEM_DIR).ok()?.uid();
         is_trusted(&system, &[ROOT, me, owner]).then_some(system)
-    })?;
+    });
+    let found = found.or_else(|| private_socket(SOCKET))?;
     // Addresses are strings, so a path that is not valid UTF-8 cannot be used.
     Some(format!("unix:{}", found.to_str()?))
+}
+
+fn private_dir() -> PathBuf {
+    format!("/tmp/rm-{}", getuid().as_raw()).into()
+}
+
+/// Returns the socket `name` in the private directory, if it exists and can be trusted.
+fn private_socket(name: &str) -> Option<PathBuf> {
+    let dir = private_dir();
+    check_agent_dir(&dir).ok()?;
+    Some(dir.join(name)).filter(|socket| is_trusted(socket, &[getuid().as_raw()]))
+}
+
+/// Returns `true` if this process can write to `dir`, or can create it.
+fn can_use(dir: &Path) -> bool {
+    let nearest = dir.ancestors().find(|path| path.exists());
+    let needed = Access::WRITE_OK | Access::EXEC_OK;
+    nearest.is_some_and(|path| accessat(CWD, path, needed, AtFlags::EACCESS).is_ok())
 }
 
 /// Returns `true` if `socket` is a socket, both it and its directory belong to one of `owners`, and

@@ -9,7 +9,7 @@
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd, OwnedFd};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
@@ -18,7 +18,7 @@ use std::time::Duration;
 use rm_process::Unpoisoned as _;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::retry_on_intr;
-use rustix::net::{RecvFlags, SendAncillaryBuffer, SendFlags};
+use rustix::net::{RecvFlags, SendAncillaryBuffer, SendFlags, Shutdown};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::net::{TcpStream, UnixStream};
@@ -50,7 +50,10 @@ pub(crate) struct Socket {
 }
 
 impl Socket {
-    pub(super) fn tcp(stream: TcpStream) -> io::Result<Self> {
+    /// Whether [`register`](Self::register) works on this system.
+    pub(crate) const CAN_REGISTER: bool = true;
+
+    pub(crate) fn tcp(stream: TcpStream) -> io::Result<Self> {
         let _ = stream.set_nodelay(true);
         Ok(Self::new(stream.into_std()?.into()))
     }
@@ -69,10 +72,22 @@ impl Socket {
     }
 
     /// Returns the local and remote addresses of a TCP socket.
-    pub(super) fn ends(&self) -> Option<(SocketAddr, SocketAddr)> {
+    pub(crate) fn ends(&self) -> Option<(SocketAddr, SocketAddr)> {
         let local = rustix::net::getsockname(self).ok()?;
         let remote = rustix::net::getpeername(self).ok()??;
         Some((local.try_into().ok()?, remote.try_into().ok()?))
+    }
+
+    /// Returns a lower bound on the number of open file descriptors. This relies on the operating
+    /// system always assigning the lowest free descriptor number.
+    pub(crate) fn open_files(&self) -> u64 {
+        u64::try_from(self.descriptor.as_raw_fd()).unwrap_or(0)
+    }
+
+    /// Shuts the socket down, and wakes the tasks that wait for the affected directions. Errors are
+    /// ignored, because a broken connection is already closed.
+    pub(crate) fn shut_down(&self, how: Shutdown) {
+        let _ = rustix::net::shutdown(self, how);
     }
 
     /// Registers the socket for input with the current runtime.
@@ -101,7 +116,7 @@ impl Socket {
     }
 
     /// Waits until the socket may be readable. Only one task may wait at a time. Cancel safe.
-    pub(super) async fn readable(&self) -> io::Result<()> {
+    pub(crate) async fn readable(&self) -> io::Result<()> {
         poll_fn(|cx| self.poll_readable(cx)).await
     }
 
@@ -122,7 +137,7 @@ impl Socket {
     }
 
     /// Waits until the socket may be writable. Cancel safe.
-    pub(super) async fn writable(&self) -> io::Result<()> {
+    pub(crate) async fn writable(&self) -> io::Result<()> {
         let immediately = Timespec::default();
         if poll(&mut [PollFd::new(self, PollFlags::OUT)], Some(&immediately)) != Ok(0) {
             return Ok(());
@@ -143,7 +158,7 @@ impl Socket {
     }
 
     /// Reads without blocking. Returns 0 at the end of the stream.
-    pub(super) fn try_read(&self, buffer: &mut [u8]) -> io::Result<usize> {
+    pub(crate) fn try_read(&self, buffer: &mut [u8]) -> io::Result<usize> {
         self.try_read_with(buffer.len(), || {
             rustix::net::recv(self, &mut *buffer, RecvFlags::empty()).map(|(count, _)| count)
         })
@@ -170,10 +185,16 @@ impl Socket {
     }
 
     /// Writes a prefix of `bytes` without blocking.
-    pub(super) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
+    pub(crate) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
         Ok(retry_on_intr(|| {
             rustix::net::send(self, bytes, SEND_FLAGS)
         })?)
+    }
+
+    /// Writes a prefix of `parts` without blocking.
+    #[cfg(feature = "tls")]
+    pub(crate) fn try_write_vectored(&self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
+        self.try_write_message(parts, &mut SendAncillaryBuffer::default())
     }
 
     /// Writes a prefix of `parts` and the `control` messages without blocking.
@@ -191,6 +212,16 @@ impl AsFd for Socket {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.descriptor.as_fd()
     }
+}
+
+/// Takes the next input event of a registration. Returns `false` if the socket is closed.
+#[inline]
+pub(crate) fn poll_input(registration: &Registration, cx: &mut Context<'_>) -> Poll<bool> {
+    match ready!(registration.poll_read_ready(cx)) {
+        Ok(mut event) if !event.ready().is_read_closed() => event.clear_ready(),
+        _ => return Poll::Ready(false),
+    }
+    Poll::Ready(true)
 }
 
 #[expect(unsafe_code, reason = "the poller takes a raw descriptor")]
