@@ -1,13 +1,36 @@
 //! Tests of the wait queue, and of waiting in the kernel.
 
 use std::fs::File;
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, symlink};
 use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::Instant;
 
 use rm_file::{DescriptorLock, LockKind, Pending};
 use rm_test_support::wait::wait_at_most;
 
 use super::*;
+
+/// Returns the path of the queue file for the lock file at `path`.
+fn queue_file(path: &Path) -> PathBuf {
+    let file = path.metadata().expect("the lock file should exist");
+    path.with_file_name(format!(".rm-queue-{}-{}", file.dev(), file.ino()))
+}
+
+/// Creates a lock file, and a queue file like the one that a killed waiter leaves behind.
+fn leave_queue_file(path: &Path) -> PathBuf {
+    fs::write(path, "").expect("written");
+    let queue = queue_file(path);
+    let mut options = fs::File::options();
+    let created = options
+        .write(true)
+        .create_new(true)
+        .mode(0o444)
+        .open(&queue);
+    assert!(created.is_ok() || queue.exists());
+    queue
+}
 
 /// Counts the calls that wait in the kernel for a lock on the file.
 fn blocked_calls(path: &Path) -> usize {
@@ -203,4 +226,139 @@ fn frozen_waiter_does_not_keep_later_waiters_from_the_head() {
     let lock = FileLock::new(&path);
     let _guard = lock.try_write().blocking().expect("free");
     drop(blocked_writer(&lock));
+}
+
+#[test]
+fn overlapping_readers_do_not_starve_a_writer() {
+    let (_folder, path) = file();
+    let is_over = AtomicBool::new(false);
+    thread::scope(|scope| {
+        for number in 0..4 {
+            let (lock, is_over) = (FileLock::new(&path), &is_over);
+            scope.spawn(move || {
+                thread::sleep(5 * number * MS);
+                while !is_over.load(Ordering::Relaxed) {
+                    let guard = lock.read().blocking().expect("granted");
+                    thread::sleep(20 * MS);
+                    drop(guard);
+                }
+            });
+        }
+        let lock = FileLock::new(&path);
+        thread::sleep(50 * MS);
+        let begun = Instant::now();
+        for _ in 0..5 {
+            drop(lock.write().blocking().expect("granted"));
+            let timed = lock.write().timeout(TIMEOUT).blocking();
+            drop(timed.expect("granted in time"));
+        }
+        is_over.store(true, Ordering::Relaxed);
+        assert!(begun.elapsed() < TIMEOUT, "{:?}", begun.elapsed());
+    });
+}
+
+#[test]
+fn stale_queue_file_does_not_block_requests() {
+    let (_folder, path) = file();
+    let queue = leave_queue_file(&path);
+    let lock = FileLock::new(&path);
+    assert!(!is_busy(&lock, Mode::Write));
+    assert!(!queue.exists());
+}
+
+#[test]
+fn unrelated_wait_file_is_preserved() {
+    let (_folder, path) = file();
+    fs::write(&path, "").expect("written");
+    let own = queue_file(&path);
+    fs::write(&own, "a diary").expect("written");
+    fs::set_permissions(&own, fs::Permissions::from_mode(0o444)).expect("own");
+    let lock = FileLock::new(&path);
+    let guard = lock.write().blocking().expect("free");
+    assert!(lock.read().timeout(10 * MS).blocking().is_err());
+    drop(guard);
+    assert!(!is_busy(&lock, Mode::Write));
+    assert_eq!(fs::read_to_string(&own).expect("there"), "a diary");
+}
+
+#[test]
+fn concurrent_stale_queue_cleanup_does_not_report_busy() {
+    let (_folder, path) = file();
+    let lock = FileLock::new(&path);
+    for _ in 0..500 {
+        leave_queue_file(&path);
+        thread::scope(|scope| {
+            for _ in 0..4 {
+                scope
+                    .spawn(|| assert!(!is_busy(&lock, Mode::Read), "there is no exclusive holder"));
+            }
+        });
+    }
+}
+
+#[test]
+fn queue_file_is_removed_after_last_waiter() {
+    let (folder, path) = file();
+    let lock = FileLock::new(&path);
+    let guard = lock.write().blocking().expect("free");
+    let waiting = thread::spawn({
+        let lock = lock.clone();
+        move || lock.write().blocking().map(drop)
+    });
+    let queue = queue_file(&path);
+    while !queue.exists() {
+        thread::yield_now();
+    }
+    drop(guard);
+    waiting.join().expect("no panic").expect("granted");
+    let files = fs::read_dir(folder.path())
+        .expect("the directory should be accessible")
+        .count();
+    assert_eq!(files, 1, "only the lock file should remain");
+}
+
+#[test]
+fn last_waiter_can_relock_immediately() {
+    let (_folder, path) = file();
+    let lock = FileLock::new(&path);
+    for _ in 0..200 {
+        let guard = lock.write().blocking().expect("free");
+        let waiting = thread::spawn({
+            let lock = lock.clone();
+            move || {
+                drop(lock.write().timeout(TIMEOUT).blocking().expect("granted"));
+                assert!(!queue_file(lock.path()).exists());
+                assert!(
+                    !is_busy(&lock, Mode::Write),
+                    "there should be no competing request"
+                );
+            }
+        });
+        while !queue_file(&path).exists() {
+            thread::yield_now();
+        }
+        drop(guard);
+        waiting.join().expect("the lock should have been available");
+    }
+}
+
+#[test]
+fn canceled_request_does_not_block_the_next() {
+    let (_folder, path) = file();
+    let lock = FileLock::new(&path);
+    for round in 0..200 {
+        let guard = lock.write().blocking().expect("free");
+        let mut waiting = Box::pin(lock.read().into_future());
+        assert!(
+            waiting
+                .as_mut()
+                .poll(&mut Context::from_waker(Waker::noop()))
+                .is_pending()
+        );
+        while !queue_file(&path).exists() {
+            thread::yield_now();
+        }
+        drop((waiting, guard));
+        assert!(!is_busy(&lock, Mode::Write), "round {round}");
+    }
 }

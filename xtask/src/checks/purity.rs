@@ -103,6 +103,9 @@ pub(crate) fn run(workspace: &Workspace) -> Result<(), String> {
             "normal,no-proc-macro",
             "--prefix",
             "none",
+            // The lists are for this target. On Arm, for example, `cpufeatures` links `libc`.
+            "--target",
+            "x86_64-unknown-linux-gnu",
         ];
         let lean = (package == LEAN_CLIENT).then_some("--no-default-features");
         let linked = Cargo::new(workspace, tree.into_iter().chain(lean)).output()?;
