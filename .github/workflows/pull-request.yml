@@ -20,7 +20,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        group: [models, concurrency, load, languages, deploy, features]
+        group: [models, concurrency, load, languages, deploy, features, platforms]
     uses: ./.github/workflows/check.yml
     with:
       arguments: long ${{ matrix.group }} --changed ${{ github.event.pull_request.base.sha }}

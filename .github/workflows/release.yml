@@ -19,7 +19,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        arguments: [models, concurrency, load, languages, deploy, features, "--only oldest-rust"]
+        arguments: [models, concurrency, load, languages, deploy, features, platforms, "--only oldest-rust"]
     uses: ./.github/workflows/check.yml
     with:
       arguments: long ${{ matrix.arguments }}

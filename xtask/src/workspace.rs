@@ -48,6 +48,11 @@ impl Workspace {
         &self.root
     }
 
+    /// Returns the directory of a tool, if `.ci/install` has installed that tool.
+    pub(crate) fn tool(&self, name: &str) -> Option<PathBuf> {
+        Some(self.root.join("target/tools").join(name)).filter(|folder| folder.is_dir())
+    }
+
     /// Returns a separate output directory for builds whose settings differ from the normal
     /// build's.
     pub(crate) fn target(&self, purpose: &str) -> PathBuf {

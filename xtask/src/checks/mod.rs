@@ -9,9 +9,9 @@ mod links;
 pub(crate) mod lints;
 #[cfg(test)]
 mod log_targets;
+pub(crate) mod platforms;
 #[cfg(test)]
 mod promises;
 pub(crate) mod purity;
 pub(crate) mod sizes;
-pub(crate) mod targets;
 pub(crate) mod wording;

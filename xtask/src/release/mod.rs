@@ -15,7 +15,7 @@ use crate::workspace::Workspace;
 /// The oldest supported Rust, as the workspace's manifest declares it.
 const OLDEST_RUST: &str = env!("CARGO_PKG_RUST_VERSION");
 
-/// Names the directory of the oldest toolchain, if rustup did not install that toolchain.
+/// Names the directory of the oldest toolchain, if neither `.ci/install` nor rustup installed it.
 const OLDEST_RUST_HOME: &str = "RM_OLDEST_RUST";
 
 /// The packages that users build. They depend on all other libraries.
@@ -49,7 +49,7 @@ pub(crate) fn build_with_oldest_rust(
 ) -> Result<(), String> {
     let Some(toolchain) = oldest_toolchain(workspace) else {
         return report.missing_tool(format!(
-            "the build with Rust {OLDEST_RUST} (rustup toolchain install {OLDEST_RUST}, or set \
+            "the build with Rust {OLDEST_RUST} (.ci/install oldest-rust, or set \
              {OLDEST_RUST_HOME} to that toolchain's directory)"
         ));
     };
@@ -80,8 +80,9 @@ pub(crate) fn build_with_oldest_rust(
 
 /// Returns the directory of the oldest supported toolchain, if that toolchain is installed.
 fn oldest_toolchain(workspace: &Workspace) -> Option<PathBuf> {
-    if let Some(folder) = env::var_os(OLDEST_RUST_HOME) {
-        return Some(folder.into());
+    let named = env::var_os(OLDEST_RUST_HOME).map(PathBuf::from);
+    if let Some(folder) = named.or_else(|| workspace.tool("oldest-rust")) {
+        return Some(folder);
     }
     let query = ["run", OLDEST_RUST, "rustc", "--print", "sysroot"];
     let folder = Cargo::installed(workspace, "rustup", query).output().ok()?;

@@ -20,8 +20,10 @@ pub(crate) enum Group {
     Languages,
     /// The Helm chart, the packages and the web page
     Deploy,
-    /// Each feature by itself, other platforms, the API documentation, and third-party crates
+    /// Each feature by itself, the API documentation, and third-party crates
     Features,
+    /// macOS, Windows, Arm, musl and the container image
+    Platforms,
     /// All mutants, Miri, advisories, the oldest Rust and the optimized programs; takes hours
     Release,
 }
@@ -30,7 +32,7 @@ pub(crate) enum Group {
 const SHARED: [&str; 5] = ["Cargo.toml", "Cargo.lock", ".cargo", ".ci", "xtask/src"];
 
 /// The groups that a change can need, each with its files as git pathspecs.
-const AREAS: [(Group, &[&str]); 6] = [
+const AREAS: [(Group, &[&str]); 7] = [
     (
         Group::Models,
         &[
@@ -113,11 +115,32 @@ const AREAS: [(Group, &[&str]); 6] = [
             "tests/integrations",
         ],
     ),
+    (
+        Group::Platforms,
+        &[
+            "*/Cargo.toml",
+            ".containerignore",
+            "README.md",
+            "loom-tests/src",
+            "packaging/Containerfile",
+            "rm-cli/tests/platforms",
+            "rm-file",
+            "rm-net/node",
+            "rm-process",
+            "tests/portable",
+        ],
+    ),
 ];
 
-/// Matches a condition on a feature or a platform. Any change to a file with such a condition can
+/// Patterns for code that depends on a feature or a platform. Any change to a file with such code can
 /// break another build, for example by using an item that only one feature provides.
-const CONDITION: &str = r"cfg(_attr|!)?\(.*(feature|target_|unix)";
+const CONDITIONS: [(Group, &str); 2] = [
+    (Group::Features, r"cfg(_attr|!)?\(.*feature"),
+    (
+        Group::Platforms,
+        r"cfg(_attr|!)?\(.*(target_|unix|windows)|(libc|nix|rustix|std::os)::",
+    ),
+];
 
 impl Group {
     pub(super) fn name(self) -> String {
@@ -177,21 +200,23 @@ fn changed_groups(root: &Path, base: &str) -> Result<Vec<Group>, String> {
         }
     }
 
-    let has_condition = |file: &String| {
+    let has_condition = |file: &str, condition: &str| {
         let search = [
             "grep",
             "--untracked",
             "--quiet",
             "-E",
-            CONDITION,
+            condition,
             "--",
             file,
         ];
         git(root, &search).is_ok()
     };
-    if !groups.contains(&Group::Features) && changed_files(&["rm-*.rs"])?.iter().any(has_condition)
-    {
-        groups.push(Group::Features);
+    let sources = changed_files(&["rm-*.rs"])?;
+    for (group, condition) in CONDITIONS {
+        if !groups.contains(&group) && sources.iter().any(|file| has_condition(file, condition)) {
+            groups.push(group);
+        }
     }
     Ok(groups)
 }
@@ -244,6 +269,12 @@ mod tests {
         let text = "#[cfg(feature = \"tls\")]\nmod tls;\n";
         assert_eq!(groups_after("rm-cli/src/lib.rs", text), [Group::Features]);
         assert_eq!(groups_after("rm-cli/src/lib.rs", "mod tls;\n"), []);
+    }
+
+    #[test]
+    fn a_file_with_a_system_call_needs_the_platforms_group() {
+        let text = "use std::os::fd::AsFd;\n";
+        assert_eq!(groups_after("rm-cli/src/lib.rs", text), [Group::Platforms]);
     }
 
     #[test]

@@ -6,7 +6,7 @@ use super::groups::Group;
 use super::targets;
 use crate::ahead::Job;
 use crate::cargo::Cargo;
-use crate::checks::{self, alone, layers, lints, purity, sizes, wording};
+use crate::checks::{alone, layers, lints, platforms, purity, sizes, wording};
 use crate::measure::bench;
 use crate::report::Report;
 use crate::workspace::Workspace;
@@ -104,12 +104,19 @@ pub(crate) enum Step {
 
     /// Each library crate builds without warnings by itself, rm-net and rm-cli with each feature
     Alone,
-    /// The libraries and programs type-check for other platforms; needs their standard libraries
-    Targets,
     /// The documentation builds without warnings
     Doc,
     /// The database, web framework and telemetry tests pass; needs PostgreSQL
     Integrations,
+
+    /// The code type-checks for macOS, Windows, Arm Linux and musl; needs their standard libraries
+    Targets,
+    /// Windows clients and models work, and share locks with Linux; needs Wine and MinGW
+    Wine,
+    /// The Arm programs pass a contended lock; needs QEMU and a cross compiler
+    Qemu,
+    /// The container image builds and serves a lock; needs buildah and root
+    Image,
 
     /// No dependency has a security advisory or was yanked; needs cargo-deny
     Advisories,
@@ -176,9 +183,8 @@ impl Step {
             Self::Machines | Self::Chart | Self::Browser | Self::Packages => {
                 Tier::Long(Group::Deploy)
             }
-            Self::Alone | Self::Targets | Self::Doc | Self::Integrations => {
-                Tier::Long(Group::Features)
-            }
+            Self::Alone | Self::Doc | Self::Integrations => Tier::Long(Group::Features),
+            Self::Targets | Self::Wine | Self::Qemu | Self::Image => Tier::Long(Group::Platforms),
             Self::Advisories
             | Self::OldestRust
             | Self::Binaries
@@ -241,7 +247,10 @@ impl Step {
             Self::Chart => packages::check_chart(workspace, report),
             Self::Packages => packages::check(workspace, report),
             Self::Alone => alone::run(workspace, report),
-            Self::Targets => checks::targets::run(workspace, report),
+            Self::Targets => platforms::type_check(workspace, report),
+            Self::Wine => platforms::wine(workspace, report),
+            Self::Qemu => platforms::qemu(workspace, report),
+            Self::Image => platforms::image(workspace, report),
             Self::Advisories => lints::advisories(workspace, report),
             Self::OldestRust => release::build_with_oldest_rust(workspace, report),
             Self::Binaries => release::check_binaries(workspace, report),

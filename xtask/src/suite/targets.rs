@@ -74,7 +74,8 @@ enum Tests {
     Optimized(&'static str),
 }
 
-/// The tests of each step. [`crate::explore`] and [`crate::loom`] run the others.
+/// The tests of each step. [`crate::explore`], [`crate::loom`] and [`crate::checks::platforms`] run
+/// the others.
 const TESTS: [(Step, Selection, Tests); 15] = [
     (Step::Tests, LIBRARIES, Tests::Default),
     (Step::Servers, SERVERS, Tests::Default),
@@ -222,6 +223,7 @@ impl Tests {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::checks::platforms;
     use crate::packages::{self, Target};
     use crate::{explore, loom};
 
@@ -237,7 +239,10 @@ mod tests {
             };
             is_selected && selection.packages.contains(&package)
         });
-        is_listed || explore::runs(package, name) || loom::runs(package, name)
+        is_listed
+            || explore::runs(package, name)
+            || loom::runs(package, name)
+            || platforms::runs(package, name)
     }
 
     #[test]

@@ -1,0 +1,9 @@
+/* The source of random numbers that Rust programs import, and that Wine 8 lacks. */
+
+#include <windows.h>
+#include <ntsecapi.h>
+
+__declspec(dllexport) BOOL WINAPI ProcessPrng(PBYTE buffer, SIZE_T length)
+{
+	return RtlGenRandom(buffer, length);
+}

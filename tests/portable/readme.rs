@@ -1,0 +1,3 @@
+//! The client from the README.
+
+include!(concat!(env!("OUT_DIR"), "/client.rs"));
