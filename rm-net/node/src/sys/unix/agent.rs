@@ -25,7 +25,7 @@ use std::os::unix::fs::{DirBuilderExt as _, FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
-use rustix::fs::{Access, AtFlags, CWD, accessat};
+use rustix::fs::{Access, access};
 use rustix::process::getuid;
 
 use super::unix_socket::check_directory;
@@ -127,7 +127,7 @@ fn private_socket(name: &str) -> Option<PathBuf> {
 fn can_use(dir: &Path) -> bool {
     let nearest = dir.ancestors().find(|path| path.exists());
     let needed = Access::WRITE_OK | Access::EXEC_OK;
-    nearest.is_some_and(|path| accessat(CWD, path, needed, AtFlags::EACCESS).is_ok())
+    nearest.is_some_and(|path| access(path, needed).is_ok())
 }
 
 /// Returns `true` if `socket` is a socket, both it and its directory belong to one of `owners`, and
