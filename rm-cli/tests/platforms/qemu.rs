@@ -22,7 +22,7 @@ fn arm(name: &str) -> Command {
 fn granted(holder: &Running) -> u64 {
     let line = holder.lines.next().expect("the lock is granted");
     let event: serde_json::Value = line.parse().expect("JSON");
-    token(event["fence"].to_string().trim_matches('"'))
+    token(event["locks"][0]["fence_text"].as_str().expect("a token"))
 }
 
 #[test]
