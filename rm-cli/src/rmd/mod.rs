@@ -19,7 +19,6 @@
 
 use std::env;
 use std::ffi::OsString;
-use std::time::Duration;
 
 use rm_node::error::StartError;
 use rm_node::internal::{NodeBuilderExt as _, TypeList};
@@ -155,7 +154,7 @@ fn builder(args: &Rmd, plan: &ServePlan, types: TypeList) -> NodeBuilder {
     if args.serving.dlm {
         // Requests with `LKF_HEADQUE` or `LKF_NOORDER` must be able to overtake waiting requests of
         // any age.
-        builder = builder.priority_max(Duration::MAX);
+        builder = builder.priority_max(std::time::Duration::MAX);
     }
     if let Some(name) = &args.name {
         builder = builder.name(name);
