@@ -22,7 +22,7 @@ fn queue_file(path: &Path) -> PathBuf {
 fn leave_queue_file(path: &Path) -> PathBuf {
     fs::write(path, "").expect("written");
     let queue = queue_file(path);
-    let mut options = fs::File::options();
+    let mut options = File::options();
     let created = options
         .write(true)
         .create_new(true)
