@@ -5,7 +5,8 @@
 //! itself. The rule is waived where no member's attempt would mean anything:
 //!
 //! * No running member could be a root, as in a first start or after all members have failed.
-//! * The only root has joined in that way, less than a lease ago. It may be the unreachable node.
+//! * The only root has joined in that way, less than a lease ago, and has been alone since. It may
+//!   be the unreachable node.
 //!
 //! Safety does not depend on this rule, and no member is evicted for it. Older releases ignore it.
 
@@ -92,11 +93,13 @@ impl Coordination {
         !is_waived && reached.is_some_and(|reached| !reached.contains(&candidate))
     }
 
-    /// Starts the waiver if this node joins `next` as its only root.
+    /// Starts the waiver if this node joins `next` as its only root. A second root ends it.
     pub(super) fn note_lone_start(&mut self, now: Time, next: &View) {
         let members = next.members().iter();
         let roots = members.filter(|member| member.state == MemberState::Full);
-        if !self.is_member() && roots.map(|root| Some(root.reg)).eq([self.reg()]) {
+        if roots.clone().count() > 1 {
+            self.reachability.waived_until = Time::ZERO;
+        } else if !self.is_member() && roots.map(|root| Some(root.reg)).eq([self.reg()]) {
             self.reachability.waived_until = now.after(self.record.lease.length());
         }
     }

@@ -58,3 +58,13 @@ fn unreached_node_joins_after_all_members_have_failed() {
     room.pass(2 * M);
     assert!(room.is_good(2));
 }
+
+#[test]
+fn first_root_admits_no_unreached_node_after_it_has_had_company() {
+    let mut room = Room::empty(&[]);
+    start(&mut room, &["a"]);
+    start(&mut room, &["b"]);
+    room.nodes[1].drain(room.now);
+    start(&mut room, &["c"]);
+    assert!(room.is_good(0) && !room.is_good(2));
+}
