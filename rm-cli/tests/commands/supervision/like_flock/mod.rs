@@ -115,6 +115,11 @@ const ROWS: &[Row] = &[
         &[READY, Type("\x1a"), Await("stopped")], "done, got TSTP, next 0, exit 0")
         .differs("done, next 0, exit 0",
             "Ctrl-Z can miss a command whose input or output is redirected."),
+    // A terminal has only one foreground group.
+    row(TERMINAL, DASH, "$L sh ask yes | (read line; stty echo </dev/tty)", &[ANSWER], SUCCEEDED)
+        .differs("next 1, exit 0",
+            "Once the command has used the terminal, other programs of its script or pipeline \
+             cannot prompt until the command ends."),
     // The command's own group is not orphaned, so the kernel stops it instead of failing the read.
     row(TERMINAL, DASH, ORPHANED_PROMPT, &[], "next 0, refused, exit 0")
         .differs("next 0, waited, exit 0",
