@@ -3,7 +3,7 @@
 use core::time::Duration;
 
 use rm_core::session::packet::{
-    Body, Capital, Hello, Packet, RefuseCode, SemaphoreNotice, Welcome,
+    Body, Capital, Hello, OrphanRenewal, Packet, RefuseCode, SemaphoreNotice, Welcome,
 };
 
 use super::limits::{self, LEASE_MAX};
@@ -27,10 +27,7 @@ fn body(body: &Body) -> Result<pb::packet::Body, WireError> {
             is_final: *is_final,
             reason: text(reason),
         }),
-        Body::RenewOrphans(renewal) => Out::RenewOrphans(pb::RenewOrphans {
-            epoch: renewal.epoch,
-            deadline: renewal.deadline.as_nanos(),
-        }),
+        Body::RenewOrphans(renewal) => Out::RenewOrphans(orphan_renewal(*renewal)),
         Body::ClaimsSaid { epoch } => Out::ClaimsSaid(pb::ClaimsSaid { epoch: *epoch }),
         Body::Command { id, command } => Out::Command(command::command_out(*id, command)),
         Body::Commanded { id, outcome } => Out::Commanded(command::outcome_out(*id, outcome)?),
@@ -133,6 +130,13 @@ fn capital(capital: &Capital) -> Result<pb::Capital, WireError> {
         type_id: capital.type_id.0,
         amount: bytes(&capital.amount.0),
     })
+}
+
+const fn orphan_renewal(renewal: OrphanRenewal) -> pb::RenewOrphans {
+    pb::RenewOrphans {
+        epoch: renewal.epoch,
+        deadline: renewal.deadline.as_nanos(),
+    }
 }
 
 fn welcome(welcome: &Welcome) -> Result<pb::Welcome, WireError> {

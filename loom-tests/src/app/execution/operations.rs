@@ -14,7 +14,7 @@ use rm_core::testing::trial::Deployment;
 use super::disruptions::ROUNDS_MAX;
 use super::local::StretchStart;
 use super::task::Attempt;
-use super::{Execution, Pause};
+use super::{Execution, Pause, Stop};
 use crate::app::choice::Fault;
 use crate::app::ids::{NodeId, TaskId};
 use crate::app::report::BlindSpot;
