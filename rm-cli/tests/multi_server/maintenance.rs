@@ -11,11 +11,25 @@ use rm_test_support::proxy::{Cable, Proxy};
 use rustix::process::Signal;
 use tokio::runtime::Runtime;
 
+/// A lease that outlasts a test.
+const LEASE: &str = "120s";
+
 /// Starts a member that advertises the address of a proxy.
-fn join_behind_proxy(runtime: &Runtime, cluster: &DaemonCluster, cable: Cable) -> (Daemon, Proxy) {
+fn join_behind_proxy(
+    runtime: &Runtime,
+    cluster: &DaemonCluster,
+    cable: Cable,
+    lease: &str,
+) -> (Daemon, Proxy) {
     let proxy = runtime.block_on(Proxy::bind()).expect("a port");
     proxy.set(cable);
-    let flags = ["--advertise", &proxy.endpoint, "--http=127.0.0.1:0"];
+    let flags = [
+        "--advertise",
+        &proxy.endpoint,
+        "--http=127.0.0.1:0",
+        "--lease",
+        lease,
+    ];
     let member = start_member(&cluster.etcd.endpoint(), "new", &flags);
     proxy.lead_to(&member.address);
     (member, proxy)
@@ -27,7 +41,7 @@ fn unreachable_server_stays_out_until_a_member_reaches_it() {
         return;
     };
     let runtime = Runtime::new().expect("a runtime");
-    let (candidate, proxy) = join_behind_proxy(&runtime, &cluster, Cable::Cut);
+    let (candidate, proxy) = join_behind_proxy(&runtime, &cluster, Cable::Cut, "15s");
 
     let explains = |answer: &http::Answer| answer.body.contains("no member has reached");
     let readiness = http::get_until(&http::page(&candidate), "/readyz", explains);
@@ -43,14 +57,14 @@ fn unreachable_server_stays_out_until_a_member_reaches_it() {
 
 #[test]
 fn stopping_agent_finishes_its_claims_for_its_successor() {
-    let Some(cluster) = DaemonCluster::start(&["a", "b"], &[]) else {
+    let Some(cluster) = DaemonCluster::start(&["a", "b"], &["--lease", LEASE]) else {
         return;
     };
     let runtime = Runtime::new().expect("a runtime");
-    let (member, proxy) = join_behind_proxy(&runtime, &cluster, Cable::Good);
+    let (member, proxy) = join_behind_proxy(&runtime, &cluster, Cable::Good, LEASE);
     until_members(&member, 3);
     until_members(&cluster.servers[0], 3);
-    let mut agent = Agent::with(&cluster.servers[0], "15s", &["--drain-timeout=0"]);
+    let mut agent = Agent::with(&cluster.servers[0], LEASE, &["--drain-timeout=0"]);
     let names: Vec<_> = (0..64).map(|number| format!("x{number}")).collect();
     let mut job = agent.rmctl(&["lock"]);
     job.args(&names).args(["--", "sh", "-c", "echo in; cat"]);
@@ -63,13 +77,21 @@ fn stopping_agent_finishes_its_claims_for_its_successor() {
     cluster.servers[0].until_output(&["members"], |output| stdout(output).contains("leaving"));
     agent.child.signal(Signal::TERM);
     agent.child.wait().expect("it exits");
+    assert!(
+        agent
+            .runtime_dir
+            .path()
+            .join("rm/agent.sock.handover")
+            .exists()
+    );
     proxy.set_delays(Duration::ZERO, Duration::ZERO);
-    agent.start_again(&cluster.servers[0], "15s", &[]);
+    agent.start_again(&cluster.servers[0], LEASE, &[]);
 
-    let outlasts_lease = member.run(&["lock", "-w", "16", "x0", "--", "true"]);
-    assert_eq!(code(&outlasts_lease), Some(1));
+    // Only an agent that has continued the sessions can return the lock within the lease.
     job.close_stdin();
     assert_eq!(job.end().code(), Some(0));
+    let next = member.run(&["lock", "-w", "20", "x0", "--", "true"]);
+    assert_eq!(code(&next), Some(0));
 }
 
 #[test]

@@ -116,7 +116,8 @@ const ROWS: &[Row] = &[
         .differs("done, next 0, exit 0",
             "Ctrl-Z can miss a command whose input or output is redirected."),
     // A terminal has only one foreground group.
-    row(TERMINAL, DASH, "$L sh ask yes | (read line; stty echo </dev/tty)", &[ANSWER], SUCCEEDED)
+    row(TERMINAL, DASH, "$L sh ask yes | (read line; stty echo 3<&0 </dev/tty)", &[ANSWER],
+        SUCCEEDED)
         .differs("next 1, exit 0",
             "Once the command has used the terminal, other programs of its script or pipeline \
              cannot prompt until the command ends."),
