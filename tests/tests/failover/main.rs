@@ -358,7 +358,7 @@ fn run_slow(kind: Kind, others: &[Extra], count: u64, test: &str) {
     let extras = [&[Extra::SlowHandovers, Extra::Relays], others].concat();
     let sum = run_all_with(kind, &extras, count, test);
 
-    // Few runs have a renewal beside an older release, which pauses them.
+    // An older release pauses renewals, so few of its schedules have one.
     assert!(sum.faults["renewal of orphans"] >= count / 2);
 }
 
