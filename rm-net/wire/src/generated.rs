@@ -16,10 +16,7 @@ pub struct Packet {
     /// decision. A creditor sends it to indicate that `stamp` is its current time.
     #[prost(fixed64, tag = "16")]
     pub wall_nanos: u64,
-    #[prost(
-        oneof = "packet::Body",
-        tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 32, 33, 34, 35, 37, 38"
-    )]
+    #[prost(oneof = "packet::Body", tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 32, 33, 34, 35, 37, 38")]
     pub body: ::core::option::Option<packet::Body>,
 }
 /// Nested message and enum types in `Packet`.
@@ -684,10 +681,7 @@ pub struct Item {
     /// Replaces a `capital` of more than 64 bytes with its digest: the little-endian xxh3_128 hash.
     #[prost(bytes = "bytes", optional, tag = "18")]
     pub capital_digest: ::core::option::Option<::prost::bytes::Bytes>,
-    #[prost(
-        oneof = "item::Message",
-        tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 32"
-    )]
+    #[prost(oneof = "item::Message", tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 32")]
     pub message: ::core::option::Option<item::Message>,
 }
 /// Nested message and enum types in `Item`.
@@ -1129,13 +1123,16 @@ pub struct ShowQuery {
 }
 /// Asks for the node's overall status.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct StatusQuery {}
+pub struct StatusQuery {
+}
 /// Asks for the node's view of the cluster and its own membership state.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct MembersQuery {}
+pub struct MembersQuery {
+}
 /// Asks for health information about the node and its machine.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct HealthQuery {}
+pub struct HealthQuery {
+}
 /// Asks for the resources with the most credit transfers and the longest-waiting requests.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TopQuery {
@@ -1148,7 +1145,8 @@ pub struct TopQuery {
 }
 /// Asks for the node's resource types. Every peer that may connect may ask.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct TypesQuery {}
+pub struct TypesQuery {
+}
 /// Answers `TypesQuery`.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TypesAnswer {
@@ -1665,7 +1663,8 @@ pub struct ElsewhereOutcome {
 }
 /// The node is draining.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct DrainingOutcome {}
+pub struct DrainingOutcome {
+}
 /// The outcome of a forced release.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReleasedOutcome {
