@@ -115,7 +115,7 @@ impl LockedDir {
             return Err(io::Error::other(text));
         }
         let (locked, named) = (self.handle.metadata()?, found(fs::metadata(self.path()))?);
-        let is_same = named.is_some_and(|it| inode(&it).id() == inode(&locked).id());
+        let is_same = named.is_some_and(|metadata| inode(&metadata).id() == inode(&locked).id());
         // A deleted directory cannot become out of date.
         if is_same || inode(&locked).links == 0 {
             return Ok(());

@@ -284,7 +284,11 @@ impl<'a> ChildGuard<'a> {
         // A command that traps the signal and then exits has not ended by itself either. However, an
         // interactive program continues after Ctrl-C, and its success shows that.
         let fatal = fatal.filter(|signal| self.group_signals.contains(signal));
-        let trapped = self.observed_signal.filter(|_| !status.success());
+        let trapped = if status.success() {
+            None
+        } else {
+            self.observed_signal
+        };
         let interruption = fatal.or(self.request_to_end).or(trapped);
         let is_forced = self.watch.has_signaled() || self.has_killed();
         if let (Some(signal), false) = (interruption, is_forced) {

@@ -36,7 +36,9 @@ impl Witness {
     #[expect(unsafe_code, reason = "`fork` and `_exit` are system calls")]
     pub(super) fn start(group: Pid) -> Option<Self> {
         let keeper = getpid();
-        let heard = OBSERVED.into_iter().filter(|it| !is_ignored(*it as i32));
+        let heard = OBSERVED
+            .into_iter()
+            .filter(|signal| !is_ignored(*signal as i32));
         let awaited: SigSet = heard.chain([NixSignal::SIGURG]).collect();
 
         // The child must never run the keeper's signal handlers.

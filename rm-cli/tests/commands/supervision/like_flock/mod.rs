@@ -247,7 +247,9 @@ fn rmctl_behaves_like_flock_except_for_the_listed_differences() {
 #[test]
 fn the_guide_lists_the_same_differences() {
     let (_, section) = GUIDE.split_once("### Differences from `flock`").unwrap();
-    let list = section.split("\n\n").find_map(|it| it.strip_prefix("- "));
+    let list = section
+        .split("\n\n")
+        .find_map(|paragraph| paragraph.strip_prefix("- "));
     let listed: Vec<_> = list.unwrap().split("\n- ").collect();
     let tested: Vec<_> = ROWS.iter().filter_map(|row| row.difference).collect();
     assert_eq!(listed, tested);

@@ -232,7 +232,9 @@ impl ScriptRun {
         let children = proc_file(&leader, &format!("task/{leader}/children"));
         children.split_whitespace().any(|child| {
             let status = proc_file(child, "status");
-            let handled = status.lines().find_map(|it| it.strip_prefix("SigCgt:\t"));
+            let handled = status
+                .lines()
+                .find_map(|line| line.strip_prefix("SigCgt:\t"));
             let handled = handled.and_then(|mask| u64::from_str_radix(mask, 16).ok());
             let handles_sigint = handled.is_some_and(|mask| mask & 0b10 != 0);
             status.contains("Name:\tflock") || (status.contains("Name:\trmctl") && handles_sigint)

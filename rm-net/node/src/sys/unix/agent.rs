@@ -91,8 +91,10 @@ pub fn check_agent_dir(dir: &Path) -> io::Result<()> {
 #[must_use]
 pub fn find_agent_socket(name: &str) -> PathBuf {
     let usual = own_socket(getuid().as_raw(), |name| env::var_os(name)).with_file_name(name);
-    let private = private_socket(name).filter(|_| !usual.exists());
-    private.unwrap_or(usual)
+    if usual.exists() {
+        return usual;
+    }
+    private_socket(name).unwrap_or(usual)
 }
 
 /// Returns the address of a trusted agent on this machine, if there is one. The search order is

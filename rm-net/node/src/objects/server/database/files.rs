@@ -133,7 +133,7 @@ impl DatabaseFiles {
         database.set_prepared_statement_cache_capacity(64);
         // The first read opens the log.
         database.query_row("SELECT count(*) FROM sqlite_schema", [], |_| Ok(()))?;
-        let identity = |name| fs::metadata(self.path(name)).map(|it| inode(&it).id());
+        let identity = |name| fs::metadata(self.path(name)).map(|metadata| inode(&metadata).id());
         *lock(&self.opened) = FILES.map(|name| identity(name).ok());
         Ok(database)
     }
