@@ -3,19 +3,10 @@
 //! Debug builds of `RwLock` allocate in order to detect nested reads. This test therefore uses the
 //! layer below `RwLock`, which is the same in all builds. `cargo xtask bench footprint` checks the
 //! whole lock in a release build.
-//!
-//! The file has only one test, because all tests in a binary share the allocator and would see each
-//! other's allocations.
 
-use std::alloc::System;
-
-use cap::Cap;
 use rm_core::runtime::{Acquire, Ask, FastPath, Held};
 use rm_rwlock::doc::{block_on, domain};
 use rm_rwlock::{RwCredit, RwLock};
-
-#[global_allocator]
-static ALLOCATOR: Cap<System> = Cap::new(System, usize::MAX);
 
 #[test]
 fn cached_reads_and_writes_do_not_allocate() {
@@ -32,12 +23,9 @@ fn cached_reads_and_writes_do_not_allocate() {
             drop(Held::try_cached(resource, &level, Some(path), None).expect("cached"));
         }
     };
-    block_on(async {
-        use_it().await;
-        let before = ALLOCATOR.total_allocated();
-        for _ in 0..1_000 {
-            use_it().await;
-        }
-        assert_eq!(ALLOCATOR.total_allocated(), before);
-    });
+    block_on(use_it());
+
+    // Count only this thread's allocations, because the test harness allocates concurrently.
+    let allocations = allocation_counter::measure(|| (0..1_000).for_each(|_| block_on(use_it())));
+    assert_eq!(allocations.count_total, 0);
 }
