@@ -238,8 +238,12 @@ impl<T: ResourceType> Owner<T> {
 
     /// Returns `true` if a request for `target` cannot be granted while `held` is held.
     fn is_excluded_by(&self, target: &T::Level, held: &T::Level) -> bool {
-        let rest = self.capital.less(&held.draw(&self.capital));
-        !T::Level::of(&rest).reaches(target) || T::classes_of(target).conflicts(T::classes_of(held))
+        let credit = held.draw(&self.capital);
+        let rest = T::Level::of(&self.capital.less(&credit));
+
+        // A share without a class also blocks a request for a class, which needs the whole group.
+        let needed_classes = T::classes_of(target).within(self.groups_in(&credit));
+        !rest.reaches(target) || !T::classes_of(held).includes(needed_classes)
     }
 
     /// Returns an amount that excludes every request that one of two concurrent holds excludes.

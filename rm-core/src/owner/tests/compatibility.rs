@@ -59,10 +59,15 @@ impl Level<Units> for Cars {
         Units(self.count.min(credit.0))
     }
     fn write(&self, out: &mut Vec<u8>) {
+        out.push(self.to.map_or(0, |class| class.0));
         Units(self.count).encode(out);
     }
     fn read(bytes: &[u8]) -> Result<Self, Malformed> {
-        Units::decode(bytes).map(|units| Self::of(&units))
+        let (&class, count) = bytes.split_first().ok_or(Malformed)?;
+        Ok(Self {
+            count: Units::decode(count)?.0,
+            to: (class != 0).then_some(CompatibilityClass(class)),
+        })
     }
 }
 
@@ -492,6 +497,26 @@ fn sole_holder_converts_to_another_class() {
     assert_eq!(crosses(&release(&mut owner, 2)), [1]);
     assert_eq!(owner.compatibility_class(), Some(WEST));
     assert_eq!(owner.cached(), &Units(ALL - 1));
+}
+
+#[test]
+fn second_of_two_holders_without_a_class_cannot_convert_to_one() {
+    for class in [EAST, WEST] {
+        let mut owner = root();
+        ask(&mut owner, 1, LORRY.with(1));
+        ask(&mut owner, 2, LORRY.with(1));
+
+        let mut fx = Fx::new();
+        let older = Conversion::new(token(1), converting(3), cars(1, EAST));
+        owner.convert(NOW, older, &mut fx);
+        let younger = Conversion::new(token(2), converting(4), cars(1, class));
+        owner.convert(NOW, younger, &mut fx);
+
+        let is_denial =
+            |effect| matches!(effect, Effect::Deny { token: denied, .. } if denied == token(2));
+        assert!(fx.drain().any(is_denial));
+        assert_eq!(crosses(&release(&mut owner, 2)), [1]);
+    }
 }
 
 #[test]

@@ -30,7 +30,8 @@ impl World {
     ) -> Result<(), Fault> {
         let conflict = |one: ScriptedMode<'_, T::Credit>, other: ScriptedMode<'_, T::Credit>| {
             let rest = T::Level::of(&plan.capital.less(other.0));
-            !rest.reaches(&T::Level::of(one.0)) || one.1.conflicts(other.1)
+            let needed_classes = one.1.within(T::class_groups(other.0, &plan.capital));
+            !rest.reaches(&T::Level::of(one.0)) || !other.1.includes(needed_classes)
         };
         let state = &self.clients[victim];
         let held = (store.credit(state.holds), state.classes);
