@@ -56,6 +56,24 @@ fn unreachable_server_stays_out_until_a_member_reaches_it() {
 }
 
 #[test]
+fn server_whose_rules_refuse_the_members_stays_out() {
+    let Some(cluster) = DaemonCluster::start(&["a", "b"], &[]) else {
+        return;
+    };
+    let rules = tempfile::NamedTempFile::new().expect("a file");
+    let text = "[[allow]]\nwho = [\"rm://other\"]\nwhat = [\"member\", \"write\"]\n";
+    std::fs::write(rules.path(), text).expect("writable");
+    let flag = format!("--rules={}", rules.path().display());
+    let _candidate = start_member(&cluster.etcd.endpoint(), "new", &[&flag]);
+
+    cluster.servers[0].until_output(&["doctor"], |output| {
+        let findings = stdout(output);
+        findings.contains("cannot reach the joining server new") && findings.contains("not allowed")
+    });
+    until_members(&cluster.servers[0], 2);
+}
+
+#[test]
 fn stopping_agent_finishes_its_claims_for_its_successor() {
     let Some(cluster) = DaemonCluster::start(&["a", "b"], &["--lease", LEASE]) else {
         return;

@@ -45,22 +45,28 @@ pub(crate) struct NoServer {
 impl NoServer {
     /// Sends the reason to one caller. A caller that has a session may resume it later.
     async fn explain(self, caller: Caller, refused: &RefusedCallers) {
-        let text = self.why;
         let host = caller.from().host();
-        let code = RefuseCode::Stopping;
-        let node_state = &self.context.node_state;
-        let packet = node_state.packet(node_state.epoch(), Body::Refuse { code, text });
-
         let opened = async {
-            let (stream, _) = caller.open().await.ok()?;
+            let (stream, identity) = caller.open().await.ok()?;
             // A health check sends nothing, and is not logged.
             let received = stream.read_buf(&mut BytesMut::new()).await.ok()?;
-            (received > 0).then_some(stream)
+            (received > 0).then_some((stream, identity))
         };
-        if let Ok(Some(stream)) = tokio::time::timeout(HELLO_TIMEOUT, opened).await {
-            refused.note(self.context.now(), &host, &packet.body);
-            send_and_close(stream, &[packet]).await;
-        }
+        let Ok(Some((stream, identity))) = tokio::time::timeout(HELLO_TIMEOUT, opened).await else {
+            return;
+        };
+
+        // A member admits this node after the answer `Stopping`, so the access rules come first.
+        let is_own = self.context.self_connections.has(&stream);
+        let (code, text) = match self.context.rules.present().admit(&identity) {
+            Err(why) if !is_own => (RefuseCode::Denied, format!("not allowed: {why}")),
+            Ok(()) | Err(_) => (RefuseCode::Stopping, self.why),
+        };
+
+        let node_state = &self.context.node_state;
+        let packet = node_state.packet(node_state.epoch(), Body::Refuse { code, text });
+        refused.note(self.context.now(), &host, &packet.body);
+        send_and_close(stream, &[packet]).await;
     }
 }
 
