@@ -34,7 +34,7 @@ use crate::value::Value;
 pub(crate) struct CompactOwner<C> {
     source: CompactUpstream<C>,
     /// The value of the fencing counter.
-    fence: u64,
+    pub(crate) fence: u64,
     /// The ID of the last loan that this owner issued.
     last_loan: LoanId,
     loans: Loans<C>,

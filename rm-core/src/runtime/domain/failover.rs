@@ -17,7 +17,7 @@ use crate::credit::{Credit, Opaque};
 use crate::id::{PeerId, ResourceKey, TypeId};
 use crate::ledger::{Ledger, LedgerLoan, LoanHolder, Opening};
 use crate::message::CREDIT_BYTES_MAX;
-use crate::owner::CompactOwner;
+use crate::owner::{CompactOwner, Owner};
 use crate::resource::{FIRST_CUSTOM_ID, ResourceType};
 use crate::runtime::Host;
 use crate::runtime::resource::Resource;
@@ -26,7 +26,7 @@ use crate::runtime::table::Table;
 use crate::runtime::table::erased::{
     AnyTable, FreezeLoans, IsAssignedHere, LenderTable, RemovedLedger, StoreLedger,
 };
-use crate::runtime::table::shard::Shard;
+use crate::runtime::table::shard::{Shard, ShardEntry};
 use crate::sync::{Mutex, Ordering};
 use crate::time::Time;
 use crate::value::Value;
@@ -191,9 +191,9 @@ impl<T: ResourceType> LenderTable for Table<T> {
         store: &mut StoreLedger<'_>,
     ) {
         for shard in &self.shards {
-            for resource in self.remove_reassigned(shard, is_mine) {
-                if let Some(removed) = resource.export_ledger(freeze) {
-                    store((self.kind_id(), resource.key().clone()), removed);
+            for entry in self.remove_reassigned(shard, is_mine) {
+                if let Some(removed) = self.export(&entry, freeze) {
+                    store((self.kind_id(), entry.key().clone()), removed);
                 }
             }
         }
@@ -299,25 +299,40 @@ impl<T: ResourceType> Table<T> {
         &self,
         shard: &Mutex<Shard<T>>,
         is_mine: &IsAssignedHere<'_>,
-    ) -> Vec<Arc<Resource<T>>> {
+    ) -> Vec<ShardEntry<T>> {
         let mut shard = shard.lock();
-        let reassigned = shard.keys().filter(|key| !is_mine(self.kind_id(), key));
-        let reassigned: Vec<_> = reassigned.cloned().collect();
-        let seen = shard.seen;
         let was_possibly_stale = shard.numbers.is_doubtful;
-
-        let removed = reassigned.iter().filter_map(|key| {
-            let resource = self.wake(shard.find(key)?, seen);
-            let entry = shard.remove(key)?;
-            self.on_gone(&mut shard, &entry);
-            Some(resource)
-        });
-        let removed = removed.collect();
+        let removed = shard.extract(|entry| !is_mine(self.kind_id(), entry.key()));
+        for entry in &removed {
+            self.on_gone(&mut shard, entry);
+        }
 
         // Removing a resource with a possibly stale value sets the shard's staleness flag, so
         // restore it. Each exported ledger has its own flag, and the resources that stay in the
         // shard must not be affected.
         shard.numbers.is_doubtful = was_possibly_stale;
+        removed
+    }
+
+    /// Shuts down a resource that has left its shard, and returns its ledger. Returns `None` if the
+    /// resource was still recovering its loans after a change of root.
+    fn export(&self, entry: &ShardEntry<T>, freeze: &FreezeLoans<'_>) -> Option<RemovedLedger> {
+        let resource = match entry {
+            ShardEntry::Live(resource, _) => resource,
+            // No caller can reach a compact resource, so there is nothing to shut down.
+            ShardEntry::Compact(compact, _) => return ledger_of(&self.restore(compact), freeze),
+        };
+
+        let mut removed = None;
+        resource.lend(|owner, _, fx| {
+            if self.context.is_shut() {
+                // A standalone server may hold the lock itself. A ledger cannot describe such
+                // holds, so end them first.
+                owner.shut_down(fx);
+            }
+            removed = ledger_of(owner, freeze);
+            owner.shut_down(fx);
+        });
         removed
     }
 
@@ -340,46 +355,6 @@ impl<T: ResourceType> Table<T> {
 }
 
 impl<T: ResourceType> Resource<T> {
-    /// Shuts down the resource's state machine and returns its ledger. Returns `None` if the
-    /// resource was still recovering its loans after a change of root.
-    fn export_ledger(&self, freeze: &FreezeLoans<'_>) -> Option<RemovedLedger> {
-        let mut removed = None;
-        self.lend(|owner, _, fx| {
-            if self.context().is_shut() {
-                // A standalone server may hold the lock itself. A ledger cannot describe such
-                // holds, so end them first.
-                owner.shut_down(fx);
-            }
-
-            if !owner.is_recovering() {
-                let mut until = Vec::new();
-                let mut ledger = owner.ledger(|peer| {
-                    let debtor = freeze(peer);
-                    until.push(debtor.until);
-                    debtor.holder
-                });
-                collapse(&mut ledger, &mut until, owner.capital());
-                let ledger = self.encode_ledger(ledger, owner.capital());
-                removed = Some(RemovedLedger { ledger, until });
-            }
-
-            owner.shut_down(fx);
-        });
-        removed
-    }
-
-    /// Encodes a ledger for the successor.
-    fn encode_ledger(&self, ledger: Ledger<T::Credit>, capital: &T::Credit) -> Ledger<Opaque> {
-        let encode = |credit| Ok::<_, Infallible>(T::encode_credit(&credit, capital));
-        let Ok(mut encoded) = ledger.try_map(encode);
-
-        // The successor may define a custom type with another capital. The digest reveals that.
-        let is_custom = self.kind_id() >= FIRST_CUSTOM_ID;
-        encoded.capital_digest = is_custom.then(|| Opaque::of(capital).digest());
-        omit_large_capital(&mut encoded);
-        encoded
-    }
-
     /// Activates the resource with the initial state `opening`, unless it is already active.
     fn open(&self, opening: Opening<T::Credit>) {
         let epoch = self.context().epoch();
@@ -395,6 +370,31 @@ impl<T: ResourceType> Resource<T> {
         // resume lending.
         self.lend(|_, _, _| {});
     }
+}
+
+/// Encodes the ledger of `owner` for its successor. A recovering owner has none.
+fn ledger_of<T: ResourceType>(owner: &Owner<T>, freeze: &FreezeLoans<'_>) -> Option<RemovedLedger> {
+    if owner.is_recovering() {
+        return None;
+    }
+
+    let capital = owner.capital();
+    let mut until = Vec::new();
+    let mut ledger = owner.ledger(|peer| {
+        let debtor = freeze(peer);
+        until.push(debtor.until);
+        debtor.holder
+    });
+    collapse(&mut ledger, &mut until, capital);
+
+    let encode = |credit| Ok::<_, Infallible>(T::encode_credit(&credit, capital));
+    let Ok(mut ledger) = ledger.try_map(encode);
+
+    // The successor may define a custom type with another capital. The digest reveals that.
+    let (type_id, _) = T::identity(capital);
+    ledger.capital_digest = (type_id >= FIRST_CUSTOM_ID).then(|| Opaque::of(capital).digest());
+    omit_large_capital(&mut ledger);
+    Some(RemovedLedger { ledger, until })
 }
 
 /// Omits the credit of a [merged](collapse) loan that covers a capital too large for a ledger. The

@@ -200,8 +200,10 @@ impl<T: ResourceType> Table<T> {
     ) -> Vec<ShardEntry<T>> {
         // A resource that is stored compactly in the shard has no holders to notify that its credit
         // is lost. If it stayed, the next session with the same peer would restore that credit.
-        let lost = shard.take_compact(|compact| compact.ledger.owner.creditor() == Some(creditor));
-        let lost: Vec<_> = lost.into_iter().map(ShardEntry::of_compact).collect();
+        let lost = shard.extract(|entry| match entry {
+            ShardEntry::Live(..) => false,
+            ShardEntry::Compact(compact, _) => compact.ledger.owner.creditor() == Some(creditor),
+        });
 
         for entry in &lost {
             self.on_gone(shard, entry);

@@ -37,7 +37,7 @@ use crossbeam_utils::CachePadded;
 
 use self::pagination::ListCursors;
 use self::quota::Quota;
-use self::shard::{HighWaterMarks, Shard, ShardEntry};
+use self::shard::{CompactResource, HighWaterMarks, Shard, ShardEntry};
 use super::context::DomainContext;
 use super::resource::Resource;
 use super::routing::fragments::{Reassembly, escape_of};
@@ -347,10 +347,7 @@ impl<T: ResourceType> Table<T> {
             let (resource, _) = self.new_resource(&compact.key, marks);
             resource
         } else {
-            let capital = self.capital(&compact.key);
-            let policy = self.policy(&compact.key);
-            let owner = compact.ledger.restore(&self.context, capital, policy);
-            let resource = self.resource_of(&compact.key, owner);
+            let resource = self.resource_of(&compact.key, self.restore(compact));
 
             // Without its link, the resource would use borrowed credit after the lease has ended.
             resource.go_on(link, compact.ledger.age, view_epoch);
@@ -366,6 +363,12 @@ impl<T: ResourceType> Table<T> {
         self.live.fetch_add(1, Ordering::Relaxed);
         *entry = ShardEntry::of_live(Arc::clone(&resource));
         resource
+    }
+
+    /// Rebuilds the state machine of a compact resource.
+    pub(super) fn restore(&self, compact: &CompactResource<T>) -> Owner<T> {
+        let CompactResource { key, ledger } = compact;
+        ledger.restore(&self.context, self.capital(key), self.policy(key))
     }
 
     /// Returns the resource `key` if it exists, expanding it if it is compact.

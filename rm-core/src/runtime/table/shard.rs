@@ -122,12 +122,12 @@ impl HighWaterMarks {
         }
     }
 
-    /// Returns the counter values that must be preserved when a debtor drops a compact resource
-    /// because its session has ended.
+    /// Returns the counter values that must be preserved when a compact resource is dropped.
     pub(super) fn of_compact<C: Credit>(owner: &CompactOwner<C>) -> Self {
         Self {
+            fence: owner.creditor().map_or(owner.fence, |_| 0),
             loan: owner.last_loan(),
-            ..Self::default()
+            is_doubtful: false,
         }
     }
 
@@ -343,24 +343,14 @@ impl<T: ResourceType> Shard<T> {
         self.entries().filter_map(ShardEntry::live).collect()
     }
 
-    /// Removes and returns the compact resources for which `is_selected` returns `true`.
-    pub(super) fn take_compact(
+    /// Removes and returns the entries for which `is_selected` returns `true`.
+    pub(in crate::runtime) fn extract(
         &mut self,
-        is_selected: impl Fn(&CompactResource<T>) -> bool,
-    ) -> Vec<Box<CompactResource<T>>> {
-        let is_taken = |entry: &mut ShardEntry<T>| match entry {
-            ShardEntry::Live(..) => false,
-            ShardEntry::Compact(compact, _) => is_selected(compact),
-        };
-
+        is_selected: impl Fn(&ShardEntry<T>) -> bool,
+    ) -> Vec<ShardEntry<T>> {
         visits::count(self.entries.len());
-        let taken = self.entries.extract_if(is_taken);
-        taken
-            .filter_map(|entry| match entry {
-                ShardEntry::Live(..) => None,
-                ShardEntry::Compact(compact, _) => Some(compact),
-            })
-            .collect()
+        let selected = self.entries.extract_if(|entry| is_selected(entry));
+        selected.collect()
     }
 
     /// Releases excess capacity.
