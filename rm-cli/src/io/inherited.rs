@@ -30,16 +30,10 @@ struct InheritedState {
 }
 
 extern "C" fn record() {
-    // SAFETY: Zero is valid for each field, and without a new action the call only writes `action`.
-    let sigpipe = unsafe {
-        let mut action: libc::sigaction = std::mem::zeroed();
-        libc::sigaction(libc::SIGPIPE, std::ptr::null(), &raw mut action);
-        action.sa_sigaction
-    };
     // SAFETY: `F_GETFD` accesses no memory, and fails if the descriptor is not open.
     let is_closed = |fd| unsafe { libc::fcntl(fd, libc::F_GETFD) } == -1;
     STATE.get_or_init(|| InheritedState {
-        ignores_sigpipe: sigpipe == libc::SIG_IGN,
+        ignores_sigpipe: super::signals::is_ignored(libc::SIGPIPE),
         mask: SigSet::thread_get_mask().ok(),
         closed_streams: [0, 1, 2].map(|fd| is_closed(fd).then_some(fd)),
     });

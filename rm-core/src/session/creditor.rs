@@ -33,7 +33,7 @@ use crate::time::Time;
 
 use super::effect::{EndReason, Misbehaviour, SessionEffect, SessionEffects, TerminationReason};
 use super::lease::{BadLease, CreditorLease, LeaseTerms};
-use super::link::{Data, SessionLink, SessionSide, earliest, link_accessors};
+use super::link::{Data, SessionLink, SessionSide, driver_packet, earliest, link_accessors};
 use super::packet::{Body, EarlyData, Hello, Item, RefuseCode, WIRE_VERSION, Welcome};
 use super::saved::SavedSession;
 use super::sequence::{CannotResume, Window, WindowFull};
@@ -251,20 +251,7 @@ impl CreditorSession {
             }
             Body::Gone { .. } => Err(Misbehaviour::Unexpected { packet: "Gone" }),
             Body::Hello(_) => Err(Misbehaviour::Unexpected { packet: "Hello" }),
-            // The driver, not the session, handles commands, queries and the other packets listed
-            // here.
-            Body::Command { .. }
-            | Body::Commanded { .. }
-            | Body::Inspect { .. }
-            | Body::CheckHold { .. }
-            | Body::Inspected { .. }
-            | Body::ListTypes { .. }
-            | Body::Look(_)
-            | Body::Types { .. }
-            | Body::Report(_)
-            | Body::RenewOrphans(_)
-            | Body::Semaphore(..)
-            | Body::View(_) => Ok(()),
+            driver_packet!() => Ok(()),
             Body::ReportAck { .. } => Err(Misbehaviour::Unexpected {
                 packet: "ReportAck",
             }),

@@ -37,7 +37,9 @@ use super::effect::{
     EndReason, Misbehaviour, Refusal, SessionEffect, SessionEffects, TerminationReason,
 };
 use super::lease::{DebtorLease, LeaseTerms};
-use super::link::{Data, SessionLink, earliest, has_grant, link_accessors, unexpected};
+use super::link::{
+    Data, SessionLink, driver_packet, earliest, has_grant, link_accessors, unexpected,
+};
 use super::packet::{Body, Capital, Hello, Item, Welcome};
 use super::sequence::{Outgoing, Window, WindowFull};
 use super::ticket::Ticket;
@@ -171,21 +173,7 @@ impl DebtorSession {
             Body::Gone { reason } => self.terminate(TerminationReason::Gone { reason }, None, fx),
             Body::Hello(_) => self.end(unexpected("Hello"), fx),
             Body::ClaimsSaid { .. } => self.end(unexpected("ClaimsSaid"), fx),
-            // The driver, not the session, handles commands, queries and the other packets listed
-            // here.
-            Body::Command { .. }
-            | Body::Commanded { .. }
-            | Body::Inspect { .. }
-            | Body::CheckHold { .. }
-            | Body::Inspected { .. }
-            | Body::ListTypes { .. }
-            | Body::Look(_)
-            | Body::Types { .. }
-            | Body::Report(_)
-            | Body::RenewOrphans(_)
-            | Body::Semaphore(..)
-            | Body::ReportAck { .. }
-            | Body::View(_) => {}
+            driver_packet!() | Body::ReportAck { .. } => {}
             Body::Refuse { code, text } => {
                 self.end(EndReason::Refused(Refusal { code, text }), fx);
             }

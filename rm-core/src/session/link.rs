@@ -405,7 +405,24 @@ macro_rules! link_accessors {
     };
 }
 
-pub(super) use link_accessors;
+/// A pattern for the commands, queries and other packets that the driver handles on both sides.
+macro_rules! driver_packet {
+    () => {
+        Body::Command { .. }
+            | Body::Commanded { .. }
+            | Body::Inspect { .. }
+            | Body::CheckHold { .. }
+            | Body::Inspected { .. }
+            | Body::ListTypes { .. }
+            | Body::Look(_)
+            | Body::Types { .. }
+            | Body::Report(_)
+            | Body::RenewOrphans(_)
+            | Body::Semaphore(..)
+            | Body::View(_)
+    };
+}
+pub(super) use {driver_packet, link_accessors};
 
 /// Returns `true` if any of the items is a grant.
 pub(super) fn has_grant(items: &[Item]) -> bool {

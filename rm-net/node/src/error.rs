@@ -318,24 +318,10 @@ impl ConnectError {
         match self {
             // A socket's permissions are set shortly after it is created.
             Self::SocketDenied { .. } => true,
-            // The client opens a new session.
-            Self::NotResumed { .. } => true,
             // The refusal is temporary if the server is stopping and will be replaced, as after a
             // crash, or is still joining its cluster.
             Self::Refused { code, .. } => matches!(code, RefuseCode::Stopping),
-            Self::BadName(_)
-            | Self::BadEndpoint(_)
-            | Self::BadLease { .. }
-            | Self::StateFile { .. }
-            | Self::Insecure { .. }
-            | Self::Tls { .. }
-            | Self::NetworkDenied { .. }
-            | Self::Unreachable { .. }
-            | Self::SeveralClusters { .. }
-            | Self::OtherService { .. }
-            | Self::LowerEpoch { .. }
-            | Self::NoThread { .. }
-            | Self::Closed => false,
+            other => other.is_refusal() && other.is_temporary(),
         }
     }
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use super::{ClockPrecision, HoldKey, Resource};
 use crate::error::LostReason;
+use crate::id::Token;
 use crate::owner::Owner;
 use crate::resource::ResourceType;
 use crate::value::{Value, WriteError};
@@ -17,20 +18,7 @@ impl<T: ResourceType> Resource<T> {
         &self,
         hold_key: HoldKey,
     ) -> Result<Option<Arc<Value>>, LostReason> {
-        if self.is_inherited() {
-            return Err(LostReason::Inherited);
-        }
-
-        let transition = self.enter(ClockPrecision::Recent);
-        let token = transition.inner.token(hold_key);
-
-        let value = match transition.inner.why_lost(token) {
-            Some(why) => Err(why),
-            None => Ok(transition.inner.owner.value().cloned()),
-        };
-
-        self.leave(transition);
-        value
+        self.with_valid_hold(hold_key, |owner, _| Ok(owner.value().cloned()))
     }
 
     /// Returns this node's copy of the value, for a holder that does not exclude writers.
@@ -38,38 +26,12 @@ impl<T: ResourceType> Resource<T> {
         &self,
         hold_key: HoldKey,
     ) -> Result<Option<Arc<Value>>, LostReason> {
-        if self.is_inherited() {
-            return Err(LostReason::Inherited);
-        }
-
-        let transition = self.enter(ClockPrecision::Recent);
-        let token = transition.inner.token(hold_key);
-
-        let value = match transition.inner.why_lost(token) {
-            Some(why) => Err(why),
-            None => Ok(transition.inner.owner.known_value()),
-        };
-
-        self.leave(transition);
-        value
+        self.with_valid_hold(hold_key, |owner, _| Ok(owner.known_value()))
     }
 
     /// Marks the value as possibly stale. The holder must be allowed to write it.
     pub(in crate::runtime) fn doubt_value(&self, hold_key: HoldKey) -> Result<(), WriteError> {
-        if self.is_inherited() {
-            return Err(LostReason::Inherited.into());
-        }
-
-        let mut transition = self.enter(ClockPrecision::Recent);
-        let token = transition.inner.token(hold_key);
-
-        let doubted = match transition.inner.why_lost(token) {
-            Some(why) => Err(why.into()),
-            None => transition.inner.owner.doubt_value_by(token),
-        };
-
-        self.leave(transition);
-        doubted
+        self.with_valid_hold(hold_key, |owner, token| owner.doubt_value_by(token))
     }
 
     /// Marks the value as possibly stale if a panic ends a hold that may write it, because the
@@ -98,20 +60,7 @@ impl<T: ResourceType> Resource<T> {
         hold_key: HoldKey,
         bytes: &[u8],
     ) -> Result<(), WriteError> {
-        if self.is_inherited() {
-            return Err(LostReason::Inherited.into());
-        }
-
-        let mut transition = self.enter(ClockPrecision::Recent);
-        let token = transition.inner.token(hold_key);
-
-        let written = match transition.inner.why_lost(token) {
-            Some(why) => Err(why.into()),
-            None => transition.inner.owner.write_value(token, bytes),
-        };
-
-        self.leave(transition);
-        written
+        self.with_valid_hold(hold_key, |owner, token| owner.write_value(token, bytes))
     }
 
     /// Returns the size in bytes of the resource's value if it has yet to be sent back to the
@@ -119,5 +68,26 @@ impl<T: ResourceType> Resource<T> {
     /// possibly stale if this node disconnects.
     pub(in crate::runtime) fn unreturned_bytes(&self) -> Option<usize> {
         self.with_owner(Owner::unreturned_bytes)
+    }
+
+    /// Calls `f` with the state machine and the token of a hold, unless the hold is lost.
+    fn with_valid_hold<R, E: From<LostReason>>(
+        &self,
+        hold_key: HoldKey,
+        f: impl FnOnce(&mut Owner<T>, Token) -> Result<R, E>,
+    ) -> Result<R, E> {
+        if self.is_inherited() {
+            return Err(LostReason::Inherited.into());
+        }
+
+        let mut transition = self.enter(ClockPrecision::Recent);
+        let token = transition.inner.token(hold_key);
+        let result = match transition.inner.why_lost(token) {
+            Some(why) => Err(why.into()),
+            None => f(&mut transition.inner.owner, token),
+        };
+
+        self.leave(transition);
+        result
     }
 }

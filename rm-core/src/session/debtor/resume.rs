@@ -10,7 +10,7 @@ use crate::time::Time;
 use super::super::effect::{
     EndReason, Misbehaviour, Refusal, SessionEffect, SessionEffects, TerminationReason,
 };
-use super::super::link::unexpected;
+use super::super::link::{driver_packet, unexpected};
 use super::super::packet::{Body, RefuseCode, WIRE_VERSION, Welcome};
 use super::{DebtorSession, DebtorState};
 
@@ -52,21 +52,7 @@ impl DebtorSession {
             Body::Gone { reason } => self.end(EndReason::Gone { reason }, fx),
             Body::Hello(_) => self.end(unexpected("Hello"), fx),
             Body::ClaimsSaid { .. } => self.end(unexpected("ClaimsSaid"), fx),
-            // The driver, not the session, handles commands, queries and the other packets listed
-            // here.
-            Body::Command { .. }
-            | Body::Commanded { .. }
-            | Body::Inspect { .. }
-            | Body::CheckHold { .. }
-            | Body::Inspected { .. }
-            | Body::ListTypes { .. }
-            | Body::Look(_)
-            | Body::Types { .. }
-            | Body::Report(_)
-            | Body::RenewOrphans(_)
-            | Body::Semaphore(..)
-            | Body::ReportAck { .. }
-            | Body::View(_) => {}
+            driver_packet!() | Body::ReportAck { .. } => {}
             Body::Refuse { code, text } => {
                 let why = EndReason::Refused(Refusal { code, text });
                 match code {
