@@ -4,9 +4,8 @@ use std::process::ExitCode;
 
 use rm_core::resource::ResourceType;
 use rm_node::internal::TypeList;
-use tokio::runtime::Runtime;
 
-use crate::io::runtime::one_thread;
+use crate::io::runtime::block_on;
 use crate::rmd;
 
 /// The `rmd` daemon, which can be extended with custom resource types.
@@ -56,8 +55,7 @@ impl Daemon {
             Err(exit) => return exit.into(),
         };
         rm_node::internal::fix_heap_thresholds();
-        let serve = |runtime: Runtime| runtime.block_on(rmd::run(told, self.types, output));
         // Sessions run on their own threads. One thread is enough for signals and HTTP.
-        output.finish("rmd", one_thread().and_then(serve))
+        output.finish("rmd", block_on(rmd::run(told, self.types, output)))
     }
 }

@@ -47,7 +47,9 @@ package.rm-wire.codegen-units = 256
 [profile.models]
 opt-level = 0
 package."*".opt-level = 1
+package.rm-dlm.opt-level = 0
 package.rm-node.opt-level = 0
+package.rm-types.opt-level = 0
 package.rm-wire.opt-level = 0
 "#;
 

@@ -1,15 +1,19 @@
 //! The tokio runtime that drives the main future of a program.
 
+use std::pin::Pin;
+
 use tokio::runtime::{Builder, Runtime};
 
-use super::exit::Failure;
+use super::exit::{Exit, Failure};
 
-/// Creates a single-threaded runtime, for commands that mostly wait.
-pub(crate) fn one_thread() -> Result<Runtime, Failure> {
-    start(Builder::new_current_thread())
+type Outcome = Result<Exit, Failure>;
+
+/// Runs `main` on a single-threaded runtime, for commands that mostly wait.
+pub(crate) fn block_on(main: impl Future<Output = Outcome>) -> Outcome {
+    run(Builder::new_current_thread(), Box::pin(main))
 }
 
-/// Like [`one_thread`], but calls `on_wake` whenever the idle runtime wakes up, before any task runs.
+/// Creates a single-threaded runtime that calls `on_wake` after each sleep, before any task runs.
 pub(crate) fn one_thread_with(
     on_wake: impl Fn() + Send + Sync + 'static,
 ) -> Result<Runtime, Failure> {
@@ -18,9 +22,14 @@ pub(crate) fn one_thread_with(
     start(builder)
 }
 
-/// Creates a runtime with one thread per core.
-pub(crate) fn threads() -> Result<Runtime, Failure> {
-    start(Builder::new_multi_thread())
+/// Runs `main` on a runtime with one thread per core.
+pub(crate) fn block_on_threads(main: impl Future<Output = Outcome>) -> Outcome {
+    run(Builder::new_multi_thread(), Box::pin(main))
+}
+
+/// Runs a boxed future, so that tokio's schedulers are compiled only once.
+fn run(builder: Builder, main: Pin<Box<dyn Future<Output = Outcome> + '_>>) -> Outcome {
+    start(builder)?.block_on(main)
 }
 
 fn start(mut builder: Builder) -> Result<Runtime, Failure> {

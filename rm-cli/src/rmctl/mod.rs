@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use crate::args::{self, LockArgs, Rmctl, RmctlCommand};
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::Output;
-use crate::io::runtime::{one_thread, threads};
+use crate::io::runtime::{block_on, block_on_threads};
 use crate::remote::{endpoints, old_servers};
 
 mod backup;
@@ -76,50 +76,44 @@ fn run(args: Rmctl, output: Output) -> Result<Exit, Failure> {
     match args.command {
         RmctlCommand::Completions(completions) => man::completions(&completions),
         RmctlCommand::Man(man) => man::pages(&man),
-        RmctlCommand::Bench(bench) => threads()?.block_on(bench::run(endpoints, &bench, output)),
+        RmctlCommand::Bench(bench) => block_on_threads(bench::run(endpoints, &bench, output)),
         RmctlCommand::Counter(args) => {
             let command = counter::run(endpoints, &args, output);
-            one_thread()?.block_on(old_servers::explain(endpoints, Some("counters"), command))
+            block_on(old_servers::explain(endpoints, Some("counters"), command))
         }
-        RmctlCommand::Demo(demo) => one_thread()?.block_on(demo::run(&demo, output)),
+        RmctlCommand::Demo(demo) => block_on(demo::run(&demo, output)),
         #[cfg(target_os = "linux")]
         RmctlCommand::Dlm(dlm) => dlm::run(dlm, output),
-        RmctlCommand::Doctor(doctor) => {
-            one_thread()?.block_on(doctor::run(endpoints, &doctor, output))
-        }
-        RmctlCommand::Drain(drain) => one_thread()?.block_on(drain::run(endpoints, &drain, output)),
-        RmctlCommand::DemoClient(client) => threads()?.block_on(demo::client::run(&client)),
-        RmctlCommand::DemoServer(server) => one_thread()?.block_on(demo::server::run(&server)),
+        RmctlCommand::Doctor(doctor) => block_on(doctor::run(endpoints, &doctor, output)),
+        RmctlCommand::Drain(drain) => block_on(drain::run(endpoints, &drain, output)),
+        RmctlCommand::DemoClient(client) => block_on_threads(demo::client::run(&client)),
+        RmctlCommand::DemoServer(server) => block_on(demo::server::run(&server)),
         RmctlCommand::Hold(hold) => {
             let command = hold::run(endpoints, &hold, output);
             let feature = hold.wanted.newer_flag();
-            one_thread()?.block_on(old_servers::explain(endpoints, feature, command))
+            block_on(old_servers::explain(endpoints, feature, command))
         }
         RmctlCommand::Increment(increment) => increment::run(&increment.file),
         RmctlCommand::Lock(lock) => lock::run(endpoints, &lock, output),
-        RmctlCommand::Ls(ls) => one_thread()?.block_on(ls::run(endpoints, ls, output)),
-        RmctlCommand::Members => one_thread()?.block_on(members::run(endpoints, output)),
-        RmctlCommand::Release(release) => {
-            one_thread()?.block_on(release::run(endpoints, &release, output))
-        }
+        RmctlCommand::Ls(ls) => block_on(ls::run(endpoints, ls, output)),
+        RmctlCommand::Members => block_on(members::run(endpoints, output)),
+        RmctlCommand::Release(release) => block_on(release::run(endpoints, &release, output)),
         RmctlCommand::Schema(schema) => schema::run(&schema),
         #[cfg(feature = "tls")]
         RmctlCommand::Setup(args) => setup::run(&args, output),
-        RmctlCommand::Show(show) => one_thread()?.block_on(show::run(endpoints, &show, output)),
-        RmctlCommand::Top(top) => one_thread()?.block_on(top::run(endpoints, top, output)),
-        RmctlCommand::Tree(tree) => one_thread()?.block_on(tree::run(endpoints, tree, output)),
-        RmctlCommand::Backup(args) => one_thread()?.block_on(backup::run(endpoints, &args, output)),
+        RmctlCommand::Show(show) => block_on(show::run(endpoints, &show, output)),
+        RmctlCommand::Top(top) => block_on(top::run(endpoints, top, output)),
+        RmctlCommand::Tree(tree) => block_on(tree::run(endpoints, tree, output)),
+        RmctlCommand::Backup(args) => block_on(backup::run(endpoints, &args, output)),
         #[cfg(feature = "objects")]
         RmctlCommand::Restore(args) => backup::restore::run(&args, output),
-        RmctlCommand::Objects(args) => {
-            one_thread()?.block_on(objects::run(endpoints, args, output))
-        }
+        RmctlCommand::Objects(args) => block_on(objects::run(endpoints, args, output)),
         RmctlCommand::Op(op) => op::run(endpoints, op, output),
-        RmctlCommand::Txn(txn) => one_thread()?.block_on(txn::run(endpoints, txn, output)),
-        RmctlCommand::Types(args) => one_thread()?.block_on(types::run(endpoints, &args, output)),
-        RmctlCommand::Wait(wait) => one_thread()?.block_on(wait::run(endpoints, &wait, output)),
-        RmctlCommand::Watch(watch) => one_thread()?.block_on(watch::run(endpoints, &watch, output)),
-        RmctlCommand::Why(why) => one_thread()?.block_on(why::run(endpoints, &why, output)),
-        RmctlCommand::Status => one_thread()?.block_on(status::run(endpoints, output)),
+        RmctlCommand::Txn(txn) => block_on(txn::run(endpoints, txn, output)),
+        RmctlCommand::Types(args) => block_on(types::run(endpoints, &args, output)),
+        RmctlCommand::Wait(wait) => block_on(wait::run(endpoints, &wait, output)),
+        RmctlCommand::Watch(watch) => block_on(watch::run(endpoints, &watch, output)),
+        RmctlCommand::Why(why) => block_on(why::run(endpoints, &why, output)),
+        RmctlCommand::Status => block_on(status::run(endpoints, output)),
     }
 }

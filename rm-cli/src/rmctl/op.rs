@@ -13,7 +13,7 @@ use super::txn::{InheritedFences, locks_of_environment, object_admin};
 use crate::args::{OpArgs, OpCommand};
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{self, Output, duration, escape_text, plural, table};
-use crate::io::runtime::one_thread;
+use crate::io::runtime::block_on;
 
 mod run;
 
@@ -42,12 +42,10 @@ pub(crate) fn run(endpoints: &[String], args: OpArgs, output: Output) -> Result<
         OpCommand::Run(args) => supervision::run(output, async |keeper| {
             run::run(endpoints, &args, keeper, output).await
         }),
-        OpCommand::Ls => one_thread()?.block_on(list(endpoints, None, output)),
-        OpCommand::Show { id } => one_thread()?.block_on(list(endpoints, Some(id), output)),
-        OpCommand::Phase { name } => one_thread()?.block_on(phase(endpoints, &name)),
-        OpCommand::End { id, reason, .. } => {
-            one_thread()?.block_on(end(endpoints, id, &reason, output))
-        }
+        OpCommand::Ls => block_on(list(endpoints, None, output)),
+        OpCommand::Show { id } => block_on(list(endpoints, Some(id), output)),
+        OpCommand::Phase { name } => block_on(phase(endpoints, &name)),
+        OpCommand::End { id, reason, .. } => block_on(end(endpoints, id, &reason, output)),
     }
 }
 

@@ -63,6 +63,7 @@ enum WalkEnd {
 
 impl<T: ResourceType> Owner<T> {
     /// Makes every decision that is currently possible. Called at the end of every input.
+    #[inline(never)]
     pub(super) fn balance(&mut self, now: Time, spare: Spare, fx: &mut Effects<T>) {
         self.end_batch();
         if self.is_shut() {

@@ -100,6 +100,7 @@ impl<T: ResourceType> Owner<T> {
     /// # Panics
     ///
     /// Panics if the token already identifies a request or hold of this owner.
+    #[inline(never)]
     pub fn acquire(&mut self, now: Time, request: Request<T::Level>, fx: &mut Effects<T>) {
         let Request {
             token,
@@ -200,6 +201,7 @@ impl<T: ResourceType> Owner<T> {
     /// # Panics
     ///
     /// Panics if the token has no hold.
+    #[inline(never)]
     pub fn release(&mut self, now: Time, token: Token, fx: &mut Effects<T>) {
         assert!(
             self.holds.get(token).is_some(),

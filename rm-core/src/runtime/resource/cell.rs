@@ -108,6 +108,7 @@ impl<T: ResourceType> Resource<T> {
 
     /// Rebuilds the full state of a compacted resource.
     #[cold]
+    #[inline(never)]
     fn expand(&self, compact: &CompactCell<T>) -> Box<ResourceState<T>> {
         let capital = self.capital.clone();
         let owner = compact

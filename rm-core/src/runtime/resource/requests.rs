@@ -98,6 +98,7 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// Submits a request within `transition`, and then ends the transition.
+    #[inline(never)]
     fn start_in(
         &self,
         mut transition: Transition<'_, T>,
@@ -270,6 +271,7 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// Withdraws a request whose caller is no longer waiting for the outcome.
+    #[inline(never)]
     pub(in crate::runtime) fn abandon(&self, token: Token) {
         self.input(|inner, now| {
             // Undo any grant that arrived in the meantime, because the caller never saw it.

@@ -3,6 +3,10 @@
 //! This file carries out the actions (*effects*) that the resource's state machine requests. Under
 //! the lock, it appends messages to the sessions' send queues and stores each caller's outcome.
 //! After unlocking, it wakes callers, flushes the queues and emits tracing events.
+//!
+//! The large generic functions here, in the table and in the owner are `#[inline(never)]`. In an
+//! optimized build, a crate reuses only such instances from its dependencies. Every crate that takes
+//! a lock would otherwise compile the whole state machine again.
 
 use core::convert::Infallible;
 use std::sync::{Arc, Weak};
@@ -102,6 +106,7 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// Begins a transition for a caller that already holds the lock.
+    #[inline(never)]
     pub(super) fn begin<'a>(
         &'a self,
         inner: LockedLedger<'a, T>,
@@ -149,6 +154,7 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// Applies the remaining effects, unlocks the resource and runs the deferred work.
+    #[inline(never)]
     pub(super) fn leave(&self, mut transition: Transition<'_, T>) {
         self.apply(&mut transition);
 
@@ -196,6 +202,7 @@ impl<T: ResourceType> Resource<T> {
 
     /// Carries out the state machine's requested actions under the lock, and collects the work that
     /// must run after unlocking.
+    #[inline(never)]
     pub(super) fn apply(&self, transition: &mut Transition<'_, T>) {
         let Transition {
             inner,

@@ -187,6 +187,7 @@ impl<T: ResourceType> Table<T> {
     /// Creates a resource whose fencing tokens and loan IDs continue above those of the shard's
     /// evicted resources. If all of its credit is assumed to be lent to unknown holders, also
     /// returns the pseudo debtor that represents them. The caller must hold the shard's lock.
+    #[inline(never)]
     fn new_resource(
         &self,
         key: &ResourceKey,
@@ -332,6 +333,7 @@ impl<T: ResourceType> Table<T> {
     /// the shard's lock.
     ///
     /// `view_epoch` is the epoch of the view that the shard's compact resources use.
+    #[inline(never)]
     pub(super) fn wake(&self, entry: &mut ShardEntry<T>, view_epoch: u32) -> Arc<Resource<T>> {
         let compact = match entry {
             ShardEntry::Live(resource, _) => return Arc::clone(resource),

@@ -224,6 +224,7 @@ impl<T: ResourceType> Table<T> {
 
     /// Advances the eviction cursor over `visits` resources of a shard. Each one is evicted,
     /// compacted or made to return its credit, as needed.
+    #[inline(never)]
     fn reclaim(&self, shard: &Mutex<Shard<T>>, visits: usize, round: &mut Round) {
         let mut returning = Vec::new();
         // Removed resources and replaced ledgers are collected here and dropped after the lock is

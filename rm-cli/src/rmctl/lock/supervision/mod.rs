@@ -48,7 +48,7 @@ use self::link::Link;
 use self::process_table::{is_shell, is_stopped};
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::Output;
-use crate::io::runtime::{one_thread, one_thread_with};
+use crate::io::runtime::{block_on, one_thread_with};
 use crate::io::signals::Signals;
 
 pub(crate) mod child;
@@ -177,7 +177,7 @@ pub(super) fn run_in_both(
 pub(super) fn run_interruptible(
     task: impl Future<Output = Result<Exit, Failure>>,
 ) -> Result<Exit, Failure> {
-    one_thread()?.block_on(async {
+    block_on(async {
         let mut interrupts = listen(&[Signal::INT])?;
         let exit = task.await?;
 
