@@ -19,6 +19,7 @@ use rm_core::time::Time;
 use rm_process::Unpoisoned as _;
 use tokio::sync::{Notify, watch};
 
+use crate::sys::executor::Executor;
 use crate::transport::Stream;
 
 const LOG_TARGET: &str = "rm_net::promises";
@@ -27,6 +28,8 @@ const LOG_TARGET: &str = "rm_net::promises";
 pub(crate) struct Proxy {
     /// Opens a connection to the relay in this process.
     pub(crate) connect: Box<dyn Fn() -> io::Result<Stream> + Send + Sync>,
+    /// The executor of that relay. Sharing it saves a thread wakeup for each grant.
+    pub(crate) executor: Executor,
     /// The domain of that relay.
     relay: WeakDomain,
     resources: Mutex<HashMap<(TypeId, ResourceKey), PromisedResource>>,
@@ -54,10 +57,12 @@ pub struct Promise {
 impl Proxy {
     pub(crate) fn new(
         relay: &Domain,
+        executor: Executor,
         connect: impl Fn() -> io::Result<Stream> + Send + Sync + 'static,
     ) -> Self {
         Self {
             relay: relay.downgrade(),
+            executor,
             connect: Box::new(connect),
             resources: Mutex::default(),
             ended: Notify::new(),

@@ -62,7 +62,8 @@ impl Node {
     ) -> Result<Client, ConnectError> {
         let relay = self.server.as_ref().filter(|_| self.relay.is_some());
         let relay = Arc::downgrade(relay.expect("only a relay can serve a proxy"));
-        let proxy = Proxy::new(&self.domain, move || {
+        let executor = self.context.executor.clone();
+        let proxy = Proxy::new(&self.domain, executor, move || {
             let relay = relay.upgrade().ok_or(std::io::ErrorKind::NotConnected)?;
             relay.connect_within_process()
         });

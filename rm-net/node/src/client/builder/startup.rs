@@ -77,10 +77,13 @@ impl ClientBuilder {
             endpoint.parse::<Address>()?;
         }
         self.transport.fix_socket_paths(&self.endpoints);
-        let executor = Executor::for_client(self.threads).map_err(|error| {
-            let why = error.to_string();
-            ConnectError::NoThread { why }
-        })?;
+        let executor = match &proxy {
+            Some(proxy) => proxy.executor.clone(),
+            None => Executor::for_client(self.threads).map_err(|error| {
+                let why = error.to_string();
+                ConnectError::NoThread { why }
+            })?,
+        };
         let context = NodeContext::with_ticket(&name, executor, ticket);
         let _ = context.client.set(self.options(&context, proxy).await?);
         if self.caches() {
