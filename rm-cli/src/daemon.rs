@@ -16,7 +16,8 @@ use crate::rmd;
 /// # Examples
 ///
 /// ```no_run
-/// # use std::process::ExitCode;
+/// use std::process::ExitCode;
+///
 /// fn main() -> ExitCode {
 ///     rm_net::Daemon::new().run()
 /// }

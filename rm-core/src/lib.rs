@@ -12,15 +12,16 @@
 //!
 //! # Examples
 //!
-//! This example defines a pool of three licenses and acquires some of them. `domain` is the
-//! [`Domain`](runtime::Domain) that manages one node's resources. Here it runs in a single process,
-//! without a network.
+//! This example defines a pool of three licenses and acquires some of them.
+//! A [`Domain`](runtime::Domain) manages one node's resources. The examples name this crate
+//! `rm_net::framework`, which is its path in a project that depends on `rm-net`.
 //!
 //! ```
-//! use rm_core::credit::Units;
-//! use rm_core::id::{ResourceKey, TypeId};
-//! use rm_core::resource::ResourceType;
-//! use rm_core::runtime::{Acquire, AcquireError, Ask, WaitMode};
+//! # mod rm_net { pub use rm_core as framework; }
+//! use rm_net::framework::credit::Units;
+//! use rm_net::framework::id::{ResourceKey, TypeId};
+//! use rm_net::framework::resource::ResourceType;
+//! use rm_net::framework::runtime::{Acquire, AcquireError, Ask, Domain, WaitMode};
 //!
 //! #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 //! struct Licenses;
@@ -36,24 +37,24 @@
 //!     }
 //! }
 //!
-//! # rm_core::runtime::block_on(async {
-//! # let domain = rm_core::doc::domain();
-//! let domain = domain.with_type(Licenses);
-//! let pool = domain.resource::<Licenses>(&ResourceKey::new(b"compiler")?)?;
-//! let first = Acquire::new(&*pool, Ask::new(Units(2))).await?;
+//! // Pass the `domain()` of a client that was built with `register(Licenses)`.
+//! async fn run(domain: &Domain) -> Result<(), Box<dyn std::error::Error>> {
+//!     let pool = domain.resource::<Licenses>(&ResourceKey::new(b"compiler")?)?;
+//!     let first = Acquire::new(&*pool, Ask::new(Units(2))).await?;
 //!
-//! // Only one license is left, so a request for two that does not wait fails.
-//! let try_two = Ask::new(Units(2)).wait_mode(WaitMode::Try);
-//! let denied = Acquire::new(&*pool, try_two).await;
-//! assert!(matches!(denied, Err(AcquireError::Busy { .. })));
+//!     // Only one license is left, so a request for two that does not wait fails.
+//!     let try_two = Ask::new(Units(2)).wait_mode(WaitMode::Try);
+//!     let denied = Acquire::new(&*pool, try_two).await;
+//!     assert!(matches!(denied, Err(AcquireError::Busy { .. })));
 //!
-//! // Dropping a hold releases its credit. The next conflicting hold gets a higher fencing token.
-//! let token = first.fence();
-//! drop(first);
-//! let second = Acquire::new(&*pool, Ask::new(Units(2))).await?;
-//! assert!(second.fence() > token);
-//! # Ok::<(), Box<dyn std::error::Error>>(())
-//! # }).unwrap();
+//!     // Dropping a hold releases its credit. The next conflicting hold gets a higher fencing token.
+//!     let token = first.fence();
+//!     drop(first);
+//!     let second = Acquire::new(&*pool, Ask::new(Units(2))).await?;
+//!     assert!(second.fence() > token);
+//!     Ok(())
+//! }
+//! # rm_core::runtime::block_on(run(&rm_core::doc::domain().with_type(Licenses))).unwrap();
 //! ```
 //!
 //! # Three kinds of operations

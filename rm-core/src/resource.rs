@@ -27,11 +27,12 @@ use crate::runtime::FastPath;
 /// A read-write lock in which a reader needs one unit and a writer needs all of them:
 ///
 /// ```
-/// use rm_core::access::Access;
-/// use rm_core::credit::Units;
-/// use rm_core::id::{ResourceKey, TypeId};
-/// use rm_core::resource::ResourceType;
-/// use rm_core::runtime::{Acquire, Ask, WaitMode};
+/// # mod rm_net { pub use rm_core as framework; }
+/// use rm_net::framework::access::Access;
+/// use rm_net::framework::credit::Units;
+/// use rm_net::framework::id::{ResourceKey, TypeId};
+/// use rm_net::framework::resource::ResourceType;
+/// use rm_net::framework::runtime::{Acquire, Ask, Domain, WaitMode};
 ///
 /// const READ: Units = Units(1);
 /// const WRITE: Units = Units(1_000);
@@ -55,22 +56,22 @@ use crate::runtime::FastPath;
 ///     }
 /// }
 ///
-/// # rm_core::runtime::block_on(async {
-/// # let domain = rm_core::doc::domain();
-/// let domain = domain.with_type(Document);
-/// let report = domain.resource::<Document>(&ResourceKey::new(b"report")?)?;
+/// // Pass the `domain()` of a client that was built with `register(Document)`.
+/// async fn run(domain: &Domain) -> Result<(), Box<dyn std::error::Error>> {
+///     let report = domain.resource::<Document>(&ResourceKey::new(b"report")?)?;
 ///
-/// // Readers share the document and exclude a writer.
-/// let first = Acquire::new(&*report, Ask::new(READ)).await?;
-/// let second = Acquire::new(&*report, Ask::new(READ)).await?;
-/// let try_write = Ask::new(WRITE).wait_mode(WaitMode::Try);
-/// assert!(Acquire::new(&*report, try_write).await.is_err());
+///     // Readers share the document and exclude a writer.
+///     let first = Acquire::new(&*report, Ask::new(READ)).await?;
+///     let second = Acquire::new(&*report, Ask::new(READ)).await?;
+///     let try_write = Ask::new(WRITE).wait_mode(WaitMode::Try);
+///     assert!(Acquire::new(&*report, try_write).await.is_err());
 ///
-/// drop((first, second));
-/// let writer = Acquire::new(&*report, Ask::new(WRITE)).await?;
-/// assert!(writer.is_valid());
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// # }).unwrap();
+///     drop((first, second));
+///     let writer = Acquire::new(&*report, Ask::new(WRITE)).await?;
+///     assert!(writer.is_valid());
+///     Ok(())
+/// }
+/// # rm_core::runtime::block_on(run(&rm_core::doc::domain().with_type(Document))).unwrap();
 /// ```
 pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
     /// The type that represents an amount of this resource's credit.

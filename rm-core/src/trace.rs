@@ -20,13 +20,14 @@ const FLAGS: u8 = 0b11;
 /// A reference to a span in a distributed trace, as carried by the `traceparent` header.
 ///
 /// ```
-/// use rm_core::trace::TraceContext;
+/// # mod rm_net { pub use rm_core as framework; }
+/// use rm_net::framework::trace::TraceContext;
 ///
 /// let header = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
 /// let trace: TraceContext = header.parse()?;
 /// assert!(trace.is_sampled());
 /// assert_eq!(trace.to_string(), header);
-/// # Ok::<(), rm_core::trace::BadTrace>(())
+/// # Ok::<(), rm_net::framework::trace::BadTrace>(())
 /// ```
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct TraceContext {

@@ -197,16 +197,13 @@ impl From<WriteError> for CounterError {
 ///
 /// # Examples
 /// ```
-/// # use rm_dlm::doc::{block_on, domain};
-/// use rm_dlm::Counter;
-///
-/// # block_on(async {
-/// # let domain = domain();
-/// let commits = Counter::new(&domain, "commits");
+/// # rm_net::framework::runtime::block_on(async {
+/// let client = rm_net::Client::in_process();
+/// let commits = client.counter("commits");
 /// assert_eq!(commits.add(1).await?, 1);
 /// assert_eq!(commits.at_least(40).await?, 40);
 /// assert_eq!(commits.add(2).await?, 42);
-/// # Ok::<(), rm_dlm::CounterError>(())
+/// # Ok::<(), Box<dyn std::error::Error>>(())
 /// # }).unwrap();
 /// ```
 #[derive(Clone, Debug)]

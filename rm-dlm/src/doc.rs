@@ -1,4 +1,4 @@
-//! An in-process domain for this crate's examples.
+//! An in-process domain for this crate's tests.
 
 pub use rm_core::doc::block_on;
 use rm_core::runtime::Domain;

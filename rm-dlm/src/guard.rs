@@ -49,12 +49,11 @@ pub enum ReduceError {
 /// # Examples
 ///
 /// ```
-/// # use rm_dlm::doc::{block_on, domain};
-/// use rm_dlm::{DlmLock, Mode};
+/// use rm_net::dlm::Mode;
 ///
-/// # block_on(async {
-/// # let domain = domain();
-/// let lock = DlmLock::new(&domain, "catalog");
+/// # rm_net::framework::runtime::block_on(async {
+/// let client = rm_net::Client::in_process();
+/// let lock = client.dlm_lock("catalog");
 /// let mut guard = lock.lock(Mode::Pr).await?;
 /// guard.convert(Mode::Ex).await?;
 /// assert_eq!(guard.mode(), Mode::Ex);
@@ -119,6 +118,21 @@ impl<R: ResourceRef<DlmType>> Guard<R> {
     ///
     /// Returns [`AcquireError::SessionLost`] if the guard was lost. After any other error, the
     /// guard is unchanged.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use rm_net::dlm::Mode;
+    ///
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let lock = client.dlm_lock("catalog");
+    /// let mut guard = lock.lock(Mode::Pr).await?;
+    /// guard.convert(Mode::Pw).await?;
+    /// assert_eq!(guard.mode(), Mode::Pw);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[track_caller]
     pub fn convert(&mut self, to: Mode) -> Convert<'_, R> {
         self.start_conversion(to, WaitMode::Forever)
@@ -131,6 +145,22 @@ impl<R: ResourceRef<DlmType>> Guard<R> {
     ///
     /// Returns [`AcquireError::Busy`] if the conversion is blocked. The other errors are the same
     /// as for [`convert`](Self::convert).
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use rm_net::dlm::Mode;
+    ///
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let lock = client.dlm_lock("catalog");
+    /// let mut guard = lock.lock(Mode::Pr).await?;
+    /// let reader = lock.lock(Mode::Pr).await?;
+    /// assert!(guard.try_convert(Mode::Pw).await.is_err());
+    /// assert_eq!(guard.mode(), Mode::Pr);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[track_caller]
     pub fn try_convert(&mut self, to: Mode) -> Convert<'_, R> {
         self.start_conversion(to, WaitMode::Try)
@@ -154,6 +184,21 @@ impl<R: ResourceRef<DlmType>> Guard<R> {
     ///
     /// Returns a [`ReduceError`] and leaves the mode unchanged if `to` is not weaker, no fencing
     /// token is available, or the guard was lost.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use rm_net::dlm::Mode;
+    ///
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let lock = client.dlm_lock("catalog");
+    /// let mut guard = lock.lock(Mode::Ex).await?;
+    /// guard.reduce(Mode::Pr)?;
+    /// assert!(lock.try_lock(Mode::Pr).await.is_ok());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     pub fn reduce(&mut self, to: Mode) -> Result<(), ReduceError> {
         let from = self.mode;
         if !from.includes(to) {

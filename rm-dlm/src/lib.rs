@@ -16,12 +16,11 @@
 //! # Examples
 //!
 //! ```
-//! # use rm_dlm::doc::{block_on, domain};
-//! use rm_dlm::{DlmLock, Mode};
+//! use rm_net::dlm::Mode;
 //!
-//! # block_on(async {
-//! # let domain = domain();
-//! let lock = DlmLock::new(&domain, "catalog");
+//! # rm_net::framework::runtime::block_on(async {
+//! let client = rm_net::Client::in_process();
+//! let lock = client.dlm_lock("catalog");
 //!
 //! // Prepare an update while concurrent readers continue.
 //! let mut writer = lock.lock(Mode::Pw).await?;

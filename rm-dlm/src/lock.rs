@@ -15,12 +15,11 @@ use crate::mode::Mode;
 ///
 /// # Examples
 /// ```
-/// # use rm_dlm::doc::{block_on, domain};
-/// use rm_dlm::{DlmLock, Mode};
+/// use rm_net::dlm::Mode;
 ///
-/// # block_on(async {
-/// # let domain = domain();
-/// let lock = DlmLock::new(&domain, "vg0/lv_home");
+/// # rm_net::framework::runtime::block_on(async {
+/// let client = rm_net::Client::in_process();
+/// let lock = client.dlm_lock("vg0/lv_home");
 /// let mut guard = lock.lock(Mode::Pr).label("backup").await?;
 /// assert!(lock.try_lock(Mode::Pw).await.is_err());
 ///
@@ -56,6 +55,20 @@ impl DlmLock {
     /// # Errors
     ///
     /// Awaiting the request returns an [`AcquireError`] if the lock cannot be acquired.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use rm_net::dlm::Mode;
+    ///
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let lock = client.dlm_lock("catalog");
+    /// let guard = lock.lock(Mode::Pr).await?;
+    /// assert!(lock.try_lock(Mode::Pw).await.is_err());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[track_caller]
     pub fn lock(&self, mode: Mode) -> Request<DlmType, &Resource<DlmType>, GuardRef<'_>> {
         self.lock
@@ -71,6 +84,23 @@ impl DlmLock {
     ///
     /// Awaiting the request returns [`AcquireError::Busy`] if it is blocked, or another
     /// [`AcquireError`] if it fails.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use rm_net::dlm::Mode;
+    ///
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let lock = client.dlm_lock("catalog");
+    /// let blocker = lock.lock(Mode::Pw).await?;
+    /// assert!(lock.try_lock(Mode::Pr).await.is_err());
+    ///
+    /// drop(blocker);
+    /// let guard = lock.try_lock(Mode::Pr).await?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[track_caller]
     pub fn try_lock(&self, mode: Mode) -> Request<DlmType, &Resource<DlmType>, GuardRef<'_>> {
         self.lock
@@ -79,6 +109,21 @@ impl DlmLock {
 
     /// Acquires the lock from cached credit, or returns `None` if that requires a message or
     /// waiting.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use rm_net::dlm::Mode;
+    ///
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let lock = client.dlm_lock("catalog");
+    /// drop(lock.lock(Mode::Pr).await?); // fills the cache
+    ///
+    /// let guard = lock.try_lock_cached(Mode::Pr).expect("the credit is cached");
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[must_use]
     pub fn try_lock_cached(&self, mode: Mode) -> Option<GuardRef<'_>> {
         self.lock.cached(|capital| Ok(mode.level(capital)))
@@ -90,6 +135,21 @@ impl DlmLock {
     /// # Errors
     ///
     /// Awaiting the request returns an [`AcquireError`] if the lock cannot be acquired.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use rm_net::dlm::Mode;
+    ///
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let lock = client.dlm_lock("catalog");
+    /// let guard = lock.lock_owned(Mode::Pr).await?;
+    /// drop(lock); // the guard does not borrow the handle
+    /// assert!(guard.is_valid());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[track_caller]
     pub fn lock_owned(&self, mode: Mode) -> Request<DlmType, Handle<DlmType>, OwnedGuard> {
         self.lock
@@ -103,6 +163,25 @@ impl DlmLock {
     ///
     /// Awaiting the request returns [`AcquireError::Busy`] if it is blocked, or another
     /// [`AcquireError`] if it fails.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use rm_net::dlm::Mode;
+    ///
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let lock = client.dlm_lock("catalog");
+    /// let blocker = lock.lock(Mode::Pw).await?;
+    /// assert!(lock.try_lock_owned(Mode::Pr).await.is_err());
+    ///
+    /// drop(blocker);
+    /// let guard = lock.try_lock_owned(Mode::Pr).await?;
+    /// drop(lock); // the guard does not borrow the handle
+    /// assert!(guard.is_valid());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[track_caller]
     pub fn try_lock_owned(&self, mode: Mode) -> Request<DlmType, Handle<DlmType>, OwnedGuard> {
         self.lock

@@ -55,7 +55,7 @@ impl Mode {
     /// Returns `true` if both modes can be held simultaneously.
     ///
     /// ```
-    /// use rm_dlm::Mode;
+    /// use rm_net::dlm::Mode;
     ///
     /// assert!(Mode::Pw.is_compatible_with(Mode::Cr));
     /// assert!(!Mode::Pr.is_compatible_with(Mode::Cw));

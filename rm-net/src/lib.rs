@@ -63,14 +63,18 @@
 //!
 //! # Examples
 //!
+//! The examples in these pages go into the `main` function above, unless they have their own. Most
+//! use [`Client::in_process`], which needs no server.
+//!
 //! Start a server in this process, and keep a handle to a lock:
 //!
 //! ```
 //! # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
 //! use rm_net::{Client, Node};
 //!
-//! let dir = tempfile::tempdir()?;
-//! let server = Node::builder().name("server").listen("127.0.0.1:0").data_dir(dir.path()).start().await?;
+//! # let dir = tempfile::tempdir()?;
+//! # std::env::set_current_dir(&dir)?;
+//! let server = Node::builder().name("server").listen("127.0.0.1:0").data_dir("lock-data").start().await?;
 //! let endpoint = server.local_addr().expect("it listens").to_string();
 //!
 //! let client = Client::from_env().endpoint(endpoint).await?;

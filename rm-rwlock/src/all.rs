@@ -97,18 +97,17 @@ impl LockSpec {
 /// # Examples
 ///
 /// ```
-/// # use rm_rwlock::doc::{block_on, domain};
-/// use rm_rwlock::all::{LockSpec, lock_all};
+/// use rm_net::LockSpec;
 ///
-/// # block_on(async {
-/// # let domain = domain();
-/// let guards = lock_all(&domain, [LockSpec::write("b"), LockSpec::read("a"), LockSpec::read("b")])
+/// # rm_net::framework::runtime::block_on(async {
+/// let client = rm_net::Client::in_process();
+/// let guards = client.lock_all([LockSpec::write("b"), LockSpec::read("a"), LockSpec::read("b")])
 ///     .label("move 7")
 ///     .await?;
 /// assert_eq!(guards.len(), 2);
 /// assert!(guards.get("b").is_some_and(|guard| guard.as_write().is_some()));
 /// assert!(guards.release().await.is_ok());
-/// # Ok::<(), rm_rwlock::all::LockAllError>(())
+/// # Ok::<(), Box<dyn std::error::Error>>(())
 /// # }).unwrap();
 /// ```
 ///
@@ -128,6 +127,19 @@ pub fn lock_all(domain: &Domain, names: impl IntoIterator<Item = LockSpec>) -> L
 ///
 /// The request fails with a [`LockAllError`] that contains [`AcquireError::Busy`] if a holder or an
 /// older request blocks one of the locks. It can also fail for the same reasons as [`lock_all`].
+///
+/// # Examples
+///
+/// ```
+/// use rm_net::LockSpec;
+///
+/// # rm_net::framework::runtime::block_on(async {
+/// let client = rm_net::Client::in_process();
+/// let writer = client.rw_lock("b").write_owned().await?;
+/// assert!(client.try_lock_all([LockSpec::read("a"), LockSpec::read("b")]).await.is_err());
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// # }).unwrap();
+/// ```
 #[track_caller]
 pub fn try_lock_all(domain: &Domain, names: impl IntoIterator<Item = LockSpec>) -> LockAll {
     LockAll::new(domain, names, WaitLimit::Never)
@@ -534,6 +546,23 @@ impl AllGuards {
     /// pending while all guards are valid.
     ///
     /// This method is cancel safe. Dropping the future has no effect on the locks.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use rm_net::LockSpec;
+    ///
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let guard = client.lock_all([LockSpec::read("a"), LockSpec::write("b")]).await?;
+    /// let work = async { /* use the resource */ };
+    /// tokio::select! {
+    ///     () = work => println!("done"),
+    ///     reason = guard.lost() => println!("stopped: {reason}"),
+    /// }
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     pub async fn lost(&self) -> LostLock {
         let guards = self.guards.iter();
         let mut losses: Vec<_> = guards.map(|(_, guard)| guard.loss()).collect();
@@ -552,6 +581,21 @@ impl AllGuards {
 
     /// Returns a future that completes with the reason when any of the locks is lost, or with
     /// `None` when all are released. The future does not borrow the guards.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use rm_net::LockSpec;
+    ///
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let guard = client.lock_all([LockSpec::read("a"), LockSpec::write("b")]).await?;
+    /// let signal = guard.loss_signal();
+    /// drop(guard);
+    /// assert!(signal.await.is_none()); // released, not lost
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     pub fn loss_signal(&self) -> LossSignal {
         LossSignal::any(
             self.iter()

@@ -25,19 +25,16 @@ use crate::nesting::Reader;
 /// # Examples
 ///
 /// ```
-/// # use rm_rwlock::doc::{block_on, domain};
-/// use rm_rwlock::RwLock;
-///
-/// # block_on(async {
-/// # let domain = domain();
-/// let lock = RwLock::new(&domain, "volumes/42");
+/// # rm_net::framework::runtime::block_on(async {
+/// let client = rm_net::Client::in_process();
+/// let lock = client.rw_lock("volumes/42");
 /// let guard = lock.write().await?;
 /// assert!(guard.is_valid());
 /// println!("fencing token: {}", guard.fence());
 ///
 /// drop(guard); // releases the lock
 /// assert!(lock.try_read().await.is_ok());
-/// # Ok::<(), rm_rwlock::AcquireError>(())
+/// # Ok::<(), Box<dyn std::error::Error>>(())
 /// # }).unwrap();
 /// ```
 ///
@@ -158,11 +155,9 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Guard<M, R> {
     /// # Examples
     ///
     /// ```
-    /// # use rm_rwlock::doc::{block_on, domain};
-    /// # use rm_rwlock::RwLock;
-    /// # block_on(async {
-    /// # let domain = domain();
-    /// let lock = RwLock::new(&domain, "volumes/42");
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let lock = client.rw_lock("volumes/42");
     /// let writer = lock.write().await.unwrap();
     /// writer.set_value(b"size=10").unwrap();
     /// drop(writer);
@@ -171,7 +166,8 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Guard<M, R> {
     ///     Some(value) if !value.may_be_stale() => assert_eq!(&*value.bytes, b"size=10"),
     ///     Some(_) | None => println!("read the size from the volume instead"),
     /// }
-    /// # })
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
     /// ```
     ///
     /// # Errors
@@ -200,29 +196,31 @@ impl<M: SharedMode, R: ResourceRef<RwLockType> + Clone> Guard<M, R> {
     /// # Examples
     ///
     /// ```
-    /// # use rm_rwlock::doc::{block_on, domain};
-    /// # use rm_rwlock::{ReadGuard, RwLock};
-    /// # block_on(async {
-    /// # let lock = RwLock::new(&domain(), "volumes/42");
+    /// use rm_net::ReadGuard;
+    ///
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let lock = client.rw_lock("volumes/42");
     /// fn size(reader: &ReadGuard<'_>) -> usize {
     ///     let own = reader.read_recursive();
     ///     own.value().ok().flatten().map_or(0, |value| value.bytes.len())
     /// }
     /// let reader = lock.read().await.unwrap();
     /// assert_eq!(size(&reader), 0);
-    /// # })
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
     /// ```
     ///
     /// A write guard cannot share its hold:
     ///
     /// ```compile_fail,E0599
-    /// # use rm_rwlock::doc::{block_on, domain};
-    /// # use rm_rwlock::RwLock;
-    /// # block_on(async {
-    /// # let lock = RwLock::new(&domain(), "volumes/42");
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let lock = client.rw_lock("volumes/42");
     /// let writer = lock.write().await.unwrap();
     /// let reader = writer.read_recursive();
-    /// # })
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
     /// ```
     pub fn read_recursive(&self) -> Guard<Read, R> {
         Guard::of_reader(self.held.share(), self.reader.duplicate())

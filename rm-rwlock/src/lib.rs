@@ -14,12 +14,9 @@
 //! from any [`Domain`] with which the lock type is registered:
 //!
 //! ```
-//! # use rm_rwlock::doc::{block_on, domain};
-//! use rm_rwlock::RwLock;
-//!
-//! # block_on(async {
-//! # let domain = domain();
-//! let lock = RwLock::new(&domain, "volumes/42");
+//! # rm_net::framework::runtime::block_on(async {
+//! let client = rm_net::Client::in_process();
+//! let lock = client.rw_lock("volumes/42");
 //! {
 //!     let first = lock.read().await?;
 //!     let second = lock.read().await?;
@@ -28,7 +25,7 @@
 //! }
 //! let writer = lock.write().label("resize").await?;
 //! assert!(writer.fence() > 0);
-//! # Ok::<(), rm_rwlock::AcquireError>(())
+//! # Ok::<(), Box<dyn std::error::Error>>(())
 //! # }).unwrap();
 //! ```
 //!

@@ -39,14 +39,16 @@ static LOCAL: ProcessLocal<Option<Domain>> = ProcessLocal::new(|| start_domain()
 /// # Examples
 ///
 /// ```
-/// use rm_rwlock::guarded::Guarded;
+/// use rm_net::Guarded;
 ///
 /// #[derive(Default)]
 /// struct State {
 ///     all: Guarded<Vec<u8>>,
 /// }
-/// State::default().all.write().blocking()?.push(1);
-/// # Ok::<(), rm_rwlock::AcquireError>(())
+/// # rm_net::framework::runtime::block_on(async {
+/// State::default().all.write().await?.push(1);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// # }).unwrap();
 /// ```
 impl Default for RwLock {
     fn default() -> Self {

@@ -45,14 +45,11 @@ use crate::request::{
 /// # Examples
 ///
 /// ```
-/// # use rm_rwlock::doc::{block_on, domain};
 /// use std::time::Duration;
 ///
-/// use rm_rwlock::RwLock;
-///
-/// # block_on(async {
-/// # let domain = domain();
-/// let lock = RwLock::new(&domain, "volumes/42");
+/// # rm_net::framework::runtime::block_on(async {
+/// let client = rm_net::Client::in_process();
+/// let lock = client.rw_lock("volumes/42");
 ///
 /// // Any number of readers can hold the lock concurrently.
 /// let first = lock.read().await?;
@@ -64,7 +61,7 @@ use crate::request::{
 /// let writer = lock.write().timeout(Duration::from_secs(5)).await?;
 /// assert!(lock.try_read().await.is_err());
 /// drop(writer);
-/// # Ok::<(), rm_rwlock::AcquireError>(())
+/// # Ok::<(), Box<dyn std::error::Error>>(())
 /// # }).unwrap();
 /// ```
 #[derive(Clone, Debug)]
@@ -109,6 +106,19 @@ impl RwLock {
     ///
     /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
     /// timeout.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let lock = client.rw_lock("volumes/42");
+    /// let guard = lock.read().await?;
+    /// assert!(lock.try_read().await.is_ok());
+    /// assert!(lock.try_write().await.is_err());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[inline]
     #[track_caller]
     pub fn read(&self) -> ReadRequest<'_> {
@@ -125,6 +135,21 @@ impl RwLock {
     ///
     /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
     /// timeout.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let lock = client.rw_lock("volumes/42");
+    /// let guard = lock.upgradable_read().await?;
+    /// assert!(lock.try_read().await.is_ok());
+    ///
+    /// let writer = guard.upgrade().or_release().await?;
+    /// assert!(lock.try_read().await.is_err());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[inline]
     #[track_caller]
     pub fn upgradable_read(&self) -> UpgradableRequest<'_> {
@@ -138,6 +163,21 @@ impl RwLock {
     ///
     /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
     /// timeout.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let lock = client.rw_lock("volumes/42");
+    /// let guard = lock.write().await?;
+    /// assert!(lock.try_read().await.is_err());
+    ///
+    /// drop(guard);
+    /// assert!(lock.try_read().await.is_ok());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[inline]
     #[track_caller]
     pub fn write(&self) -> WriteRequest<'_> {
@@ -154,6 +194,21 @@ impl RwLock {
     ///
     /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
     /// Other [`AcquireError`]s are also possible.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let lock = client.rw_lock("volumes/42");
+    /// let blocker = lock.write().await?;
+    /// assert!(lock.try_read().await.is_err());
+    ///
+    /// drop(blocker);
+    /// let guard = lock.try_read().await?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[inline]
     #[track_caller]
     pub fn try_read(&self) -> ReadRequest<'_> {
@@ -167,6 +222,21 @@ impl RwLock {
     ///
     /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
     /// Other [`AcquireError`]s are also possible.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let lock = client.rw_lock("volumes/42");
+    /// let blocker = lock.write().await?;
+    /// assert!(lock.try_upgradable_read().await.is_err());
+    ///
+    /// drop(blocker);
+    /// let guard = lock.try_upgradable_read().await?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[inline]
     #[track_caller]
     pub fn try_upgradable_read(&self) -> UpgradableRequest<'_> {
@@ -182,6 +252,21 @@ impl RwLock {
     ///
     /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
     /// Other [`AcquireError`]s are also possible.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let lock = client.rw_lock("volumes/42");
+    /// let blocker = lock.read().await?;
+    /// assert!(lock.try_write().await.is_err());
+    ///
+    /// drop(blocker);
+    /// let guard = lock.try_write().await?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[inline]
     #[track_caller]
     pub fn try_write(&self) -> WriteRequest<'_> {
@@ -190,6 +275,19 @@ impl RwLock {
 
     /// Acquires the lock for reading if it is available from this node's cache. It never sends a
     /// message or waits, so it can return `None` even if the lock is free.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let lock = client.rw_lock("volumes/42");
+    /// drop(lock.read().await?); // fills the cache
+    ///
+    /// let guard = lock.try_read_cached().expect("the credit is cached");
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[inline]
     #[must_use]
     pub fn try_read_cached(&self) -> Option<ReadGuard<'_>> {
@@ -198,6 +296,19 @@ impl RwLock {
 
     /// Acquires the lock for an upgradable read if it is available from this node's cache. It never
     /// sends a message or waits, so it can return `None` even if the lock is free.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let lock = client.rw_lock("volumes/42");
+    /// drop(lock.upgradable_read().await?); // fills the cache
+    ///
+    /// let guard = lock.try_upgradable_read_cached().expect("the credit is cached");
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[inline]
     #[must_use]
     pub fn try_upgradable_read_cached(&self) -> Option<UpgradableGuard<'_>> {
@@ -206,6 +317,19 @@ impl RwLock {
 
     /// Acquires the lock for writing if it is available from this node's cache. It never sends a
     /// message or waits, so it can return `None` even if the lock is free.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let lock = client.rw_lock("volumes/42");
+    /// drop(lock.write().await?); // fills the cache
+    ///
+    /// let guard = lock.try_write_cached().expect("the credit is cached");
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[inline]
     #[must_use]
     pub fn try_write_cached(&self) -> Option<WriteGuard<'_>> {
@@ -219,6 +343,19 @@ impl RwLock {
     ///
     /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
     /// timeout.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let lock = client.rw_lock("volumes/42");
+    /// let guard = lock.read_owned().await?;
+    /// drop(lock); // the guard does not borrow the handle
+    /// assert!(guard.is_valid());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[track_caller]
     pub fn read_owned(&self) -> OwnedReadRequest {
         Request::new(self.owned(), WaitLimit::Forever)
@@ -231,6 +368,19 @@ impl RwLock {
     ///
     /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
     /// timeout.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let lock = client.rw_lock("volumes/42");
+    /// let guard = lock.upgradable_read_owned().await?;
+    /// drop(lock); // the guard does not borrow the handle
+    /// assert!(guard.is_valid());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[track_caller]
     pub fn upgradable_read_owned(&self) -> OwnedUpgradableRequest {
         Request::new(self.owned(), WaitLimit::Forever)
@@ -243,6 +393,19 @@ impl RwLock {
     ///
     /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
     /// timeout.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let lock = client.rw_lock("volumes/42");
+    /// let guard = lock.write_owned().await?;
+    /// drop(lock); // the guard does not borrow the handle
+    /// assert!(guard.is_valid());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[track_caller]
     pub fn write_owned(&self) -> OwnedWriteRequest {
         Request::new(self.owned(), WaitLimit::Forever)
@@ -255,6 +418,23 @@ impl RwLock {
     ///
     /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
     /// Other [`AcquireError`]s are also possible.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let lock = client.rw_lock("volumes/42");
+    /// let blocker = lock.write().await?;
+    /// assert!(lock.try_read_owned().await.is_err());
+    ///
+    /// drop(blocker);
+    /// let guard = lock.try_read_owned().await?;
+    /// drop(lock); // the guard does not borrow the handle
+    /// assert!(guard.is_valid());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[track_caller]
     pub fn try_read_owned(&self) -> OwnedReadRequest {
         Request::new(self.owned(), WaitLimit::Never)
@@ -267,6 +447,23 @@ impl RwLock {
     ///
     /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
     /// Other [`AcquireError`]s are also possible.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let lock = client.rw_lock("volumes/42");
+    /// let blocker = lock.write().await?;
+    /// assert!(lock.try_upgradable_read_owned().await.is_err());
+    ///
+    /// drop(blocker);
+    /// let guard = lock.try_upgradable_read_owned().await?;
+    /// drop(lock); // the guard does not borrow the handle
+    /// assert!(guard.is_valid());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[track_caller]
     pub fn try_upgradable_read_owned(&self) -> OwnedUpgradableRequest {
         Request::new(self.owned(), WaitLimit::Never)
@@ -279,6 +476,23 @@ impl RwLock {
     ///
     /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
     /// Other [`AcquireError`]s are also possible.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let lock = client.rw_lock("volumes/42");
+    /// let blocker = lock.read().await?;
+    /// assert!(lock.try_write_owned().await.is_err());
+    ///
+    /// drop(blocker);
+    /// let guard = lock.try_write_owned().await?;
+    /// drop(lock); // the guard does not borrow the handle
+    /// assert!(guard.is_valid());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[track_caller]
     pub fn try_write_owned(&self) -> OwnedWriteRequest {
         Request::new(self.owned(), WaitLimit::Never)
@@ -286,6 +500,21 @@ impl RwLock {
 
     /// Like [`try_read_cached`](Self::try_read_cached), but the guard owns a handle to the lock
     /// instead of borrowing `self`.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let lock = client.rw_lock("volumes/42");
+    /// drop(lock.read().await?); // fills the cache
+    ///
+    /// let guard = lock.try_read_cached_owned().expect("the credit is cached");
+    /// drop(lock); // the guard does not borrow the handle
+    /// assert!(guard.is_valid());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[must_use]
     pub fn try_read_cached_owned(&self) -> Option<OwnedReadGuard> {
         try_cached(self.resource()?.clone())
@@ -293,6 +522,21 @@ impl RwLock {
 
     /// Like [`try_upgradable_read_cached`](Self::try_upgradable_read_cached), but the guard owns a
     /// handle to the lock instead of borrowing `self`.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let lock = client.rw_lock("volumes/42");
+    /// drop(lock.upgradable_read().await?); // fills the cache
+    ///
+    /// let guard = lock.try_upgradable_read_cached_owned().expect("the credit is cached");
+    /// drop(lock); // the guard does not borrow the handle
+    /// assert!(guard.is_valid());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[must_use]
     pub fn try_upgradable_read_cached_owned(&self) -> Option<OwnedUpgradableGuard> {
         try_cached(self.resource()?.clone())
@@ -300,6 +544,21 @@ impl RwLock {
 
     /// Like [`try_write_cached`](Self::try_write_cached), but the guard owns a handle to the lock
     /// instead of borrowing `self`.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let lock = client.rw_lock("volumes/42");
+    /// drop(lock.write().await?); // fills the cache
+    ///
+    /// let guard = lock.try_write_cached_owned().expect("the credit is cached");
+    /// drop(lock); // the guard does not borrow the handle
+    /// assert!(guard.is_valid());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[must_use]
     pub fn try_write_cached_owned(&self) -> Option<OwnedWriteGuard> {
         try_cached(self.resource()?.clone())

@@ -35,17 +35,17 @@ use crate::nesting::Site;
 /// A request is an ordinary future:
 ///
 /// ```
-/// # use rm_rwlock::doc::{block_on, domain};
 /// use std::pin::pin;
 /// use std::task::{Context, Poll, Waker};
 ///
-/// use rm_rwlock::{ReadRequest, RwLock};
+/// use rm_net::rwlock::{ReadRequest, RwLock};
 ///
-/// # let domain = domain();
 /// fn patient(lock: &RwLock) -> ReadRequest<'_> {
 ///     lock.read().label("report")
 /// }
-/// let lock = RwLock::new(&domain, "volumes/42");
+///
+/// let client = rm_net::Client::in_process();
+/// let lock = client.rw_lock("volumes/42");
 /// let mut asking = pin!(patient(&lock));
 /// let polled = asking.as_mut().poll(&mut Context::from_waker(Waker::noop()));
 /// assert!(matches!(polled, Poll::Ready(Ok(_))), "the lock is free");
@@ -54,17 +54,15 @@ use crate::nesting::Site;
 /// Several requests can share one deadline:
 ///
 /// ```
-/// # use rm_rwlock::doc::{block_on, domain};
-/// # use rm_rwlock::RwLock;
 /// use std::time::{Duration, Instant};
 ///
-/// # block_on(async {
-/// # let (source, target) = (RwLock::new(&domain(), "a"), RwLock::new(&domain(), "b"));
+/// # rm_net::framework::runtime::block_on(async {
+/// let client = rm_net::Client::in_process();
+/// let (source, target) = (client.rw_lock("a"), client.rw_lock("b"));
 /// let deadline = Instant::now() + Duration::from_secs(5);
 /// let from = source.read().deadline(deadline).await?;
 /// let to = target.write().deadline(deadline).await?;
-/// # drop((from, to));
-/// # Ok::<(), rm_rwlock::AcquireError>(())
+/// # Ok::<(), Box<dyn std::error::Error>>(())
 /// # }).unwrap();
 /// ```
 ///
@@ -180,24 +178,21 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Request<M, R> {
     /// # Examples
     ///
     /// ```
-    /// # use rm_rwlock::doc::{block_on, domain};
-    /// # use rm_rwlock::RwLock;
-    /// # block_on(async {
-    /// # let domain = domain();
-    /// let (from, to) = (RwLock::new(&domain, "accounts/7"), RwLock::new(&domain, "accounts/3"));
-    /// let mut transfer = domain.lock_transaction().label("transfer 8");
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let (from, to) = (client.rw_lock("accounts/7"), client.rw_lock("accounts/3"));
+    /// let mut transfer = client.lock_transaction().label("transfer 8");
     /// let guards = loop {
     ///     let from = from.write().transaction(&transfer).await?;
     ///     match to.write().transaction(&transfer).await {
     ///         Ok(to) => break (from, to),
     ///         // Release the first lock, so that the other transactions can proceed.
-    ///         Err(rm_rwlock::AcquireError::WouldDeadlock { .. }) => drop(from),
-    ///         Err(error) => return Err(error),
+    ///         Err(rm_net::AcquireError::WouldDeadlock { .. }) => drop(from),
+    ///         Err(error) => return Err(error.into()),
     ///     }
     ///     transfer = transfer.retry();
     /// };
-    /// # drop(guards);
-    /// # Ok::<(), rm_rwlock::AcquireError>(())
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// # }).unwrap();
     /// ```
     pub fn transaction(mut self, of: &LockTransaction) -> Self {
@@ -227,19 +222,19 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Request<M, R> {
     /// # Examples
     ///
     /// ```
-    /// use rm_rwlock::RwLock;
-    /// # let domain = rm_rwlock::doc::domain();
-    ///
-    /// let lock = RwLock::new(&domain, "volumes/42");
-    /// let writer = lock.write().blocking()?;
-    /// std::thread::scope(|scope| {
-    ///     let reading = scope.spawn(|| lock.read().blocking().map(|reader| reader.fence()));
-    ///     let fence = writer.fence();
-    ///     drop(writer);
-    ///     assert!(reading.join().unwrap()? > fence);
-    ///     Ok::<(), rm_rwlock::AcquireError>(())
-    /// })?;
-    /// # Ok::<(), rm_rwlock::AcquireError>(())
+    /// fn main() -> Result<(), rm_net::AcquireError> {
+    ///     let client = rm_net::Client::in_process();
+    ///     let lock = client.rw_lock("volumes/42");
+    ///     let writer = lock.write().blocking()?;
+    ///     std::thread::scope(|scope| {
+    ///         let reading = scope.spawn(|| lock.read().blocking().map(|reader| reader.fence()));
+    ///         let fence = writer.fence();
+    ///         drop(writer);
+    ///         assert!(reading.join().unwrap()? > fence);
+    ///         Ok::<(), rm_net::AcquireError>(())
+    ///     })?;
+    ///     Ok(())
+    /// }
     /// ```
     ///
     /// # Errors

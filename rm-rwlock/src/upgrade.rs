@@ -31,10 +31,9 @@ impl<R: ResourceRef<RwLockType>> Guard<Upgradable, R> {
     /// # Examples
     ///
     /// ```
-    /// # use rm_rwlock::doc::{block_on, domain};
-    /// # use rm_rwlock::RwLock;
-    /// # block_on(async {
-    /// # let lock = RwLock::new(&domain(), "volumes/42");
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let lock = client.rw_lock("volumes/42");
     /// let reader = lock.upgradable_read().await?;
     /// if reader.value().is_ok_and(|value| value.is_none()) {
     ///     let writer = reader.upgrade().or_release().await?;
@@ -47,13 +46,13 @@ impl<R: ResourceRef<RwLockType>> Guard<Upgradable, R> {
     /// A plain read guard cannot be upgraded, because two upgrading readers would deadlock:
     ///
     /// ```compile_fail,E0599
-    /// # use rm_rwlock::doc::{block_on, domain};
-    /// # use rm_rwlock::RwLock;
-    /// # block_on(async {
-    /// # let lock = RwLock::new(&domain(), "volumes/42");
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let lock = client.rw_lock("volumes/42");
     /// let reader = lock.read().await.unwrap();
     /// let writer = reader.upgrade().await.unwrap();
-    /// # })
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
     /// ```
     ///
     /// Dropping the future withdraws the upgrade and **releases the guard**.
@@ -74,12 +73,40 @@ impl<R: ResourceRef<RwLockType>> Guard<Upgradable, R> {
     ///
     /// The request fails with an [`UpgradeError`] that returns the guard. Its reason is
     /// [`AcquireError::Busy`] if another reader holds the lock.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let lock = client.rw_lock("volumes/42");
+    /// let guard = lock.upgradable_read().await?;
+    /// let reader = lock.read().await?;
+    /// let guard = guard.try_upgrade().await.unwrap_err().into_guard();
+    ///
+    /// drop(reader);
+    /// assert!(guard.try_upgrade().await.is_ok());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     pub const fn try_upgrade(self) -> Upgrade<R> {
         Upgrade::new(self, WaitLimit::Never)
     }
 
     /// Atomically downgrades to a plain read guard, which allows another upgradable reader to
     /// acquire the lock.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let lock = client.rw_lock("volumes/42");
+    /// let reader = lock.upgradable_read().await?.downgrade();
+    /// assert!(lock.try_upgradable_read().await.is_ok());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     pub fn downgrade(self) -> Guard<Read, R> {
         reduced(self.into_held(), &RwCredit::READ)
     }
@@ -94,15 +121,13 @@ impl<R: ResourceRef<RwLockType>> Guard<Write, R> {
     /// # Examples
     ///
     /// ```
-    /// # use rm_rwlock::doc::{block_on, domain};
-    /// # use rm_rwlock::RwLock;
-    /// # block_on(async {
-    /// # let lock = RwLock::new(&domain(), "volumes/42");
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let lock = client.rw_lock("volumes/42");
     /// let writer = lock.write().await?;
     /// let reader = writer.downgrade();
     /// let another = lock.try_read().await?;
-    /// # drop((reader, another));
-    /// # Ok::<(), rm_rwlock::AcquireError>(())
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// # }).unwrap();
     /// ```
     pub fn downgrade(self) -> Guard<Read, R> {
@@ -111,6 +136,19 @@ impl<R: ResourceRef<RwLockType>> Guard<Write, R> {
 
     /// Atomically downgrades to an upgradable read guard, which can be upgraded again later.
     /// Waiting readers are admitted, but no other writer can intervene.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let lock = client.rw_lock("volumes/42");
+    /// let guard = lock.write().await?.downgrade_to_upgradable();
+    /// assert!(lock.try_read().await.is_ok());
+    /// assert!(lock.try_upgradable_read().await.is_err());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     pub fn downgrade_to_upgradable(self) -> Guard<Upgradable, R> {
         reduced(self.into_held(), &RwCredit::UPGRADABLE)
     }

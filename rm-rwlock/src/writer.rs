@@ -27,6 +27,18 @@ impl RwLock {
     /// # Errors
     ///
     /// Fails with [`AcquireError::Unavailable`] if the server or a possible holder does not answer.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let lock = client.rw_lock("leader");
+    /// let guard = lock.write().label("web-1").await?;
+    /// assert!(lock.writer().await?.is_some_and(|leader| leader.label == "web-1"));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     pub async fn writer(&self) -> Result<Option<Writer>, AcquireError> {
         self.observe_writer(ObserveAt::Now).await
     }
@@ -40,13 +52,16 @@ impl RwLock {
     /// # Examples
     ///
     /// ```no_run
-    /// # async fn follow(lock: rm_rwlock::RwLock) -> Result<(), rm_rwlock::AcquireError> {
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::from_env().await?;
+    /// let lock = client.rw_lock("leader");
     /// let mut leader = None;
     /// loop {
     ///     leader = lock.writer_changed(leader.as_ref()).await?;
     ///     println!("the leader is {:?}", leader.as_ref().map(|leader| &leader.label));
     /// }
-    /// # }
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
     /// ```
     ///
     /// # Errors

@@ -1,4 +1,4 @@
-//! Support for this crate's doc examples: a single-process domain without a network.
+//! Support for this crate's tests: a single-process domain without a network.
 
 pub use rm_core::doc::block_on;
 use rm_core::runtime::Domain;

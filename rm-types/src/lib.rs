@@ -20,22 +20,19 @@
 //! [`Domain::with_type`].
 //!
 //! ```
-//! # use rm_types::doc::{block_on, domain};
-//! use rm_types::{IdRange, Semaphore};
-//!
-//! # block_on(async {
-//! # let domain = domain();
+//! # rm_net::framework::runtime::block_on(async {
+//! let client = rm_net::Client::in_process();
 //! // At most four jobs run concurrently in the whole cluster.
-//! let slots = Semaphore::new(&domain, "render/slots", 4);
+//! let slots = client.semaphore("render/slots", 4);
 //! let permit = slots.acquire(1).await?;
 //!
 //! // Each job gets an identifier that is never reused.
-//! let jobs = IdRange::new(&domain, "render/jobs");
+//! let jobs = client.id_range("render/jobs");
 //! let id = jobs.next().await?;
 //! println!("running job {id}");
 //!
 //! drop(permit); // frees the slot
-//! # Ok::<(), rm_types::AcquireError>(())
+//! # Ok::<(), Box<dyn std::error::Error>>(())
 //! # }).unwrap();
 //! ```
 //!

@@ -109,13 +109,13 @@ impl PathType {
 /// # Examples
 ///
 /// ```
-/// # let domain = rm_types::doc::domain();
-/// use rm_types::PathLock;
-///
-/// let ann = PathLock::new(&domain, "users/ann").write().blocking()?;
-/// assert!(PathLock::new(&domain, "users/ann/notes").try_read().blocking().is_err());
-/// assert!(PathLock::new(&domain, "users/ben").try_write().blocking().is_ok());
-/// # Ok::<(), rm_types::AcquireError>(())
+/// # rm_net::framework::runtime::block_on(async {
+/// let client = rm_net::Client::in_process();
+/// let ann = client.path_lock("users/ann").write().await?;
+/// assert!(client.path_lock("users/ann/notes").try_read().await.is_err());
+/// assert!(client.path_lock("users/ben").try_write().await.is_ok());
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// # }).unwrap();
 /// ```
 #[derive(Clone, Debug)]
 pub struct PathLock {
@@ -136,24 +136,80 @@ impl PathLock {
     }
 
     /// Acquires shared access to the path and everything below it.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let home = client.path_lock("users/ann");
+    /// let guard = home.read().await?;
+    /// assert!(client.path_lock("users/ann/notes").try_write().await.is_err());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[track_caller]
     pub fn read(&self) -> PathRequest {
         self.request(false, WaitLimit::Forever)
     }
 
     /// Acquires exclusive access to the path and everything below it.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let home = client.path_lock("users/ann");
+    /// let guard = home.write().await?;
+    /// assert!(client.path_lock("users/ann/notes").try_write().await.is_err());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[track_caller]
     pub fn write(&self) -> PathRequest {
         self.request(true, WaitLimit::Forever)
     }
 
     /// Like [`read`](Self::read), but fails with [`AcquireError::Busy`] instead of waiting.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let home = client.path_lock("users/ann");
+    /// let blocker = home.write().await?;
+    /// assert!(home.try_read().await.is_err());
+    ///
+    /// drop(blocker);
+    /// let guard = home.try_read().await?;
+    /// assert!(client.path_lock("users/ann/notes").try_write().await.is_err());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[track_caller]
     pub fn try_read(&self) -> PathRequest {
         self.request(false, WaitLimit::Never)
     }
 
     /// Like [`write`](Self::write), but fails with [`AcquireError::Busy`] instead of waiting.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let home = client.path_lock("users/ann");
+    /// let blocker = home.write().await?;
+    /// assert!(home.try_write().await.is_err());
+    ///
+    /// drop(blocker);
+    /// let guard = home.try_write().await?;
+    /// assert!(client.path_lock("users/ann/notes").try_write().await.is_err());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[track_caller]
     pub fn try_write(&self) -> PathRequest {
         self.request(true, WaitLimit::Never)
@@ -419,6 +475,19 @@ impl PathGuard {
     /// # Errors
     ///
     /// Fails if the guard is lost.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::from_env().await?;
+    /// let guard = client.path_lock("users/ann").write().await?;
+    /// let waiter = guard.wanted().await?;
+    /// println!("releasing for {}", waiter.node);
+    /// drop(guard);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     pub async fn wanted(&self) -> Result<Waiter, LostReason> {
         let (index, waiter) = first_ready(&self.guards, OwnedLockGuard::wanted).await;
         let mut waiter = waiter?;
@@ -430,12 +499,40 @@ impl PathGuard {
     }
 
     /// Waits until the guard is lost, and returns the reason. This method is cancel safe.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let guard = client.path_lock("users/ann").write().await?;
+    /// let work = async { /* use the resource */ };
+    /// tokio::select! {
+    ///     () = work => println!("done"),
+    ///     reason = guard.lost() => println!("stopped: {reason}"),
+    /// }
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     pub async fn lost(&self) -> LostReason {
         first_ready(&self.guards, OwnedLockGuard::lost).await.1
     }
 
     /// Returns a future that completes with the reason when the guard is lost, or with `None` when
     /// it is released. The future does not borrow the guard.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let guard = client.path_lock("users/ann").write().await?;
+    /// let signal = guard.loss_signal();
+    /// drop(guard);
+    /// assert!(signal.await.is_none()); // released, not lost
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     pub fn loss_signal(&self) -> LossSignal {
         LossSignal::any(self.guards.iter().map(OwnedLockGuard::loss_signal))
     }

@@ -137,16 +137,17 @@ impl<T: ResourceType, R: ResourceRef<T>, O: Outcome<T, R>, M: ModeOf<T>> Request
     /// # Examples
     ///
     /// ```
-    /// # let domain = rm_types::doc::domain();
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
     /// let (slots, file) = (
-    ///     rm_types::Semaphore::new(&domain, "render/slots", 4),
-    ///     rm_types::ByteRange::new(&domain, "frames"),
+    ///     client.semaphore("render/slots", 4),
+    ///     client.byte_range("frames"),
     /// );
-    /// let frame = domain.lock_transaction().label("frame 7");
-    /// let permit = slots.acquire(3).transaction(&frame).blocking()?;
-    /// let header = file.write(0..512).transaction(&frame).blocking()?;
-    /// # drop((permit, header));
-    /// # Ok::<(), rm_types::AcquireError>(())
+    /// let frame = client.lock_transaction().label("frame 7");
+    /// let permit = slots.acquire(3).transaction(&frame).await?;
+    /// let header = file.write(0..512).transaction(&frame).await?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
     /// ```
     pub fn transaction(self, of: &LockTransaction) -> Self {
         self.with(|extras| extras.transaction = Some(of.clone()))
@@ -158,12 +159,14 @@ impl<T: ResourceType, R: ResourceRef<T>, O: Outcome<T, R>, M: ModeOf<T>> Request
     /// # Examples
     ///
     /// ```
-    /// # let domain = rm_types::doc::domain();
-    /// let slots = rm_types::Semaphore::new(&domain, "render/slots", 4);
-    /// let busy = slots.acquire(1).blocking()?;
-    /// let permit = slots.try_acquire(4).or(slots.acquire(2)).blocking()?;
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let slots = client.semaphore("render/slots", 4);
+    /// let busy = slots.acquire(1).await?;
+    /// let permit = slots.try_acquire(4).or(slots.acquire(2)).await?;
     /// assert_eq!(permit.units(), 2);
-    /// # Ok::<(), rm_types::AcquireError>(())
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
     /// ```
     pub const fn or(self, other: Self) -> Either<Self> {
         Either {
@@ -176,11 +179,13 @@ impl<T: ResourceType, R: ResourceRef<T>, O: Outcome<T, R>, M: ModeOf<T>> Request
     /// runtime.
     ///
     /// ```
-    /// # let domain = rm_types::doc::domain();
-    /// let slots = rm_types::Semaphore::new(&domain, "render/slots", 4);
-    /// let permit = slots.acquire(3).blocking()?;
-    /// assert_eq!(permit.units(), 3);
-    /// # Ok::<(), rm_types::AcquireError>(())
+    /// fn main() -> Result<(), rm_net::AcquireError> {
+    ///     let client = rm_net::Client::in_process();
+    ///     let slots = client.semaphore("render/slots", 4);
+    ///     let permit = slots.acquire(3).blocking()?;
+    ///     assert_eq!(permit.units(), 3);
+    ///     Ok(())
+    /// }
     /// ```
     ///
     /// # Errors

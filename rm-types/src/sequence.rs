@@ -56,15 +56,12 @@ impl ResourceType for SequenceType {
 ///
 /// # Examples
 /// ```
-/// # use rm_types::doc::{block_on, domain};
-/// use rm_types::Sequence;
-///
-/// # block_on(async {
-/// # let domain = domain();
-/// let log = Sequence::new(&domain, "log");
+/// # rm_net::framework::runtime::block_on(async {
+/// let client = rm_net::Client::in_process();
+/// let log = client.sequence("log");
 /// let first = log.next().await?;
 /// assert!(log.next().await? > first);
-/// # Ok::<(), rm_types::AcquireError>(())
+/// # Ok::<(), Box<dyn std::error::Error>>(())
 /// # }).unwrap();
 /// ```
 #[derive(Clone, Debug)]

@@ -5,8 +5,9 @@
 //! plain data. The creditor side of a session enforces the rules.
 //!
 //! ```
-//! use rm_core::access::{Action, Identity, Rule, Rules, Target};
-//! use rm_core::id::{ResourceKey, TypeId};
+//! # mod rm_net { pub use rm_core as framework; }
+//! use rm_net::framework::access::{Action, Identity, Rule, Rules, Target};
+//! use rm_net::framework::id::{ResourceKey, TypeId};
 //!
 //! let web = Rule::new(["spiffe://prod/web-*"], [Action::Write])?.names(["volumes/"])?;
 //! let guest = Rule::new(["*"], [Action::Read, Action::Inspect])?;

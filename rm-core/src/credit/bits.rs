@@ -11,7 +11,8 @@ use super::{Credit, Malformed};
 /// `rm-types`.
 ///
 /// ```
-/// use rm_core::credit::{Bits, Credit};
+/// # mod rm_net { pub use rm_core as framework; }
+/// use rm_net::framework::credit::{Bits, Credit};
 ///
 /// let (window, aisle, row) = (Bits(0b01), Bits(0b10), Bits(0b11));
 /// assert_eq!(window.join(&aisle), Some(row));

@@ -50,7 +50,8 @@ pub use self::units::Units;
 /// A set of seats, in which two requests conflict if they ask for the same seat:
 ///
 /// ```
-/// use rm_core::credit::{Credit, Malformed};
+/// # mod rm_net { pub use rm_core as framework; }
+/// use rm_net::framework::credit::{Credit, Malformed};
 ///
 /// /// A set of seats, with one bit per seat.
 /// #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -13,7 +13,8 @@ use crate::number;
 /// # Examples
 ///
 /// ```
-/// use rm_core::credit::{Credit, Units};
+/// # mod rm_net { pub use rm_core as framework; }
+/// use rm_net::framework::credit::{Credit, Units};
 ///
 /// let capital = Units(10);
 /// assert!(!Units(4).conflicts(&Units(6), &capital));

@@ -100,6 +100,9 @@ pub trait ConflictTable: ResourceType + Default {
 /// - `conflicts` lists every mode that cannot be held at the same time. To allow only one holder of
 ///   a mode, list the mode itself.
 ///
+/// Register the type when you create a client, as in `Client::from_env().register(Journal)`. Then
+/// take a lock with `client.resource::<Journal>("orders").acquire(Mode::Append)`.
+///
 /// The standard `rmd` serves the type if its `--lock-types` file has the same table.
 ///
 /// All nodes must use the same table. If a client's table differs from the server's, its requests
@@ -108,7 +111,8 @@ pub trait ConflictTable: ResourceType + Default {
 /// # Examples
 ///
 /// ```
-/// rm_core::lock_type! {
+/// # mod rm_net { pub use rm_core::lock_type; }
+/// rm_net::lock_type! {
 ///     /// A journal that has many readers or many appenders, but never both.
 ///     pub struct Journal { id: 5_001, name: "journal" }
 ///     pub enum Mode {
@@ -128,7 +132,8 @@ pub trait ConflictTable: ResourceType + Default {
 /// - The table has at most [`MODES_MAX`] modes.
 ///
 /// ```compile_fail,E0080
-/// rm_core::lock_type! {
+/// # mod rm_net { pub use rm_core::lock_type; }
+/// rm_net::lock_type! {
 ///     struct Document { id: 5_002, name: "document" }
 ///     enum Mode {
 ///         View: read, conflicts [];

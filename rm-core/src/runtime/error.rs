@@ -27,7 +27,8 @@ static OUTAGE_DETAILS: ProcessLocal<OnceLock<fn() -> String>> = ProcessLocal::ne
 /// # Examples
 ///
 /// ```
-/// use rm_core::runtime::AcquireError;
+/// # mod rm_net { pub use rm_core::runtime::AcquireError; }
+/// use rm_net::AcquireError;
 ///
 /// fn report(error: &AcquireError) {
 ///     match error {

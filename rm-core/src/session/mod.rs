@@ -31,14 +31,15 @@
 //! # Driving a session
 //!
 //! ```
-//! use rm_core::access::Identity;
-//! use rm_core::id::{Boot, PeerId};
-//! use rm_core::session::{
+//! # mod rm_net { pub use rm_core as framework; }
+//! use rm_net::framework::access::Identity;
+//! use rm_net::framework::id::{Boot, PeerId};
+//! use rm_net::framework::session::{
 //!     Admission, CreditorConfig, CreditorSession, CreditorSessions, DebtorConfig, DebtorSession,
 //!     LeaseTerms, Membership, SessionEffect, SessionEffects, Ticket, Window, check_ticket,
 //! };
-//! use rm_core::session::packet::Body;
-//! use rm_core::time::Time;
+//! use rm_net::framework::session::packet::Body;
+//! use rm_net::framework::time::Time;
 //! use std::time::Duration;
 //!
 //! let (now, batch) = (Time::ZERO, Window::default());

@@ -135,21 +135,22 @@ struct Entry {
 /// # Examples
 ///
 /// ```
-/// use rm_core::credit::Units;
-/// # use rm_core::id::{ResourceKey, TypeId};
-/// # use rm_core::resource::ResourceType;
-/// use rm_core::testing::cluster::Cluster;
+/// # mod rm_net { pub use rm_core as framework; }
+/// use rm_net::framework::credit::Units;
+/// use rm_net::framework::id::{ResourceKey, TypeId};
+/// use rm_net::framework::resource::ResourceType;
+/// use rm_net::framework::testing::cluster::Cluster;
 ///
-/// # #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-/// # struct Semaphore;
-/// # impl ResourceType for Semaphore {
-/// #     type Credit = Units;
-/// #     type Level = Units;
-/// #     const ID: TypeId = TypeId(2000);
-/// #     const NAME: &'static str = "semaphore";
-/// #     fn capital(&self, _: &ResourceKey) -> Units { Units(3) }
-/// # }
-/// // `Semaphore` is a resource type with a capital of three `Units`.
+/// #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+/// struct Semaphore;
+/// impl ResourceType for Semaphore {
+///     type Credit = Units;
+///     type Level = Units;
+///     const ID: TypeId = TypeId(2000);
+///     const NAME: &'static str = "semaphore";
+///     fn capital(&self, _: &ResourceKey) -> Units { Units(3) }
+/// }
+///
 /// let mut cluster = Cluster::star(&Semaphore, 2);
 /// let first = cluster.acquire(1, Units(2));
 /// let second = cluster.acquire(2, Units(2));

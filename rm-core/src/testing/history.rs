@@ -27,9 +27,10 @@
 //! # Examples
 //!
 //! ```
+//! # mod rm_net { pub use rm_core as framework; }
 //! use std::sync::Arc;
-//! use rm_core::testing::history::{Record, What, check};
-//! use rm_core::credit::Units;
+//! use rm_net::framework::testing::history::{Record, What, check};
+//! use rm_net::framework::credit::Units;
 //! // The credit of a semaphore, of which there are three units.
 //! let record = |process: &str, at, what| Record {
 //!     process: process.into(),
@@ -52,7 +53,7 @@
 //! history[4].at = 40;
 //! let violation = check(|_| Units(3), &history).unwrap_err();
 //! assert!(violation.to_string().contains("ann"));
-//! # Ok::<(), rm_core::testing::history::Violation>(())
+//! # Ok::<(), rm_net::framework::testing::history::Violation>(())
 //! ```
 
 mod sweep;

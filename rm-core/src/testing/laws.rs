@@ -113,9 +113,10 @@ impl fmt::Debug for BrokenLaw {
 ///
 /// # Examples
 /// ```
+/// # mod rm_net { pub use rm_core as framework; }
 /// use proptest::prelude::*;
-/// use rm_core::credit::{Credit, Malformed};
-/// use rm_core::testing::laws::{BrokenLaw, LawSettings, check_credit};
+/// use rm_net::framework::credit::{Credit, Malformed};
+/// use rm_net::framework::testing::laws::{BrokenLaw, LawSettings, check_credit};
 ///
 /// /// A semaphore's units.
 /// #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -52,12 +52,12 @@
 //! # Examples
 //!
 //! ```
-//! # use rm_dlm::doc::{block_on, domain};
-//! use rm_dlm::Mode;
-//! use rm_dlm::manager::{Call, Flags, Join, Manager, Notice, Status, Unlock};
+//! use rm_net::dlm::Mode;
+//! use rm_net::dlm::manager::{Call, Flags, Join, Manager, Notice, Status, Unlock};
 //!
 //! # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
-//! let manager = Manager::new(domain(), |task| drop(tokio::spawn(task)));
+//! let client = rm_net::Client::in_process();
+//! let manager = Manager::new(client.domain().clone(), |task| drop(tokio::spawn(task)));
 //! let space = manager.join("volumes", Join::New).await?;
 //! let session = space.session(std::process::id());
 //!

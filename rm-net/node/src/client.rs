@@ -188,10 +188,12 @@ impl Client {
     /// # Examples
     ///
     /// ```
+    /// # rm_net::framework::runtime::block_on(async {
     /// let client = rm_net::Client::in_process();
-    /// let _guard = client.rw_lock("volumes/42").write_owned().blocking()?;
-    /// assert!(client.clone().rw_lock("volumes/42").try_read_owned().blocking().is_err());
-    /// # Ok::<(), rm_net::AcquireError>(())
+    /// let _guard = client.rw_lock("volumes/42").write_owned().await?;
+    /// assert!(client.clone().rw_lock("volumes/42").try_read_owned().await.is_err());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
     /// ```
     #[must_use]
     pub fn in_process() -> Self {

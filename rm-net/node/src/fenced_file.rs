@@ -54,11 +54,11 @@ const MARK_BYTES_MAX: u64 = 21;
 /// # Examples
 ///
 /// ```
-/// # let dir = tempfile::tempdir()?;
-/// # let path = dir.path().join("volumes.json");
 /// use rm_net::fenced_file::{FencedFile, FencedFileError};
 ///
-/// let file = FencedFile::new(&path)?;
+/// # let dir = tempfile::tempdir()?;
+/// # std::env::set_current_dir(&dir)?;
+/// let file = FencedFile::new("volumes.json")?;
 /// file.write(105, b"{}")?;
 /// assert!(matches!(file.write(101, b"late"), Err(FencedFileError::Refused { .. })));
 /// assert_eq!(file.read(106)?.as_deref(), Some(&b"{}"[..]));

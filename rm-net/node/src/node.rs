@@ -61,7 +61,7 @@ const STOPPING: Duration = Duration::from_secs(1);
 /// let lock = node.rw_lock("volumes/42");
 /// let guard = lock.read().await?;
 /// assert!(guard.is_valid());
-/// # Ok::<(), rm_rwlock::AcquireError>(())
+/// # Ok::<(), rm_net::AcquireError>(())
 /// # }).unwrap();
 /// ```
 #[derive(Clone, Debug)]
@@ -108,13 +108,15 @@ impl Node {
     /// can store it in a `static`:
     ///
     /// ```
+    /// # rm_net::framework::runtime::block_on(async {
     /// use std::sync::LazyLock;
     ///
     /// static LOCKS: LazyLock<rm_net::Node> = LazyLock::new(rm_net::Node::in_process);
     ///
-    /// let guard = LOCKS.rw_lock("volumes/42").write_owned().blocking()?;
+    /// let guard = LOCKS.rw_lock("volumes/42").write_owned().await?;
     /// assert!(guard.is_valid());
-    /// # Ok::<(), rm_rwlock::AcquireError>(())
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
     /// ```
     ///
     /// Timeouts follow a paused clock as for [`Client::in_process`](crate::Client::in_process).

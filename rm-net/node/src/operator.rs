@@ -41,13 +41,15 @@ const WINDOW: Window = Window { items: 1, bytes: 1 };
 ///
 /// ```
 /// # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
-/// use rm_core::inspect::{Answer, Query};
+/// use rm_net::framework::inspect::{Answer, Query};
 /// use rm_net::Operator;
 /// use std::time::Duration;
 ///
 /// # let dir = tempfile::tempdir()?;
-/// # let server = rm_net::Node::builder().listen("127.0.0.1:0").data_dir(dir.path()).start().await?;
-/// # let address = server.local_addr().expect("it listens").to_string();
+/// # std::env::set_current_dir(&dir)?;
+/// let server = rm_net::Node::builder().listen("127.0.0.1:0").data_dir("lock-data").start().await?;
+/// let address = server.local_addr().expect("it listens").to_string();
+///
 /// let mut operator = Operator::connect(&address, Duration::from_secs(3)).await?;
 /// if let Answer::Members(cluster) = operator.ask(Query::Members).await? {
 ///     println!("{} is {:?}", cluster.node, cluster.standing);

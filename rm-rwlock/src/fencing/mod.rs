@@ -38,7 +38,7 @@
 //! # Examples
 //!
 //! ```
-//! use rm_rwlock::fencing::{HighWaterMark, Refused};
+//! use rm_net::rwlock::fencing::{HighWaterMark, Refused};
 //!
 //! let mark = HighWaterMark::NONE.admit_write(101)?;
 //! let mark = mark.admit_write(105)?; // the next holder
@@ -80,7 +80,7 @@ pub const fn is_exclusive(token: u64) -> bool {
 /// # Examples
 ///
 /// ```
-/// use rm_rwlock::fencing::HighWaterMark;
+/// use rm_net::rwlock::fencing::HighWaterMark;
 ///
 /// let mark = HighWaterMark::NONE.admit_write(7)?;
 /// let saved = mark.highest(); // store this atomically with the data

@@ -29,7 +29,7 @@
 //! # Examples
 //!
 //! ```
-//! use rm_rwlock::fencing::{HighWaterMark, store::{CompareAndSet, Stored, Swap, fenced_get, fenced_put}};
+//! use rm_net::rwlock::fencing::{HighWaterMark, store::{CompareAndSet, Stored, Swap, fenced_get, fenced_put}};
 //!
 //! /// One key of a store that counts the writes to it.
 //! #[derive(Default)]

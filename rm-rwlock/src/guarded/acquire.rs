@@ -23,6 +23,18 @@ impl<T: ?Sized> Guarded<T> {
     ///
     /// The request fails with an [`AcquireError`] if the lock cannot be acquired. It fails with
     /// [`AcquireError::Busy`] if a guard that has lost the lock is still borrowing the data.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let count = rm_net::Guarded::new(client.rw_lock("count"), 7);
+    /// let guard = count.read().await?;
+    /// assert_eq!(*guard, 7);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[track_caller]
     pub fn read(&self) -> Opening<DataReadGuard<'_, T>> {
         Opening::new(self.lock.read(), &self.place)
@@ -35,6 +47,18 @@ impl<T: ?Sized> Guarded<T> {
     ///
     /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
     /// timeout.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let count = rm_net::Guarded::new(client.rw_lock("count"), 7);
+    /// let guard = count.upgradable_read().await?;
+    /// assert_eq!(*guard, 7);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[track_caller]
     pub fn upgradable_read(&self) -> Opening<DataUpgradableGuard<'_, T>> {
         Opening::new(self.lock.upgradable_read(), &self.place)
@@ -47,6 +71,18 @@ impl<T: ?Sized> Guarded<T> {
     ///
     /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
     /// timeout.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let count = rm_net::Guarded::new(client.rw_lock("count"), 7);
+    /// let mut guard = count.write().await?;
+    /// *guard += 1;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[track_caller]
     pub fn write(&self) -> Opening<DataWriteGuard<'_, T>> {
         Opening::new(self.lock.write(), &self.place)
@@ -60,6 +96,22 @@ impl<T: ?Sized> Guarded<T> {
     ///
     /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
     /// Other [`AcquireError`]s are also possible.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let count = rm_net::Guarded::new(client.rw_lock("count"), 7);
+    /// let blocker = count.write().await?;
+    /// assert!(count.try_read().await.is_err());
+    ///
+    /// drop(blocker);
+    /// let guard = count.try_read().await?;
+    /// assert_eq!(*guard, 7);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[track_caller]
     pub fn try_read(&self) -> Opening<DataReadGuard<'_, T>> {
         Opening::new(self.lock.try_read(), &self.place)
@@ -72,6 +124,22 @@ impl<T: ?Sized> Guarded<T> {
     ///
     /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
     /// Other [`AcquireError`]s are also possible.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let count = rm_net::Guarded::new(client.rw_lock("count"), 7);
+    /// let blocker = count.write().await?;
+    /// assert!(count.try_upgradable_read().await.is_err());
+    ///
+    /// drop(blocker);
+    /// let guard = count.try_upgradable_read().await?;
+    /// assert_eq!(*guard, 7);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[track_caller]
     pub fn try_upgradable_read(&self) -> Opening<DataUpgradableGuard<'_, T>> {
         Opening::new(self.lock.try_upgradable_read(), &self.place)
@@ -83,6 +151,22 @@ impl<T: ?Sized> Guarded<T> {
     ///
     /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
     /// Other [`AcquireError`]s are also possible.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let count = rm_net::Guarded::new(client.rw_lock("count"), 7);
+    /// let blocker = count.write().await?;
+    /// assert!(count.try_write().await.is_err());
+    ///
+    /// drop(blocker);
+    /// let mut guard = count.try_write().await?;
+    /// *guard += 1;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[track_caller]
     pub fn try_write(&self) -> Opening<DataWriteGuard<'_, T>> {
         Opening::new(self.lock.try_write(), &self.place)
@@ -90,6 +174,20 @@ impl<T: ?Sized> Guarded<T> {
 
     /// Borrows the data for reading if the lock can be acquired from this node's cached credit.
     /// This method never sends a message or waits.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let count = rm_net::Guarded::new(client.rw_lock("count"), 7);
+    /// drop(count.read().await?); // fills the cache
+    ///
+    /// let guard = count.try_read_cached().expect("the credit is cached");
+    /// assert_eq!(*guard, 7);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[must_use]
     pub fn try_read_cached(&self) -> Option<DataReadGuard<'_, T>> {
         opened(&self.place, self.lock.try_read_cached()?)
@@ -97,12 +195,40 @@ impl<T: ?Sized> Guarded<T> {
 
     /// Like [`try_read_cached`](Self::try_read_cached), but the result can be upgraded to write
     /// access.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let count = rm_net::Guarded::new(client.rw_lock("count"), 7);
+    /// drop(count.upgradable_read().await?); // fills the cache
+    ///
+    /// let guard = count.try_upgradable_read_cached().expect("the credit is cached");
+    /// assert_eq!(*guard, 7);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[must_use]
     pub fn try_upgradable_read_cached(&self) -> Option<DataUpgradableGuard<'_, T>> {
         opened(&self.place, self.lock.try_upgradable_read_cached()?)
     }
 
     /// Like [`try_read_cached`](Self::try_read_cached), but gives write access to the data.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let count = rm_net::Guarded::new(client.rw_lock("count"), 7);
+    /// drop(count.write().await?); // fills the cache
+    ///
+    /// let mut guard = count.try_write_cached().expect("the credit is cached");
+    /// *guard += 1;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[must_use]
     pub fn try_write_cached(&self) -> Option<DataWriteGuard<'_, T>> {
         opened(&self.place, self.lock.try_write_cached()?)
@@ -115,6 +241,19 @@ impl<T: ?Sized> Guarded<T> {
     ///
     /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
     /// timeout.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let count = rm_net::Guarded::new(client.rw_lock("count"), 7);
+    /// let guard = count.read_owned().await?;
+    /// drop(count); // the guard does not borrow the handle
+    /// assert_eq!(*guard, 7);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[track_caller]
     pub fn read_owned(&self) -> Opening<OwnedDataReadGuard<T>> {
         Opening::new(self.lock.read_owned(), &self.place)
@@ -127,6 +266,19 @@ impl<T: ?Sized> Guarded<T> {
     ///
     /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
     /// timeout.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let count = rm_net::Guarded::new(client.rw_lock("count"), 7);
+    /// let guard = count.upgradable_read_owned().await?;
+    /// drop(count); // the guard does not borrow the handle
+    /// assert_eq!(*guard, 7);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[track_caller]
     pub fn upgradable_read_owned(&self) -> Opening<OwnedDataUpgradableGuard<T>> {
         Opening::new(self.lock.upgradable_read_owned(), &self.place)
@@ -139,6 +291,19 @@ impl<T: ?Sized> Guarded<T> {
     ///
     /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
     /// timeout.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let count = rm_net::Guarded::new(client.rw_lock("count"), 7);
+    /// let mut guard = count.write_owned().await?;
+    /// drop(count); // the guard does not borrow the handle
+    /// *guard += 1;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[track_caller]
     pub fn write_owned(&self) -> Opening<OwnedDataWriteGuard<T>> {
         Opening::new(self.lock.write_owned(), &self.place)
@@ -151,6 +316,23 @@ impl<T: ?Sized> Guarded<T> {
     ///
     /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
     /// Other [`AcquireError`]s are also possible.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let count = rm_net::Guarded::new(client.rw_lock("count"), 7);
+    /// let blocker = count.write().await?;
+    /// assert!(count.try_read_owned().await.is_err());
+    ///
+    /// drop(blocker);
+    /// let guard = count.try_read_owned().await?;
+    /// drop(count); // the guard does not borrow the handle
+    /// assert_eq!(*guard, 7);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[track_caller]
     pub fn try_read_owned(&self) -> Opening<OwnedDataReadGuard<T>> {
         Opening::new(self.lock.try_read_owned(), &self.place)
@@ -163,6 +345,23 @@ impl<T: ?Sized> Guarded<T> {
     ///
     /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
     /// Other [`AcquireError`]s are also possible.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let count = rm_net::Guarded::new(client.rw_lock("count"), 7);
+    /// let blocker = count.write().await?;
+    /// assert!(count.try_upgradable_read_owned().await.is_err());
+    ///
+    /// drop(blocker);
+    /// let guard = count.try_upgradable_read_owned().await?;
+    /// drop(count); // the guard does not borrow the handle
+    /// assert_eq!(*guard, 7);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[track_caller]
     pub fn try_upgradable_read_owned(&self) -> Opening<OwnedDataUpgradableGuard<T>> {
         Opening::new(self.lock.try_upgradable_read_owned(), &self.place)
@@ -175,6 +374,23 @@ impl<T: ?Sized> Guarded<T> {
     ///
     /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
     /// Other [`AcquireError`]s are also possible.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let count = rm_net::Guarded::new(client.rw_lock("count"), 7);
+    /// let blocker = count.write().await?;
+    /// assert!(count.try_write_owned().await.is_err());
+    ///
+    /// drop(blocker);
+    /// let mut guard = count.try_write_owned().await?;
+    /// drop(count); // the guard does not borrow the handle
+    /// *guard += 1;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[track_caller]
     pub fn try_write_owned(&self) -> Opening<OwnedDataWriteGuard<T>> {
         Opening::new(self.lock.try_write_owned(), &self.place)
@@ -182,6 +398,21 @@ impl<T: ?Sized> Guarded<T> {
 
     /// Like [`try_read_cached`](Self::try_read_cached), but the result owns a handle to the lock
     /// instead of borrowing `self`.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let count = rm_net::Guarded::new(client.rw_lock("count"), 7);
+    /// drop(count.read().await?); // fills the cache
+    ///
+    /// let guard = count.try_read_cached_owned().expect("the credit is cached");
+    /// drop(count); // the guard does not borrow the handle
+    /// assert_eq!(*guard, 7);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[must_use]
     pub fn try_read_cached_owned(&self) -> Option<OwnedDataReadGuard<T>> {
         opened(&self.place, self.lock.try_read_cached_owned()?)
@@ -189,6 +420,21 @@ impl<T: ?Sized> Guarded<T> {
 
     /// Like [`try_upgradable_read_cached`](Self::try_upgradable_read_cached), but the result owns a
     /// handle to the lock instead of borrowing `self`.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let count = rm_net::Guarded::new(client.rw_lock("count"), 7);
+    /// drop(count.upgradable_read().await?); // fills the cache
+    ///
+    /// let guard = count.try_upgradable_read_cached_owned().expect("the credit is cached");
+    /// drop(count); // the guard does not borrow the handle
+    /// assert_eq!(*guard, 7);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[must_use]
     pub fn try_upgradable_read_cached_owned(&self) -> Option<OwnedDataUpgradableGuard<T>> {
         opened(&self.place, self.lock.try_upgradable_read_cached_owned()?)
@@ -196,6 +442,21 @@ impl<T: ?Sized> Guarded<T> {
 
     /// Like [`try_write_cached`](Self::try_write_cached), but the result owns a handle to the lock
     /// instead of borrowing `self`.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let count = rm_net::Guarded::new(client.rw_lock("count"), 7);
+    /// drop(count.write().await?); // fills the cache
+    ///
+    /// let mut guard = count.try_write_cached_owned().expect("the credit is cached");
+    /// drop(count); // the guard does not borrow the handle
+    /// *guard += 1;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[must_use]
     pub fn try_write_cached_owned(&self) -> Option<OwnedDataWriteGuard<T>> {
         opened(&self.place, self.lock.try_write_cached_owned()?)

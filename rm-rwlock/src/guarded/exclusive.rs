@@ -26,20 +26,18 @@ use crate::mode::Write;
 /// # Examples
 ///
 /// ```
-/// # use rm_rwlock::doc::{block_on, domain};
 /// use std::cell::Cell;
 ///
-/// use rm_rwlock::RwLock;
-/// use rm_rwlock::guarded::Exclusive;
+/// use rm_net::rwlock::guarded::Exclusive;
 ///
 /// struct Connection(Cell<u32>); // not `Sync`, like many database connections
 ///
-/// # block_on(async {
-/// # let domain = domain();
-/// let connection = Exclusive::new(RwLock::new(&domain, "reports"), Connection(Cell::new(0)));
+/// # rm_net::framework::runtime::block_on(async {
+/// let client = rm_net::Client::in_process();
+/// let connection = Exclusive::new(client.rw_lock("reports"), Connection(Cell::new(0)));
 /// let open = connection.write().await?;
 /// open.0.set(7);
-/// # Ok::<(), rm_rwlock::AcquireError>(())
+/// # Ok::<(), Box<dyn std::error::Error>>(())
 /// # }).unwrap();
 /// ```
 pub struct Exclusive<T: ?Sized> {
@@ -134,6 +132,20 @@ impl<T: ?Sized> Exclusive<T> {
     ///
     /// The request fails with an [`AcquireError`] if the lock cannot be acquired. It fails with
     /// [`AcquireError::Busy`] if a guard that has lost the lock is still borrowing the data.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use rm_net::rwlock::guarded::Exclusive;
+    ///
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let count = Exclusive::new(client.rw_lock("count"), 7);
+    /// let mut guard = count.write().await?;
+    /// *guard += 1;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[track_caller]
     pub fn write(&self) -> Opening<DataExclusiveGuard<'_, T>> {
         Opening::new(self.lock.write(), &self.place)
@@ -147,6 +159,24 @@ impl<T: ?Sized> Exclusive<T> {
     ///
     /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
     /// Other [`AcquireError`]s are also possible.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use rm_net::rwlock::guarded::Exclusive;
+    ///
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let count = Exclusive::new(client.rw_lock("count"), 7);
+    /// let blocker = count.write().await?;
+    /// assert!(count.try_write().await.is_err());
+    ///
+    /// drop(blocker);
+    /// let mut guard = count.try_write().await?;
+    /// *guard += 1;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[track_caller]
     pub fn try_write(&self) -> Opening<DataExclusiveGuard<'_, T>> {
         Opening::new(self.lock.try_write(), &self.place)
@@ -154,6 +184,22 @@ impl<T: ?Sized> Exclusive<T> {
 
     /// Borrows the data mutably if the lock can be acquired from this node's cached credit. This
     /// method never sends a message or waits.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use rm_net::rwlock::guarded::Exclusive;
+    ///
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let count = Exclusive::new(client.rw_lock("count"), 7);
+    /// drop(count.write().await?); // fills the cache
+    ///
+    /// let mut guard = count.try_write_cached().expect("the credit is cached");
+    /// *guard += 1;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[must_use]
     pub fn try_write_cached(&self) -> Option<DataExclusiveGuard<'_, T>> {
         opened(&self.place, self.lock.try_write_cached()?)
@@ -166,6 +212,21 @@ impl<T: ?Sized> Exclusive<T> {
     ///
     /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
     /// timeout.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use rm_net::rwlock::guarded::Exclusive;
+    ///
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let count = Exclusive::new(client.rw_lock("count"), 7);
+    /// let mut guard = count.write_owned().await?;
+    /// drop(count); // the guard does not borrow the handle
+    /// *guard += 1;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[track_caller]
     pub fn write_owned(&self) -> Opening<OwnedDataExclusiveGuard<T>> {
         Opening::new(self.lock.write_owned(), &self.place)
@@ -178,6 +239,25 @@ impl<T: ?Sized> Exclusive<T> {
     ///
     /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
     /// Other [`AcquireError`]s are also possible.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use rm_net::rwlock::guarded::Exclusive;
+    ///
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let count = Exclusive::new(client.rw_lock("count"), 7);
+    /// let blocker = count.write().await?;
+    /// assert!(count.try_write_owned().await.is_err());
+    ///
+    /// drop(blocker);
+    /// let mut guard = count.try_write_owned().await?;
+    /// drop(count); // the guard does not borrow the handle
+    /// *guard += 1;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[track_caller]
     pub fn try_write_owned(&self) -> Opening<OwnedDataExclusiveGuard<T>> {
         Opening::new(self.lock.try_write_owned(), &self.place)
@@ -185,6 +265,23 @@ impl<T: ?Sized> Exclusive<T> {
 
     /// Like [`try_write_cached`](Self::try_write_cached), but the result owns a handle to the lock
     /// instead of borrowing `self`.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use rm_net::rwlock::guarded::Exclusive;
+    ///
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let count = Exclusive::new(client.rw_lock("count"), 7);
+    /// drop(count.write().await?); // fills the cache
+    ///
+    /// let mut guard = count.try_write_cached_owned().expect("the credit is cached");
+    /// drop(count); // the guard does not borrow the handle
+    /// *guard += 1;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[must_use]
     pub fn try_write_cached_owned(&self) -> Option<OwnedDataExclusiveGuard<T>> {
         opened(&self.place, self.lock.try_write_cached_owned()?)

@@ -54,13 +54,11 @@ pub use self::{
 /// # Examples
 ///
 /// ```
-/// # use rm_rwlock::doc::{block_on, domain};
-/// use rm_rwlock::guarded::{Guarded, DataGuard};
-/// use rm_rwlock::RwLock;
+/// use rm_net::rwlock::guarded::{DataGuard, Guarded};
 ///
-/// # block_on(async {
-/// # let domain = domain();
-/// let copy = Guarded::new(RwLock::new(&domain, "volumes/42"), Vec::new());
+/// # rm_net::framework::runtime::block_on(async {
+/// let client = rm_net::Client::in_process();
+/// let copy = Guarded::new(client.rw_lock("volumes/42"), Vec::new());
 /// let mut writer = copy.write().await?;
 /// if !DataGuard::is_current(&writer) {
 ///     *writer = vec![1, 2]; // reload from the store
@@ -72,7 +70,7 @@ pub use self::{
 /// let reader = copy.read().await?;
 /// assert!(DataGuard::is_current(&reader), "no other writer intervened");
 /// assert_eq!(*reader, [1, 2, 3]);
-/// # Ok::<(), rm_rwlock::AcquireError>(())
+/// # Ok::<(), Box<dyn std::error::Error>>(())
 /// # }).unwrap();
 /// ```
 pub struct Guarded<T: ?Sized> {
@@ -112,14 +110,14 @@ impl<T> Guarded<T> {
     /// # Examples
     ///
     /// ```
-    /// # use rm_rwlock::doc::domain;
-    /// # use rm_rwlock::RwLock;
-    /// # use rm_rwlock::guarded::Guarded;
+    /// use rm_net::Guarded;
+    ///
     /// trait Store: Send + Sync {}
     /// struct Memory;
     /// impl Store for Memory {}
     ///
-    /// # let lock = RwLock::new(&domain(), "store");
+    /// let client = rm_net::Client::in_process();
+    /// let lock = client.rw_lock("store");
     /// let store: Guarded<dyn Store> = Guarded::new(lock, Memory).unsize(|data| data);
     /// ```
     #[must_use]
@@ -154,18 +152,19 @@ impl<T: ?Sized> Guarded<T> {
     /// # Examples
     ///
     /// ```
-    /// # use std::time::Duration;
-    /// # use rm_rwlock::doc::{block_on, domain};
-    /// # use rm_rwlock::RwLock;
-    /// # use rm_rwlock::guarded::{Guarded, DataGuard};
-    /// # block_on(async {
-    /// # let data = Guarded::new(RwLock::new(&domain(), "x"), 7);
+    /// use std::time::Duration;
+    ///
+    /// use rm_net::rwlock::guarded::{DataGuard, Guarded};
+    ///
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let data = Guarded::new(client.rw_lock("x"), 7);
     /// let guard = data.lock().upgradable_read_owned().timeout(Duration::from_secs(5)).await?;
     /// let seen = data.open(guard)?;
     /// if *seen == 7 {
-    ///     *DataGuard::upgrade(seen).await? = 8; // no other writer can intervene
+    ///     *DataGuard::upgrade(seen).or_release().await? = 8; // no other writer can intervene
     /// }
-    /// # Ok::<(), rm_rwlock::AcquireError>(())
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// # }).unwrap();
     /// ```
     ///

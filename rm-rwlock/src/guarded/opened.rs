@@ -199,9 +199,7 @@ where
     /// # Examples
     ///
     /// ```
-    /// # use rm_rwlock::doc::{block_on, domain};
-    /// use rm_rwlock::RwLock;
-    /// use rm_rwlock::guarded::{Guarded, DataReadGuard, DataGuard, PartOf};
+    /// use rm_net::rwlock::guarded::{DataGuard, DataReadGuard, Guarded, PartOf};
     ///
     /// struct Config {
     ///     name: String,
@@ -211,11 +209,13 @@ where
     /// fn name(open: DataReadGuard<'_, Config>) -> Name<'_> {
     ///     DataGuard::map(open, |config| config.name.as_str())
     /// }
-    /// # block_on(async {
-    /// # let config = Config { name: "a".into() };
-    /// # let config = Guarded::new(RwLock::new(&domain(), "config"), config);
+    ///
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let config = Config { name: "a".into() };
+    /// let config = Guarded::new(client.rw_lock("config"), config);
     /// assert_eq!(&*name(config.read().await?), "a");
-    /// # Ok::<(), rm_rwlock::AcquireError>(())
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// # }).unwrap();
     /// ```
     pub fn map<U: ?Sized>(
@@ -250,16 +250,16 @@ where
     /// # Examples
     ///
     /// ```
-    /// # use rm_rwlock::doc::{block_on, domain};
-    /// # use rm_rwlock::RwLock;
-    /// # use rm_rwlock::guarded::{Guarded, DataGuard};
-    /// # block_on(async {
-    /// # let pair = Guarded::new(RwLock::new(&domain(), "pair"), (1, 2));
+    /// use rm_net::rwlock::guarded::{DataGuard, Guarded};
+    ///
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let pair = Guarded::new(client.rw_lock("pair"), (1, 2));
     /// let mut second = DataGuard::map_mut(pair.write().await?, |pair| &mut pair.1);
     /// *second += 1;
     /// drop(second);
     /// assert_eq!(*pair.read().await?, (1, 3));
-    /// # Ok::<(), rm_rwlock::AcquireError>(())
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// # }).unwrap();
     /// ```
     pub fn map_mut<U: ?Sized>(
@@ -290,16 +290,16 @@ impl<T: ?Sized, M: Mode, R: ResourceRef<RwLockType>> DataGuard<T, M, R> {
     /// # Examples
     ///
     /// ```
-    /// # use rm_rwlock::doc::{block_on, domain};
-    /// # use rm_rwlock::RwLock;
-    /// # use rm_rwlock::guarded::{Guarded, DataGuard};
-    /// # block_on(async {
-    /// # let all = Guarded::new(RwLock::new(&domain(), "all"), Vec::new());
+    /// use rm_net::rwlock::guarded::{DataGuard, Guarded};
+    ///
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let all = Guarded::new(client.rw_lock("all"), Vec::new());
     /// let mut writer = all.write().await?;
     /// writer.push(1);
     /// let reader = DataGuard::downgrade(writer);
     /// assert_eq!(all.try_read().await?.len(), reader.len());
-    /// # Ok::<(), rm_rwlock::AcquireError>(())
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// # }).unwrap();
     /// ```
     pub fn downgrade(this: Self) -> DataGuard<T, Read, R> {
@@ -320,16 +320,16 @@ impl<T: ?Sized, R: ResourceRef<RwLockType>> DataGuard<T, Upgradable, R> {
     /// # Examples
     ///
     /// ```
-    /// # use rm_rwlock::doc::{block_on, domain};
-    /// # use rm_rwlock::RwLock;
-    /// # use rm_rwlock::guarded::{Guarded, DataGuard};
-    /// # block_on(async {
-    /// # let count = Guarded::new(RwLock::new(&domain(), "count"), 7);
+    /// use rm_net::rwlock::guarded::{DataGuard, Guarded};
+    ///
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let count = Guarded::new(client.rw_lock("count"), 7);
     /// let seen = count.upgradable_read().await?;
     /// if *seen == 7 {
-    ///     *DataGuard::upgrade(seen).await? = 8;
+    ///     *DataGuard::upgrade(seen).or_release().await? = 8;
     /// }
-    /// # Ok::<(), rm_rwlock::AcquireError>(())
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// # }).unwrap();
     /// ```
     ///
@@ -349,6 +349,20 @@ impl<T: ?Sized, R: ResourceRef<RwLockType>> DataGuard<T, Upgradable, R> {
     /// # Errors
     ///
     /// See [`upgrade`](Self::upgrade).
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use rm_net::rwlock::guarded::DataGuard;
+    ///
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let count = rm_net::Guarded::new(client.rw_lock("count"), 7);
+    /// let seen = count.upgradable_read().await?;
+    /// *DataGuard::try_upgrade(seen).or_release().await? += 1;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     pub fn try_upgrade(this: Self) -> OpenUpgrade<T, R> {
         OpenUpgrade::new(this.guard.try_upgrade(), this.borrow, this.current)
     }

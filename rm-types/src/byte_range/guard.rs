@@ -168,6 +168,19 @@ impl<R: ResourceRef<ByteRangeType>> Guard<R> {
     /// # Errors
     ///
     /// Returns [`BadRange`] if `part` is empty or not within the guard's range.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let file = client.byte_range("volumes/42");
+    /// let mut guard = file.write(0..512).await?;
+    /// guard.downgrade(0..256)?;
+    /// assert!(file.try_read(0..256).await.is_ok());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     pub fn downgrade(&mut self, part: impl RangeBounds<u64>) -> Result<(), BadRange> {
         let part = self.part(&part)?;
         let beyond = RangeCredit::of(part, self.shares(Mode::Write) - 1);
@@ -195,6 +208,19 @@ impl<R: ResourceRef<ByteRangeType>> Guard<R> {
     /// - [`AcquireError::SessionLost`] is returned if the guard was lost.
     /// - [`AcquireError::BadRequest`] is returned if `part` is empty or not within the guard's
     ///   range.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let file = client.byte_range("volumes/42");
+    /// let mut guard = file.read(0..512).await?;
+    /// guard.upgrade(0..256).await?;
+    /// assert!(file.try_read(0..256).await.is_err());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[track_caller]
     pub fn upgrade(&mut self, part: impl RangeBounds<u64>) -> Convert<'_, ByteRangeType, R> {
         self.convert(self.part(&part), WaitMode::Forever)
@@ -206,6 +232,20 @@ impl<R: ResourceRef<ByteRangeType>> Guard<R> {
     ///
     /// Returns [`AcquireError::Busy`] if another holder blocks the upgrade, or any error of
     /// [`upgrade`](Self::upgrade).
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let file = client.byte_range("volumes/42");
+    /// let mut guard = file.read(0..512).await?;
+    /// let reader = file.read(0..256).await?;
+    /// assert!(guard.try_upgrade(0..256).await.is_err());
+    /// assert!(guard.try_upgrade(256..512).await.is_ok());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[track_caller]
     pub fn try_upgrade(&mut self, part: impl RangeBounds<u64>) -> Convert<'_, ByteRangeType, R> {
         self.convert(self.part(&part), WaitMode::Try)

@@ -44,12 +44,9 @@ use crate::request::Request;
 ///
 /// # Examples
 /// ```
-/// # use rm_types::doc::{block_on, domain};
-/// use rm_types::ByteRange;
-///
-/// # block_on(async {
-/// # let domain = domain();
-/// let file = ByteRange::new(&domain, "volumes/42");
+/// # rm_net::framework::runtime::block_on(async {
+/// let client = rm_net::Client::in_process();
+/// let file = client.byte_range("volumes/42");
 /// let mut header = file.write(0..512).await?;
 /// let rest = file.read(512..).await?;
 /// assert!(file.try_write(0..1).await.is_err(), "the header is held");
@@ -92,6 +89,19 @@ impl ByteRange {
     ///
     /// The request fails with an [`AcquireError`] if the range cannot be acquired. An empty range
     /// yields [`AcquireError::BadRequest`].
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let file = client.byte_range("volumes/42");
+    /// let guard = file.read(0..512).await?;
+    /// assert!(file.try_write(500..600).await.is_err());
+    /// assert!(file.try_write(512..).await.is_ok());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[track_caller]
     pub fn read(
         &self,
@@ -108,6 +118,19 @@ impl ByteRange {
     ///
     /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
     /// timeout.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let file = client.byte_range("volumes/42");
+    /// let guard = file.write(0..512).await?;
+    /// assert!(file.try_write(500..600).await.is_err());
+    /// assert!(file.try_write(512..).await.is_ok());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[track_caller]
     pub fn write(
         &self,
@@ -126,6 +149,21 @@ impl ByteRange {
     ///
     /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
     /// Other [`AcquireError`]s are also possible.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let file = client.byte_range("volumes/42");
+    /// let blocker = file.write(500..600).await?;
+    /// assert!(file.try_read(0..512).await.is_err());
+    ///
+    /// drop(blocker);
+    /// let guard = file.try_read(0..512).await?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[track_caller]
     pub fn try_read(
         &self,
@@ -142,6 +180,21 @@ impl ByteRange {
     ///
     /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
     /// Other [`AcquireError`]s are also possible.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let file = client.byte_range("volumes/42");
+    /// let blocker = file.write(500..600).await?;
+    /// assert!(file.try_write(0..512).await.is_err());
+    ///
+    /// drop(blocker);
+    /// let guard = file.try_write(0..512).await?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[track_caller]
     pub fn try_write(
         &self,
@@ -153,6 +206,19 @@ impl ByteRange {
 
     /// Acquires a range for reading if it is available from this node's cache. It never sends a
     /// message or waits.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let file = client.byte_range("volumes/42");
+    /// drop(file.read(0..512).await?); // fills the cache
+    ///
+    /// let guard = file.try_read_cached(0..512).expect("the credit is cached");
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[must_use]
     pub fn try_read_cached(&self, range: impl RangeBounds<u64>) -> Option<GuardRef<'_>> {
         self.lock.cached(credit_for(&range, Mode::Read))
@@ -160,6 +226,19 @@ impl ByteRange {
 
     /// Acquires a range for writing if it is available from this node's cache. It never sends a
     /// message or waits.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let file = client.byte_range("volumes/42");
+    /// drop(file.write(0..512).await?); // fills the cache
+    ///
+    /// let guard = file.try_write_cached(0..512).expect("the credit is cached");
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[must_use]
     pub fn try_write_cached(&self, range: impl RangeBounds<u64>) -> Option<GuardRef<'_>> {
         self.lock.cached(credit_for(&range, Mode::Write))
@@ -172,6 +251,19 @@ impl ByteRange {
     ///
     /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
     /// timeout.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let file = client.byte_range("volumes/42");
+    /// let guard = file.read_owned(0..512).await?;
+    /// drop(file); // the guard does not borrow the handle
+    /// assert!(guard.is_valid());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[track_caller]
     pub fn read_owned(
         &self,
@@ -188,6 +280,19 @@ impl ByteRange {
     ///
     /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
     /// timeout.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let file = client.byte_range("volumes/42");
+    /// let guard = file.write_owned(0..512).await?;
+    /// drop(file); // the guard does not borrow the handle
+    /// assert!(guard.is_valid());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[track_caller]
     pub fn write_owned(
         &self,
@@ -204,6 +309,23 @@ impl ByteRange {
     ///
     /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
     /// Other [`AcquireError`]s are also possible.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let file = client.byte_range("volumes/42");
+    /// let blocker = file.write(500..600).await?;
+    /// assert!(file.try_read_owned(0..512).await.is_err());
+    ///
+    /// drop(blocker);
+    /// let guard = file.try_read_owned(0..512).await?;
+    /// drop(file); // the guard does not borrow the handle
+    /// assert!(guard.is_valid());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[track_caller]
     pub fn try_read_owned(
         &self,
@@ -220,6 +342,23 @@ impl ByteRange {
     ///
     /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
     /// Other [`AcquireError`]s are also possible.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let file = client.byte_range("volumes/42");
+    /// let blocker = file.write(500..600).await?;
+    /// assert!(file.try_write_owned(0..512).await.is_err());
+    ///
+    /// drop(blocker);
+    /// let guard = file.try_write_owned(0..512).await?;
+    /// drop(file); // the guard does not borrow the handle
+    /// assert!(guard.is_valid());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[track_caller]
     pub fn try_write_owned(
         &self,

@@ -37,17 +37,14 @@ pub const TAKE_MAX: u64 = 1 << 24;
 ///
 /// # Examples
 /// ```
-/// # use rm_types::doc::{block_on, domain};
-/// use rm_types::IdRange;
-///
-/// # block_on(async {
-/// # let domain = domain();
-/// let orders = IdRange::new(&domain, "orders");
+/// # rm_net::framework::runtime::block_on(async {
+/// let client = rm_net::Client::in_process();
+/// let orders = client.id_range("orders");
 /// let first = orders.next().await?;
 /// let more = orders.take(3).await?;
 /// assert_eq!(more.len(), 3);
 /// assert!(more.iter().all(|id| id != first));
-/// # Ok::<(), rm_types::AcquireError>(())
+/// # Ok::<(), Box<dyn std::error::Error>>(())
 /// # }).unwrap();
 /// ```
 #[derive(Clone, Debug)]

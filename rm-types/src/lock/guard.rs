@@ -95,12 +95,54 @@ impl<T: ResourceType, R: ResourceRef<T>> Guard<T, R> {
     ///
     /// The conversion fails with [`AcquireError::WouldDeadlock`] only if converting holders wait
     /// for each other's modes, or for interchangeable units. The guard keeps its mode after any error.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// rm_net::lock_type! {
+    ///     struct Page { id: 5_002, name: "page" }
+    ///     enum Mode {
+    ///         View: read, conflicts [Edit];
+    ///         Edit: write, conflicts [View, Edit];
+    ///     }
+    /// }
+    ///
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::builder().register(Page).in_process();
+    /// let page = client.resource::<Page>("home");
+    /// let mut guard = page.acquire(Mode::View).await?;
+    /// guard.convert(Mode::Edit).await?;
+    /// assert_eq!(guard.mode(), Mode::Edit);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[track_caller]
     pub fn convert(&mut self, to: impl ModeOf<T>) -> Convert<'_, T, R, usize> {
         self.start_conversion(to.into_level(), WaitMode::Forever)
     }
 
     /// Like [`convert`](Self::convert), but fails with [`AcquireError::Busy`] instead of waiting.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// rm_net::lock_type! {
+    ///     struct Page { id: 5_002, name: "page" }
+    ///     enum Mode {
+    ///         View: read, conflicts [Edit];
+    ///         Edit: write, conflicts [View, Edit];
+    ///     }
+    /// }
+    ///
+    /// # async fn run() -> Result<(), Box<dyn std::error::Error>> {
+    /// let client = rm_net::Client::builder().register(Page).in_process();
+    /// let page = client.resource::<Page>("home");
+    /// let mut guard = page.acquire(Mode::View).await?;
+    /// let viewer = page.acquire(Mode::View).await?;
+    /// assert!(guard.try_convert(Mode::Edit).await.is_err());
+    /// assert_eq!(guard.mode(), Mode::View);
+    /// # Ok(()) }
+    /// ```
     #[track_caller]
     pub fn try_convert(&mut self, to: impl ModeOf<T>) -> Convert<'_, T, R, usize> {
         self.start_conversion(to.into_level(), WaitMode::Try)
@@ -144,6 +186,26 @@ impl<T: ResourceType, R: ResourceRef<T>> Guard<T, R> {
     /// [`AcquireError::Unavailable`] if the new mode needs a fencing token, and this node has used
     /// up its tokens and cannot reach the server. Returns [`AcquireError::SessionLost`] if the
     /// guard is lost. The guard keeps its mode after any error.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// rm_net::lock_type! {
+    ///     struct Page { id: 5_002, name: "page" }
+    ///     enum Mode {
+    ///         View: read, conflicts [Edit];
+    ///         Edit: write, conflicts [View, Edit];
+    ///     }
+    /// }
+    ///
+    /// # async fn run() -> Result<(), Box<dyn std::error::Error>> {
+    /// let client = rm_net::Client::builder().register(Page).in_process();
+    /// let page = client.resource::<Page>("home");
+    /// let mut guard = page.acquire(Mode::Edit).await?;
+    /// guard.downgrade(Mode::View)?;
+    /// assert!(page.try_acquire(Mode::View).await.is_ok());
+    /// # Ok(()) }
+    /// ```
     #[track_caller]
     pub fn downgrade(&mut self, to: impl ModeOf<T>) -> Result<(), AcquireError> {
         let (from, to) = (self.level(), to.into_level());

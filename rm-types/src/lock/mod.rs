@@ -31,7 +31,7 @@ pub type OwnedLockRequest<T, M = <T as ResourceType>::Level> =
 /// # Examples
 ///
 /// ```
-/// rm_core::lock_type! {
+/// rm_net::lock_type! {
 ///     struct Journal { id: 5_001, name: "journal" }
 ///     enum Mode {
 ///         Read: read, conflicts [Append];
@@ -39,12 +39,14 @@ pub type OwnedLockRequest<T, M = <T as ResourceType>::Level> =
 ///     }
 /// }
 ///
-/// # let domain = rm_types::doc::domain().with_type(Journal);
-/// let orders = rm_types::Lock::<Journal>::new(&domain, "orders");
-/// let first = orders.acquire(Mode::Append).label("order 7").blocking()?;
-/// let second = orders.acquire(Mode::Append).blocking()?;
-/// assert!(orders.try_acquire(Mode::Read).blocking().is_err());
-/// # Ok::<(), rm_types::AcquireError>(())
+/// # rm_net::framework::runtime::block_on(async {
+/// let client = rm_net::Client::builder().register(Journal).in_process();
+/// let orders = client.resource::<Journal>("orders");
+/// let first = orders.acquire(Mode::Append).label("order 7").await?;
+/// let second = orders.acquire(Mode::Append).await?;
+/// assert!(orders.try_acquire(Mode::Read).await.is_err());
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// # }).unwrap();
 /// ```
 #[derive(Clone, Debug)]
 pub struct Lock<T: ResourceType> {
@@ -75,6 +77,25 @@ impl<T: ResourceType> Lock<T> {
     /// # Errors
     ///
     /// The request fails with an [`AcquireError`] if it cannot be granted.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// rm_net::lock_type! {
+    ///     struct Page { id: 5_002, name: "page" }
+    ///     enum Mode {
+    ///         View: read, conflicts [Edit];
+    ///         Edit: write, conflicts [View, Edit];
+    ///     }
+    /// }
+    ///
+    /// # async fn run() -> Result<(), Box<dyn std::error::Error>> {
+    /// let client = rm_net::Client::builder().register(Page).in_process();
+    /// let page = client.resource::<Page>("home");
+    /// let guard = page.acquire(Mode::View).await?;
+    /// assert!(page.try_acquire(Mode::Edit).await.is_err());
+    /// # Ok(()) }
+    /// ```
     #[inline]
     #[track_caller]
     pub fn acquire<M: ModeOf<T>>(&self, mode: M) -> LockRequest<'_, T, M> {
@@ -88,6 +109,28 @@ impl<T: ResourceType> Lock<T> {
     ///
     /// The request fails with [`AcquireError::Busy`] if it is blocked. Other [`AcquireError`]s are
     /// also possible.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// rm_net::lock_type! {
+    ///     struct Page { id: 5_002, name: "page" }
+    ///     enum Mode {
+    ///         View: read, conflicts [Edit];
+    ///         Edit: write, conflicts [View, Edit];
+    ///     }
+    /// }
+    ///
+    /// # async fn run() -> Result<(), Box<dyn std::error::Error>> {
+    /// let client = rm_net::Client::builder().register(Page).in_process();
+    /// let page = client.resource::<Page>("home");
+    /// let blocker = page.acquire(Mode::Edit).await?;
+    /// assert!(page.try_acquire(Mode::View).await.is_err());
+    ///
+    /// drop(blocker);
+    /// let guard = page.try_acquire(Mode::View).await?;
+    /// # Ok(()) }
+    /// ```
     #[inline]
     #[track_caller]
     pub fn try_acquire<M: ModeOf<T>>(&self, mode: M) -> LockRequest<'_, T, M> {
@@ -95,6 +138,26 @@ impl<T: ResourceType> Lock<T> {
     }
 
     /// Like [`acquire`](Self::acquire), but the guard does not borrow `self`.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// rm_net::lock_type! {
+    ///     struct Page { id: 5_002, name: "page" }
+    ///     enum Mode {
+    ///         View: read, conflicts [Edit];
+    ///         Edit: write, conflicts [View, Edit];
+    ///     }
+    /// }
+    ///
+    /// # async fn run() -> Result<(), Box<dyn std::error::Error>> {
+    /// let client = rm_net::Client::builder().register(Page).in_process();
+    /// let page = client.resource::<Page>("home");
+    /// let guard = page.acquire_owned(Mode::View).await?;
+    /// drop(page); // the guard does not borrow the handle
+    /// assert!(guard.is_valid());
+    /// # Ok(()) }
+    /// ```
     #[inline]
     #[track_caller]
     pub fn acquire_owned<M: ModeOf<T>>(&self, mode: M) -> OwnedLockRequest<T, M> {
@@ -102,6 +165,30 @@ impl<T: ResourceType> Lock<T> {
     }
 
     /// Like [`try_acquire`](Self::try_acquire), but the guard does not borrow `self`.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// rm_net::lock_type! {
+    ///     struct Page { id: 5_002, name: "page" }
+    ///     enum Mode {
+    ///         View: read, conflicts [Edit];
+    ///         Edit: write, conflicts [View, Edit];
+    ///     }
+    /// }
+    ///
+    /// # async fn run() -> Result<(), Box<dyn std::error::Error>> {
+    /// let client = rm_net::Client::builder().register(Page).in_process();
+    /// let page = client.resource::<Page>("home");
+    /// let blocker = page.acquire(Mode::Edit).await?;
+    /// assert!(page.try_acquire_owned(Mode::View).await.is_err());
+    ///
+    /// drop(blocker);
+    /// let guard = page.try_acquire_owned(Mode::View).await?;
+    /// drop(page); // the guard does not borrow the handle
+    /// assert!(guard.is_valid());
+    /// # Ok(()) }
+    /// ```
     #[inline]
     #[track_caller]
     pub fn try_acquire_owned<M: ModeOf<T>>(&self, mode: M) -> OwnedLockRequest<T, M> {
@@ -110,12 +197,54 @@ impl<T: ResourceType> Lock<T> {
 
     /// Acquires the resource if it is available from this node's cache. This never sends a message
     /// or waits, so it can return `None` even if the resource is free.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// rm_net::lock_type! {
+    ///     struct Page { id: 5_002, name: "page" }
+    ///     enum Mode {
+    ///         View: read, conflicts [Edit];
+    ///         Edit: write, conflicts [View, Edit];
+    ///     }
+    /// }
+    ///
+    /// # async fn run() -> Result<(), Box<dyn std::error::Error>> {
+    /// let client = rm_net::Client::builder().register(Page).in_process();
+    /// let page = client.resource::<Page>("home");
+    /// drop(page.acquire(Mode::View).await?); // fills the cache
+    ///
+    /// let guard = page.try_acquire_cached(Mode::View).expect("the credit is cached");
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn try_acquire_cached(&self, mode: impl ModeOf<T>) -> Option<LockGuard<'_, T>> {
         self.cached(|_| Ok(mode.into_level()))
     }
 
     /// Like [`try_acquire_cached`](Self::try_acquire_cached), but the guard does not borrow `self`.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// rm_net::lock_type! {
+    ///     struct Page { id: 5_002, name: "page" }
+    ///     enum Mode {
+    ///         View: read, conflicts [Edit];
+    ///         Edit: write, conflicts [View, Edit];
+    ///     }
+    /// }
+    ///
+    /// # async fn run() -> Result<(), Box<dyn std::error::Error>> {
+    /// let client = rm_net::Client::builder().register(Page).in_process();
+    /// let page = client.resource::<Page>("home");
+    /// drop(page.acquire(Mode::View).await?); // fills the cache
+    ///
+    /// let guard = page.try_acquire_cached_owned(Mode::View).expect("the credit is cached");
+    /// drop(page); // the guard does not borrow the handle
+    /// assert!(guard.is_valid());
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn try_acquire_cached_owned(&self, mode: impl ModeOf<T>) -> Option<OwnedLockGuard<T>> {
         take_cached(self.resource()?.clone(), mode.into_level())

@@ -42,12 +42,9 @@ pub struct TooFewUnits {
 ///
 /// # Examples
 /// ```
-/// # use rm_types::doc::{block_on, domain};
-/// use rm_types::Semaphore;
-///
-/// # block_on(async {
-/// # let domain = domain();
-/// let slots = Semaphore::new(&domain, "render/slots", 4);
+/// # rm_net::framework::runtime::block_on(async {
+/// let client = rm_net::Client::in_process();
+/// let slots = client.semaphore("render/slots", 4);
 /// let mut two = slots.acquire(2).label("frame 7").await?;
 /// let one = two.split(1)?;
 /// assert!(slots.try_acquire(3).await.is_err());
@@ -99,6 +96,18 @@ impl Semaphore {
     ///
     /// The request fails with an [`AcquireError`] if it cannot be granted. Requesting more units
     /// than the semaphore has yields [`AcquireError::Refused`].
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let slots = client.semaphore("render/slots", 4);
+    /// let permit = slots.acquire(3).await?;
+    /// assert!(slots.try_acquire(2).await.is_err());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[track_caller]
     pub fn acquire(
         &self,
@@ -116,6 +125,21 @@ impl Semaphore {
     ///
     /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
     /// Other [`AcquireError`]s are also possible.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let slots = client.semaphore("render/slots", 4);
+    /// let blocker = slots.acquire(2).await?;
+    /// assert!(slots.try_acquire(3).await.is_err());
+    ///
+    /// drop(blocker);
+    /// let permit = slots.try_acquire(3).await?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[track_caller]
     pub fn try_acquire(
         &self,
@@ -126,6 +150,19 @@ impl Semaphore {
 
     /// Acquires `units` units if they are available from this node's cache. It never sends a
     /// message or waits.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let slots = client.semaphore("render/slots", 4);
+    /// drop(slots.acquire(3).await?); // fills the cache
+    ///
+    /// let permit = slots.try_acquire_cached(3).expect("the credit is cached");
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[must_use]
     pub fn try_acquire_cached(&self, units: u64) -> Option<PermitRef<'_>> {
         self.lock.cached(|_| Ok(Units(units)))
@@ -138,6 +175,19 @@ impl Semaphore {
     ///
     /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
     /// timeout.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let slots = client.semaphore("render/slots", 4);
+    /// let permit = slots.acquire_owned(3).await?;
+    /// drop(slots); // the permit does not borrow the handle
+    /// assert!(permit.is_valid());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[track_caller]
     pub fn acquire_owned(
         &self,
@@ -154,6 +204,23 @@ impl Semaphore {
     ///
     /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
     /// Other [`AcquireError`]s are also possible.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let slots = client.semaphore("render/slots", 4);
+    /// let blocker = slots.acquire(2).await?;
+    /// assert!(slots.try_acquire_owned(3).await.is_err());
+    ///
+    /// drop(blocker);
+    /// let permit = slots.try_acquire_owned(3).await?;
+    /// drop(slots); // the permit does not borrow the handle
+    /// assert!(permit.is_valid());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[track_caller]
     pub fn try_acquire_owned(
         &self,
@@ -171,6 +238,19 @@ impl Semaphore {
     ///
     /// The request fails with an [`AcquireError`] if it cannot be granted, for example after a
     /// timeout.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let slots = client.semaphore("render/slots", 4);
+    /// slots.consume(3).await?;
+    /// assert_eq!(slots.consumed(), 3);
+    /// slots.refill(3)?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[track_caller]
     pub fn consume(
         &self,
@@ -186,6 +266,18 @@ impl Semaphore {
     ///
     /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
     /// Other [`AcquireError`]s are also possible.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let slots = client.semaphore("render/slots", 4);
+    /// slots.try_consume(3).await?;
+    /// assert!(slots.try_consume(2).await.is_err());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[track_caller]
     pub fn try_consume(
         &self,

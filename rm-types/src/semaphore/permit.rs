@@ -89,11 +89,9 @@ impl<R: ResourceRef<SemaphoreType>> Permit<R> {
     /// # Examples
     ///
     /// ```
-    /// # use rm_types::doc::{block_on, domain};
-    /// # use rm_types::Semaphore;
-    /// # block_on(async {
-    /// # let domain = domain();
-    /// let slots = Semaphore::new(&domain, "render/slots", 4);
+    /// # rm_net::framework::runtime::block_on(async {
+    /// let client = rm_net::Client::in_process();
+    /// let slots = client.semaphore("render/slots", 4);
     /// slots.acquire(3).await?.forget()?;
     /// assert_eq!(slots.available(), 1);
     /// slots.refill(3)?;

@@ -31,8 +31,9 @@ use crate::id::{Class, Order};
 /// # Examples
 ///
 /// ```
-/// use rm_core::resource::ResourceType;
-/// use rm_core::runtime::{Acquire, AcquireError, Ask, Domain, Handle};
+/// # mod rm_net { pub use rm_core as framework; }
+/// use rm_net::framework::resource::ResourceType;
+/// use rm_net::framework::runtime::{Acquire, AcquireError, Ask, Domain, Handle};
 ///
 /// async fn with_both<T: ResourceType>(
 ///     domain: &Domain,

@@ -64,16 +64,19 @@ use crate::view::View;
 /// # Examples
 ///
 /// ```
-/// use rm_core::id::ResourceKey;
-/// use rm_core::runtime::Domain;
-/// use rm_rwlock::RwLockType;
+/// # mod rm_net { pub use {rm_core as framework, rm_rwlock as rwlock}; }
+/// use rm_net::framework::id::ResourceKey;
+/// use rm_net::framework::runtime::Domain;
+/// use rm_net::rwlock::RwLockType;
 ///
-/// # let domain: Domain = rm_core::doc::domain();
-/// let domain = domain.with_type(RwLockType::default());
-/// let key = ResourceKey::new(b"volumes/42")?;
-/// let resource = domain.resource::<RwLockType>(&key)?;
-/// assert_eq!(resource.key(), &key);
-/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// // Pass `client.domain()`.
+/// fn open(domain: &Domain) -> Result<(), Box<dyn std::error::Error>> {
+///     let key = ResourceKey::new(b"volumes/42")?;
+///     let resource = domain.resource::<RwLockType>(&key)?;
+///     assert_eq!(resource.key(), &key);
+///     Ok(())
+/// }
+/// # open(&rm_core::doc::domain().with_type(RwLockType::default())).unwrap();
 /// ```
 #[derive(Clone)]
 pub struct Domain(Reference);

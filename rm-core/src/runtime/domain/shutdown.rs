@@ -298,17 +298,17 @@ impl Domain {
     /// # Examples
     ///
     /// ```
-    /// # fn stop(domain: &rm_core::runtime::Domain) -> impl Future<Output = ()> {
+    /// # mod rm_net { pub use rm_core as framework; }
     /// use std::time::Duration;
-    /// use rm_core::runtime::Scope;
     ///
-    /// let end = domain.shut_down_gracefully(Scope::Everything, Duration::from_secs(5));
-    /// async {
-    ///     for still in end.await.in_the_way {
-    ///         println!("{still}");
+    /// use rm_net::framework::runtime::{Domain, Scope};
+    ///
+    /// async fn stop(domain: &Domain) {
+    ///     let report = domain.shut_down_gracefully(Scope::Everything, Duration::from_secs(5)).await;
+    ///     for blocker in report.in_the_way {
+    ///         println!("{blocker}");
     ///     }
     /// }
-    /// # }
     /// ```
     pub fn shut_down_gracefully(&self, scope: Scope, within: Duration) -> GracefulShutdown {
         let context = self.context();

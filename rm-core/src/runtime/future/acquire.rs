@@ -38,10 +38,11 @@ use crate::time::Time;
 /// # Examples
 ///
 /// ```
+/// # mod rm_net { pub use rm_core as framework; }
 /// use std::time::Duration;
 ///
-/// use rm_core::resource::ResourceType;
-/// use rm_core::runtime::{Acquire, AcquireError, Ask, WaitMode, Resource};
+/// use rm_net::framework::resource::ResourceType;
+/// use rm_net::framework::runtime::{Acquire, AcquireError, Ask, WaitMode, Resource};
 ///
 /// async fn use_briefly<T: ResourceType>(
 ///     resource: &Resource<T>,

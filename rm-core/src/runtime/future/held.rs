@@ -29,8 +29,9 @@ use crate::value::{Value, WriteError};
 /// # Examples
 ///
 /// ```
-/// use rm_core::resource::ResourceType;
-/// use rm_core::runtime::{Held, ResourceRef};
+/// # mod rm_net { pub use rm_core as framework; }
+/// use rm_net::framework::resource::ResourceType;
+/// use rm_net::framework::runtime::{Held, ResourceRef};
 ///
 /// // Keeps a hold until another request needs it.
 /// async fn hold_until_wanted<T: ResourceType, R: ResourceRef<T>>(held: Held<T, R>) {

@@ -60,7 +60,8 @@ thread_local! {
 /// # Examples
 ///
 /// ```
-/// assert_eq!(rm_core::runtime::block_on(async { 42 }), 42);
+/// # mod rm_net { pub use rm_core as framework; }
+/// assert_eq!(rm_net::framework::runtime::block_on(async { 42 }), 42);
 /// ```
 pub fn block_on<F: Future>(future: F) -> F::Output {
     let parker = Parker::of_this_thread();

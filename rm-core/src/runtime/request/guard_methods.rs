@@ -58,6 +58,19 @@ macro_rules! guard_methods {
         /// # Errors
         ///
         /// Fails if the guard is lost.
+        ///
+        /// # Examples
+        ///
+        /// ```no_run
+        /// # rm_net::framework::runtime::block_on(async {
+        /// let client = rm_net::Client::from_env().await?;
+        /// let guard = client.rw_lock("volumes/42").write_owned().await?;
+        /// let waiter = guard.wanted().await?;
+        /// println!("releasing for {}", waiter.node);
+        /// drop(guard);
+        /// # Ok::<(), Box<dyn std::error::Error>>(())
+        /// # }).unwrap();
+        /// ```
         pub async fn wanted(&self) -> Result<$crate::runtime::Waiter, $crate::error::LostReason> {
             self.held.wanted().await
         }
@@ -66,6 +79,21 @@ macro_rules! guard_methods {
         /// long as the hold is valid.
         ///
         /// This method is cancel safe. Dropping the future has no effect.
+        ///
+        /// # Examples
+        ///
+        /// ```
+        /// # rm_net::framework::runtime::block_on(async {
+        /// let client = rm_net::Client::in_process();
+        /// let guard = client.rw_lock("volumes/42").write_owned().await?;
+        /// let work = async { /* use the resource */ };
+        /// tokio::select! {
+        ///     () = work => println!("done"),
+        ///     reason = guard.lost() => println!("stopped: {reason}"),
+        /// }
+        /// # Ok::<(), Box<dyn std::error::Error>>(())
+        /// # }).unwrap();
+        /// ```
         pub async fn lost(&self) -> $crate::error::LostReason {
             self.held.lost().await
         }
@@ -73,6 +101,19 @@ macro_rules! guard_methods {
         /// Returns a future that completes with the reason when the guard is lost, or with `None`
         /// when it is released. The future does not borrow the guard, so you can store it or move
         /// it to another task.
+        ///
+        /// # Examples
+        ///
+        /// ```
+        /// # rm_net::framework::runtime::block_on(async {
+        /// let client = rm_net::Client::in_process();
+        /// let guard = client.rw_lock("volumes/42").write_owned().await?;
+        /// let signal = guard.loss_signal();
+        /// drop(guard);
+        /// assert!(signal.await.is_none()); // released, not lost
+        /// # Ok::<(), Box<dyn std::error::Error>>(())
+        /// # }).unwrap();
+        /// ```
         pub fn loss_signal(&self) -> $crate::runtime::LossSignal {
             self.held.loss_signal()
         }

@@ -73,8 +73,9 @@ use crate::trace::TraceContext;
 /// # Examples
 ///
 /// ```
-/// use rm_core::resource::ResourceType;
-/// use rm_core::runtime::{Acquire, AcquireError, Ask, Resource};
+/// # mod rm_net { pub use rm_core as framework; }
+/// use rm_net::framework::resource::ResourceType;
+/// use rm_net::framework::runtime::{Acquire, AcquireError, Ask, Resource};
 ///
 /// async fn use_once<T: ResourceType>(
 ///     resource: &Resource<T>,

@@ -44,22 +44,23 @@
 //! canceled.
 //!
 //! ```
-//! use rm_core::credit::Units;
-//! # use rm_core::id::{ResourceKey, TypeId};
-//! # use rm_core::resource::ResourceType;
-//! use rm_core::policy::Policy;
-//! use rm_core::testing::explore::{Client, Explorer, Orders, Tree, Violation};
+//! # mod rm_net { pub use rm_core as framework; }
+//! use rm_net::framework::credit::Units;
+//! use rm_net::framework::id::{ResourceKey, TypeId};
+//! use rm_net::framework::resource::ResourceType;
+//! use rm_net::framework::policy::Policy;
+//! use rm_net::framework::testing::explore::{Client, Explorer, Orders, Tree, Violation};
 //!
-//! # #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-//! # struct Semaphore;
-//! # impl ResourceType for Semaphore {
-//! #     type Credit = Units;
-//! #     type Level = Units;
-//! #     const ID: TypeId = TypeId(2000);
-//! #     const NAME: &'static str = "semaphore";
-//! #     fn capital(&self, _: &ResourceKey) -> Units { Units(3) }
-//! # }
-//! // `Semaphore` is a resource type whose credit is `Units`, and there are three of them.
+//! #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+//! struct Semaphore;
+//! impl ResourceType for Semaphore {
+//!     type Credit = Units;
+//!     type Level = Units;
+//!     const ID: TypeId = TypeId(2000);
+//!     const NAME: &'static str = "semaphore";
+//!     fn capital(&self, _: &ResourceKey) -> Units { Units(3) }
+//! }
+//!
 //! let report = Explorer::new(&Semaphore, Tree::star(2))
 //!     .policy(Policy::Max)
 //!     .orders(Orders::All)

@@ -6,9 +6,11 @@
 //! checked after every step.
 //!
 //! ```
-//! # use rm_core::policy::Policy;
-//! # use rm_core::testing::script::Language;
-//! # use rm_rwlock::{RwCredit, RwLockType};
+//! # mod rm_net { pub use {rm_core as framework, rm_rwlock as rwlock}; }
+//! use rm_net::framework::policy::Policy;
+//! use rm_net::framework::testing::script::Language;
+//! use rm_net::rwlock::{RwCredit, RwLockType};
+//!
 //! let locks = RwLockType::default();
 //! let write = locks.write();
 //! let language = Language::of(locks).word("read", RwCredit::READ).word("write", write);

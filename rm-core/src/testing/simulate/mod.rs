@@ -47,22 +47,23 @@
 //! Simulate the semaphore from the [explorer](super::explore)'s example in a tree of fifty nodes:
 //!
 //! ```
-//! use rm_core::credit::Units;
-//! # use rm_core::id::{ResourceKey, TypeId};
-//! # use rm_core::resource::ResourceType;
+//! # mod rm_net { pub use rm_core as framework; }
+//! use rm_net::framework::credit::Units;
+//! use rm_net::framework::id::{ResourceKey, TypeId};
+//! use rm_net::framework::resource::ResourceType;
 //! use std::time::Duration;
 //!
-//! use rm_core::testing::simulate::{Clients, Failure, Simulation, DurationRange, Tree};
+//! use rm_net::framework::testing::simulate::{Clients, Failure, Simulation, DurationRange, Tree};
 //!
-//! # #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-//! # struct Semaphore;
-//! # impl ResourceType for Semaphore {
-//! #     type Credit = Units;
-//! #     type Level = Units;
-//! #     const ID: TypeId = TypeId(2000);
-//! #     const NAME: &'static str = "semaphore";
-//! #     fn capital(&self, _: &ResourceKey) -> Units { Units(3) }
-//! # }
+//! #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+//! struct Semaphore;
+//! impl ResourceType for Semaphore {
+//!     type Credit = Units;
+//!     type Level = Units;
+//!     const ID: TypeId = TypeId(2000);
+//!     const NAME: &'static str = "semaphore";
+//!     fn capital(&self, _: &ResourceKey) -> Units { Units(3) }
+//! }
 //! const MS: Duration = Duration::from_millis(1);
 //!
 //! let report = Simulation::new(&Semaphore, Tree::uniform(50, 3))

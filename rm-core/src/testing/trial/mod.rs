@@ -49,11 +49,12 @@
 //! reports how:
 //!
 //! ```
+//! # mod rm_net { pub use {rm_core as framework, rm_rwlock as rwlock}; }
 //! use std::{cell::Cell, rc::Rc};
 //!
-//! use rm_core::testing::trial::{Failure, Node, Passed, Trial};
-//! use rm_rwlock::fencing::{Mark, Refused};
-//! use rm_rwlock::{RwLock, RwLockType};
+//! use rm_net::framework::testing::trial::{Failure, Node, Passed, Trial};
+//! use rm_net::rwlock::fencing::{Mark, Refused};
+//! use rm_net::rwlock::{RwLock, RwLockType};
 //!
 //! /// A fake of the store.
 //! #[derive(Default)]

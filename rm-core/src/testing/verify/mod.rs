@@ -41,20 +41,22 @@
 //! Verify a semaphore with three units, whose clients request either one unit or all of them:
 //!
 //! ```no_run
-//! use rm_core::credit::Units;
-//! # use rm_core::id::{ResourceKey, TypeId};
-//! # use rm_core::resource::ResourceType;
-//! use rm_core::testing::verify::{Failed, Samples, verify};
+//! # mod rm_net { pub use rm_core as framework; }
+//! use rm_net::framework::credit::Units;
+//! use rm_net::framework::id::{ResourceKey, TypeId};
+//! use rm_net::framework::resource::ResourceType;
+//! use rm_net::framework::testing::verify::{Failed, Samples, verify};
 //!
-//! # #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-//! # struct Semaphore(u64);
-//! # impl ResourceType for Semaphore {
-//! #     type Credit = Units;
-//! #     type Level = Units;
-//! #     const ID: TypeId = TypeId(2000);
-//! #     const NAME: &'static str = "semaphore";
-//! #     fn capital(&self, _: &ResourceKey) -> Units { Units(self.0) }
-//! # }
+//! #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+//! struct Semaphore(u64);
+//! impl ResourceType for Semaphore {
+//!     type Credit = Units;
+//!     type Level = Units;
+//!     const ID: TypeId = TypeId(2000);
+//!     const NAME: &'static str = "semaphore";
+//!     fn capital(&self, _: &ResourceKey) -> Units { Units(self.0) }
+//! }
+//!
 //! let verified = verify(&Semaphore(3), &Samples::new([Units(1), Units(3)]))?;
 //! assert!(verified.explored.states > 10_000 && verified.simulated.acquires > 1_000);
 //! println!("{verified}");

@@ -36,8 +36,10 @@ pub fn verify_table<T: ConflictTable>(lock_type: T) -> Result<Verified, Failed> 
 /// # Examples
 ///
 /// ```no_run
-/// # use rm_core::testing::verify::{Failed, Specification};
-/// # use rm_rwlock::{RwCredit, RwLockType};
+/// # mod rm_net { pub use {rm_core as framework, rm_rwlock as rwlock}; }
+/// use rm_net::framework::testing::verify::{Failed, Specification};
+/// use rm_net::rwlock::{RwCredit, RwLockType};
+///
 /// let small = RwLockType::with_shares(3);
 /// Specification::new(small.clone())
 ///     .read("read", RwCredit::READ, &["write"])

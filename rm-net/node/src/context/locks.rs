@@ -30,6 +30,19 @@ macro_rules! lock_constructors {
 
         /// Acquires several locks, either all of them or none. The locks are deduplicated and
         /// acquired in name order. See [`rm_rwlock::all`].
+        ///
+        /// # Examples
+        ///
+        /// ```
+        /// use rm_net::LockSpec;
+        ///
+        /// # rm_net::framework::runtime::block_on(async {
+        #[doc = $example]
+        /// let guards = locks.lock_all([LockSpec::read("source"), LockSpec::write("target")]).await?;
+        /// assert_eq!(guards.len(), 2);
+        /// # Ok::<(), Box<dyn std::error::Error>>(())
+        /// # }).unwrap();
+        /// ```
         #[track_caller]
         pub fn lock_all(
             &self,
@@ -40,6 +53,19 @@ macro_rules! lock_constructors {
 
         /// Like [`lock_all`](Self::lock_all), but fails instead of waiting for holders or older
         /// requests.
+        ///
+        /// # Examples
+        ///
+        /// ```
+        /// use rm_net::LockSpec;
+        ///
+        /// # rm_net::framework::runtime::block_on(async {
+        #[doc = $example]
+        /// let writer = locks.rw_lock("b").write_owned().await?;
+        /// assert!(locks.try_lock_all([LockSpec::read("a"), LockSpec::read("b")]).await.is_err());
+        /// # Ok::<(), Box<dyn std::error::Error>>(())
+        /// # }).unwrap();
+        /// ```
         #[track_caller]
         pub fn try_lock_all(
             &self,

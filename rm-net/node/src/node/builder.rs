@@ -48,10 +48,11 @@ mod startup;
 /// use std::time::Duration;
 ///
 /// # let dir = tempfile::tempdir()?;
+/// # std::env::set_current_dir(&dir)?;
 /// let server = rm_net::Node::builder()
 ///     .name("locks-1")
 ///     .listen("127.0.0.1:0")
-///     .data_dir(dir.path())
+///     .data_dir("lock-data")
 ///     .lease(Duration::from_secs(10))
 ///     .start()
 ///     .await?;
@@ -171,7 +172,8 @@ impl NodeBuilder {
     /// use rm_net::{Client, Node};
     ///
     /// # let dir = tempfile::tempdir()?;
-    /// let root = Node::builder().listen("127.0.0.1:0").data_dir(dir.path()).start().await?;
+    /// # std::env::set_current_dir(&dir)?;
+    /// let root = Node::builder().listen("127.0.0.1:0").data_dir("lock-data").start().await?;
     /// let root_address = root.local_addr().expect("it listens").to_string();
     /// let rack = Node::builder().listen("127.0.0.1:0").creditor(root_address).start().await?;
     /// let rack_address = rack.local_addr().expect("it listens").to_string();

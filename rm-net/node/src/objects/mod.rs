@@ -27,7 +27,8 @@
 //! # Examples
 //!
 //! ```no_run
-//! # async fn example(client: rm_net::Client) -> Result<(), Box<dyn std::error::Error>> {
+//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+//! let client = rm_net::Client::from_env().await?;
 //! let old = client.object("n1:volumes/v0")?;
 //! let new = client.object("n2:volumes/v0")?;
 //!

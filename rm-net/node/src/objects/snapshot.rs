@@ -39,7 +39,8 @@ type Rounds = BTreeMap<ServerId, ReadRound>;
 /// # Examples
 ///
 /// ```no_run
-/// # async fn example(client: rm_net::Client) -> Result<(), Box<dyn std::error::Error>> {
+/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// let client = rm_net::Client::from_env().await?;
 /// let ann = client.object("n1:accounts/ann")?;
 /// let ben = client.object("n2:accounts/ben")?;
 /// for seen in client.snapshot([&ann, &ben]).await? {

@@ -35,7 +35,8 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(10 * 60);
 /// # Examples
 ///
 /// ```no_run
-/// # async fn example(client: rm_net::Client) -> Result<(), Box<dyn std::error::Error>> {
+/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// let client = rm_net::Client::from_env().await?;
 /// let ann = client.object("n1:accounts/ann")?;
 /// let ben = client.object("n2:accounts/ben")?;
 /// let seen = client.snapshot([&ann, &ben]).await?;
@@ -167,7 +168,8 @@ impl ObjectTransaction {
     /// [`add`](Self::add).
     ///
     /// ```no_run
-    /// # async fn example(client: rm_net::Client) -> Result<(), Box<dyn std::error::Error>> {
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// let client = rm_net::Client::from_env().await?;
     /// let orders = client.object("n1:orders/last")?;
     /// let (_, sums) = client.transaction().add(&orders, 1).commit_with_sums().await?;
     /// println!("order number {}", sums[&orders]);

@@ -15,9 +15,8 @@ use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 /// # Examples
 ///
 /// ```
-/// # fn main() -> Result<(), rm_core::runtime::trace::AlreadySet> {
-/// rm_core::runtime::trace::set_source(rm_net::telemetry::OpenTelemetry)
-/// # }
+/// rm_net::framework::runtime::trace::set_source(rm_net::telemetry::OpenTelemetry)?;
+/// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Clone, Copy, Debug, Default)]
 #[expect(clippy::exhaustive_structs, reason = "it has no settings")]

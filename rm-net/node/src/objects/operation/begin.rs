@@ -30,9 +30,10 @@ const LIMIT_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// A builder for an [`Operation`].
 ///
 /// ```no_run
-/// # async fn example(client: rm_net::Client) -> Result<(), Box<dyn std::error::Error>> {
+/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 /// use std::time::Duration;
 ///
+/// let client = rm_net::Client::from_env().await?;
 /// let request = client.operation("delete volume").exclusive("vol/v0").shared("cluster");
 /// let operation = request.limit(Duration::from_secs(600)).journal("n1").begin().await?;
 /// operation.phase("commit").await?;
