@@ -14,11 +14,11 @@
 //! runner treats that as a failure, because a truncated run proves nothing.
 
 mod again;
-#[cfg(rm_loom)]
+#[cfg(not(rm_shuttle))]
 mod exhaustive;
-#[cfg(all(rm_shuttle, not(rm_loom)))]
+#[cfg(rm_shuttle)]
 mod random;
-#[cfg(rm_loom)]
+#[cfg(not(rm_shuttle))]
 mod steps;
 
 use core::fmt;
@@ -27,9 +27,9 @@ use std::env;
 use std::process::{Command, ExitStatus};
 use std::time::Instant;
 
-#[cfg(rm_loom)]
+#[cfg(not(rm_shuttle))]
 pub use self::exhaustive::{Limits, explore};
-#[cfg(all(rm_shuttle, not(rm_loom)))]
+#[cfg(rm_shuttle)]
 pub use self::random::{Limits, explore, replay};
 
 /// The environment variable that tells a child process which model to run.
@@ -137,7 +137,7 @@ fn explore_each(name: &str, bound: Bound, cases: &mut dyn Iterator<Item = Erased
     for (index, ErasedCase { words, model }) in cases.enumerate() {
         // Announce the case. After a failure, the last announcement identifies the failing case.
         eprintln!("{CASE}{index}: {words}");
-        #[cfg(all(rm_shuttle, not(rm_loom)))]
+        #[cfg(rm_shuttle)]
         if let Some(schedule) = random::asked_for(name) {
             if schedule.case == index {
                 replay(&schedule.text, model);
@@ -145,7 +145,7 @@ fn explore_each(name: &str, bound: Bound, cases: &mut dyn Iterator<Item = Erased
             continue;
         }
         let spent = started.elapsed();
-        #[cfg(rm_loom)]
+        #[cfg(not(rm_shuttle))]
         steps::begin_case(index);
         let report = explore(name, limits.less(spent), model);
         match &mut total {
@@ -222,7 +222,7 @@ fn quoted(text: &str) -> String {
 
 /// Returns the steps that led to the failure and the command that reproduces it.
 fn again(name: &str, stderr: &str) -> String {
-    #[cfg(rm_loom)]
+    #[cfg(not(rm_shuttle))]
     {
         let steps = steps::shortest(name, stderr).unwrap_or_default();
         let command = again::command("loom", name);
@@ -234,7 +234,7 @@ fn again(name: &str, stderr: &str) -> String {
         };
         format!("{steps}{hint}the search is deterministic; to reproduce, run: {command}\n")
     }
-    #[cfg(all(rm_shuttle, not(rm_loom)))]
+    #[cfg(rm_shuttle)]
     random::again(name, stderr)
 }
 

@@ -3,23 +3,23 @@
 //! Models use threads and `block_on` from this module, and mutexes and atomics from
 //! [`rm_core::sync`].
 
-#[cfg(rm_loom)]
+#[cfg(not(rm_shuttle))]
 pub use loom::future::block_on;
-#[cfg(all(rm_shuttle, not(rm_loom)))]
+#[cfg(rm_shuttle)]
 pub use shuttle::future::block_on;
 
 /// The thread API of the selected model checker.
 pub mod thread {
-    #[cfg(rm_loom)]
+    #[cfg(not(rm_shuttle))]
     use loom::thread as of_engine;
-    #[cfg(all(rm_shuttle, not(rm_loom)))]
+    #[cfg(rm_shuttle)]
     use shuttle::thread as of_engine;
 
     pub use self::of_engine::*;
 
     /// Spawns a thread. The closure is boxed so that the model checker's generic code is not
     /// instantiated for each closure type.
-    #[cfg(all(rm_shuttle, not(rm_loom)))]
+    #[cfg(rm_shuttle)]
     #[track_caller]
     pub fn spawn<F, T>(f: F) -> JoinHandle<T>
     where
@@ -31,7 +31,7 @@ pub mod thread {
 
     /// Spawns a thread. The closure is boxed so that the model checker's generic code is not
     /// instantiated for each closure type.
-    #[cfg(rm_loom)]
+    #[cfg(not(rm_shuttle))]
     #[track_caller]
     pub fn spawn<F, T>(f: F) -> JoinHandle<T>
     where

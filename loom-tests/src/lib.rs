@@ -8,44 +8,52 @@
 //!
 //! The other modules check **lock implementations**, and the rest of this page describes them. They
 //! replace `app` when the crate is compiled with `--cfg rm_loom` or `--cfg rm_shuttle`.
-//! `cargo xtask loom` and `cargo xtask shuttle` set these flags and the bounds. The usual
-//! `--cfg loom` flag is not used because it disables parts of tokio.
+//! The usual `--cfg loom` flag is not used, because it disables parts of tokio.
 //!
-//! To test **your own resource type**, implement `subject::Subject`, which describes the requests
-//! to make, and generate the test suite with `models!`. To test **another lock implementation**, or
-//! the logic in your own handles, implement `lock::ModelLock`. See docs/tutorial/loom.md for a
-//! guide.
+//! | To test | Implement | Call [`models!`] with |
+//! |---|---|---|
+//! | A type from `lock_type!` | Nothing | `for table` |
+//! | Your own resource type | [`Subject`](subject::Subject), which lists the requests to make | `for resource` |
+//! | Your own handles, or another lock | [`ModelLock`](lock::ModelLock) | `for lock` |
 //!
 //! # Examples
 //!
-//! Generate the suite for the built-in read-write lock. Replace `Rw` with your own subject.
+//! Add these lines to `Cargo.toml`, and replace `URL` with the address of this repository:
+//!
+//! ```toml
+//! [dev-dependencies]
+//! rm-loom = { git = "URL" }
+//!
+//! [lints.rust]
+//! unexpected_cfgs = { level = "warn", check-cfg = ["cfg(rm_loom)", "cfg(rm_shuttle)"] }
+//!
+//! [profile.models]
+//! inherits = "release"
+//! debug-assertions = true
+//! ```
+//!
+//! Define or import the type in `tests/models.rs`, and generate its tests:
 //!
 //! ```no_run
+//! # use rm_core as rm_net;
+//! rm_net::lock_type! {
+//!     struct Journal { id: 5_001, name: "journal" }
+//!     enum Mode {
+//!         Read: read, conflicts [Append];
+//!         Append: write, conflicts [Read];
+//!     }
+//! }
+//!
 //! #[cfg(any(rm_loom, rm_shuttle))]
-//! rm_loom::models! { mod rw for resource rm_loom::rw::Rw }
+//! rm_loom::models! { mod journal for table Journal }
 //! # fn main() {}
 //! ```
 //!
-//! # Modules
+//! Run the tests under loom. For shuttle, replace `rm_loom` with `rm_shuttle`.
 //!
-//! ```text
-//! subject     describes a resource type and the requests to make
-//! lock        traits for a lock under test: modes, requests, conflicts, optional features
-//! suite       `models!`, which generates one test per scenario
-//! matrix      selects the mode combinations for each scenario
-//! scenarios   generic models that every lock type should pass
-//! check       runs a model in a child process and fails truncated runs
-//! engine      a common API for loom and shuttle
-//! witness     checks critical sections for exclusion and memory ordering
-//! by_hand     polls a future manually, to drop it or leave it pending at a chosen point
-//! node        a domain on a fake host, with a manual clock and queues instead of sessions
-//! local       adapts a subject on one node to the lock traits
-//! pair        a root and a debtor connected by queues
-//! rw          the read-write lock as a subject
+//! ```sh
+//! RUSTFLAGS="--cfg rm_loom" CARGO_TARGET_DIR=target/loom cargo test --profile models --test models
 //! ```
-//!
-//! This project's own models are in `tests/`. Each test runs one model, which has the same name as
-//! the test.
 //!
 //! # Scope and limitations
 //!
@@ -66,29 +74,29 @@
 #[cfg(not(any(rm_loom, rm_shuttle)))]
 pub mod app;
 
-#[cfg(any(rm_loom, rm_shuttle))]
+#[cfg(any(rm_loom, rm_shuttle, doc))]
 pub mod by_hand;
-#[cfg(any(rm_loom, rm_shuttle))]
+#[cfg(any(rm_loom, rm_shuttle, doc))]
 pub mod check;
-#[cfg(any(rm_loom, rm_shuttle))]
+#[cfg(any(rm_loom, rm_shuttle, doc))]
 pub mod engine;
-#[cfg(any(rm_loom, rm_shuttle))]
+#[cfg(any(rm_loom, rm_shuttle, doc))]
 pub mod local;
-#[cfg(any(rm_loom, rm_shuttle))]
+#[cfg(any(rm_loom, rm_shuttle, doc))]
 pub mod lock;
-#[cfg(any(rm_loom, rm_shuttle))]
+#[cfg(any(rm_loom, rm_shuttle, doc))]
 pub mod matrix;
-#[cfg(any(rm_loom, rm_shuttle))]
+#[cfg(any(rm_loom, rm_shuttle, doc))]
 pub mod node;
-#[cfg(any(rm_loom, rm_shuttle))]
+#[cfg(any(rm_loom, rm_shuttle, doc))]
 pub mod pair;
-#[cfg(any(rm_loom, rm_shuttle))]
+#[cfg(any(rm_loom, rm_shuttle, doc))]
 pub mod rw;
-#[cfg(any(rm_loom, rm_shuttle))]
+#[cfg(any(rm_loom, rm_shuttle, doc))]
 pub mod scenarios;
-#[cfg(any(rm_loom, rm_shuttle))]
+#[cfg(any(rm_loom, rm_shuttle, doc))]
 pub mod subject;
-#[cfg(any(rm_loom, rm_shuttle))]
+#[cfg(any(rm_loom, rm_shuttle, doc))]
 pub mod suite;
-#[cfg(any(rm_loom, rm_shuttle))]
+#[cfg(any(rm_loom, rm_shuttle, doc))]
 pub mod witness;

@@ -4,10 +4,8 @@
 //! * [`laws`] checks the algebraic laws of a credit type and of its resource type.
 //! * [`script`] runs scenarios written as text on a [`cluster`] of owners.
 //! * [`explore`] visits every interleaving of a small system of owners and clients.
-//! * [`deadlocks`] does the same for lock transactions over two resources.
 //! * [`simulate`] runs a large system in simulated time, with message delays and reordering derived
 //!   from a seed.
-//! * [`coordinator`] simulates the cluster coordinator for nodes that are cluster members.
 //! * [`history`] checks a recorded history of lock operations from any source.
 //! * [`verify`] runs all of these checks on your resource type in one call.
 //! * [`trial`] tests your lock-using code by making it lose its locks at every possible point.
@@ -23,7 +21,9 @@
 
 pub mod cluster;
 mod compatibility;
+#[doc(hidden)]
 pub mod coordinator;
+#[doc(hidden)]
 pub mod deadlocks;
 pub mod explore;
 #[doc(hidden)]

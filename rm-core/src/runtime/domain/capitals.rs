@@ -27,6 +27,7 @@ const CAPITAL_OVERHEAD: usize = 10;
 
 impl Domain {
     /// Returns the default capitals to announce to a creditor.
+    #[doc(hidden)]
     #[must_use]
     pub fn capitals(&self) -> Vec<Capital> {
         let key = any_resource();
@@ -65,6 +66,7 @@ impl Domain {
 
     /// Checks that a debtor defines the same total credit for each resource type as this node does,
     /// and records any mismatch. Call this before delivering the debtor's first message.
+    #[doc(hidden)]
     pub fn compare_capitals(&self, debtor: PeerId, capitals: &[Capital]) {
         if capitals.is_empty() {
             return;

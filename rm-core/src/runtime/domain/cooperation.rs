@@ -79,6 +79,7 @@ impl Domain {
     /// # Panics
     ///
     /// Panics if the current thread runs tasks of an async runtime.
+    #[doc(hidden)]
     #[track_caller]
     pub fn assert_may_block(&self) {
         assert_may_block(self.context());
