@@ -29,7 +29,7 @@ use crate::runtime::resource::slots::SlotState;
 use crate::time::Time;
 
 use super::cell::LockedLedger;
-use super::{ClockPrecision, Resource, ResourceState};
+use super::{Resource, ResourceState};
 
 /// The key by which a resource identifies a holder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -152,20 +152,16 @@ impl<T: ResourceType> Resource<T> {
             return;
         }
 
-        let mut transition = self.enter(ClockPrecision::Exact);
-        let now = transition.now;
-        let inner = &mut *transition.inner;
-
-        // The caller was only the last holder in its own word. Other words may still have holders,
-        // and more holders may have joined before this thread got the mutex.
-        if let Some(Recorded { token, .. }) = inner.fast_holders.recorded
-            && self.fast_path.is_empty()
-        {
-            inner.fast_holders.recorded = None;
-            inner.end(now, token);
-        }
-
-        self.leave(transition);
+        self.input(|inner, now| {
+            // The caller was only the last holder in its own word. Other words may still have
+            // holders, and more holders may have joined before this thread got the mutex.
+            if let Some(Recorded { token, .. }) = inner.fast_holders.recorded
+                && self.fast_path.is_empty()
+            {
+                inner.fast_holders.recorded = None;
+                inner.end(now, token);
+            }
+        });
     }
 
     /// Locks the resource and closes its fast path.

@@ -168,91 +168,77 @@ impl<T: ResourceType> Resource<T> {
         token: Token,
         waker: &Waker,
     ) -> Poll<Result<u64, Denied>> {
-        let mut transition = self.enter(ClockPrecision::Exact);
-
-        let poll = transition.inner.converted(token);
-        if poll.is_pending() {
-            transition.inner.slots.wait(token, waker);
-        }
-
-        self.leave(transition);
-        poll
+        self.input(|inner, _| {
+            let poll = inner.converted(token);
+            if poll.is_pending() {
+                inner.slots.wait(token, waker);
+            }
+            poll
+        })
     }
 
     /// Withdraws a conversion and reduces the hold to its original credit, `from`. Returns the
     /// hold's current fencing token.
     pub(in crate::runtime) fn withdraw(&self, token: Token, from: &T::Credit) -> Option<u64> {
-        let mut transition = self.enter(ClockPrecision::Exact);
-        let now = transition.now;
-        transition.inner.end_conversion(now, token);
+        self.input(|inner, now| {
+            inner.end_conversion(now, token);
 
-        // Undo any grant that arrived in the meantime, because the caller never saw it.
-        let fence = transition.inner.reduce(now, token, from);
-
-        self.leave(transition);
-        fence.ok()
+            // Undo any grant that arrived in the meantime, because the caller never saw it.
+            inner.reduce(now, token, from).ok()
+        })
     }
 
     /// Reduces a hold to its intersection with `keep`. Returns the new fencing token, or `None` if
     /// the hold was lost.
     pub(in crate::runtime) fn reduce(&self, token: Token, keep: &T::Credit) -> Option<u64> {
-        let mut transition = self.enter(ClockPrecision::Exact);
-        let now = transition.now;
-        transition.inner.end_conversion(now, token);
+        self.input(|inner, now| {
+            inner.end_conversion(now, token);
 
-        let fence = transition.inner.reduce(now, token, keep);
-        self.leave(transition);
-        fence.ok()
+            inner.reduce(now, token, keep).ok()
+        })
     }
 
     /// Splits the credit that overlaps `part` off into a new hold. If the original hold was lost,
     /// both holds are lost.
     pub(in crate::runtime) fn split(&self, token: Token, part: &T::Credit) -> Token {
-        let mut transition = self.enter(ClockPrecision::Exact);
-        let now = transition.now;
-        transition.inner.end_conversion(now, token);
+        self.input(|inner, now| {
+            inner.end_conversion(now, token);
 
-        let new = transition.inner.split(token, part);
-        let ResourceState { owner, fx, .. } = &mut *transition.inner;
-        owner.notify_split(now, token, new, fx);
-
-        self.leave(transition);
-        new
+            let new = inner.split(token, part);
+            let ResourceState { owner, fx, .. } = inner;
+            owner.notify_split(now, token, new, fx);
+            new
+        })
     }
 
     /// Merges the hold `from` into the hold `into` and returns the new fencing token. Returns
     /// `None` and changes nothing if either hold was lost or no token is available for the merged
     /// hold.
     pub(in crate::runtime) fn merge(&self, into: Token, from: Token) -> Option<u64> {
-        let mut transition = self.enter(ClockPrecision::Exact);
-        let now = transition.now;
-        for token in [into, from] {
-            transition.inner.end_conversion(now, token);
-        }
+        self.input(|inner, now| {
+            for token in [into, from] {
+                inner.end_conversion(now, token);
+            }
 
-        let fence = transition.inner.merge(now, into, from);
-        self.leave(transition);
-        fence
+            inner.merge(now, into, from)
+        })
     }
 
     /// Hands a hold over to the node, so that the hold outlives its caller.
     pub(in crate::runtime) fn keep(&self, token: Token) -> Result<(), LostReason> {
-        let mut transition = self.enter(ClockPrecision::Exact);
-        let now = transition.now;
-        transition.inner.end_conversion(now, token);
+        self.input(|inner, now| {
+            inner.end_conversion(now, token);
 
-        let inner = &mut *transition.inner;
-        let held = inner.held(token).map(|_| ());
-        if held.is_ok() {
-            // Merge with the latest kept hold if possible, so that the list stays short.
-            let last = inner.kept.last().copied();
-            if last.is_none_or(|last| inner.merge(now, last, token).is_none()) {
-                inner.kept.push(token);
+            let held = inner.held(token).map(|_| ());
+            if held.is_ok() {
+                // Merge with the latest kept hold if possible, so that the list stays short.
+                let last = inner.kept.last().copied();
+                if last.is_none_or(|last| inner.merge(now, last, token).is_none()) {
+                    inner.kept.push(token);
+                }
             }
-        }
-
-        self.leave(transition);
-        held
+            held
+        })
     }
 
     /// Returns the credit that the node keeps without a guard. See
@@ -263,10 +249,7 @@ impl<T: ResourceType> Resource<T> {
             return T::Credit::empty();
         }
 
-        let transition = self.enter(ClockPrecision::Exact);
-        let kept = transition.inner.kept();
-        self.leave(transition);
-        kept
+        self.input(|inner, _| inner.kept())
     }
 
     /// Releases part of the credit that the node keeps.
@@ -280,19 +263,15 @@ impl<T: ResourceType> Resource<T> {
             return Err(T::Credit::empty());
         }
 
-        let mut transition = self.enter(ClockPrecision::Exact);
-        let now = transition.now;
-
-        let kept = transition.inner.kept();
-        let result = if kept.covers(part) {
-            transition.inner.give_back(now, part);
-            Ok(())
-        } else {
-            Err(kept)
-        };
-
-        self.leave(transition);
-        result
+        self.input(|inner, now| {
+            let kept = inner.kept();
+            if kept.covers(part) {
+                inner.give_back(now, part);
+                Ok(())
+            } else {
+                Err(kept)
+            }
+        })
     }
 }
 

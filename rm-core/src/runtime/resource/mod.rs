@@ -328,20 +328,19 @@ impl<T: ResourceType> Resource<T> {
             return Poll::Ready(LostReason::Inherited);
         }
 
-        let mut transition = self.enter(ClockPrecision::Exact);
-        let token = transition.inner.token(hold_key);
+        self.input(|inner, _| {
+            let token = inner.token(hold_key);
 
-        // Checking and registering under one lock ensures that no loss goes unnoticed in between.
-        let poll = match transition.inner.why_lost(token) {
-            Some(why) => Poll::Ready(why),
-            None => {
-                *watch = Some(transition.inner.slots.watch(token, *watch, waker));
-                Poll::Pending
+            // Checking and registering under one lock ensures that no loss goes unnoticed in
+            // between.
+            match inner.why_lost(token) {
+                Some(why) => Poll::Ready(why),
+                None => {
+                    *watch = Some(inner.slots.watch(token, *watch, waker));
+                    Poll::Pending
+                }
             }
-        };
-
-        self.leave(transition);
-        poll
+        })
     }
 
     /// Removes a watcher that no longer waits for the loss of a hold.
@@ -368,20 +367,18 @@ impl<T: ResourceType> Resource<T> {
             return Some(Duration::ZERO);
         }
 
-        let transition = self.enter(ClockPrecision::Exact);
-        let token = transition.inner.token(hold_key);
+        self.input(|inner, now| {
+            let token = inner.token(hold_key);
 
-        let valid_for = match (transition.inner.why_lost(token), &transition.inner.link) {
-            (Some(_), _) => Some(Duration::ZERO),
-            (None, None) => None,
-            (None, Some(link)) => {
-                let until = link.lease.deadline().unwrap_or(Time::ZERO);
-                Some(until.since(transition.now))
+            match (inner.why_lost(token), &inner.link) {
+                (Some(_), _) => Some(Duration::ZERO),
+                (None, None) => None,
+                (None, Some(link)) => {
+                    let until = link.lease.deadline().unwrap_or(Time::ZERO);
+                    Some(until.since(now))
+                }
             }
-        };
-
-        self.leave(transition);
-        valid_for
+        })
     }
 
     /// Starts a graceful shutdown, which refuses new requests and waits for outstanding credit to

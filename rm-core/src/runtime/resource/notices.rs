@@ -33,42 +33,39 @@ impl<T: ResourceType> Resource<T> {
             return Poll::Ready(Err(LostReason::Inherited));
         }
 
-        let mut transition = self.enter(ClockPrecision::Exact);
-        let inner = &mut *transition.inner;
-        let token = inner.token(hold_key);
+        self.input(|inner, _| {
+            let token = inner.token(hold_key);
 
-        // Relaxed: only the users of one guard share `reported`, and nothing depends on which of
-        // them reports a waiter.
-        let news = if inner.owner.is_shutting_down() {
-            let is_new = self.context.exit_delay.poll(waker).is_ready()
-                && reported.swap(SHUTDOWN_REPORTED, Ordering::Relaxed) != SHUTDOWN_REPORTED;
-            is_new.then(|| Waiter {
-                is_shutdown: true,
-                ..Waiter::default()
-            })
-        } else {
-            let notice = inner.slots.notice(token, reported.load(Ordering::Relaxed));
-            notice.and_then(|(number, by, since)| {
-                reported.store(number, Ordering::Relaxed);
+            // Relaxed: only the users of one guard share `reported`, and nothing depends on which
+            // of them reports a waiter.
+            let news = if inner.owner.is_shutting_down() {
+                let is_new = self.context.exit_delay.poll(waker).is_ready()
+                    && reported.swap(SHUTDOWN_REPORTED, Ordering::Relaxed) != SHUTDOWN_REPORTED;
+                is_new.then(|| Waiter {
+                    is_shutdown: true,
+                    ..Waiter::default()
+                })
+            } else {
+                let notice = inner.slots.notice(token, reported.load(Ordering::Relaxed));
+                notice.and_then(|(number, by, since)| {
+                    reported.store(number, Ordering::Relaxed);
 
-                // Check that a request is still waiting, because the waiter in the notification may
-                // have given up since.
-                let is_wanted = inner.owner.hold(token).is_some_and(Hold::is_wanted);
-                is_wanted.then(|| self.waiter(by, since))
-            })
-        };
+                    // Check that a request is still waiting, because the waiter in the notification
+                    // may have given up since.
+                    let is_wanted = inner.owner.hold(token).is_some_and(Hold::is_wanted);
+                    is_wanted.then(|| self.waiter(by, since))
+                })
+            };
 
-        let poll = match (inner.why_lost(token), news) {
-            (Some(why), _) => Poll::Ready(Err(why)),
-            (None, Some(waiter)) => Poll::Ready(Ok(waiter)),
-            (None, None) => {
-                *watch = Some(inner.slots.watch(token, *watch, waker));
-                Poll::Pending
+            match (inner.why_lost(token), news) {
+                (Some(why), _) => Poll::Ready(Err(why)),
+                (None, Some(waiter)) => Poll::Ready(Ok(waiter)),
+                (None, None) => {
+                    *watch = Some(inner.slots.watch(token, *watch, waker));
+                    Poll::Pending
+                }
             }
-        };
-
-        self.leave(transition);
-        poll
+        })
     }
 
     /// Returns a future that completes when the hold ends.
@@ -79,17 +76,15 @@ impl<T: ResourceType> Resource<T> {
             return signal;
         }
 
-        let mut transition = self.enter(ClockPrecision::Exact);
-
-        // A release on an open fast path would go unnoticed.
-        let token = transition.inner.seal(hold_key);
-        match transition.inner.why_lost(token) {
-            Some(why) => sender.set_lost(why),
-            None => transition.inner.slots.add_signal(token, sender),
-        }
-
-        self.leave(transition);
-        signal
+        self.input(|inner, _| {
+            // A release on an open fast path would go unnoticed.
+            let token = inner.seal(hold_key);
+            match inner.why_lost(token) {
+                Some(why) => sender.set_lost(why),
+                None => inner.slots.add_signal(token, sender),
+            }
+            signal
+        })
     }
 
     /// Describes the request `by`, which this node has known to be waiting since `since`.

@@ -71,10 +71,11 @@ pub(super) struct Deferred {
 impl<T: ResourceType> Resource<T> {
     /// Processes one input: locks the resource, calls `f`, applies the effects and wakes the
     /// callers.
-    pub(super) fn input(&self, f: impl FnOnce(&mut ResourceState<T>, Time)) {
+    pub(super) fn input<R>(&self, f: impl FnOnce(&mut ResourceState<T>, Time) -> R) -> R {
         let mut transition = self.enter(ClockPrecision::Exact);
-        f(&mut transition.inner, transition.now);
+        let result = f(&mut transition.inner, transition.now);
         self.leave(transition);
+        result
     }
 
     /// Ends the holds whose lease has expired.

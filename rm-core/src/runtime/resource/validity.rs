@@ -4,7 +4,6 @@
 use core::time::Duration;
 use std::sync::Arc;
 
-use super::transition::ClockPrecision;
 use super::{Resource, ResourceState};
 use crate::id::{LoanId, PeerId};
 use crate::owner::Owner;
@@ -25,14 +24,11 @@ impl<T: ResourceType> Resource<T> {
             return Some(Duration::ZERO);
         }
 
-        let transition = self.enter(ClockPrecision::Exact);
-
-        let link = transition.inner.link.as_ref();
-        let deadline = link.map(|link| link.lease.deadline().unwrap_or(Time::ZERO));
-        let valid_for = deadline.map(|deadline| deadline.since(transition.now));
-
-        self.leave(transition);
-        valid_for
+        self.input(|inner, now| {
+            let link = inner.link.as_ref();
+            let deadline = link.map(|link| link.lease.deadline().unwrap_or(Time::ZERO));
+            deadline.map(|deadline| deadline.since(now))
+        })
     }
 
     /// Returns the deadline of the lease that covers the loan `loan` to a relay's debtor.
