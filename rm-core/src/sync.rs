@@ -71,6 +71,9 @@ pub fn thread_number() -> usize {
     OWN.with(|own| *own)
 }
 
+/// Number of attempts to take a busy mutex without sleeping. They take some microseconds in total.
+const SPIN_ROUNDS: u32 = 10;
+
 /// A mutex that ignores poisoning. A panic while the mutex is held indicates a broken invariant,
 /// and the panic message already reports that. Other threads continue with the protected state as
 /// it is.
@@ -89,11 +92,26 @@ impl<T> Mutex<T> {
     /// Acquires the lock, blocking until it is available.
     #[cfg_attr(rm_loom, track_caller)]
     pub fn lock(&self) -> MutexGuard<'_, T> {
-        let guard = self.0.lock().unpoisoned();
+        let guard = match IS_MODELLED {
+            true => self.0.lock().unpoisoned(),
+            false => self.0.try_lock().ok().unwrap_or_else(|| self.wait()),
+        };
         // Record the caller for the trace of a failing model.
         #[cfg(rm_loom)]
         tracing::trace!(at = %core::panic::Location::caller(), "lock");
         guard
+    }
+
+    /// Waits for a busy lock. An input to a resource outlasts the spinning of the standard mutex,
+    /// but takes much less time than a thread's sleep and wakeup.
+    #[cold]
+    fn wait(&self) -> MutexGuard<'_, T> {
+        let backoff = crossbeam_utils::Backoff::new();
+        let guard = (0..SPIN_ROUNDS).find_map(|_| {
+            backoff.spin();
+            self.0.try_lock().ok()
+        });
+        guard.unwrap_or_else(|| self.0.lock().unpoisoned())
     }
 
     /// Returns `true` if another thread holds the lock. The result is only a hint, so models ignore
