@@ -16,6 +16,52 @@ use rm_core::runtime::FastPath;
 /// multiplies the number of cases.
 ///
 /// The models stay in epoch 1, so a consumable type needs enough credit there for all requests.
+///
+/// # Examples
+///
+/// Start the test file with `#![cfg(any(rm_loom, rm_shuttle))]`.
+///
+/// ```no_run
+/// # #[cfg(any(rm_loom, rm_shuttle))] mod file {
+/// # mod rm_net { pub use rm_core as framework; }
+/// use rm_loom::subject::Subject;
+/// use rm_net::framework::credit::Bits;
+/// use rm_net::framework::id::{ResourceKey, TypeId};
+/// use rm_net::framework::resource::ResourceType;
+///
+/// /// A train with three seats, one bit each.
+/// #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+/// struct Train;
+///
+/// impl ResourceType for Train {
+///     type Credit = Bits;
+///     type Level = Bits;
+///     const ID: TypeId = TypeId(5_000);
+///     const NAME: &'static str = "train";
+///
+///     fn capital(&self, _train: &ResourceKey) -> Bits {
+///         Bits(0b111)
+///     }
+/// }
+///
+/// impl Subject for Train {
+///     type Type = Self;
+///     type Mode = Bits;
+///     const MODES: &'static [Bits] = &[Bits(0b001), Bits(0b010), Bits(0b011)];
+///
+///     fn resource_type() -> Self {
+///         Self
+///     }
+///
+///     fn level(seats: Bits, _capital: &Bits) -> Bits {
+///         seats
+///     }
+/// }
+///
+/// rm_loom::models! { mod train for resource Train }
+/// # }
+/// # fn main() {}
+/// ```
 pub trait Subject: Clone + fmt::Debug + Send + Sync + 'static {
     /// The resource type under test.
     type Type: ResourceType;

@@ -33,7 +33,8 @@ use crate::scenarios::{conversion, lock, pair, shut_down};
 /// Add `three_threads MyLock` to include the three-thread models, which cost about a hundred times
 /// as much.
 ///
-/// Put `#![cfg(any(rm_loom, rm_shuttle))]` on the test crate that invokes this macro.
+/// The macro exists only under `cfg(any(rm_loom, rm_shuttle))`, so put that condition on the call or
+/// on its whole file. The [front page](crate) shows how to run the tests.
 ///
 /// # Models
 ///

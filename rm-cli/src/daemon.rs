@@ -13,6 +13,8 @@ use crate::rmd;
 /// A `Daemon` is the complete program, including flags, configuration file, logging and signal
 /// handling.
 ///
+/// Requires the feature `cli` of `rm-net`.
+///
 /// # Examples
 ///
 /// ```no_run

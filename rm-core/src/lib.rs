@@ -82,8 +82,8 @@
 //!
 //! - [`access`] defines which identities may use which resources.
 //! - [`inspect`] reports the holders and waiters of a resource.
-//! - `testing`, which requires the feature of the same name, checks a resource type under all
-//!   interleavings of events. Start with `testing::verify`.
+//! - `testing` checks a resource type under all interleavings of events. Start with
+//!   `testing::verify`. It requires this crate's feature `testing`, or `verify` of `rm-net`.
 //!
 //! The modules that implement the protocol are hidden from this page, and may change in any
 //! version.

@@ -19,8 +19,11 @@ use crate::runtime::FastPath;
 /// this trait from a conflict table.
 ///
 /// Only the two associated types, [`ID`](Self::ID), [`NAME`](Self::NAME) and
-/// [`capital`](Self::capital) are required. Register the type with
-/// [`Domain::with_type`](crate::runtime::Domain::with_type) on every node that uses it.
+/// [`capital`](Self::capital) are required.
+///
+/// Register the type with each client, as in `Client::from_env().register(Document)`. Then take it
+/// with `client.resource::<Document>("report").acquire(READ)`. The server must know the type too, so
+/// build one with `rm_net::Daemon`.
 ///
 /// # Examples
 ///

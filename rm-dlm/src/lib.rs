@@ -13,6 +13,8 @@
 //! it at run time. If you need only shared and exclusive access, prefer the read-write lock, whose
 //! guards encode their mode in their type.
 //!
+//! In `rm-net`, the feature `dlm` provides this crate as `rm_net::dlm`.
+//!
 //! # Examples
 //!
 //! ```

@@ -10,8 +10,8 @@
 //! * [`verify`] runs all of these checks on your resource type in one call.
 //! * [`trial`] tests your lock-using code by making it lose its locks at every possible point.
 //!
-//! This module requires the `testing` feature. Use it only in tests, because it panics on failure
-//! and can be slow.
+//! This module requires this crate's feature `testing`, or `verify` of `rm-net`. Use it only in
+//! tests, because it panics on failure and can be slow.
 
 #![allow(
     clippy::disallowed_methods,

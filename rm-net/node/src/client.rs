@@ -206,7 +206,7 @@ impl Client {
         ClientBuilder::new()
     }
 
-    lock_constructors!(" let locks = rm_net::Client::in_process();");
+    lock_constructors!("let locks = rm_net::Client::in_process();");
 
     /// Returns the client's connections, which the method `caller` needs.
     #[track_caller]

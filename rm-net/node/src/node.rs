@@ -156,7 +156,7 @@ impl Node {
         NodeBuilder::default()
     }
 
-    lock_constructors!(" let locks = rm_net::Node::in_process();");
+    lock_constructors!("let locks = rm_net::Node::in_process();");
 
     /// Returns the node's domain, which contains its resources of all types.
     #[must_use]

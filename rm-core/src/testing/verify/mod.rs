@@ -36,16 +36,18 @@
 //! The number of states grows with the amount of credit, and most bugs that occur with many units
 //! also occur with few.
 //!
+//! Requires the feature `verify` of `rm-net`.
+//!
 //! # Examples
 //!
 //! Verify a semaphore with three units, whose clients request either one unit or all of them:
 //!
 //! ```no_run
-//! # mod rm_net { pub use rm_core as framework; }
+//! # mod rm_net { pub use rm_core::testing::verify; pub use rm_core as framework; }
 //! use rm_net::framework::credit::Units;
 //! use rm_net::framework::id::{ResourceKey, TypeId};
 //! use rm_net::framework::resource::ResourceType;
-//! use rm_net::framework::testing::verify::{Failed, Samples, verify};
+//! use rm_net::verify::{Failed, Samples, verify};
 //!
 //! #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 //! struct Semaphore(u64);

@@ -33,11 +33,13 @@ pub fn verify_table<T: ConflictTable>(lock_type: T) -> Result<Verified, Failed> 
 /// The laws show only that a type is consistent. A specification also shows that the type excludes
 /// the requests that you want it to exclude.
 ///
+/// Requires the feature `verify` of `rm-net`.
+///
 /// # Examples
 ///
 /// ```no_run
-/// # mod rm_net { pub use {rm_core as framework, rm_rwlock as rwlock}; }
-/// use rm_net::framework::testing::verify::{Failed, Specification};
+/// # mod rm_net { pub use rm_core::testing::verify; pub use rm_rwlock as rwlock; }
+/// use rm_net::verify::{Failed, Specification};
 /// use rm_net::rwlock::{RwCredit, RwLockType};
 ///
 /// let small = RwLockType::with_shares(3);

@@ -13,6 +13,36 @@ macro_rules! lock_constructors {
 
         /// Returns a handle to the resource of type `T` called `name`. If the name is invalid, or
         /// `T` was not passed to the builder's `register` method, the first request fails.
+        ///
+        /// # Examples
+        ///
+        /// ```
+        /// use rm_net::framework::credit::Units;
+        /// use rm_net::framework::id::{ResourceKey, TypeId};
+        /// use rm_net::framework::resource::ResourceType;
+        ///
+        /// #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+        /// struct Licenses;
+        ///
+        /// impl ResourceType for Licenses {
+        ///     type Credit = Units;
+        ///     type Level = Units;
+        ///     const ID: TypeId = TypeId(2_000);
+        ///     const NAME: &'static str = "licenses";
+        ///
+        ///     fn capital(&self, _key: &ResourceKey) -> Units {
+        ///         Units(3)
+        ///     }
+        /// }
+        ///
+        /// # rm_net::framework::runtime::block_on(async {
+        /// let client = rm_net::Client::builder().register(Licenses).in_process();
+        /// let pool = client.resource::<Licenses>("compiler");
+        /// let guard = pool.acquire(Units(2)).await?;
+        /// assert!(pool.try_acquire(Units(2)).await.is_err());
+        /// # Ok::<(), Box<dyn std::error::Error>>(())
+        /// # }).unwrap();
+        /// ```
         #[must_use]
         pub fn resource<T: ::rm_core::resource::ResourceType>(
             &self,
@@ -138,6 +168,8 @@ macro_rules! lock_constructors {
         /// Returns a handle to the six-mode lock called `name`. It is independent of the read-write
         /// lock with the same name. An invalid name is reported by the first request.
         ///
+        /// Requires the feature `dlm` of `rm-net`.
+        ///
         /// ```
         /// # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
         #[doc = $example]
@@ -158,6 +190,8 @@ macro_rules! lock_constructors {
 
         /// Returns a handle to the 64-bit counter called `name`. Each update is exclusive and sees
         /// all earlier updates. An invalid name is reported by the first call.
+        ///
+        /// Requires the feature `dlm` of `rm-net`.
         ///
         /// ```
         /// # tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {

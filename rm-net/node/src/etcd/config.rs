@@ -11,6 +11,8 @@ use crate::error::etcd::{CLUSTER_BYTES_MAX, CoordinatorError, ENDPOINTS_MAX};
 
 /// The endpoints, key prefix, TLS settings and credentials for connecting to etcd.
 ///
+/// Requires the feature `etcd` of `rm-net`.
+///
 /// # Examples
 ///
 /// ```

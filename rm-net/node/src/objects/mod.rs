@@ -24,6 +24,8 @@
 //!
 //! Every server in a transaction that uses `add` must run a release that supports that step.
 //!
+//! Requires the feature `txn` of `rm-net`.
+//!
 //! # Examples
 //!
 //! ```no_run

@@ -12,6 +12,8 @@ use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 /// A trace source that takes each request's trace context from `tracing-opentelemetry`. It links
 /// the span of a waiting request to the span of the request that blocked it.
 ///
+/// Requires the feature `opentelemetry` of `rm-net`.
+///
 /// # Examples
 ///
 /// ```

@@ -62,6 +62,8 @@ pub const SOCKET_MODE_DEFAULT: u32 = 0o600;
 /// The default allows only plaintext connections within this machine. Use [`tls`](Self::tls) or
 /// [`insecure`](Self::insecure) to connect to other machines.
 ///
+/// TLS requires the feature `tls` of `rm-net`.
+///
 /// # Examples
 ///
 /// ```no_run

@@ -113,6 +113,8 @@ impl TlsFiles {
 /// Clients and nodes reload the configuration automatically when its files change. Clones are cheap
 /// and share the same state, so a reload affects all of them.
 ///
+/// Requires the feature `tls` of `rm-net`.
+///
 /// # Examples
 ///
 /// ```no_run
