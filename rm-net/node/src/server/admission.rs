@@ -305,12 +305,14 @@ impl Server {
                 "the server is stopping: try another server, or try again later",
             ));
         };
-        if self.lender.is_some() && self.view().is_none() {
-            return Err(stopping(&non_membership_reason(&self.context)));
-        }
 
         check_ticket(&hello).map_err(refuse)?;
         self.check_access(&hello, identity).map_err(refuse)?;
+
+        // A member admits this node after this answer, so the access rules come first.
+        if self.lender.is_some() && self.view().is_none() {
+            return Err(stopping(&non_membership_reason(&self.context)));
+        }
         self.check_view(&hello, epoch).await?;
 
         // A client that has had a session may hold locks, so a wrong wall clock must not prevent it
