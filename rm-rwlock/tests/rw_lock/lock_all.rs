@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use rm_core::error::LostReason;
-use rm_core::id::BadName;
+use rm_core::id::{BadName, ResourceKey};
+use rm_core::resource::ResourceType as _;
 use rm_rwlock::all::{LOCKS_MAX, LockAllError, LockSpec, LostLock, lock_all, try_lock_all};
 use rm_rwlock::doc::block_on;
-use rm_rwlock::{AcquireError, LockMode};
+use rm_rwlock::{AcquireError, LockMode, RwLockType};
 
 use crate::common::{World, step};
 
@@ -267,6 +268,23 @@ fn prefetched_lock_counts_as_one_uncached_use() {
     assert_eq!(fence("b"), fence("a"), "a prefetch uses no token");
     let totals = world.domain.totals();
     assert_eq!((totals.asked_acquires, totals.cached_acquires), (2, 0));
+}
+
+#[test]
+fn prefetch_is_not_shown_as_a_waiter() {
+    let world = World::debtor();
+    let mut locking = step(lock_all(&world.domain, ["a", "b"].map(LockSpec::write)));
+    assert!(locking.is_pending());
+
+    let entries = [b"a", b"b"].map(|name| {
+        let key = ResourceKey::new(name).expect("a name");
+        let shown = world
+            .domain
+            .show(RwLockType::ID, &key, &|_| Default::default());
+        let (view, _) = shown.expect("the resource exists");
+        (view.entries.len(), view.omitted)
+    });
+    assert_eq!(entries, [(1, 0), (0, 0)]);
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::Domain;
-use crate::id::{NodeId, PeerId, ResourceKey, Token, TypeId};
+use crate::id::{NodeId, PeerId, ResourceKey, Stamp, Token, TypeId};
 use crate::inspect::{
     Answer, ENTRIES_MAX, Entry, EntryKind, LIST_MAX, LongWait, Query, ResourceView, Summary,
     TOP_MAX, TopView,
@@ -300,7 +300,7 @@ impl<T: ResourceType> AnyInspect for Table<T> {
             }
 
             resource.with_owner(|owner| {
-                for waiting in owner.waiting() {
+                for waiting in owner.waiting().filter(is_request) {
                     let entry = waiting_entry(resource, &waiting, longest.now, names);
                     longest.add(LongWait {
                         type_id: self.kind_id(),
@@ -404,7 +404,8 @@ fn view<T: ResourceType>(
     let graph = owner.wait_graph();
 
     let mut entries = Vec::new();
-    let total = owner.holds().count() + owner.loans().count() + owner.waiting().len();
+    let requests = || owner.waiting().filter(is_request);
+    let total = owner.holds().count() + owner.loans().count() + requests().count();
     for (token, hold) in owner.holds().take(ENTRIES_MAX) {
         entries.push(Entry {
             guards: guards(token),
@@ -427,7 +428,7 @@ fn view<T: ResourceType>(
     // Divide the remaining entries in the answer between debtors and waiters, so that neither group
     // crowds out the other.
     let capacity = ENTRIES_MAX - entries.len();
-    let reserved_for_waiters = owner.waiting().len().min(capacity / 2);
+    let reserved_for_waiters = requests().take(capacity / 2).count();
     for (peer, loan) in owner.loans().take(capacity - reserved_for_waiters) {
         let (node, node_id) = names(peer);
         entries.push(Entry {
@@ -437,7 +438,7 @@ fn view<T: ResourceType>(
         });
     }
 
-    for waiting in owner.waiting().take(ENTRIES_MAX - entries.len()) {
+    for waiting in requests().take(ENTRIES_MAX - entries.len()) {
         entries.push(Entry {
             behind: graph.behind(waiting.order),
             ..waiting_entry(resource, &waiting, now, names)
@@ -453,6 +454,11 @@ fn view<T: ResourceType>(
         omitted,
         fence: owner.fence().now(),
     }
+}
+
+/// Returns `false` for a prefetch, which has no caller and waits for no holder.
+fn is_request<L>(waiting: &WaitingView<'_, L>) -> bool {
+    waiting.order.stamp != Stamp::PREFETCH
 }
 
 /// Builds the diagnostic entry for a waiting request. If a debtor forwarded the request on behalf
