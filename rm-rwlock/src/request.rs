@@ -277,6 +277,7 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Request<M, R> {
     }
 
     /// Changes the options for `option_methods!`, unless the request has started.
+    #[inline(always)]
     pub(crate) fn with_options(mut self, set: impl FnOnce(&mut Options)) -> Self {
         if let Some(request) = self.state.unstarted_mut() {
             set(request.options.get_or_insert_default());

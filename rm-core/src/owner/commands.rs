@@ -201,7 +201,6 @@ impl<T: ResourceType> Owner<T> {
     /// # Panics
     ///
     /// Panics if the token has no hold.
-    #[inline(never)]
     pub fn release(&mut self, now: Time, token: Token, fx: &mut Effects<T>) {
         assert!(
             self.holds.get(token).is_some(),

@@ -120,6 +120,7 @@ macro_rules! option_methods {
     () => {
         /// Sets a human-readable label, which is shown in lists of holders and waiters. The label
         /// is truncated to 128 bytes.
+        #[inline]
         pub fn label(self, label: impl Into<String>) -> Self {
             self.with_options(|options| options.label = Some(label.into()))
         }

@@ -93,7 +93,7 @@ impl<T: ResourceType> CompactCell<T> {
 
 impl<T: ResourceType> Resource<T> {
     /// Locks the resource and expands its state if it is compact, without closing the fast path.
-    #[inline]
+    #[inline(always)]
     pub(super) fn lock_expanded(&self) -> LockedLedger<'_, T> {
         visits::count(1);
 

@@ -52,7 +52,6 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// Converts a denial into an `AcquireError` that lists the blockers.
-    #[inline(never)]
     pub(in crate::runtime) fn explain(&self, why: Denied, waited: Duration) -> AcquireError {
         let named = |blockers: Blockers| blockers.into_iter().map(Holder::from).collect::<Vec<_>>();
 
