@@ -145,9 +145,13 @@ fn expect_one_error(check: Cargo, log: &Path) -> Result<(), String> {
 /// Runs the tests of `rm-portable` under Wine, and its programs against a Linux server.
 pub(crate) fn wine(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
     let tests = CrossToolchain::find(workspace)?.cargo(MINGW, "test -p rm-portable --tests");
-    let Some(tests) = tests.filter(|_| has_programs(workspace, &["wine", MINGW_CC])) else {
-        return report.missing_tool("the Windows client (.ci/install wine)");
+    let missing = "the Windows client (.ci/install wine)";
+    let Some(tests) = tests else {
+        return report.missing_tool(missing);
     };
+    if !has_programs(workspace, &["wine", MINGW_CC]) {
+        return report.missing_tool(missing);
+    }
 
     let prefix = workspace.target("wine");
     fs::create_dir_all(&prefix)
@@ -187,9 +191,14 @@ pub(crate) fn wine(workspace: &Workspace, report: &mut Report) -> Result<(), Str
 pub(crate) fn qemu(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
     let line = "build -p rm-cli --bins --profile demo --no-default-features";
     let build = CrossToolchain::find(workspace)?.cargo(ARM, line);
-    let Some(build) = build.filter(|_| has_programs(workspace, &["qemu-aarch64", ARM_CC])) else {
-        return report.missing_tool("the Arm programs (.ci/install qemu)");
+    let missing = "the Arm programs (.ci/install qemu)";
+    let Some(build) = build else {
+        return report.missing_tool(missing);
     };
+    if !has_programs(workspace, &["qemu-aarch64", ARM_CC]) {
+        return report.missing_tool(missing);
+    }
+
     build
         .env("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER", ARM_CC)
         .run(report)?;
@@ -201,9 +210,14 @@ pub(crate) fn qemu(workspace: &Workspace, report: &mut Report) -> Result<(), Str
 /// Builds the container image on a local base image, and takes a lock in it.
 pub(crate) fn image(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
     let base = workspace.tool("base-image");
-    let Some(base) = base.filter(|_| has_programs(workspace, &["buildah"])) else {
-        return report.missing_tool("the container image (.ci/install image)");
+    let missing = "the container image (.ci/install image)";
+    let Some(base) = base else {
+        return report.missing_tool(missing);
     };
+    if !has_programs(workspace, &["buildah"]) {
+        return report.missing_tool(missing);
+    }
+
     native_tests(workspace, "image::", &base).run_tests(report)
 }
 
