@@ -232,20 +232,24 @@ fn frozen_waiter_does_not_keep_later_waiters_from_the_head() {
 fn overlapping_readers_do_not_starve_a_writer() {
     let (_folder, path) = file();
     let is_over = AtomicBool::new(false);
+    let has_read: [AtomicBool; 4] = Default::default();
     thread::scope(|scope| {
-        for number in 0..4 {
+        for (number, has_read) in (0_u32..).zip(&has_read) {
             let (lock, is_over) = (FileLock::new(&path), &is_over);
             scope.spawn(move || {
                 thread::sleep(5 * number * MS);
                 while !is_over.load(Ordering::Relaxed) {
                     let guard = lock.read().blocking().expect("granted");
+                    has_read.store(true, Ordering::Relaxed);
                     thread::sleep(20 * MS);
                     drop(guard);
                 }
             });
         }
         let lock = FileLock::new(&path);
-        thread::sleep(50 * MS);
+        wait_at_most(TIMEOUT, "each reader has had the lock", || {
+            has_read.iter().all(|flag| flag.load(Ordering::Relaxed))
+        });
         let begun = Instant::now();
         for _ in 0..5 {
             drop(lock.write().blocking().expect("granted"));
