@@ -4,13 +4,16 @@
 
 use std::time::Duration;
 
-use rm_net::{AcquireError, Client};
+use rm_net::{AcquireError, Client, OwnedWriteGuard};
 use rm_test_support::net::process::Process;
 use rm_test_support::net::{Cluster, connect, until, within};
 use rm_test_support::proxy::{Cable, Proxy};
 use rustix::process::Signal;
 
 const LEASE: Duration = Duration::from_secs(600);
+
+/// How often a test ends a runtime. The workers cancel its tasks in a different order each time.
+const RUNTIME_ENDS: usize = 100;
 
 async fn service(cluster: &Cluster, action: &str) -> Process {
     let mut service = Process::service(&[("RM_ENDPOINTS", &cluster.endpoint)], action);
@@ -79,26 +82,64 @@ async fn unreachable_reader_blocks_no_reader_in_another_mode() {
     }
 }
 
-#[tokio::test]
-async fn end_of_the_runtime_frees_no_lock_whose_guard_is_alive() {
-    let cluster = Cluster::new(LEASE).await;
+/// Writes `x` and then `last` with a client on a runtime of its own. Ends the runtime right after
+/// `keep` has received the second guard.
+async fn write_and_end_runtime<T: Send + 'static>(
+    cluster: &Cluster,
+    last: String,
+    keep: fn(Client, OwnedWriteGuard) -> T,
+) -> T {
     let builder = Client::builder()
         .endpoint(&cluster.endpoint)
         .without_thread();
-    let use_locks = async {
+    let use_locks = async move {
         let client = builder.await.expect("connected");
         drop(client.rw_lock("x").write_owned().await.expect("granted"));
-        client.rw_lock("y").write_owned().await.expect("granted")
+        let guard = client.rw_lock(&last).write_owned().await.expect("granted");
+        keep(client, guard)
     };
     let run = || {
         tokio::runtime::Runtime::new()
             .expect("a runtime")
             .block_on(use_locks)
     };
-    let _guard = tokio::task::spawn_blocking(run).await.expect("no panic");
+    tokio::task::spawn_blocking(run).await.expect("no panic")
+}
+
+#[tokio::test]
+async fn end_of_the_runtime_frees_no_lock_whose_guard_is_alive() {
+    let cluster = Cluster::new(LEASE).await;
+    let _guard = write_and_end_runtime(&cluster, "y".into(), |_, guard| guard).await;
 
     assert_writable(&cluster).await;
     assert!(cluster.server.rw_lock("y").try_write_owned().await.is_err());
+}
+
+#[tokio::test]
+async fn end_of_the_runtime_returns_the_idle_credit_of_a_holder() {
+    let cluster = Cluster::new(LEASE).await;
+    for round in 0..RUNTIME_ENDS {
+        let _guard = write_and_end_runtime(&cluster, format!("y{round}"), |_, guard| guard).await;
+        assert_writable(&cluster).await;
+    }
+}
+
+#[tokio::test]
+async fn end_of_the_runtime_returns_the_credit_of_a_live_client() {
+    let cluster = Cluster::new(LEASE).await;
+    for _ in 0..RUNTIME_ENDS {
+        let _client = write_and_end_runtime(&cluster, "y".into(), |client, _| client).await;
+        assert_writable(&cluster).await;
+    }
+}
+
+#[tokio::test]
+async fn end_of_the_runtime_returns_the_credit_of_a_dropped_client() {
+    let cluster = Cluster::new(LEASE).await;
+    for _ in 0..RUNTIME_ENDS {
+        write_and_end_runtime(&cluster, "y".into(), |_, _| ()).await;
+        assert_writable(&cluster).await;
+    }
 }
 
 #[tokio::test]

@@ -100,10 +100,8 @@ fn leave_all(clients: &[(Arc<NodeContext>, Threads)], exiting_thread: usize, dea
 
     // The kernel may discard unsent data when the process ends. Without the background thread,
     // nothing would read the acknowledgments.
-    for (context, _) in clients
-        .iter()
-        .filter(|(_, threads)| *threads == Threads::Own)
-    {
+    let has_thread = |(_, threads): &&(_, Threads)| *threads == Threads::Own;
+    for (context, _) in clients.iter().filter(has_thread) {
         let peers = context.peers.all();
         let is_delivered = || {
             !peers
@@ -126,11 +124,8 @@ fn leave(context: &NodeContext, domain: &Domain, shutdown: &GracefulShutdown, de
         context.stopping.cancel();
         context.leave();
     } else {
-        context
-            .peers
-            .all()
-            .iter()
-            .for_each(|peer| peer.write_last());
+        let peers = context.peers.all();
+        peers.iter().for_each(|peer| peer.write_last());
     }
 }
 

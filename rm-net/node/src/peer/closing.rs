@@ -58,6 +58,8 @@ impl Peer {
                 let backlog = self.backlog(connection);
                 let written = tokio::time::timeout(stall_timeout, writer.ended()).await;
                 if written.is_ok() {
+                    // A runtime that shuts down may have canceled the writer task early.
+                    self.write_last();
                     return wait_for_peer_close(connection, stall_timeout).await;
                 }
                 if self.backlog(connection) == backlog {

@@ -310,7 +310,11 @@ impl Peer {
                 () = &mut changed => Wakeup::Changed,
                 () = self.node_state.adopted(awaited_view.unwrap_or(0)),
                     if awaited_view.is_some() => Wakeup::ViewAdopted,
-                () = writer.ended(), if has_writer => Wakeup::WriterEnded,
+                result = writer.join(), if has_writer => match result {
+                    // The runtime is shutting down, and the last write still needs the connection.
+                    Err(error) if error.is_cancelled() => std::future::pending().await,
+                    Ok(()) | Err(_) => Wakeup::WriterEnded,
+                },
                 () = timer => Wakeup::Timer,
             };
             drop(lent);

@@ -206,11 +206,8 @@ impl Executor {
     where
         F: Future<Output: Send + 'static> + Send + 'static,
     {
-        let joined = self.process.confine(async {
-            let mut task = AbortOnDrop::new(self.spawn(future));
-            (&mut *task.0).await
-        });
-        match joined.await {
+        let joined = async { AbortOnDrop::new(self.spawn(future)).join().await };
+        match self.process.confine(joined).await {
             Some(Ok(output)) => Ok(output),
             Some(Err(error)) => match error.try_into_panic() {
                 Ok(panic) => panic::resume_unwind(panic),
@@ -287,10 +284,15 @@ impl<T> AbortOnDrop<T> {
         Self(ProcessBound::new(task))
     }
 
+    /// Returns the future of the task's result, which can complete only once. Cancel safe.
+    pub(crate) fn join(&mut self) -> &mut JoinHandle<T> {
+        &mut self.0
+    }
+
     /// Waits for the task to finish. May be called repeatedly. Cancel safe.
     pub(crate) async fn ended(&mut self) {
         if !self.0.is_finished() {
-            let _ = (&mut *self.0).await;
+            let _ = self.join().await;
         }
     }
 }
