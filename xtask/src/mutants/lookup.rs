@@ -110,7 +110,7 @@ mod tests {
         for command in [
             "test --profile explore -p rm-tests --test failover -- successors_wait",
             "test -p rm-core --features testing --lib deadline_only_moves",
-            "test -p rm-net --test crowds",
+            "test -p rm-net --test workers",
             "xtask loom --bound 2 rw::cancel_races_grant",
         ] {
             assert_eq!(checked(command), Ok(()), "{command}");
@@ -130,7 +130,7 @@ mod tests {
                 "rm-core has no test target `leases`",
             ),
             (
-                "test -p rm-net --test crowds successors_wait",
+                "test -p rm-net --test workers successors_wait",
                 "no test matches `successors_wait`",
             ),
             (

@@ -71,12 +71,12 @@ const AREAS: [(Group, &[&str]); 7] = [
             "rm-core/src/session",
             "rm-core/tests/framework",
             "rm-net/node",
-            "rm-net/tests/crowds*",
             "rm-net/tests/stress",
             "rm-net/wire",
             "rm-txn/src",
             "tests/chaos",
             "tests/support",
+            "tests/tests/crowds.rs",
         ],
     ),
     (

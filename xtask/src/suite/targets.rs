@@ -70,13 +70,13 @@ enum Tests {
     Targets(&'static [&'static str]),
     /// Like `Targets`, for tests that mostly wait for leases and for etcd.
     Waiting(&'static [&'static str]),
-    /// A target whose searches repay an optimized build.
+    /// A target whose searches or load need an optimized build.
     Optimized(&'static str),
 }
 
 /// The tests of each step. [`crate::explore`], [`crate::loom`] and [`crate::checks::platforms`] run
 /// the others.
-const TESTS: [(Step, Selection, Tests); 15] = [
+const TESTS: [(Step, Selection, Tests); 16] = [
     (Step::Tests, LIBRARIES, Tests::Default),
     (Step::Servers, SERVERS, Tests::Default),
     (
@@ -96,7 +96,8 @@ const TESTS: [(Step, Selection, Tests); 15] = [
     (Step::Crashes, SERVERS, Tests::Targets(&["crashes"])),
     (Step::Stress, LIBRARIES, Tests::Slow),
     (Step::Stress, SERVERS, Tests::Slow),
-    (Step::Stress, SERVERS, Tests::Targets(&["crowds", "stress"])),
+    (Step::Stress, SERVERS, Tests::Targets(&["stress"])),
+    (Step::Stress, MODELS, Tests::Optimized("crowds")),
     (Step::Fuzz, SERVERS, Tests::Targets(&["corpus"])),
     (Step::Machines, SERVERS, Tests::Waiting(&["production"])),
     (Step::Browser, BROWSER, Tests::Default),

@@ -1,7 +1,7 @@
 //! Load tests with very many concurrent requests, locks and clients over real sockets. No request
 //! may be lost, and other clients must be unaffected.
 //!
-//! `RM_LOCKS` sets the number of locks. With 300,000, an optimized build takes half a minute.
+//! These tests need an optimized build. `RM_LOCKS` sets the number of locks.
 
 use std::time::{Duration, Instant};
 
@@ -16,14 +16,14 @@ use tokio::task::JoinSet;
 /// Serializes these tests, so that each has the whole machine.
 static MACHINE: Mutex<()> = Mutex::const_new(());
 
-/// A lease that is shorter than the run time of any of these tests. If other work delays a renewal,
-/// a lock is lost and the test fails.
+/// A lease that is shorter than the run time of the tests with many locks. If other work delays a
+/// renewal, a lock is lost and the test fails.
 const LEASE: Duration = Duration::from_secs(4);
 
 /// Returns the number of locks per client.
 fn locks() -> usize {
     let said = std::env::var("RM_LOCKS");
-    said.map_or(100_000, |count| count.parse().expect("a number of locks"))
+    said.map_or(250_000, |count| count.parse().expect("a number of locks"))
 }
 
 /// Acquires `count` read locks concurrently and returns the guards.
