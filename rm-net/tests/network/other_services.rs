@@ -247,6 +247,8 @@ async fn relay_of([first, second]: &[Proxy; 2]) -> Node {
 async fn assert_cannot_keep(lock: RwLock) {
     match lock.write().timeout(Duration::from_secs(3)).await {
         Ok(guard) => assert_eq!(within("the loss", guard.lost()).await, LostReason::Revoked),
+        // The revocation can come between the grant and this task's next poll.
+        Err(AcquireError::SessionLost(reason)) => assert_eq!(reason, LostReason::Revoked),
         Err(error) => assert_eq!(error, AcquireError::Unavailable),
     }
 }
