@@ -353,8 +353,8 @@ fn check_amounts<C: Credit>(
         law,
         samples,
         settings,
-        |(a, b, c)| to_result(holds(a, b, c)),
-        |(a, b, c)| {
+        &|(a, b, c)| to_result(holds(a, b, c)),
+        &|(a, b, c)| {
             let words = || law.split(|letter: char| !letter.is_alphanumeric());
             let named = [("a", a), ("b", b), ("c", c), ("capital", capital)];
             let named = named
@@ -376,9 +376,8 @@ fn check<S: Strategy>(
     holds: impl Fn(&S::Value) -> bool,
 ) -> Result<(), BrokenLaw> {
     let holds = |sample: &_| to_result(holds(sample));
-    run(law, samples, settings, holds, |sample| {
-        format!("{sample:?}")
-    })
+    let describe = |sample: &_| format!("{sample:?}");
+    run(law, samples, settings, &holds, &describe)
 }
 
 /// Converts a law's boolean result into a `Result` with a generic message.
@@ -388,12 +387,14 @@ fn to_result(holds: bool) -> Result<(), String> {
 
 /// Tests one law. `holds` returns a description of the failure if a sample breaks the law. Every
 /// law starts from the same seed, so each failure can be reproduced independently.
+///
+/// The callbacks are trait objects, so that proptest's runner is not compiled again for each law.
 fn run<S: Strategy>(
     law: &'static str,
     samples: &S,
     settings: LawSettings,
-    holds: impl Fn(&S::Value) -> Result<(), String>,
-    describe: impl Fn(&S::Value) -> String,
+    holds: &dyn Fn(&S::Value) -> Result<(), String>,
+    describe: &dyn Fn(&S::Value) -> String,
 ) -> Result<(), BrokenLaw> {
     let config = Config {
         cases: settings.cases,

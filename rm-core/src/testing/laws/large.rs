@@ -64,9 +64,8 @@ fn check_doublings<C: Credit>(start: &C, settings: LawSettings) -> Result<(), Br
             }
         };
         let (sample, once) = (Just(start.clone()), settings.with_cases(1));
-        run(law, &sample, once, first_failure, |b| {
-            format!("the sample b = {b:?}")
-        })
+        let describe = |b: &_| format!("the sample b = {b:?}");
+        run(law, &sample, once, &first_failure, &describe)
     };
     check("a + a covers a, or is undefined if it overflows", |a, _| {
         a.join(a).is_none_or(|twice| twice.covers(a))

@@ -66,7 +66,7 @@ pub(super) fn check_lengths<V>(
         law,
         &encodings,
         settings.with_cases(1),
-        |encodings| {
+        &|encodings| {
             for claim in CLAIMS {
                 for encoding in encodings {
                     let mut places = 0..encoding.len().min(PLACES_MAX);
@@ -77,7 +77,7 @@ pub(super) fn check_lengths<V>(
             }
             Ok(())
         },
-        |_| format!("{:?}", tried.borrow()),
+        &|_| format!("{:?}", tried.borrow()),
     )
 }
 

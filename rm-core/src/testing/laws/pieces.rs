@@ -108,9 +108,10 @@ fn check_sum<C: Credit>(
         Ok(())
     };
     let law = "decode accepts every part of the capital, however scattered, in at most 4 MiB";
-    run(law, &Just(()), settings.with_cases(1), can_be_sent, |()| {
-        format!("a sum of {pieces} separate pieces, or the capital without it")
-    })
+    let describe =
+        |(): &()| format!("a sum of {pieces} separate pieces, or the capital without it");
+    let once = settings.with_cases(1);
+    run(law, &Just(()), once, &can_be_sent, &describe)
 }
 
 /// Removes the part that `next` selects until the capital is used up. Returns every second part.
