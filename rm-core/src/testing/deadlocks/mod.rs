@@ -19,7 +19,9 @@ mod part;
 mod world;
 
 use std::collections::HashSet;
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::hash::Hash;
+
+use xxhash_rust::xxh3::Xxh3;
 
 use self::world::World;
 use crate::resource::ResourceType;
@@ -126,10 +128,7 @@ pub fn explore<A: ResourceType, B: ResourceType>(
 
 /// Returns a 128-bit hash of a state, which is wide enough to be unique within an exploration.
 fn name_of(world: &impl Hash) -> u128 {
-    let mut hasher = DefaultHasher::new();
+    let mut hasher = Xxh3::new();
     world.hash(&mut hasher);
-    let high = hasher.finish();
-    high.hash(&mut hasher);
-    world.hash(&mut hasher);
-    u128::from(high) << 64 | u128::from(hasher.finish())
+    hasher.digest128()
 }
