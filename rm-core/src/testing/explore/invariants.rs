@@ -257,7 +257,7 @@ impl<'a, T: ResourceType> Checked<'a, T> {
                 try_only,
             });
         }
-        pending.sort_unstable_by_key(|request| request.order);
+        pending.sort_by_cached_key(|request| request.order);
         pending
     }
 

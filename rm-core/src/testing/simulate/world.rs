@@ -270,7 +270,8 @@ impl<'a, T: ResourceType> World<'a, T> {
         self.report.events = self.event;
         self.report.span = Duration::from_nanos(self.now);
         let used = |(_, group): &(&str, Group)| group.asked + group.messages > 0;
-        self.report.groups = self.groups.into_iter().filter(used).collect();
+        let groups = self.groups.into_iter().filter(used);
+        self.report.groups.extend(groups);
         self.report.finish();
         self.report
     }
