@@ -115,6 +115,10 @@ impl Cargo {
         for (name, _) in env::vars_os().filter(|(name, _)| name.to_str().is_some_and(of_package)) {
             command.env_remove(name);
         }
+        // `.cargo/config.toml` sets this variable for the compiler. It would also change the memory
+        // use of Redis in the benchmarks.
+        command.env_remove("MALLOC_CONF");
+
         let mut line = String::from(name);
         for arg in args {
             line = format!("{line} {}", arg.as_ref().display());
