@@ -7,4 +7,4 @@
 //!
 //! List a feature only if the main workspace build enables it anyway, and if our crates do not use
 //! it. Any other feature could hide a missing declaration, which is the mistake that the step looks
-//! for. `packaging/check` builds the crates without this one.
+//! for. Put such a feature under `servers`. `packaging/check` builds the crates without this one.

@@ -13,8 +13,11 @@ use crate::workspace::Workspace;
 /// seeded bug.
 const PREEMPTIONS: u8 = 3;
 
-/// The profile for all models: optimized, with assertions.
-const PROFILE: &str = "models";
+/// Cargo arguments that select all models, optimized and with assertions.
+const ALL: [&str; 4] = ["--profile", "models", "--package", "rm-loom"];
+
+/// Cargo arguments that select the model of `cargo xtask test`.
+const SAMPLE: [&str; 2] = ["--package", "rm-loom-sample"];
 
 /// Options for `cargo xtask loom`.
 #[derive(Debug, clap::Args)]
@@ -86,14 +89,13 @@ pub(crate) fn interleavings(workspace: &Workspace, options: &Options) -> Cargo {
         .into_iter()
         .chain(options.filter.as_deref())
         .collect();
-    models(workspace, "loom", PROFILE, &which)
-        .env("LOOM_MAX_PREEMPTIONS", options.bound.to_string())
+    models(workspace, "loom", &ALL, &which).env("LOOM_MAX_PREEMPTIONS", options.bound.to_string())
 }
 
 /// Runs the model that `cargo xtask test` includes. It takes a second unoptimized, whereas an
 /// optimized build takes minutes.
 pub(crate) fn run_sample(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
-    models(workspace, "loom", "dev", &["--test", "sample"])
+    models(workspace, "loom", &SAMPLE, &[])
         .env("LOOM_MAX_PREEMPTIONS", PREEMPTIONS.to_string())
         .run_tests(report)
 }
@@ -101,12 +103,12 @@ pub(crate) fn run_sample(workspace: &Workspace, report: &mut Report) -> Result<(
 /// Returns `true` if the step `sample` or `loom` runs the test target `name` of `package`.
 #[cfg(test)]
 pub(crate) fn runs(package: &str, name: &str) -> bool {
-    package == "rm-loom" && ["models", "sample"].contains(&name)
+    SAMPLE.contains(&package) || (package, name) == ("rm-loom", "models")
 }
 
 /// Returns the command that builds the sample model without running it.
 pub(crate) fn build_sample(workspace: &Workspace) -> Cargo {
-    models(workspace, "loom", "dev", &["--test", "sample", "--no-run"])
+    models(workspace, "loom", &SAMPLE, &["--no-run"])
 }
 
 pub(crate) fn run_random(
@@ -120,21 +122,20 @@ pub(crate) fn run_random(
 /// Returns the command that runs the models under random schedules.
 pub(crate) fn schedules(workspace: &Workspace, options: &RandomOptions) -> Cargo {
     let which: Vec<&str> = options.filter.as_deref().into_iter().collect();
-    models(workspace, "shuttle", PROFILE, &which)
+    models(workspace, "shuttle", &ALL, &which)
         .env("RM_SHUTTLE_SCHEDULES", options.schedules.to_string())
 }
 
 /// Returns the command that builds the models for `engine` without running them.
 pub(crate) fn build(workspace: &Workspace, engine: &str) -> Cargo {
-    models(workspace, engine, PROFILE, &["--no-run"])
+    models(workspace, engine, &ALL, &["--no-run"])
 }
 
 /// Runs clippy on the code that only the model checkers compile.
 pub(crate) fn lint(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
-    let targets = ["--lib", "--tests", "--test", "sample"];
     let args = [
-        &["clippy", "--package", "rm-loom"],
-        &targets[..],
+        &["clippy", "--package", "rm-loom", "--lib", "--tests"],
+        &SAMPLE[..],
         &["--", "-D", "warnings"],
     ]
     .concat();
@@ -149,16 +150,9 @@ pub(crate) fn lint(workspace: &Workspace, report: &mut Report) -> Result<(), Str
 
 /// Returns the command that runs the models with `engine` in its own build directory. `which` holds
 /// extra cargo arguments that select models.
-fn models(workspace: &Workspace, engine: &str, profile: &str, which: &[&str]) -> Cargo {
-    let test = [
-        "test",
-        "--profile",
-        profile,
-        "--package",
-        "rm-loom",
-        "--no-fail-fast",
-    ];
-    let args = [&test, which, &["--", "--show-output"]].concat();
+fn models(workspace: &Workspace, engine: &str, package: &[&str], which: &[&str]) -> Cargo {
+    let test = ["test", "--no-fail-fast"];
+    let args = [&test, package, which, &["--", "--show-output"]].concat();
     let cfg = format!("--cfg rm_{engine}");
     Cargo::new(workspace, args)
         // The flag selects both dependencies and modules, so doctests need the flag too.

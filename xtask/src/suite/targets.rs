@@ -18,19 +18,22 @@ pub(crate) struct Selection {
 }
 
 /// The libraries, and the tests that use `rm-net` without its optional features.
-pub(crate) const LIBRARIES: Selection = Selection::of(&[
-    "rm-core",
-    "rm-dlm",
-    "rm-feature-floor",
-    "rm-file",
-    "rm-loom",
-    "rm-process",
-    "rm-rwlock",
-    "rm-tests",
-    "rm-txn",
-    "rm-types",
-    "rm-wire",
-]);
+pub(crate) const LIBRARIES: Selection = Selection {
+    packages: &[
+        "rm-core",
+        "rm-dlm",
+        "rm-feature-floor",
+        "rm-file",
+        "rm-loom",
+        "rm-process",
+        "rm-rwlock",
+        "rm-tests",
+        "rm-txn",
+        "rm-types",
+        "rm-wire",
+    ],
+    features: "rm-feature-floor/servers",
+};
 
 /// The packages that need TLS, etcd, SQLite or the programs.
 pub(crate) const SERVERS: Selection = Selection::of(&[
@@ -259,6 +262,35 @@ mod tests {
             }
         }
         assert!(orphans.is_empty(), "add these to TESTS: {orphans:?}");
+    }
+
+    /// Returns `package` and its dependencies, each with the features that `selection` gives it.
+    fn dependencies(selection: Selection, package: &str) -> Vec<String> {
+        let workspace = Workspace::locate().expect("cargo runs this test");
+        let tree = |selected: Vec<&str>, format| {
+            let args = [vec!["tree", "--prefix=none", format], selected].concat();
+            let output = Cargo::new(&workspace, args).output();
+            output
+                .expect("cargo reads the manifests")
+                .replace(" (*)", "")
+        };
+
+        let needed = tree(vec!["--package", package, "--edges=normal"], "--format={p}");
+        let is_needed = |line: &&str| needed.lines().any(|name| line.starts_with(name));
+        let built = tree(selection.args(&[]), "--format={p} {f}");
+        built.lines().filter(is_needed).map(str::to_owned).collect()
+    }
+
+    #[test]
+    fn the_step_servers_reuses_the_build_of_the_libraries() {
+        // The step builds `rm-node` with more features, but nothing that `rm-node` depends on.
+        let reused = dependencies(SERVERS, "rm-node");
+        let mut rebuilt = dependencies(LIBRARIES, "rm-node");
+        rebuilt.retain(|line| !reused.contains(line) && !line.starts_with("rm-node "));
+        assert!(
+            rebuilt.is_empty(),
+            "add features to rm-feature-floor: {rebuilt:?}"
+        );
     }
 
     #[test]

@@ -1,5 +1,5 @@
-//! The model that `cargo xtask test` runs. It has its own executable, because all models together
-//! take minutes to compile.
+//! The model that `cargo xtask test` runs. It has its own package, because the tests of `rm-loom`
+//! compile every built-in type. Those tests contain the same model.
 
 #![cfg(rm_loom)]
 
