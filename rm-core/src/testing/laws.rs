@@ -349,23 +349,19 @@ fn check_amounts<C: Credit>(
     settings: LawSettings,
     holds: impl Fn(&C, &C, &C) -> bool,
 ) -> Result<(), BrokenLaw> {
-    run(
-        law,
-        samples,
-        settings,
-        &|(a, b, c)| to_result(holds(a, b, c)),
-        &|(a, b, c)| {
-            let words = || law.split(|letter: char| !letter.is_alphanumeric());
-            let named = [("a", a), ("b", b), ("c", c), ("capital", capital)];
-            let named = named
-                .iter()
-                .filter(|(name, _)| words().any(|word| word == *name));
-            let told: Vec<_> = named
-                .map(|(name, amount)| format!("{name} = {amount:?}"))
-                .collect();
-            told.join(", ")
-        },
-    )
+    let holds = |(a, b, c): &(C, C, C)| to_result(holds(a, b, c));
+    let describe = |(a, b, c): &(C, C, C)| {
+        let words = || law.split(|letter: char| !letter.is_alphanumeric());
+        let named = [("a", a), ("b", b), ("c", c), ("capital", capital)];
+        let named = named
+            .iter()
+            .filter(|(name, _)| words().any(|word| word == *name));
+        let told: Vec<_> = named
+            .map(|(name, amount)| format!("{name} = {amount:?}"))
+            .collect();
+        told.join(", ")
+    };
+    run(law, samples, settings, &holds, &describe)
 }
 
 /// Tests one law.

@@ -406,20 +406,14 @@ impl<T: ResourceType> Owner<T> {
         };
         let source = match (&loans[..], self.known.compact()) {
             ([only], Some(value)) if is_usual(only) && classes.is_empty() => {
-                let CompactLoan {
-                    peer,
-                    credit,
-                    limit,
-                    name,
-                    ..
-                } = loans.remove(0);
+                let loan = loans.remove(0);
                 CompactUpstream::Lent {
                     learned,
                     value,
-                    name,
-                    peer,
-                    credit,
-                    limit,
+                    name: loan.name,
+                    peer: loan.peer,
+                    credit: loan.credit,
+                    limit: loan.limit,
                 }
             }
             _ => CompactUpstream::Root {

@@ -62,23 +62,20 @@ pub(super) fn check_lengths<V>(
     // Disable proptest's shrinking. The process's peak address space size never decreases, so a
     // failure can be observed only once.
     let encodings = proptest::collection::vec(encodings, ENCODINGS).no_shrink();
-    run(
-        law,
-        &encodings,
-        settings.with_cases(1),
-        &|encodings| {
-            for claim in CLAIMS {
-                for encoding in encodings {
-                    let mut places = 0..encoding.len().min(PLACES_MAX);
-                    if places.any(|place| grows(|power| claim(encoding, place, power), decode)) {
-                        return Err("memory grows with the length".into());
-                    }
+
+    let holds = |encodings: &Vec<Vec<u8>>| {
+        for claim in CLAIMS {
+            for encoding in encodings {
+                let mut places = 0..encoding.len().min(PLACES_MAX);
+                if places.any(|place| grows(|power| claim(encoding, place, power), decode)) {
+                    return Err("memory grows with the length".into());
                 }
             }
-            Ok(())
-        },
-        &|_| format!("{:?}", tried.borrow()),
-    )
+        }
+        Ok(())
+    };
+    let describe = |_: &_| format!("{:?}", tried.borrow());
+    run(law, &encodings, settings.with_cases(1), &holds, &describe)
 }
 
 /// Returns `true` if memory use grows repeatedly as the length inserted into an encoding increases.
