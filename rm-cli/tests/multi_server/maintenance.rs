@@ -57,11 +57,20 @@ fn unreachable_server_stays_out_until_a_member_reaches_it() {
 
 #[test]
 fn server_whose_rules_refuse_the_members_stays_out() {
+    assert_stays_out("[[allow]]\nwho = ['rm://other']\nwhat = ['member', 'write']");
+}
+
+#[test]
+fn server_whose_rules_lack_the_member_right_stays_out() {
+    assert_stays_out("[[allow]]\nwho = ['*']\nwhat = ['write', 'inspect']");
+}
+
+/// Checks that a server with the access rules `text` does not join a cluster.
+fn assert_stays_out(text: &str) {
     let Some(cluster) = DaemonCluster::start(&["a", "b"], &[]) else {
         return;
     };
     let rules = tempfile::NamedTempFile::new().expect("a file");
-    let text = "[[allow]]\nwho = [\"rm://other\"]\nwhat = [\"member\", \"write\"]\n";
     std::fs::write(rules.path(), text).expect("writable");
     let flag = format!("--rules={}", rules.path().display());
     let _candidate = start_member(&cluster.etcd.endpoint(), "new", &[&flag]);

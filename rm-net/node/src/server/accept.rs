@@ -10,15 +10,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::BytesMut;
 use rm_core::runtime::Host as _;
 use rm_core::session::packet::{Body, RefuseCode};
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
+use super::access::may_connect;
+use super::admission::first_packet;
 use super::refusals::RefusedCallers;
 use super::{HELLO_TIMEOUT, SESSIONS_MAX, Server};
 use crate::context::NodeContext;
-use crate::peer::connection::send_and_close;
+use crate::peer::connection::PendingConnection;
 use crate::peer::connection_limiter::ConnectionLimiter;
 use crate::transport::{Caller, Listeners};
 
@@ -48,17 +50,18 @@ impl NoServer {
         let host = caller.from().host();
         let opened = async {
             let (stream, identity) = caller.open().await.ok()?;
+            let mut pending = PendingConnection::accepted(stream, identity);
             // A health check sends nothing, and is not logged.
-            let received = stream.read_buf(&mut BytesMut::new()).await.ok()?;
-            (received > 0).then_some((stream, identity))
+            Some((first_packet(&mut pending).await.ok()?.body, pending))
         };
-        let Ok(Some((stream, identity))) = tokio::time::timeout(HELLO_TIMEOUT, opened).await else {
+        let Ok(Some((Body::Hello(hello), pending))) = timeout(HELLO_TIMEOUT, opened).await else {
             return;
         };
 
         // A member admits this node after the answer `Stopping`, so the access rules come first.
-        let is_own = self.context.self_connections.has(&stream);
-        let (code, text) = match self.context.rules.present().admit(&identity) {
+        let is_own = self.context.self_connections.has(&pending.stream);
+        let rules = self.context.rules.present();
+        let (code, text) = match may_connect(&rules, &pending.identity, &hello) {
             Err(why) if !is_own => (RefuseCode::Denied, format!("not allowed: {why}")),
             Ok(()) | Err(_) => (RefuseCode::Stopping, self.why),
         };
@@ -66,7 +69,7 @@ impl NoServer {
         let node_state = &self.context.node_state;
         let packet = node_state.packet(node_state.epoch(), Body::Refuse { code, text });
         refused.note(self.context.now(), &host, &packet.body);
-        send_and_close(stream, &[packet]).await;
+        pending.turn_away(packet).await;
     }
 }
 

@@ -9,7 +9,7 @@
 
 use std::sync::MutexGuard;
 
-use rm_core::access::{Action, Forbidden, Identity, Target};
+use rm_core::access::{Action, Forbidden, Identity, Rules, Target};
 use rm_core::command;
 use rm_core::id::{NodeId, ResourceKey, TypeId};
 use rm_core::inspect::Query;
@@ -21,6 +21,7 @@ use rm_process::Unpoisoned as _;
 
 use super::Server;
 use crate::peer::Peer;
+use crate::peer::role::MEMBER_PROBE;
 
 /// After the access rules change, the number of lease periods that a debtor has to return credit
 /// that is now forbidden. A relay may need one period to wait for the leases of its own
@@ -35,6 +36,15 @@ pub(super) enum CallerRole {
     /// The caller has the inspect or operate permission for at least one target.
     Operator,
     Client,
+}
+
+/// Checks that `rules` give the caller `who` any right. A member's probe needs the `member` right,
+/// because this server must not join members whose sessions it would refuse.
+pub(super) fn may_connect(rules: &Rules, who: &Identity, hello: &Hello) -> Result<(), Forbidden> {
+    if hello.name == MEMBER_PROBE.as_bytes() {
+        return rules.check(who, Action::Member, Target::Node);
+    }
+    rules.admit(who)
 }
 
 impl Server {
@@ -63,7 +73,7 @@ impl Server {
         }
 
         let rules = self.context.rules.present();
-        let mut checked = rules.admit(identity).map_err(|why| why.to_string());
+        let mut checked = may_connect(&rules, identity, hello).map_err(|why| why.to_string());
         if checked.is_ok() && self.is_member_name(NodeId::of_name(&hello.name)) {
             checked = rules.check(identity, Action::Member, Target::Node).map_err(|why| {
                 format!(

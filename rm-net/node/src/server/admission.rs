@@ -425,7 +425,7 @@ fn borrower_name(packet: &Packet) -> Option<String> {
 }
 
 /// Reads the first packet of a connection.
-async fn first_packet(pending: &mut PendingConnection) -> Result<Packet, String> {
+pub(super) async fn first_packet(pending: &mut PendingConnection) -> Result<Packet, String> {
     let PendingConnection {
         stream,
         codec,

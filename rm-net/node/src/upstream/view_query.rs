@@ -2,6 +2,7 @@
 //!
 //! A member answers only while its membership is valid.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -45,31 +46,31 @@ pub(crate) async fn ask_for_view(
     context: &NodeContext,
     transport: &Transport,
     endpoint: &str,
-) -> std::io::Result<Option<Arc<View>>> {
+) -> io::Result<Option<Arc<View>>> {
     let dialed = transport.dial(endpoint).await;
-    ask_over(context, dialed.map_err(std::io::Error::other)?).await
+    ask_over(context, dialed.map_err(io::Error::other)?).await
 }
 
 /// Like [`ask_for_view`], but over an unused connection.
 pub(crate) async fn ask_over(
     context: &NodeContext,
     stream: Stream,
-) -> std::io::Result<Option<Arc<View>>> {
-    Ok(match query(context, stream).await? {
-        Body::View(view) => Some(view),
-        _ => None,
-    })
+) -> io::Result<Option<Arc<View>>> {
+    match query(context, &context.name, stream).await? {
+        Body::View(view) => Ok(Some(view)),
+        _ => Ok(None),
+    }
 }
 
-/// Sends a request for the view over an unused connection, and returns the answer.
-pub(crate) async fn query(context: &NodeContext, stream: Stream) -> std::io::Result<Body> {
+/// Sends a request for the view under `name` over an unused connection, and returns the answer.
+pub(crate) async fn query(context: &NodeContext, name: &str, stream: Stream) -> io::Result<Body> {
     // Record the connection, because the endpoint may be this node itself.
     let _outgoing = context.self_connections.note(&stream);
 
     // The session number 0 marks a request for the view.
     let hello = Hello {
         version: WIRE_VERSION,
-        name: context.name.clone().into_bytes(),
+        name: name.into(),
         boot: context.incarnation.boot,
         ticket: context.ticket,
         session: 0,
@@ -86,19 +87,19 @@ pub(crate) async fn query(context: &NodeContext, stream: Stream) -> std::io::Res
     };
     let mut codec = PacketCodec::new();
     let mut bytes = BytesMut::new();
-    let to_io_error = std::io::Error::other;
-    codec.encode(&packet, &mut bytes).map_err(to_io_error)?;
+    let encoded = codec.encode(&packet, &mut bytes);
+    encoded.map_err(io::Error::other)?;
     stream.write_all(&bytes).await?;
 
     // A view can exceed the frame limit for peers without a session.
     bytes.clear();
     codec.on_session();
     loop {
-        if let Some(packet) = codec.decode(&mut bytes).map_err(to_io_error)? {
+        if let Some(packet) = codec.decode(&mut bytes).map_err(io::Error::other)? {
             return Ok(packet.body);
         }
         if stream.read_buf(&mut bytes).await? == 0 {
-            return Err(std::io::ErrorKind::UnexpectedEof.into());
+            return Err(io::ErrorKind::UnexpectedEof.into());
         }
     }
 }

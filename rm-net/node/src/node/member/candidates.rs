@@ -9,6 +9,7 @@ use rm_core::view::Member;
 
 use super::{ClusterMember, POLL_INTERVAL};
 use crate::context::warning_kind::UNREACHED;
+use crate::peer::role::MEMBER_PROBE;
 use crate::sys::task::TaskSet;
 use crate::upstream::view_query::query;
 
@@ -66,7 +67,8 @@ impl ClusterMember {
         let address = &candidate.address;
         let attempt = async {
             let dialed = self.cluster.transport.dial(address).await;
-            query(self.cluster.context(), dialed.map_err(io::Error::other)?).await
+            let stream = dialed.map_err(io::Error::other)?;
+            query(self.cluster.context(), MEMBER_PROBE, stream).await
         };
 
         let cause = match tokio::time::timeout(ATTEMPT_TIMEOUT, attempt).await {
