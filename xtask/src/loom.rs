@@ -14,7 +14,7 @@ use crate::workspace::Workspace;
 const PREEMPTIONS: u8 = 3;
 
 /// Cargo arguments that select all models, optimized and with assertions.
-const ALL: [&str; 4] = ["--profile", "models", "--package", "rm-loom"];
+const ALL: [&str; 4] = ["--profile", "lock-models", "--package", "rm-loom"];
 
 /// Cargo arguments that select the model of `cargo xtask test`.
 const SAMPLE: [&str; 2] = ["--package", "rm-loom-sample"];

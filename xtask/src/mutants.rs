@@ -51,6 +51,10 @@ package.rm-dlm.opt-level = 0
 package.rm-node.opt-level = 0
 package.rm-types.opt-level = 0
 package.rm-wire.opt-level = 0
+
+[profile.lock-models]
+opt-level = 0
+package.rm-types.opt-level = 0
 "#;
 
 /// Checks that each mutant in `names` is well-formed, names an existing test and applies cleanly.
