@@ -33,7 +33,7 @@ const PACKAGES: [&str; 11] = [
 const ELSEWHERE: [(&str, &str); 5] = [
     (
         "loom-tests",
-        "cargo xtask verify --only tests,applications,loom",
+        "cargo xtask verify --only tests,libraries,applications,loom",
     ),
     ("rm-python", "cargo xtask verify --only clippy,lints,python"),
     ("tests/browser", "cargo xtask verify --only clippy,browser"),

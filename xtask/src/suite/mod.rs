@@ -73,7 +73,9 @@ pub(crate) fn run(
 
     let mut report = Report::default();
     if tiers == [Tier::Test] && options.only.is_empty() {
-        report.not_checked("rmd, rmctl, clusters and faults (cargo xtask verify)");
+        report.not_checked(
+            "rmd, rmctl, clusters, faults, large tests and API examples (cargo xtask verify)",
+        );
     }
 
     // With --only, the user waits for the output of those steps.

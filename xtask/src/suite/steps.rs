@@ -52,6 +52,8 @@ pub(crate) enum Step {
     Faults,
     /// Lock guarantees hold for a cluster of real processes under faults; needs etcd
     Chaos,
+    /// The large tests of the libraries and the examples of their API documentation pass
+    Libraries,
     /// The generated wire types match the message schema
     Proto,
     /// Every seeded mutant still applies and names an existing test
@@ -167,6 +169,7 @@ impl Step {
             | Self::Servers
             | Self::Faults
             | Self::Chaos
+            | Self::Libraries
             | Self::Proto
             | Self::Mutants
             | Self::Explore
@@ -201,6 +204,7 @@ impl Step {
             | Self::Faults
             | Self::Types
             | Self::Applications
+            | Self::Libraries
             | Self::Proto
             | Self::Crashes
             | Self::Stress

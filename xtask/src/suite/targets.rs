@@ -50,6 +50,19 @@ pub(crate) const SERVERS: Selection = Selection::of(&[
     "xtask",
 ]);
 
+/// The packages whose doctests are the README, the service tutorial and the examples of models.
+/// `rm-dlm` and `rm-file` keep the features the same as in [`LIBRARIES`].
+const TUTORIALS: Selection = Selection {
+    packages: &[
+        "rm-dlm",
+        "rm-feature-floor",
+        "rm-file",
+        "rm-loom",
+        "rm-tests",
+    ],
+    ..LIBRARIES
+};
+
 const MODELS: Selection = Selection::of(&["rm-tests"]);
 
 const PROTO: Selection = Selection::of(&["rm-feature-floor", "rm-proto"]);
@@ -67,6 +80,12 @@ const INTEGRATIONS: Selection = Selection {
 enum Tests {
     /// The tests and doctests that a plain `cargo test` runs, except the [`SLOW`] tests.
     Default,
+    /// The default tests, without the doctests and the [`LARGE`] tests.
+    Small,
+    /// The [`LARGE`] tests.
+    Large,
+    /// The doctests.
+    Doc,
     /// The [`SLOW`] tests.
     Slow,
     /// Targets that a plain `cargo test` skips.
@@ -79,8 +98,11 @@ enum Tests {
 
 /// The tests of each step. [`crate::explore`], [`crate::loom`] and [`crate::checks::platforms`] run
 /// the others.
-const TESTS: [(Step, Selection, Tests); 16] = [
-    (Step::Tests, LIBRARIES, Tests::Default),
+const TESTS: [(Step, Selection, Tests); 19] = [
+    (Step::Tests, LIBRARIES, Tests::Small),
+    (Step::Tests, TUTORIALS, Tests::Doc),
+    (Step::Libraries, LIBRARIES, Tests::Large),
+    (Step::Libraries, LIBRARIES, Tests::Doc),
     (Step::Servers, SERVERS, Tests::Default),
     (
         Step::Faults,
@@ -116,6 +138,34 @@ const SLOW: [&str; 7] = [
     "server_returns_the_memory_of_evicted_locks",
     "takeover_does_not_wait_for_lease",
     "ten_thousand_locks_are_released",
+];
+
+/// Filters for the library tests that take seconds of CPU time each. They would add more than a
+/// minute to `cargo xtask test`, so `cargo xtask verify` runs them.
+const LARGE: [&str; 23] = [
+    "a_flood_of_probes",
+    "a_node_has_a_limited_number_of_guards",
+    "a_resource_at_rest_is_small",
+    "behind_an_unreachable_relay",
+    "each_task_sees_its_own_task_local_value",
+    "endless_loop_is_reported",
+    "eviction::cache_",
+    "execution_takes_a_hundred_thousand_steps",
+    "linux::races::",
+    "locks_exclude_each_other_at_every_level",
+    "loom_atomic",
+    "loop_on_a_closed_channel",
+    "many_nodes_append",
+    "many_ranges::",
+    "merged_registers_change",
+    "polling_loop_that_sleeps",
+    "random_calls::",
+    "random_script",
+    "random_tables::",
+    "reduction_reaches_every_quiescent_state",
+    "relay_sim::",
+    "replayed_with_the_default_budget",
+    "task_limit_is_reported",
 ];
 
 /// Arguments for a test binary whose tests mostly wait.
@@ -176,9 +226,13 @@ pub(crate) fn run_fast(
     args: &[&str],
     report: &mut Report,
 ) -> Result<(), String> {
-    let skipped = SLOW.map(|filter| ["--skip", filter]);
     let programs = test_programs::build(workspace, args)?;
-    test_programs::run(workspace, programs, skipped.as_flattened(), report)
+    test_programs::run(workspace, programs, &skipping(&SLOW), report)
+}
+
+/// Returns the arguments with which a test binary skips the tests that match `filters`.
+fn skipping<'a>(filters: &[&'a str]) -> Vec<&'a str> {
+    filters.iter().flat_map(|name| ["--skip", *name]).collect()
 }
 
 impl Tests {
@@ -188,19 +242,26 @@ impl Tests {
         workspace: &Workspace,
         report: &mut Report,
     ) -> Result<(), String> {
+        let mut run_filtered = |filters: &[&str]| {
+            let programs = test_programs::build(workspace, &selection.args(&[]))?;
+            test_programs::run(workspace, programs, filters, report)
+        };
+
         match self {
             Self::Default => {
-                let programs = run_fast(workspace, &selection.args(&[]), report);
+                let programs = run_filtered(&skipping(&SLOW));
+                programs.and(Self::Doc.run(selection, workspace, report))
+            }
+            Self::Small => run_filtered(&[skipping(&LARGE), skipping(&SLOW)].concat()),
+            Self::Large => run_filtered(&[LARGE.to_vec(), skipping(&SLOW)].concat()),
+            Self::Slow => run_filtered(&SLOW),
+            Self::Doc => {
                 let doctests = [vec!["test", "--no-fail-fast"], selection.args(&["--doc"])];
-                programs.and(Cargo::new(workspace, doctests.concat()).run(report))
+                Cargo::new(workspace, doctests.concat()).run(report)
             }
             Self::Optimized(name) => {
                 let args = selection.args(&["--profile", "models", "--test", name]);
                 Cargo::new(workspace, [vec!["test"], args].concat()).run_tests(report)
-            }
-            Self::Slow => {
-                let programs = test_programs::build(workspace, &selection.args(&[]))?;
-                test_programs::run(workspace, programs, &SLOW, report)
             }
             Self::Targets(names) | Self::Waiting(names) => {
                 // Without a target of their own, cargo would ignore the other packages, change the
@@ -226,6 +287,8 @@ impl Tests {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
     use crate::checks::platforms;
     use crate::packages::{self, Target};
@@ -237,7 +300,9 @@ mod tests {
         let is_listed = TESTS.iter().any(|(_, selection, tests)| {
             let is_selected = match tests {
                 Tests::Default => target.is_tested || target.has_doctests,
-                Tests::Slow => false,
+                Tests::Small => target.is_tested,
+                Tests::Doc => target.has_doctests,
+                Tests::Large | Tests::Slow => false,
                 Tests::Optimized(only) => *only == name,
                 Tests::Targets(names) | Tests::Waiting(names) => names.contains(&name),
             };
@@ -265,7 +330,7 @@ mod tests {
     }
 
     /// Returns `package` and its dependencies, each with the features that `selection` gives it.
-    fn dependencies(selection: Selection, package: &str) -> Vec<String> {
+    fn dependencies(selection: Selection, package: &str) -> BTreeSet<String> {
         let workspace = Workspace::locate().expect("cargo runs this test");
         let tree = |selected: Vec<&str>, format| {
             let args = [vec!["tree", "--prefix=none", format], selected].concat();
@@ -282,15 +347,17 @@ mod tests {
     }
 
     #[test]
-    fn the_step_servers_reuses_the_build_of_the_libraries() {
-        // The step builds `rm-node` with more features, but nothing that `rm-node` depends on.
-        let reused = dependencies(SERVERS, "rm-node");
-        let mut rebuilt = dependencies(LIBRARIES, "rm-node");
-        rebuilt.retain(|line| !reused.contains(line) && !line.starts_with("rm-node "));
-        assert!(
-            rebuilt.is_empty(),
-            "add features to rm-feature-floor: {rebuilt:?}"
-        );
+    fn the_steps_reuse_the_build_of_the_libraries() {
+        let built = dependencies(LIBRARIES, "rm-node");
+        for selection in [TUTORIALS, SERVERS] {
+            // The servers need more features of `rm-node`, but of nothing that it depends on.
+            let mut rebuilt = dependencies(selection, "rm-node");
+            rebuilt.retain(|line| !built.contains(line) && !line.starts_with("rm-node "));
+            assert!(
+                rebuilt.is_empty(),
+                "add features to rm-feature-floor: {rebuilt:?}"
+            );
+        }
     }
 
     #[test]
