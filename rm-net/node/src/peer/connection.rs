@@ -14,13 +14,16 @@ use rm_core::session::packet::{Hello, Packet};
 use rm_process::Unpoisoned as _;
 use rm_wire::frame::PacketCodec;
 use tokio::sync::Notify;
-use tokio_util::codec::Encoder as _;
+use tokio_util::codec::{Decoder as _, Encoder as _};
 
 use crate::peer::connection_limiter::ConnectionPermit;
 use crate::peer::inbox::Inbox;
 use crate::peer::self_connections::{MadeConnection, SelfConnections};
 use crate::sys::{AsFd, BorrowedFd};
 use crate::transport::Stream;
+
+/// The first bytes of a TLS handshake. A plaintext `Hello` packet never starts with them.
+const TLS_HANDSHAKE: &[u8] = &[22, 3];
 
 /// How long to keep a rejected connection open so that the peer can read the reason.
 const LINGER: Duration = Duration::from_millis(300);
@@ -72,6 +75,35 @@ impl PendingConnection {
     pub(crate) async fn turn_away(self, packet: Packet) {
         send_and_close(self.stream, &[packet]).await;
         drop(self.permit);
+    }
+
+    /// Reads the first packet of the connection.
+    pub(crate) async fn first_packet(&mut self) -> Result<Packet, String> {
+        let input = &mut self.input;
+        let received = self.stream.receive_exit_proof(input).await;
+        received.map_err(|error| error.to_string())?;
+
+        loop {
+            let is_tls = input.starts_with(TLS_HANDSHAKE);
+            match self.codec.decode(input) {
+                Ok(Some(packet)) => return Ok(packet),
+                Ok(None) => {}
+                Err(_) if is_tls => {
+                    return Err(
+                        "this port does not speak TLS: connect without TLS, or give the server a \
+                         certificate with --tls-cert and --tls-key"
+                            .into(),
+                    );
+                }
+                Err(error) => return Err(error.to_string()),
+            }
+
+            match self.stream.read_buf(input).await {
+                Ok(0) => return Err("the connection ended before a hello".into()),
+                Ok(_) => {}
+                Err(error) => return Err(error.to_string()),
+            }
+        }
     }
 }
 

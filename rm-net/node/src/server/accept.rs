@@ -16,7 +16,6 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::access::may_connect;
-use super::admission::first_packet;
 use super::refusals::RefusedCallers;
 use super::{HELLO_TIMEOUT, SESSIONS_MAX, Server};
 use crate::context::NodeContext;
@@ -52,7 +51,7 @@ impl NoServer {
             let (stream, identity) = caller.open().await.ok()?;
             let mut pending = PendingConnection::accepted(stream, identity);
             // A health check sends nothing, and is not logged.
-            Some((first_packet(&mut pending).await.ok()?.body, pending))
+            Some((pending.first_packet().await.ok()?.body, pending))
         };
         let Ok(Some((Body::Hello(hello), pending))) = timeout(HELLO_TIMEOUT, opened).await else {
             return;

@@ -12,7 +12,6 @@ use rm_core::session::packet::{WIRE_VERSION, Welcome};
 use rm_core::session::{Admission, Refusal, check_stamp, check_ticket, check_version};
 use rm_core::timestamp::STAMP_AHEAD_MAX;
 use tokio::time::{Instant, timeout_at};
-use tokio_util::codec::Decoder as _;
 
 use super::Server;
 use super::accept::non_membership_reason;
@@ -27,9 +26,6 @@ use crate::transport::CallerAddress;
 use crate::transport::{Caller, Stream, Unopened};
 
 const LOG_TARGET: &str = "rm_net::server::admission";
-
-/// The first bytes of a TLS handshake. A plaintext `Hello` packet never starts with them.
-const TLS_HANDSHAKE: &[u8] = &[22, 3];
 
 /// The result of admitting a connection based on its `Hello` packet.
 enum Admitted {
@@ -93,7 +89,7 @@ impl Server {
         permit: ConnectionPermit,
     ) {
         let timed_out = |_| Err("timed out waiting for a hello: close unused connections".into());
-        let first = timeout_at(deadline, first_packet(&mut pending)).await;
+        let first = timeout_at(deadline, pending.first_packet()).await;
         let packet = match first.unwrap_or_else(timed_out) {
             Ok(packet) => packet,
             Err(text) => {
@@ -421,40 +417,6 @@ fn borrower_name(packet: &Packet) -> Option<String> {
             Some(String::from_utf8_lossy(&hello.name).into_owned())
         }
         _ => None,
-    }
-}
-
-/// Reads the first packet of a connection.
-pub(super) async fn first_packet(pending: &mut PendingConnection) -> Result<Packet, String> {
-    let PendingConnection {
-        stream,
-        codec,
-        input,
-        ..
-    } = pending;
-    let received = stream.receive_exit_proof(input).await;
-    received.map_err(|error| error.to_string())?;
-
-    loop {
-        let is_tls = input.starts_with(TLS_HANDSHAKE);
-        match codec.decode(input) {
-            Ok(Some(packet)) => return Ok(packet),
-            Ok(None) => {}
-            Err(_) if is_tls => {
-                return Err(
-                    "this port does not speak TLS: connect without TLS, or give the server a \
-             certificate with --tls-cert and --tls-key"
-                        .into(),
-                );
-            }
-            Err(error) => return Err(error.to_string()),
-        }
-
-        match stream.read_buf(input).await {
-            Ok(0) => return Err("the connection ended before a hello".into()),
-            Ok(_) => {}
-            Err(error) => return Err(error.to_string()),
-        }
     }
 }
 
