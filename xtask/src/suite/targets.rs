@@ -351,8 +351,8 @@ mod tests {
         let built = dependencies(LIBRARIES, "rm-node");
         for selection in [TUTORIALS, SERVERS] {
             // The servers need more features of `rm-node`, but of nothing that it depends on.
-            let mut rebuilt = dependencies(selection, "rm-node");
-            rebuilt.retain(|line| !built.contains(line) && !line.starts_with("rm-node "));
+            let mut rebuilt = &built - &dependencies(selection, "rm-node");
+            rebuilt.retain(|line| !line.starts_with("rm-node "));
             assert!(
                 rebuilt.is_empty(),
                 "add features to rm-feature-floor: {rebuilt:?}"
