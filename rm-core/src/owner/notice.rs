@@ -225,7 +225,7 @@ impl<T: ResourceType> Owner<T> {
         // A converting hold differs from the rest of its bucket, because it does not block itself.
         let shortfalls = contention.shortfalls.iter();
         tokens.extend(shortfalls.filter_map(|shortfall| shortfall.converts));
-        tokens.sort_unstable();
+        tokens.sort_unstable_by_key(|token| token.index);
         tokens.dedup();
         tokens
     }

@@ -171,7 +171,7 @@ fn shorten<C: Credit>(steps: &mut PlannedSteps<C>) {
 
     steps.extend(waits);
     steps.truncate(STEPS_MAX);
-    steps.sort_by_cached_key(|step| step.order);
+    steps.sort_by_key(|step| step.order);
 }
 
 /// Returns a small amount that recalls the same credit as `keep` does after the older steps. The

@@ -160,7 +160,7 @@ impl<T: ResourceType> Owner<T> {
         let steps =
             steps.map(|recalled| WaitVertex::Step(recalled.step.order, &recalled.step.keep));
         let mut vertices: Vec<_> = requests.chain(steps).collect();
-        vertices.sort_by_cached_key(WaitVertex::order);
+        vertices.sort_by_key(WaitVertex::order);
         vertices.truncate(ITEMS_MAX);
         vertices
     }

@@ -406,14 +406,20 @@ impl<T: ResourceType> Owner<T> {
         };
         let source = match (&loans[..], self.known.compact()) {
             ([only], Some(value)) if is_usual(only) && classes.is_empty() => {
-                let loan = loans.remove(0);
+                let CompactLoan {
+                    peer,
+                    credit,
+                    limit,
+                    name,
+                    ..
+                } = loans.remove(0);
                 CompactUpstream::Lent {
                     learned,
                     value,
-                    name: loan.name,
-                    peer: loan.peer,
-                    credit: loan.credit,
-                    limit: loan.limit,
+                    name,
+                    peer,
+                    credit,
+                    limit,
                 }
             }
             _ => CompactUpstream::Root {

@@ -72,12 +72,7 @@ impl<V, const N: usize> PeerMap<V, N> {
                 let place = few.iter().take_while(|(key, _)| *key < peer).count();
                 few.insert(place, (peer, value));
             }
-            Self::Few(few) => {
-                // `collect` would compile a sorting algorithm for each type of value.
-                let mut many = BTreeMap::new();
-                many.extend(few.drain(..).chain([(peer, value)]));
-                *self = Self::Many(many);
-            }
+            Self::Few(few) => *self = Self::Many(few.drain(..).chain([(peer, value)]).collect()),
             Self::Many(many) => drop(many.insert(peer, value)),
         }
     }

@@ -289,7 +289,7 @@ impl<T: ResourceType> Table<T> {
 
         // The least recently used credit is returned first. The positions are still valid, because
         // nothing was inserted while the shard was locked.
-        candidates.sort_by_cached_key(|candidate| core::cmp::Reverse(candidate.age));
+        candidates.sort_unstable_by_key(|candidate| core::cmp::Reverse(candidate.age));
         for candidate in candidates.into_iter().take(round.excess as usize) {
             let entry = locked.at(candidate.position);
             returning.extend(entry.map(|entry| self.wake(entry, view_epoch)));
