@@ -196,8 +196,7 @@ impl Server {
         match node_state {
             NodeState::Active | NodeState::Leaving => None,
             NodeState::Gathering => Some(refused(
-                "the server has just taken over the resource and is still recovering its \
-                 loans: try again in a few seconds",
+                "the server is still recovering after a change of members: try again in a few seconds",
             )),
             NodeState::Suspended | NodeState::Outside => Some(refused(
                 "the server does not know whether it is still a member of the cluster: see 'rmctl members'",

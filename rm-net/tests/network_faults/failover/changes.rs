@@ -232,11 +232,14 @@ async fn release_does_not_count_a_loan_that_was_handed_over_as_returned() {
         until("the release begins", has_begun).await;
         trio.node("c").drain(TIMEOUT).await
     };
-    let (outcome, is_drained) = tokio::join!(operator.order(release), handover);
-    assert!(is_drained);
-    let Ok(Outcome::Released { loans, .. }) = outcome else {
-        panic!("expected a report: {outcome:?}");
+    let report = async {
+        match operator.order(release).await {
+            Ok(Outcome::Released { loans, .. }) if loans.len() == 1 => loans,
+            outcome => panic!("expected a report of one loan: {outcome:?}"),
+        }
     };
+    let (loans, is_drained) = tokio::join!(report, handover);
+    assert!(is_drained);
     assert!(matches!(loans[0].end, LoanEnd::Silent { .. }), "{loans:?}");
 }
 

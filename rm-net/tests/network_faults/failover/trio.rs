@@ -28,14 +28,18 @@ pub(crate) struct Trio {
 }
 
 impl Trio {
-    /// Starts three members and waits until each has all three in its view. Returns `None` if etcd
-    /// is not installed.
+    /// Starts three members and waits until each is active in a view of all three. Returns `None`
+    /// if etcd is not installed.
     pub(crate) async fn start(lease: Duration) -> Option<Self> {
         let mut trio = Self::empty(lease)?;
         for name in NAMES {
             trio.join(name).await;
         }
         trio.until_members().await;
+
+        // A founding member grants locks while it still waits for reports, but refuses commands.
+        let is_active = |name| trio.status(name).standing == NodeState::Active;
+        until("all are active", || NAMES.into_iter().all(is_active)).await;
         Some(trio)
     }
 
