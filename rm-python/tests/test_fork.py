@@ -51,6 +51,40 @@ def test_children_of_a_busy_process_get_the_lock(script):
         finish(parent)
 
 
+FORK_IN_THREAD = """
+        def fork():
+            if os.fork() == 0:
+                return child()
+            print(os.wait()[1])
+        thread = threading.Thread(target=fork)
+        thread.start()
+        thread.join()
+"""
+
+
+def test_child_of_a_thread_exits_when_that_thread_ends(script, other):
+    code = """
+        def child():
+            lock.write().acquire().release()
+    """
+    with script(code + FORK_IN_THREAD) as parent:
+        assert parent.communicate(timeout=DEADLINE)[0] == "0\n"
+    assert is_granted(other.write)
+
+
+def test_child_of_a_thread_lives_until_its_last_thread_ends(script):
+    code = """
+        def outlast_several_checks():
+            time.sleep(4 * rmlock._process._LOG_INTERVAL)
+            print("finished", flush=True)
+        def child():
+            client.connect()
+            threading.Thread(target=outlast_several_checks).start()
+    """
+    with script(code + FORK_IN_THREAD) as parent:
+        assert parent.communicate(timeout=DEADLINE)[0] == "finished\n0\n"
+
+
 def test_terminated_pool_leaves_no_lock_blocked(script):
     code = """
         import multiprocessing

@@ -74,6 +74,21 @@ def _log_events(process: int) -> None:
         with contextlib.suppress(Exception):
             _log.flush()
             _log.report_self_waits()
+            if _is_abandoned():
+                os._exit(0)
+
+
+def _is_abandoned() -> bool:
+    """Returns `True` if this package's threads keep a finished child alive.
+
+    A child that was forked by a thread has no interpreter exit. It ends with its last thread.
+    """
+    if threading.main_thread() in threading.enumerate() or _count_threads() > 0:
+        return False
+
+    # Green threads and embedding programs also run without a frame, so the kernel must confirm.
+    with open("/proc/self/status", "rb") as status:
+        return b"State:\tZ" in status.read()
 
 
 @functools.cache
@@ -111,12 +126,17 @@ class _ExitHandler:
 
 def _has_other_threads() -> bool:
     """Returns `True` if another thread of the application may still be working under a lock."""
-    if sum(map(_runs_application, sys._current_frames().values())) > 1:
+    if _count_threads() > 1:
         return True
 
     # Only `threading` lists green threads. Its dummies stand for threads that it has not started.
     others = set(threading.enumerate()) - {threading.current_thread()}
     return any(thread.daemon and type(thread).__name__ != "_DummyThread" for thread in others)
+
+
+def _count_threads() -> int:
+    """Returns the number of native threads that are running the application's Python code."""
+    return sum(map(_runs_application, sys._current_frames().values()))
 
 
 def _runs_application(frame: FrameType) -> bool:
