@@ -112,7 +112,7 @@ fn summarize(status: &StatusView) -> String {
         NodeState::Gathering => "is recovering the locks that moved to it".into(),
         NodeState::Suspended => "is suspended, so it grants no locks".into(),
         NodeState::Leaving => "is shutting down".into(),
-        NodeState::Outside => "has not joined yet, so it grants no locks".into(),
+        NodeState::Outside => "is outside its cluster, so it grants no locks".into(),
     };
     let mut counters = status.counters.iter();
     let waiting = counters

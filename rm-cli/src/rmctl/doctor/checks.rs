@@ -259,8 +259,8 @@ fn fault(warning: &str) -> Option<Finding> {
         ),
         WarningKind::UnreachedCandidate => (
             "link",
-            "check that server's --advertise, its firewall and its TLS settings; it stays out of \
-             the cluster until a member has reached it",
+            "check that server's --advertise, firewall, TLS settings and access rules; it stays \
+             out of the cluster until a member has reached it",
         ),
         WarningKind::BrokenLink => (
             "link",
