@@ -50,17 +50,22 @@ impl NoServer {
         let opened = async {
             let (stream, identity) = caller.open().await.ok()?;
             let mut pending = PendingConnection::accepted(stream, identity);
+            let first = pending.first_packet().await;
             // A health check sends nothing, and is not logged.
-            Some((pending.first_packet().await.ok()?.body, pending))
+            (first.is_ok() || !pending.input.is_empty()).then_some((first, pending))
         };
-        let Ok(Some((Body::Hello(hello), pending))) = timeout(HELLO_TIMEOUT, opened).await else {
+        let Ok(Some((first, pending))) = timeout(HELLO_TIMEOUT, opened).await else {
             return;
         };
 
         // A member admits this node after the answer `Stopping`, so the access rules come first.
         let is_own = self.context.self_connections.has(&pending.stream);
         let rules = self.context.rules.present();
-        let (code, text) = match may_connect(&rules, &pending.identity, &hello) {
+        let allowed = match first.map(|packet| packet.body) {
+            Ok(Body::Hello(hello)) => may_connect(&rules, &pending.identity, &hello),
+            Ok(_) | Err(_) => rules.admit(&pending.identity),
+        };
+        let (code, text) = match allowed {
             Err(why) if !is_own => (RefuseCode::Denied, format!("not allowed: {why}")),
             Ok(()) | Err(_) => (RefuseCode::Stopping, self.why),
         };
