@@ -461,11 +461,10 @@ fn stopping_server_is_routable() {
     assert_eq!(get(&page, "/routez").status, 200);
 }
 
-#[cfg(feature = "etcd")]
 #[test]
-fn member_outside_its_cluster_is_not_routable() {
-    let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("bound");
-    let etcd = format!("etcd={}", silent.local_addr().expect("an address"));
-    let (_daemon, page) = http::daemon(&["--coordinator", &etcd]);
-    assert_eq!(get(&page, "/routez").status, 503);
+fn recovering_server_does_not_call_a_lock_free() {
+    let (_daemon, page) = http::daemon(&["--wait-if-empty"]);
+    let answer = get(&page, "/resource?type=1&name=x");
+    assert_eq!(answer.status, 503);
+    assert!(answer.body.contains("may have holders"), "{}", answer.body);
 }

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use rm_net::testing::Etcd;
-use rm_test_support::cli::Daemon;
+use rm_test_support::cli::cluster::DaemonCluster;
 use rm_test_support::cli::http::{self, request};
+use rm_test_support::cli::{Daemon, objects};
 use rm_test_support::process::{Lines, Running};
 use rm_test_support::proxy::Proxy;
 use rustix::process::Signal;
@@ -94,6 +95,22 @@ fn each_member_shows_cluster_wide_locks_and_waits_and_names_unresponsive_members
     // remaining locks.
     let told = until_json(page, path, |told| told["silent"][0] == "b");
     assert!(!names(&told).is_empty(), "{told}");
+}
+
+#[test]
+fn each_member_shows_a_lock_as_its_root_does() {
+    let Some(cluster) = DaemonCluster::start(&["a", "b"], &["--http=127.0.0.1:0"]) else {
+        return;
+    };
+    let _holder = cluster.servers[0].hold(&["x"], "read line");
+    let shown = objects(&cluster.servers[0].run(&["--json", "show", "x"])).remove(0);
+    let token = shown["fence"].as_u64().expect("a fencing token");
+
+    for server in &cluster.servers {
+        let answer = http::get(&http::page(server), "/resource?type=1&name=x");
+        assert_eq!(answer.status, 200, "{}", answer.body);
+        assert_eq!(answer.json()["fence"], token);
+    }
 }
 
 #[test]

@@ -12,6 +12,8 @@ mod http_locks;
 mod maintenance;
 #[cfg(feature = "etcd")]
 mod other_services;
+#[cfg(all(feature = "etcd", feature = "http"))]
+mod outside;
 #[cfg(feature = "objects")]
 mod partitions;
 mod txn;

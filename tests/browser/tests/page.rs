@@ -372,6 +372,23 @@ async fn page_reports_an_unreachable_server_and_keeps_the_last_data() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn page_shows_the_state_of_a_member_outside_its_cluster() {
+    let Some(browser) = Browser::start(1_000, 900).await else {
+        return;
+    };
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("bound");
+    let etcd = format!("etcd={}", silent.local_addr().expect("an address"));
+    let (_daemon, page) = http::daemon(&["--coordinator", &etcd]);
+    let loaded = browser.driver.goto(format!("http://{page}/")).await;
+    loaded.expect("the page loads");
+
+    let gone = browser.shows("gone", |text| !text.is_empty()).await;
+    assert!(gone.contains("not a member of its cluster"), "{gone}");
+    assert_eq!(browser.text("standing").await, "not ready: outside");
+    browser.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn page_has_landmarks_labels_and_sufficient_contrast() {
     let Some(browser) = Browser::start(1_000, 900).await else {
         return;

@@ -8,23 +8,26 @@
 
 use std::sync::Arc;
 
+use hyper::StatusCode;
 use rm_core::access::Target;
 use rm_core::id::{ResourceKey, TypeId};
-use rm_core::inspect::{Answer, MembersView, NodeRole, Query, Summary, TOP_MAX};
+use rm_core::inspect::{Answer, MembersView, NodeRole, NodeState, Query, Summary, TOP_MAX};
 use rm_core::resource::ResourceType as _;
 use rm_types::PathType;
 use serde::Serialize;
 
 use super::HttpState;
+use super::blockers::{self, Front};
 use super::handlers::{self, run_blocking};
 use super::query::{BadField, QueryFields};
-use super::routes::HttpReply;
+use super::routes::{Handled, HttpReply};
 use super::visibility::Visibility;
-use crate::io::exit::Failure;
+use crate::io::exit::{Exit, Failure};
 use crate::io::output::{hex, readable};
 use crate::remote::servers::Servers;
 use crate::report::contended::{self, ContendedLine};
 use crate::report::long_wait::TopWaitLine;
+use crate::report::resource::ShowLine;
 use crate::report::why::graph::Graph;
 use crate::report::why::paths::{Path, follow};
 use crate::report::why::{WhyLine, ancestors, render};
@@ -52,6 +55,16 @@ struct WaitRow {
     type_id: u32,
     /// The server that serves the resource.
     server: String,
+}
+
+/// The response of `/resource`.
+#[derive(Serialize)]
+struct ResourceResponse {
+    #[serde(flatten)]
+    resource: ShowLine,
+    type_id: u32,
+    /// The blockers of each waiting entry, in the order in which the entries will be served.
+    fronts: Vec<Front>,
 }
 
 /// The response of `/why`.
@@ -86,12 +99,18 @@ struct ClusterSnapshot {
 }
 
 impl ClusterSnapshot {
-    async fn of(state: &HttpState) -> Option<Self> {
+    async fn of(state: &HttpState) -> Result<Self, HttpReply> {
         let Answer::Members(members) = state.node.inspect(Query::Members).await else {
-            return None;
+            return Err(handlers::silent());
         };
+
+        // Without a view, this server cannot even name the members whose locks it would omit.
+        if members.standing == NodeState::Outside {
+            return Err(handlers::outside());
+        }
+
         let (servers, silent) = Servers::of_node(&state.node, &members).await;
-        Some(Self {
+        Ok(Self {
             servers,
             members: *members,
             silent,
@@ -106,18 +125,10 @@ async fn ask<T: Send + 'static>(
 ) -> Result<T, HttpReply> {
     let runtime = tokio::runtime::Handle::current();
     let asked = run_blocking(state, move |state| {
-        runtime.block_on(async {
-            match ClusterSnapshot::of(state).await {
-                Some(snapshot) => work(snapshot).await.map(Some),
-                None => Ok(None),
-            }
-        })
+        let snapshot = runtime.block_on(ClusterSnapshot::of(state))?;
+        Ok(runtime.block_on(work(snapshot))?)
     });
-    match asked.await {
-        Some(Ok(Some(told))) => Ok(told),
-        Some(Ok(None)) | None => Err(handlers::silent()),
-        Some(Err(failure)) => Err(handlers::unavailable(&failure)),
-    }
+    asked.await.ok_or_else(handlers::silent)?
 }
 
 /// The sorted resources of all members, whether more follow, and the members that did not respond.
@@ -135,11 +146,8 @@ pub(super) async fn list(
     listed.await
 }
 
-pub(super) async fn waits(state: &Arc<HttpState>, query: Option<&str>) -> HttpReply {
-    let (prefix, limit, holders) = match waits_query(query) {
-        Ok(asked) => asked,
-        Err(error) => return handlers::bad_request(&error),
-    };
+pub(super) async fn waits(state: &Arc<HttpState>, query: Option<&str>) -> Handled {
+    let (prefix, limit, holders) = waits_query(query)?;
     let visibility = Visibility::of(&state.node);
     let told = ask(state, async move |mut all: ClusterSnapshot| {
         // Many waiters for one lock must not hide the other contended locks.
@@ -170,8 +178,7 @@ pub(super) async fn waits(state: &Arc<HttpState>, query: Option<&str>) -> HttpRe
             silent: all.silent,
         })
     });
-    told.await
-        .map_or_else(|reply| reply, |waits| HttpReply::found(&waits))
+    Ok(HttpReply::found(&told.await?))
 }
 
 fn waits_query(query: Option<&str>) -> Result<(Vec<u8>, u32, usize), BadField> {
@@ -185,15 +192,36 @@ fn waits_query(query: Option<&str>) -> Result<(Vec<u8>, u32, usize), BadField> {
     ))
 }
 
-pub(super) async fn why(state: &Arc<HttpState>, query: Option<&str>) -> HttpReply {
-    let (type_id, key) = match handlers::show_query(query) {
-        Ok(asked) => asked,
-        Err(error) => return handlers::bad_request(&error),
+pub(super) async fn resource(state: &Arc<HttpState>, query: Option<&str>) -> Handled {
+    let (type_id, key) = handlers::show_query(query)?;
+    Visibility::of(&state.node).check(Target::Resource(type_id, &key))?;
+
+    let told = ask(state, async move |mut all: ClusterSnapshot| {
+        // A root that is recovering or suspended may not know the holders.
+        let doubts = all.servers.doubts(&[type_id], &key).await?;
+        match (all.servers.show(type_id, &key).await?, doubts.first()) {
+            (None, Some(doubt)) => Err(Failure::new(Exit::UNAVAILABLE, doubt)),
+            (view, _) => Ok(view),
+        }
+    });
+    let Some(view) = told.await? else {
+        let error = "this resource is not held, cached or requested";
+        let hint =
+            "/resources lists the known resources; percent-encode each special byte of a name";
+        return Err(HttpReply::refuse(StatusCode::NOT_FOUND, error, hint));
     };
+
+    Ok(HttpReply::found(&ResourceResponse {
+        resource: ShowLine::from(&view),
+        type_id: view.type_id.0,
+        fronts: blockers::of(view),
+    }))
+}
+
+pub(super) async fn why(state: &Arc<HttpState>, query: Option<&str>) -> Handled {
+    let (type_id, key) = handlers::show_query(query)?;
     let visibility = Visibility::of(&state.node);
-    if let Err(why) = visibility.check(Target::Resource(type_id, &key)) {
-        return handlers::forbidden(&why);
-    }
+    visibility.check(Target::Resource(type_id, &key))?;
     let told = ask(state, async move |mut all: ClusterSnapshot| {
         let mut graph = graph(&mut all, type_id, &key).await?;
         if type_id == PathType::ID {
@@ -210,8 +238,7 @@ pub(super) async fn why(state: &Arc<HttpState>, query: Option<&str>) -> HttpRepl
         });
         Ok(WhyAnswer::new(&graph, &paths, all.silent))
     });
-    told.await
-        .map_or_else(|reply| reply, |why| HttpReply::found(&why))
+    Ok(HttpReply::found(&told.await?))
 }
 
 /// Builds the wait-for graph of one resource, including the reasons why it may be incomplete.

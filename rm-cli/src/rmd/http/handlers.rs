@@ -2,8 +2,8 @@
 //!
 //! The JSON formats are stable. `/status` returns the output of `rmctl status --json`, with the
 //! output of `rmctl members --json` in the `cluster` field. `/resources` returns a
-//! [`ResourceList`], and `/resource` returns a [`ResourceResponse`]. Each name appears twice: in
-//! human-readable form, and as its exact bytes in hexadecimal.
+//! [`ResourceList`]. Each name appears twice: in human-readable form, and as its exact bytes in
+//! hexadecimal.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,23 +16,24 @@ use rm_node::internal::NodeExt as _;
 use rm_node::internal::task;
 use serde::Serialize;
 
-use super::blockers::{self, Front};
 use super::metrics::MetricsInput;
 use super::process::Usage;
 use super::query::{BadField, QueryFields};
-use super::routes::HttpReply;
+use super::routes::{Handled, HttpReply};
 use super::visibility::Visibility;
 use super::{HttpState, cluster, ready};
 use crate::io::exit::Failure;
 use crate::io::output::hex;
 use crate::remote::root_path;
 use crate::report::members::MembersLine;
-use crate::report::resource::{ShowLine, SummaryLine};
+use crate::report::resource::SummaryLine;
 use crate::report::status::StatusLine;
 
 /// Maximum number of resources per page. `PAGE` is the default.
 const PAGE_MAX: u32 = 500;
 const PAGE: u32 = 100;
+
+const RETRY_HINT: &str = "try again in a second";
 
 /// The response of `/status`.
 #[derive(Serialize)]
@@ -62,16 +63,6 @@ struct Row {
     type_id: u32,
 }
 
-/// The response of `/resource`.
-#[derive(Serialize)]
-struct ResourceResponse {
-    #[serde(flatten)]
-    resource: ShowLine,
-    type_id: u32,
-    /// The blockers of each waiting entry, in the order in which the entries will be served.
-    fronts: Vec<Front>,
-}
-
 /// Runs `work` on a blocking thread, because totals and lists iterate over all resources. Waits for
 /// a permit if too many queries are running. A query keeps its permit until it finishes, even if
 /// the caller is canceled.
@@ -97,38 +88,51 @@ async fn ask(state: &Arc<HttpState>, query: Query) -> Option<Answer> {
     .await
 }
 
-async fn ask_status(state: &Arc<HttpState>) -> Option<StatusView> {
-    match ask(state, Query::Status).await? {
-        Answer::Status(status) => Some(status),
-        _ => None,
+async fn ask_status(state: &Arc<HttpState>) -> Result<StatusView, HttpReply> {
+    match ask(state, Query::Status).await {
+        Some(Answer::Status(status)) => Ok(status),
+        _ => Err(silent()),
     }
 }
 
-async fn ask_members(state: &Arc<HttpState>) -> Option<MembersView> {
-    match ask(state, Query::Members).await? {
-        Answer::Members(members) => Some(*members),
-        _ => None,
+async fn ask_members(state: &Arc<HttpState>) -> Result<MembersView, HttpReply> {
+    match ask(state, Query::Members).await {
+        Some(Answer::Members(members)) => Ok(*members),
+        _ => Err(silent()),
     }
-}
-
-pub(super) fn forbidden(why: &Forbidden) -> HttpReply {
-    let hint = "HTTP requests are anonymous: use rmctl with an identity that may inspect";
-    HttpReply::refuse(StatusCode::FORBIDDEN, &format!("not allowed: {why}"), hint)
 }
 
 pub(super) fn silent() -> HttpReply {
     let error = "the server is not responding";
-    HttpReply::refuse(
-        StatusCode::SERVICE_UNAVAILABLE,
-        error,
-        "try again in a second",
-    )
+    HttpReply::refuse(StatusCode::SERVICE_UNAVAILABLE, error, RETRY_HINT)
 }
 
-/// Returns the response for a query that a server failed to answer.
-pub(super) fn unavailable(failure: &Failure) -> HttpReply {
-    let hint = failure.hint.as_deref().unwrap_or("try again in a second");
-    HttpReply::refuse(StatusCode::SERVICE_UNAVAILABLE, &failure.error, hint)
+/// Returns the response of a member that is outside its cluster.
+pub(super) fn outside() -> HttpReply {
+    let error = "the server is not a member of its cluster";
+    HttpReply::refuse(StatusCode::SERVICE_UNAVAILABLE, error, "see /readyz")
+}
+
+impl From<Failure> for HttpReply {
+    /// Returns the response for a query that a server failed to answer.
+    fn from(failure: Failure) -> Self {
+        let hint = failure.hint.as_deref().unwrap_or(RETRY_HINT);
+        Self::refuse(StatusCode::SERVICE_UNAVAILABLE, &failure.error, hint)
+    }
+}
+
+impl From<Forbidden> for HttpReply {
+    fn from(why: Forbidden) -> Self {
+        let hint = "HTTP requests are anonymous: use rmctl with an identity that may inspect";
+        Self::refuse(StatusCode::FORBIDDEN, &format!("not allowed: {why}"), hint)
+    }
+}
+
+impl From<BadField> for HttpReply {
+    fn from(error: BadField) -> Self {
+        let hint = "see docs/reference/http.md";
+        Self::refuse(StatusCode::BAD_REQUEST, &error.to_string(), hint)
+    }
 }
 
 fn readiness_of(
@@ -169,36 +173,29 @@ pub(super) async fn health(state: &Arc<HttpState>) -> HttpReply {
 }
 
 /// Handles `/readyz`. The server is ready if it can currently grant locks.
-pub(super) async fn readiness(state: &Arc<HttpState>) -> HttpReply {
-    let Some(members) = ask_members(state).await else {
-        return silent();
-    };
+pub(super) async fn readiness(state: &Arc<HttpState>) -> Handled {
+    let members = ask_members(state).await?;
     let health = ask_health(state).await;
     let readiness = readiness_of(state, &members, health.as_ref());
     let status = match readiness.ready {
         true => StatusCode::OK,
         false => StatusCode::SERVICE_UNAVAILABLE,
     };
-    HttpReply::json(status, &readiness)
+    Ok(HttpReply::json(status, &readiness))
 }
 
 /// Handles `/routez`. Holders must reach a server even while it cannot grant locks, to claim, renew
 /// and release theirs. Only a member that is outside its cluster has nothing to offer them.
-pub(super) async fn routability(state: &Arc<HttpState>) -> HttpReply {
-    let Some(members) = ask_members(state).await else {
-        return silent();
-    };
+pub(super) async fn routability(state: &Arc<HttpState>) -> Handled {
+    let members = ask_members(state).await?;
     if members.standing == rm_core::inspect::NodeState::Outside {
-        let error = "the server is not a member of its cluster";
-        return HttpReply::refuse(StatusCode::SERVICE_UNAVAILABLE, error, "see /readyz");
+        return Err(outside());
     }
-    HttpReply::text(StatusCode::OK, "routable\n")
+    Ok(HttpReply::text(StatusCode::OK, "routable\n"))
 }
 
-pub(super) async fn metrics(state: &Arc<HttpState>) -> HttpReply {
-    let (Some(status), Some(members)) = (ask_status(state).await, ask_members(state).await) else {
-        return silent();
-    };
+pub(super) async fn metrics(state: &Arc<HttpState>) -> Handled {
+    let (status, members) = (ask_status(state).await?, ask_members(state).await?);
     let health = ask_health(state).await;
     let is_ready = readiness_of(state, &members, health.as_ref()).ready;
     let asked = run_blocking(state, move |state| {
@@ -215,16 +212,12 @@ pub(super) async fn metrics(state: &Arc<HttpState>) -> HttpReply {
         state.node.publish_metrics();
         state.metrics.render(&look)
     });
-    asked.await.map_or_else(silent, HttpReply::metrics)
+    asked.await.map(HttpReply::metrics).ok_or_else(silent)
 }
 
-pub(super) async fn status(state: &Arc<HttpState>) -> HttpReply {
-    if let Err(why) = Visibility::of(&state.node).check(Target::Node) {
-        return forbidden(&why);
-    }
-    let (Some(status), Some(members)) = (ask_status(state).await, ask_members(state).await) else {
-        return silent();
-    };
+pub(super) async fn status(state: &Arc<HttpState>) -> Handled {
+    Visibility::of(&state.node).check(Target::Node)?;
+    let (status, members) = (ask_status(state).await?, ask_members(state).await?);
     let address = state.node.local_addr();
     let address = address.map_or_else(String::new, |address| address.to_string());
     let health = ask_health(state).await;
@@ -235,18 +228,12 @@ pub(super) async fn status(state: &Arc<HttpState>) -> HttpReply {
         ready: readiness.ready,
         reasons: readiness.reasons,
     };
-    HttpReply::json(StatusCode::OK, &whole)
+    Ok(HttpReply::json(StatusCode::OK, &whole))
 }
 
-pub(super) async fn resources(state: &Arc<HttpState>, query: Option<&str>) -> HttpReply {
-    let asked = match ListQuery::parse(query) {
-        Ok(asked) => asked,
-        Err(error) => return bad_request(&error),
-    };
-    let (resources, more, silent) = match visible_page(state, asked).await {
-        Ok(listed) => listed,
-        Err(reply) => return reply,
-    };
+pub(super) async fn resources(state: &Arc<HttpState>, query: Option<&str>) -> Handled {
+    let asked = ListQuery::parse(query)?;
+    let (resources, more, silent) = visible_page(state, asked).await?;
     let last = resources.last().filter(|_| more);
     let next = last.map(|last| format!("{}:{}", last.type_id.0, hex(last.key.as_bytes())));
     let resources = resources.iter().map(|summary| Row {
@@ -258,7 +245,7 @@ pub(super) async fn resources(state: &Arc<HttpState>, query: Option<&str>) -> Ht
         next,
         silent,
     };
-    HttpReply::json(StatusCode::OK, &list)
+    Ok(HttpReply::json(StatusCode::OK, &list))
 }
 
 /// Returns the first page that has a visible resource, so that the cursor names no hidden one.
@@ -364,32 +351,6 @@ fn cursor(text: &[u8]) -> Option<(TypeId, ResourceKey)> {
     Some((TypeId(type_id.parse().ok()?), key))
 }
 
-pub(super) async fn resource(state: &Arc<HttpState>, query: Option<&str>) -> HttpReply {
-    let (type_id, key) = match show_query(query) {
-        Ok(asked) => asked,
-        Err(error) => return bad_request(&error),
-    };
-    if let Err(why) = Visibility::of(&state.node).check(Target::Resource(type_id, &key)) {
-        return forbidden(&why);
-    }
-    let query = Query::Show { type_id, key };
-    let Some(Answer::Show(view)) = ask(state, query).await else {
-        return silent();
-    };
-    let Some(view) = view else {
-        let error = "this resource is not held, cached or requested";
-        let hint =
-            "/resources lists the known resources; percent-encode each special byte of a name";
-        return HttpReply::refuse(StatusCode::NOT_FOUND, error, hint);
-    };
-    let shown = ResourceResponse {
-        resource: ShowLine::from(&view),
-        type_id: view.type_id.0,
-        fronts: blockers::of(view),
-    };
-    HttpReply::json(StatusCode::OK, &shown)
-}
-
 pub(super) fn show_query(query: Option<&str>) -> Result<(TypeId, ResourceKey), BadField> {
     let fields = QueryFields::parse(query, &["type", "name"])?;
     let type_id = fields.number("type")?.ok_or(BadField::Value {
@@ -401,11 +362,6 @@ pub(super) fn show_query(query: Option<&str>) -> Result<(TypeId, ResourceKey), B
         what: "must be 1 to 255 bytes long",
     })?;
     Ok((TypeId(type_id), key))
-}
-
-pub(super) fn bad_request(error: &BadField) -> HttpReply {
-    let hint = "see docs/reference/http.md";
-    HttpReply::refuse(StatusCode::BAD_REQUEST, &error.to_string(), hint)
 }
 
 /// Sets the log filter, until the next change or restart.

@@ -342,12 +342,13 @@ async function refresh() {
   const { signal } = state.asking;
   const round = ++state.round;
   const began = performance.now();
+  let status;
   try {
     const after = state.after ? `&after=${encodeURIComponent(state.after)}` : "";
     const [type, hex] = state.chosen ? state.chosen.split(":") : [];
     const prefix = encodeText(state.prefix);
-    const [status, longest, list, one] = await Promise.all([
-      ask("status", signal),
+    status = await ask("status", signal);
+    const [longest, list, one] = await Promise.all([
       ask(`waits?holders=32&prefix=${prefix}`, signal),
       ask(`resources?of=cluster&limit=100&prefix=${prefix}${after}`, signal),
       state.chosen ? ask(`why?type=${type}&name=${encodeHex(hex)}`, signal) : null,
@@ -362,7 +363,10 @@ async function refresh() {
     showOne(one);
     showFresh();
   } catch (error) {
-    if (round === state.round) showGone(error);
+    if (round !== state.round) return;
+    showGone(error);
+    // The status explains why the server cannot list the locks.
+    if (status && error instanceof Refusal) showStatus(status);
   }
   const pause = Math.max(EVERY_MS, REST * (performance.now() - began));
   if (round === state.round && !state.paused) state.timer = setTimeout(refresh, pause);

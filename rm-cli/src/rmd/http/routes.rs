@@ -50,6 +50,9 @@ pub(super) struct HttpReply {
     pub(super) body: Bytes,
 }
 
+/// A handler's reply, or the error response with which it ended early.
+pub(super) type Handled = Result<HttpReply, HttpReply>;
+
 /// The body of an error response: what is wrong, and how to fix it.
 #[derive(Serialize)]
 struct ErrorBody<'a> {
@@ -175,22 +178,23 @@ async fn route(
             ..HttpReply::text(StatusCode::OK, *text)
         };
     }
-    match path {
-        "/healthz" => handlers::health(state).await,
+    let handled = match path {
+        "/healthz" => Ok(handlers::health(state).await),
         "/readyz" => handlers::readiness(state).await,
         "/routez" => handlers::routability(state).await,
         "/metrics" => handlers::metrics(state).await,
         "/status" => handlers::status(state).await,
         "/resources" => handlers::resources(state, head.uri.query()).await,
-        "/resource" => handlers::resource(state, head.uri.query()).await,
+        "/resource" => cluster::resource(state, head.uri.query()).await,
         "/waits" => cluster::waits(state, head.uri.query()).await,
         "/why" => cluster::why(state, head.uri.query()).await,
-        "/log" => HttpReply::text(StatusCode::OK, state.logs.filter() + "\n"),
-        _ => HttpReply::refuse(
+        "/log" => Ok(HttpReply::text(StatusCode::OK, state.logs.filter() + "\n")),
+        _ => Err(HttpReply::refuse(
             StatusCode::NOT_FOUND,
             "unknown path",
             "the valid paths are: /, /metrics, /status, /waits, /why, /resources, /resource, \
              /healthz, /readyz, /routez, /log",
-        ),
-    }
+        )),
+    };
+    handled.unwrap_or_else(|refusal| refusal)
 }
