@@ -2,6 +2,7 @@
 
 import contextlib
 import http.client
+import signal
 import socket
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -83,6 +84,31 @@ def test_child_of_a_thread_lives_until_its_last_thread_ends(script):
     """
     with script(code + FORK_IN_THREAD) as parent:
         assert parent.communicate(timeout=DEADLINE)[0] == "finished\n0\n"
+
+
+def test_child_of_a_thread_lives_until_its_native_threads_end(script):
+    code = """
+        import ctypes
+        libc, command = ctypes.CDLL(None), b"sleep 2; kill -USR1 $PPID"
+        def child():
+            client.connect()
+            libc.pthread_create(ctypes.byref(ctypes.c_void_p()), None, libc.system, command)
+    """
+    with script(code + FORK_IN_THREAD) as parent:
+        assert parent.communicate(timeout=DEADLINE)[0] == f"{signal.SIGUSR1:d}\n"
+
+
+def test_child_of_a_thread_flushes_its_c_streams(script):
+    code = """
+        import ctypes
+        libc = ctypes.CDLL(None)
+        libc.fdopen.restype = ctypes.c_void_p
+        def child():
+            client.connect()
+            libc.fputs(b"buffered ", ctypes.c_void_p(libc.fdopen(1, b"w")))
+    """
+    with script(code + FORK_IN_THREAD) as parent:
+        assert parent.communicate(timeout=DEADLINE)[0] == "buffered 0\n"
 
 
 def test_terminated_pool_leaves_no_lock_blocked(script):

@@ -6,6 +6,7 @@ If a process ends without disconnecting, a restarted server has to wait for its 
 import atexit
 import contextlib
 import functools
+import importlib
 import os
 import signal
 import sys
@@ -15,6 +16,7 @@ import time
 # Both functions are either native or green, depending on whether they were patched before.
 from _thread import start_new_thread
 from collections.abc import Callable
+from pathlib import Path
 from time import sleep
 from types import FrameType
 from typing import NoReturn
@@ -35,6 +37,8 @@ _HOLDER_TIMEOUT = 0.25
 _RETRY_INTERVAL = 0.01
 # Maximum delay of a log message, in seconds.
 _LOG_INTERVAL = 0.5
+# What `/proc` shows for each long-lived native thread of this package, and for an ended thread.
+_OWN_OR_ENDED = (b" (rm-net) ", b" (rm-net-blocking) ", b" (rm-lease) ", b") Z ")
 
 # The processes that have started to log, and those that have stopped. A child inherits both.
 _started: dict[int, object] = {}
@@ -75,20 +79,22 @@ def _log_events(process: int) -> None:
             _log.flush()
             _log.report_self_waits()
             if _is_abandoned():
-                os._exit(0)
+                # The end of a process's last thread calls this function, which flushes C streams.
+                disconnect_and_exit(importlib.import_module("ctypes").CDLL(None).exit, 0)
 
 
 def _is_abandoned() -> bool:
-    """Returns `True` if this package's threads keep a finished child alive.
+    """Returns `True` if only this package's threads keep the process alive.
 
     A child that was forked by a thread has no interpreter exit. It ends with its last thread.
     """
-    if threading.main_thread() in threading.enumerate() or _count_threads() > 0:
+    # This link exists until the main thread ends. Checking it needs no file descriptor.
+    if os.path.exists("/proc/self/root"):
         return False
 
-    # Green threads and embedding programs also run without a frame, so the kernel must confirm.
-    with open("/proc/self/status", "rb") as status:
-        return b"State:\tZ" in status.read()
+    others = set(map(int, os.listdir("/proc/self/task"))) - {threading.get_native_id()}
+    states = (Path(f"/proc/self/task/{each}/stat").read_bytes() for each in others | {os.getpid()})
+    return all(any(mark in state for mark in _OWN_OR_ENDED) for state in states)
 
 
 @functools.cache
@@ -126,17 +132,12 @@ class _ExitHandler:
 
 def _has_other_threads() -> bool:
     """Returns `True` if another thread of the application may still be working under a lock."""
-    if _count_threads() > 1:
+    if sum(map(_runs_application, sys._current_frames().values())) > 1:
         return True
 
     # Only `threading` lists green threads. Its dummies stand for threads that it has not started.
     others = set(threading.enumerate()) - {threading.current_thread()}
     return any(thread.daemon and type(thread).__name__ != "_DummyThread" for thread in others)
-
-
-def _count_threads() -> int:
-    """Returns the number of native threads that are running the application's Python code."""
-    return sum(map(_runs_application, sys._current_frames().values()))
 
 
 def _runs_application(frame: FrameType) -> bool:
