@@ -187,13 +187,7 @@ impl Servers {
 
     /// Returns `true` if the cluster view has changed since these servers were discovered.
     pub(crate) async fn is_stale(&mut self) -> Result<bool, Failure> {
-        let now = match self.all[0].asked.ask(Query::Members).await {
-            Ok(Answer::Members(members)) => contact::without_creditors_view(*members).view,
-            Err(InspectError::NotAllowed { .. }) => None,
-            Err(error) => return Err(error.into()),
-            Ok(_) => return Err(contact::not_understood()),
-        };
-        let epoch = |view: Option<&View>| view.map(View::epoch);
+        let now = self.all[0].members().await?.and_then(|it| it.view);
         Ok(epoch(now.as_deref()) != epoch(self.view.as_deref()))
     }
 
@@ -226,12 +220,12 @@ impl Servers {
         doubts.extend(silent);
         for place in places {
             let server = &mut self.all[place];
-            let members = match server.asked.ask(Query::Members).await {
-                Ok(Answer::Members(members)) => members,
-                Err(InspectError::NotAllowed { .. }) => continue,
-                Err(error) => return Err(error.into()),
-                Ok(_) => return Err(contact::not_understood()),
+            let Some(members) = server.members().await? else {
+                continue;
             };
+            if epoch(members.view.as_deref()) != epoch(self.view.as_deref()) {
+                doubts.push("the members are changing, so this lock may have moved".into());
+            }
             if let Some(text) = missing_reports(&members) {
                 doubts.push(text);
             } else if !members.grace.is_zero() || members.standing == NodeState::Gathering {
@@ -388,12 +382,23 @@ impl Servers {
 impl ServerConnection {
     /// Returns a warning if this server's current state makes its responses misleading.
     async fn caveat(&mut self) -> Option<Caveat> {
+        // Omit the warning if this query fails, because the main query has already succeeded.
+        caveat(&self.members().await.ok()??)
+    }
+
+    /// Returns this server's view of its cluster, or `None` if the caller may not inspect servers.
+    async fn members(&mut self) -> Result<Option<MembersView>, Failure> {
         match self.asked.ask(Query::Members).await {
-            Ok(Answer::Members(members)) => caveat(&members),
-            // Omit the warning if this query fails, because the main query has already succeeded.
-            _ => None,
+            Ok(Answer::Members(members)) => Ok(Some(contact::without_creditors_view(*members))),
+            Err(InspectError::NotAllowed { .. }) => Ok(None),
+            Err(error) => Err(error.into()),
+            Ok(_) => Err(contact::not_understood()),
         }
     }
+}
+
+fn epoch(view: Option<&View>) -> Option<u32> {
+    view.map(View::epoch)
 }
 
 fn caveat(members: &MembersView) -> Option<Caveat> {

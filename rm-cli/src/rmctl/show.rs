@@ -18,6 +18,10 @@ pub(crate) async fn run(
     let mut servers = Servers::open(endpoints, output).await?;
     let views = ancestors::views(&mut servers, &args.name).await;
     if views.as_ref().is_ok_and(Vec::is_empty) {
+        if servers.is_partial() {
+            let error = "the holders are unknown, because a server is not responding: try again";
+            return Err(Failure::new(Exit::UNAVAILABLE, error));
+        }
         notice_similar(&mut servers, &args.name, output).await;
     }
     servers.warn_of_caveats(output).await;

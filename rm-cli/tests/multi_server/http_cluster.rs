@@ -1,12 +1,14 @@
 //! Tests of the cluster-wide HTTP pages and the log of one member, with a real etcd.
 
+use std::io::Write as _;
+use std::net::TcpStream;
 use std::time::Duration;
 
 use rm_net::testing::Etcd;
-use rm_test_support::cli::cluster::DaemonCluster;
+use rm_test_support::cli::cluster::{DaemonCluster, until_members};
 use rm_test_support::cli::http::{self, request};
 use rm_test_support::cli::{Daemon, objects};
-use rm_test_support::process::{Lines, Running};
+use rm_test_support::process::{Lines, Running, code};
 use rm_test_support::proxy::Proxy;
 use rustix::process::Signal;
 use serde_json::Value;
@@ -111,6 +113,93 @@ fn each_member_shows_a_lock_as_its_root_does() {
         assert_eq!(answer.status, 200, "{}", answer.body);
         assert_eq!(answer.json()["fence"], token);
     }
+}
+
+/// Two members, and a client that holds locks of both.
+struct Pair {
+    cluster: DaemonCluster,
+    pages: [String; 2],
+    /// One held lock of each member.
+    locks: [String; 2],
+    _holder: Running,
+}
+
+impl Pair {
+    /// Starts the members, and then pauses the second one.
+    fn with_paused_member(lease: &str) -> Option<Self> {
+        let flags = ["--http=127.0.0.1:0", "--lease", lease];
+        let cluster = DaemonCluster::start(&["a", "b"], &flags)?;
+        let all: Vec<String> = (0..16).map(|number| format!("x{number:02}")).collect();
+        let all: Vec<&str> = all.iter().map(String::as_str).collect();
+        let holder = cluster.servers[0].hold(&all, "exec sleep 600");
+
+        let pages = [0, 1].map(|index| http::page(&cluster.servers[index]));
+        let own_lock = |page: &String| names(&http::get(page, "/resources").json())[0].to_owned();
+        let locks = pages.each_ref().map(own_lock);
+        cluster.servers[1].signal(Signal::STOP);
+        Some(Self {
+            cluster,
+            pages,
+            locks,
+            _holder: holder,
+        })
+    }
+}
+
+/// Sends a request without waiting for its response.
+fn begin_request(page: &str, path: &str) -> TcpStream {
+    let mut stream = TcpStream::connect(page).expect("connected");
+    let head = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
+    stream.write_all(head.as_bytes()).expect("sent");
+    stream
+}
+
+#[test]
+fn local_answers_overtake_queries_that_wait_for_another_member() {
+    let Some(pair) = Pair::with_paused_member("5m") else {
+        return;
+    };
+    let page = &pair.pages[0];
+    let queries: Vec<_> = (0..32).map(|_| begin_request(page, "/waits")).collect();
+
+    let own_lock = format!("/resource?type=1&name={}", pair.locks[0]);
+    for path in ["/routez", "/readyz", &own_lock] {
+        assert_eq!(http::get(page, path).status, 200, "{path}");
+    }
+
+    let is_answered = |query: &&TcpStream| {
+        query.set_nonblocking(true).expect("a socket");
+        query.peek(&mut [0]).is_ok()
+    };
+    let answered = queries.iter().filter(is_answered).count();
+    assert!(answered <= queries.len() / 2, "{answered} came first");
+}
+
+#[test]
+fn member_that_resumes_after_its_eviction_calls_no_held_lock_free() {
+    let Some(pair) = Pair::with_paused_member("15s") else {
+        return;
+    };
+    until_members(&pair.cluster.servers[0], 1);
+    let path = format!("/resource?type=1&name={}", pair.locks[1]);
+    let queries = [(); 32].map(|()| begin_request(&pair.pages[1], &path));
+
+    pair.cluster.servers[1].signal(Signal::CONT);
+    for query in queries {
+        let answer = std::io::read_to_string(query).expect("an answer");
+        let status = answer.split(' ').nth(1);
+        assert!(matches!(status, Some("200" | "503")), "{answer}");
+    }
+}
+
+#[test]
+fn show_fails_for_a_lock_of_a_crashed_member() {
+    let Some(pair) = Pair::with_paused_member("5m") else {
+        return;
+    };
+    pair.cluster.servers[1].signal(Signal::KILL);
+    let output = pair.cluster.servers[0].run(&["show", &pair.locks[1]]);
+    assert_eq!(code(&output), Some(75), "{output:?}");
 }
 
 #[test]

@@ -11,7 +11,9 @@ use std::sync::Arc;
 use hyper::StatusCode;
 use rm_core::access::Target;
 use rm_core::id::{ResourceKey, TypeId};
-use rm_core::inspect::{Answer, MembersView, NodeRole, NodeState, Query, Summary, TOP_MAX};
+use rm_core::inspect::{
+    Answer, MembersView, NodeRole, NodeState, Query, ResourceView, Summary, TOP_MAX,
+};
 use rm_core::resource::ResourceType as _;
 use rm_types::PathType;
 use serde::Serialize;
@@ -116,7 +118,25 @@ impl ClusterSnapshot {
             silent,
         })
     }
+
+    /// Returns a resource as its root sees it, and the reasons why it may have other holders.
+    async fn show(&mut self, type_id: TypeId, key: &ResourceKey) -> Result<Shown, Failure> {
+        let mut doubts = self.servers.doubts(&[type_id], key).await?;
+        let view = match self.servers.show(type_id, key).await {
+            // An unresponsive root is one of the doubts, and no other member knows the state.
+            Err(_) if !doubts.is_empty() => None,
+            view => view?,
+        };
+
+        // The root may have lost the resource since the first check.
+        if doubts.is_empty() {
+            doubts = self.servers.doubts(&[type_id], key).await?;
+        }
+        Ok((view, doubts))
+    }
 }
+
+type Shown = (Option<ResourceView>, Vec<String>);
 
 /// Runs `work` against the whole cluster on a blocking thread.
 async fn ask<T: Send + 'static>(
@@ -124,7 +144,7 @@ async fn ask<T: Send + 'static>(
     work: impl AsyncFnOnce(ClusterSnapshot) -> Result<T, Failure> + Send + 'static,
 ) -> Result<T, HttpReply> {
     let runtime = tokio::runtime::Handle::current();
-    let asked = run_blocking(state, move |state| {
+    let asked = run_blocking(state, &state.cluster_queries, move |state| {
         let snapshot = runtime.block_on(ClusterSnapshot::of(state))?;
         Ok(runtime.block_on(work(snapshot))?)
     });
@@ -196,18 +216,19 @@ pub(super) async fn resource(state: &Arc<HttpState>, query: Option<&str>) -> Han
     let (type_id, key) = handlers::show_query(query)?;
     Visibility::of(&state.node).check(Target::Resource(type_id, &key))?;
 
-    let told = ask(state, async move |mut all: ClusterSnapshot| {
-        // A root that is recovering or suspended may not know the holders.
-        let doubts = all.servers.doubts(&[type_id], &key).await?;
-        match (all.servers.show(type_id, &key).await?, doubts.first()) {
-            (None, Some(doubt)) => Err(Failure::new(Exit::UNAVAILABLE, doubt)),
-            (view, _) => Ok(view),
+    // An unresponsive member must not delay the answer for one of this server's resources.
+    let name = key.clone();
+    let (view, doubts) = match handlers::ask(state, Query::Show { type_id, key }).await {
+        Some(Answer::Show(Some(view))) => (Some(view), Vec::new()),
+        _ => ask(state, async move |mut all| all.show(type_id, &name).await).await?,
+    };
+
+    let Some(view) = view else {
+        if let Some(doubt) = doubts.first() {
+            return Err(Failure::new(Exit::UNAVAILABLE, doubt).into());
         }
-    });
-    let Some(view) = told.await? else {
-        let error = "this resource is not held, cached or requested";
-        let hint =
-            "/resources lists the known resources; percent-encode each special byte of a name";
+        let error = "no holder, cache or request of exactly this resource is known here";
+        let hint = "see /why and /resources; percent-encode each special byte of a name";
         return Err(HttpReply::refuse(StatusCode::NOT_FOUND, error, hint));
     };
 
@@ -247,19 +268,13 @@ async fn graph(
     type_id: TypeId,
     key: &ResourceKey,
 ) -> Result<Graph, Failure> {
-    let mut doubts = all.servers.doubts(&[type_id], key).await?;
+    let (view, mut doubts) = all.show(type_id, key).await?;
     if all.members.role == NodeRole::Relay {
         doubts.push(format!(
             "this server is a relay: ask {} about holders on other nodes",
             all.members.creditor
         ));
     }
-    // If the member that manages the resource is unresponsive, there is no other source for its
-    // state.
-    let view = match all.servers.show(type_id, key).await {
-        Err(_) if !all.silent.is_empty() => None,
-        view => view?,
-    };
     let mut graph = match view {
         Some(view) => Graph::new(view),
         None => Graph::unreported(key, Vec::new()),

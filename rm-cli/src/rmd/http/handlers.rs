@@ -15,6 +15,7 @@ use rm_core::inspect::{Answer, HealthView, MembersView, Query, StatusView};
 use rm_node::internal::NodeExt as _;
 use rm_node::internal::task;
 use serde::Serialize;
+use tokio::sync::Semaphore;
 
 use super::metrics::MetricsInput;
 use super::process::Usage;
@@ -68,9 +69,10 @@ struct Row {
 /// the caller is canceled.
 pub(super) async fn run_blocking<T: Send + 'static>(
     state: &Arc<HttpState>,
+    permits: &Arc<Semaphore>,
     work: impl FnOnce(&HttpState) -> T + Send + 'static,
 ) -> Option<T> {
-    let turn = Arc::clone(&state.queries).acquire_owned().await.ok()?;
+    let turn = Arc::clone(permits).acquire_owned().await.ok()?;
     let state = Arc::clone(state);
     let done = task::spawn_blocking(move || {
         let _turn = turn;
@@ -80,9 +82,9 @@ pub(super) async fn run_blocking<T: Send + 'static>(
 }
 
 /// Queries the local node.
-async fn ask(state: &Arc<HttpState>, query: Query) -> Option<Answer> {
+pub(super) async fn ask(state: &Arc<HttpState>, query: Query) -> Option<Answer> {
     let runtime = tokio::runtime::Handle::current();
-    run_blocking(state, move |state| {
+    run_blocking(state, &state.queries, move |state| {
         root_path::rename_modes(runtime.block_on(state.node.inspect(query)))
     })
     .await
@@ -198,7 +200,7 @@ pub(super) async fn metrics(state: &Arc<HttpState>) -> Handled {
     let (status, members) = (ask_status(state).await?, ask_members(state).await?);
     let health = ask_health(state).await;
     let is_ready = readiness_of(state, &members, health.as_ref()).ready;
-    let asked = run_blocking(state, move |state| {
+    let asked = run_blocking(state, &state.queries, move |state| {
         let look = MetricsInput {
             status,
             members,

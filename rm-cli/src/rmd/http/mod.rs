@@ -26,7 +26,7 @@
 //! - At most [`CONNECTIONS_MAX`] connections are open, and at most [`CONNECTIONS_PER_ADDRESS_MAX`]
 //!   per IP address, for each listener. Each connection is closed after [`CONNECTION_TIME`].
 //! - A request is limited by [`HEAD_BYTES_MAX`], [`BODY_BYTES_MAX`] and [`REQUEST_TIME`].
-//! - At most [`QUERIES_MAX`] queries run concurrently.
+//! - At most [`QUERIES_MAX`] local queries and as many cluster-wide queries run concurrently.
 
 use std::convert::Infallible;
 use std::io;
@@ -89,7 +89,7 @@ const HEADERS_MAX: usize = 64;
 const BODY_BYTES_MAX: usize = 4 * 1_024;
 /// Maximum time from receiving a request head to producing the response.
 const REQUEST_TIME: Duration = Duration::from_secs(10);
-/// Maximum number of queries that run concurrently. Further queries wait.
+/// Maximum number of local queries, and of cluster-wide ones, that run concurrently.
 const QUERIES_MAX: usize = 8;
 /// Delay after a failure to accept a connection, for example for lack of file descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -158,6 +158,7 @@ impl HttpListeners {
             metrics: self.metrics,
             certificates,
             liveness: LivenessCheck::of(node),
+            cluster_queries: Arc::new(Semaphore::new(QUERIES_MAX)),
             queries: Arc::new(Semaphore::new(QUERIES_MAX)),
             is_stopping: AtomicBool::new(false),
         });
@@ -209,6 +210,8 @@ struct HttpState {
     certificates: Certificates,
     liveness: LivenessCheck,
     queries: Arc<Semaphore>,
+    /// The permits of queries that can wait for other members, and must not delay health checks.
+    cluster_queries: Arc<Semaphore>,
     is_stopping: AtomicBool,
 }
 
