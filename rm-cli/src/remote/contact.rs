@@ -7,9 +7,9 @@ use std::time::Duration;
 use rm_core::command::{Action, Command, Outcome};
 use rm_core::inspect::{Answer, MembersView, NodeRole, Query};
 use rm_core::view::View;
-use rm_node::Operator;
 use rm_node::internal::TransportExt as _;
 use rm_node::internal::{WarningKind, first_success, host_name};
+use rm_node::{Operator, Transport};
 
 use super::endpoints::transport;
 use crate::io::exit::{Exit, Failure};
@@ -54,6 +54,18 @@ pub(crate) async fn members(operator: &mut Operator) -> Result<MembersView, Fail
     match operator.ask(Query::Members).await? {
         Answer::Members(members) => Ok(without_creditors_view(*members)),
         _ => Err(not_understood()),
+    }
+}
+
+/// Returns the state of the server at `address`, if it accepts a new connection within `limit`.
+pub(crate) async fn probe(via: &Transport, address: &str, limit: Duration) -> Option<MembersView> {
+    let mut operator = Operator::connect_over(via, address, limit).await.ok()?;
+    let answer = operator.ask(Query::Members).await;
+    operator.close().await;
+
+    match answer {
+        Ok(Answer::Members(members)) => Some(*members),
+        _ => None,
     }
 }
 

@@ -6,8 +6,7 @@
 
 use std::time::Duration;
 
-use rm_core::inspect::{Answer, MembersView, NodeRole, Query};
-use rm_node::Operator;
+use rm_core::inspect::NodeRole;
 use rm_node::etcd::{CoordinatorError, EtcdConfig};
 use rm_node::internal::task::TaskSet;
 use rm_node::transport::Transport;
@@ -16,6 +15,7 @@ use super::plan::{Coordinator, transport};
 use super::settings::DaemonSettings;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{Output, escape_text};
+use crate::remote::contact::probe;
 
 /// The timeout for connecting to a member, and for its answer.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -64,7 +64,7 @@ async fn running_without_etcd(
     for member in view.members() {
         let (transport, member) = (transport.clone(), member.clone());
         queries.spawn(async move {
-            let answer = ask(&transport, &member.address).await;
+            let answer = probe(&transport, &member.address, TIMEOUT).await;
             answer.filter(|it| it.role == NodeRole::Member && it.node.as_bytes() == member.name)
         });
     }
@@ -76,15 +76,4 @@ async fn running_without_etcd(
         it.good_for > Some(Duration::ZERO) && (is_ahead || !it.coordinator.is_connected)
     });
     Ok(running.map(|it| it.node))
-}
-
-async fn ask(transport: &Transport, address: &str) -> Option<MembersView> {
-    let operator = Operator::connect_over(transport, address, TIMEOUT).await;
-    let mut operator = operator.ok()?;
-    let answer = operator.ask(Query::Members).await;
-    operator.close().await;
-    match answer {
-        Ok(Answer::Members(members)) => Some(*members),
-        _ => None,
-    }
 }

@@ -6,17 +6,17 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use rm_core::inspect::{Answer, MembersView, NodeRole, Query};
+use rm_core::inspect::{MembersView, NodeRole};
 use rm_core::view::View;
+use rm_node::Transport;
 use rm_node::internal::TransportExt as _;
 use rm_node::internal::task::TaskSet;
-use rm_node::{Operator, Transport};
 use tokio::time::timeout;
 
 use super::finding::{Finding, Severity};
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{Output, escape_text};
-use crate::remote::contact::{TIMEOUT, look_up};
+use crate::remote::contact::{TIMEOUT, look_up, probe};
 use crate::remote::endpoints::{addresses, transport};
 use crate::remote::servers::HOPS_MAX;
 
@@ -196,7 +196,7 @@ async fn ask_repeatedly(
     endpoint: String,
     limits: SurveyLimits,
 ) -> Vec<MembersView> {
-    let Ok(Some(first)) = timeout(limits.first, ask(&route, &endpoint)).await else {
+    let Ok(Some(first)) = timeout(limits.first, probe(&route, &endpoint, TIMEOUT)).await else {
         return Vec::new();
     };
 
@@ -204,24 +204,13 @@ async fn ask_repeatedly(
     let mut answers = vec![first];
     let repetition = async {
         while answers.len() < CONNECTIONS
-            && let Some(answer) = ask(&route, &endpoint).await
+            && let Some(answer) = probe(&route, &endpoint, TIMEOUT).await
         {
             answers.push(answer);
         }
     };
     let _ = timeout(limits.further, repetition).await;
     answers
-}
-
-async fn ask(route: &Transport, endpoint: &str) -> Option<MembersView> {
-    let mut operator = Operator::connect_over(route, endpoint, TIMEOUT)
-        .await
-        .ok()?;
-    let Ok(Answer::Members(members)) = operator.ask(Query::Members).await else {
-        return None;
-    };
-    operator.close().await;
-    Some(*members)
 }
 
 /// Returns a failure if `servers` belong to more than one lock service.
