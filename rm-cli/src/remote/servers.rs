@@ -187,8 +187,9 @@ impl Servers {
 
     /// Returns `true` if the cluster view has changed since these servers were discovered.
     pub(crate) async fn is_stale(&mut self) -> Result<bool, Failure> {
-        let now = self.all[0].members().await?.and_then(|it| it.view);
-        Ok(epoch(now.as_deref()) != epoch(self.view.as_deref()))
+        let members = self.all[0].members().await?;
+        let current_view = members.and_then(|members| members.view);
+        Ok(epoch(current_view.as_deref()) != epoch(self.view.as_deref()))
     }
 
     /// Returns `true` if a server did not respond during discovery.
