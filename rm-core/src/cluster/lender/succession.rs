@@ -40,6 +40,8 @@ pub struct SavedLedgers {
     pub epoch: Option<u32>,
     /// The longest lease duration that may apply to any of the saved loans.
     pub lease: Duration,
+    /// How long no orphaned loan may be renewed, because a debtor may have missed a forced release.
+    pub renewal_pause: Duration,
     /// The state of the resources that have no ledger.
     pub missing: MissingValues,
     /// The ledgers that contain a loan or a value.
@@ -125,6 +127,7 @@ impl Lender {
         Some(SavedLedgers {
             epoch: Some(view.epoch()),
             lease: self.claimed_lease(view.lease()),
+            renewal_pause: self.remaining_pause(now),
             missing,
             books: ledgers,
         })
@@ -155,6 +158,8 @@ impl Lender {
         let Some(saved) = self.saved.take() else {
             return;
         };
+
+        self.continue_pause(now, saved.renewal_pause);
 
         // If another root has served in between, these ledgers lack its loans and values.
         let is_current = match saved.epoch {

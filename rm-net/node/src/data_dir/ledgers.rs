@@ -48,6 +48,8 @@ struct LedgersHeader {
     saved_by: SavedBy,
     epoch: Option<u32>,
     lease_ms: u64,
+    /// Absent in the files of releases that did not save their forced releases.
+    renewal_pause_ms: Option<u64>,
     seal: SealIdentity,
     /// Whether clients may still hold loans for resources that have no saved ledger.
     may_be_lent: bool,
@@ -122,6 +124,7 @@ fn write(dir: &LockedDir, saved_by: SavedBy, saved: &SavedLedgers) -> io::Result
         saved_by,
         epoch: saved.epoch,
         lease_ms: millis(saved.lease),
+        renewal_pause_ms: Some(millis(saved.renewal_pause)),
         seal: SealIdentity::of(&seal)?,
         may_be_lent: saved.missing == MissingValues::MayBeLent,
         doubted_types: match &saved.missing {
@@ -177,9 +180,11 @@ fn parse(bytes: &[u8], seal: Option<&SealIdentity>) -> io::Result<(SavedBy, Save
         Some(types) => MissingValues::Doubted(types.into_iter().map(TypeId).collect()),
         None => MissingValues::AllDoubted,
     };
+    let duration = |millis| Duration::from_millis(millis).min(LEASE_MAX);
     let saved = SavedLedgers {
         epoch: header.epoch,
-        lease: Duration::from_millis(header.lease_ms).min(LEASE_MAX),
+        lease: duration(header.lease_ms),
+        renewal_pause: duration(header.renewal_pause_ms.unwrap_or(header.lease_ms)),
         missing,
         books: ledgers,
     };

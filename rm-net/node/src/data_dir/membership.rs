@@ -194,6 +194,7 @@ fn first_ledgers(dir: &LockedDir, standalone_epoch: Option<u32>) -> Option<Saved
     let lost = SavedLedgers {
         epoch: None,
         lease: Duration::ZERO,
+        renewal_pause: Duration::ZERO,
         missing: MissingValues::AllDoubted,
         books: Vec::new(),
     };
