@@ -5,12 +5,14 @@
 
 mod connectivity;
 mod prefetches;
+mod relay_wait;
 mod session;
 
 use core::time::Duration;
 
 pub use self::connectivity::{Connectivity, Outage};
 use self::prefetches::Prefetches;
+pub use self::relay_wait::{CreditorKind, Debtors, RelayWait};
 pub use self::session::{BorrowerSession, Renewal};
 use crate::runtime::{Domain, Prefetch};
 use crate::session::packet::{EARLY_ITEMS_MAX, Item};

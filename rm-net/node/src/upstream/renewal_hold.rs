@@ -4,6 +4,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use rm_core::cluster::borrower::Debtors;
+
 use crate::context::NodeContext;
 use crate::peer::Peer;
 
@@ -48,45 +50,27 @@ impl RenewalHold {
             peer.flush();
         }
     }
+}
 
-    /// Returns the debtors that are already dismissed, which include all debtors whose credit this
-    /// relay has lost.
-    pub(crate) fn dismissed_debtors(&self) -> DismissedDebtors {
+impl Debtors for RenewalHold {
+    type Debtor = Arc<Peer>;
+
+    fn dismissed(&self) -> Vec<Arc<Peer>> {
         let mut debtors = self.context.peers.all();
         debtors.retain(|peer| peer.is_dismissed());
-        DismissedDebtors { debtors }
+        debtors
     }
 
-    /// Suspends renewals and ends the sessions of all current debtors. Each session ends when its
-    /// debtor confirms or its lease expires.
-    ///
-    /// Sessions that start later do not need to be ended, because they cannot obtain a lease. This
-    /// method reads the peer table after suspending renewals, so it sees every session that was
-    /// granted a renewal.
-    pub(crate) fn dismiss_debtors(&self) -> DismissedDebtors {
+    fn dismiss_all(&self) -> Vec<Arc<Peer>> {
+        // Suspend renewals before reading the peer table, so that a later session gets no lease.
         self.withhold();
         let mut debtors = self.context.peers.all();
         debtors.retain(|peer| peer.is_creditor());
         debtors.iter().for_each(|peer| peer.dismiss());
-        DismissedDebtors { debtors }
-    }
-}
-
-/// The debtors whose sessions were asked to end.
-pub(crate) struct DismissedDebtors {
-    debtors: Vec<Arc<Peer>>,
-}
-
-impl DismissedDebtors {
-    /// Returns `true` if none of the debtors has a valid lease anymore.
-    pub(crate) fn is_over(&self) -> bool {
-        self.debtors.iter().all(|peer| peer.over.is_cancelled())
+        debtors
     }
 
-    /// Waits until none of the debtors has a valid lease. Cancel safe.
-    pub(crate) async fn over(&self) {
-        for peer in &self.debtors {
-            peer.over.cancelled().await;
-        }
+    fn has_left(&self, debtor: &Arc<Peer>) -> bool {
+        debtor.over.is_cancelled()
     }
 }

@@ -11,18 +11,16 @@
 //! no lock is held or the lease has expired. It also abandons a session if the server stays
 //! unreachable for a while, provided that other endpoints exist and no lock is held.
 //!
-//! **Debtors.** A relay lends what it has borrowed. While a debtor may be using credit from a
-//! session, the relay neither ends that session early nor opens the next one, because either would
-//! free the credit. A relay that wants to abandon a session stops lending and recalls idle loans.
-//! Holders keep their loans, because the session may resume or a new root may confirm them. If the
-//! relay stops or loses its only creditor, it asks all debtors to disconnect.
+//! **Debtors.** A relay first waits for the debtors that use the session's credit ([`RelayWait`]).
 
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use rm_core::access::Identity;
-use rm_core::cluster::borrower::{BorrowerSession, Connectivity, PAUSE_MAX, PAUSE_MIN};
+use rm_core::cluster::borrower::{
+    BorrowerSession, Connectivity, CreditorKind, PAUSE_MAX, PAUSE_MIN, RelayWait,
+};
 use rm_core::id::{Boot, Incarnation, PeerId};
 use rm_core::runtime::Host as _;
 use rm_core::session::packet::Welcome;
@@ -506,7 +504,7 @@ impl Supervisor {
         let ends = first.as_ref().and_then(|first| first.stream.ends());
 
         // Only the first two branches complete. The others support the session while it runs.
-        let mut departure = None;
+        let mut wait = RelayWait::Lending;
         tokio::select! {
             biased;
             () = peer.run(first, &mut handler) => {}
@@ -514,7 +512,7 @@ impl Supervisor {
             () = self.redial(peer, &connectivity, backoff) => {}
             () = self.check_while_waiting(peer) => {}
             () = self.cluster.present_renewed_certificates(&peer.name) => {}
-            () = self.watch(peer, connectivity.subscribe(), left, &mut departure) => {}
+            () = self.watch(peer, connectivity.subscribe(), left, &mut wait) => {}
         }
 
         self.context.peers.remove(peer.id);
@@ -533,13 +531,19 @@ impl Supervisor {
             // debtors' lease renewals.
             self.renewals.allow();
         } else if handler.is_established() {
-            let departure = departure.unwrap_or_else(|| match self.member {
-                Some(_) => self.renewals.dismissed_debtors(),
-                None => self.renewals.dismiss_debtors(),
-            });
+            let creditor = match self.member {
+                Some(_) => CreditorKind::Root,
+                None => CreditorKind::Relay,
+            };
+            let debtors = wait.before_next_session(creditor, &self.renewals);
+            let have_left = async {
+                for debtor in debtors {
+                    debtor.over.cancelled().await;
+                }
+            };
             self.renewals.answer_pending();
             tokio::select! {
-                () = departure.over() => {
+                () = have_left => {
                     // No debtor holds credit from this member anymore, so resume renewals. Other
                     // members may still lend.
                     if self.member.is_some() {
