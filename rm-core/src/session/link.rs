@@ -21,6 +21,7 @@ use crate::time::Time;
 
 use super::effect::{EndReason, Misbehaviour, SessionEffect, SessionEffects};
 use super::packet::{Body, Item};
+use super::priority::OutOfBand;
 use super::saved::SavedSequences;
 use super::sequence::{CannotResume, IN_FLIGHT, Incoming, Outgoing, Window, WindowFull};
 
@@ -70,6 +71,7 @@ pub(super) struct SessionLink {
     phase: LinkPhase,
     outgoing: Outgoing,
     incoming: Incoming,
+    pub(super) out_of_band: OutOfBand,
     /// The highest sequence number that this side has acknowledged.
     acked: u64,
     /// The number of items received since the last acknowledgment.
@@ -94,6 +96,7 @@ impl SessionLink {
             phase: LinkPhase::Open,
             outgoing: Outgoing::new(window),
             incoming: Incoming::NONE,
+            out_of_band: OutOfBand::EMPTY,
             acked: 0,
             unacknowledged: 0,
             unacknowledged_bytes: 0,
@@ -260,6 +263,7 @@ impl SessionLink {
     pub(super) fn on_connection(&mut self, now: Time) {
         if !self.is_over() {
             self.phase = LinkPhase::Open;
+            self.out_of_band = OutOfBand::EMPTY;
             self.acknowledge();
             self.last_received = now;
             // The peer counts as unresponsive until it proves otherwise on this connection.

@@ -1,11 +1,68 @@
-//! The packets that a lease renewal may overtake.
+//! The order of a session's packets, which keeps leases independent of a backlog.
 //!
-//! A sender transmits renewals and their answers ahead of its queued messages. A receiver that has
-//! fallen behind may do the same with the packets that it has read, so that a lease does not depend
-//! on the cost of the earlier messages.
+//! After the handshake, a sender transmits in this order:
+//!
+//! 1. A renewal or its answer. The answer does not overtake a revocation.
+//! 2. The *out-of-band* packets on which orphaned loans depend. An out-of-band packet has no sequence
+//!    number, and is lost with its connection.
+//! 3. Credit messages.
+//! 4. All other out-of-band packets.
+//!
+//! A receiver that has fallen behind may also process a renewal before the earlier packets that it
+//! has read.
+
+use std::collections::VecDeque;
 
 use super::packet::Body;
 use crate::message::Message;
+
+/// Maximum number of packets in each of the two queues of [`OutOfBand`].
+const OUT_OF_BAND_MAX: usize = 64;
+
+/// The out-of-band packets that wait for the current connection.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct OutOfBand {
+    pub(super) before_messages: VecDeque<Body>,
+    pub(super) after_messages: VecDeque<Body>,
+}
+
+/// The result of queuing an out-of-band packet.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "a driver must handle every result")]
+pub enum Queued {
+    /// The queue has capacity for many more packets.
+    WithRoom,
+    /// The queue is half full, so the driver should transmit immediately.
+    Filling,
+    /// The queue is full, and the packet was dropped.
+    Dropped,
+}
+
+impl OutOfBand {
+    pub(super) const EMPTY: Self = Self {
+        before_messages: VecDeque::new(),
+        after_messages: VecDeque::new(),
+    };
+
+    pub(super) fn push(&mut self, body: Body) -> Queued {
+        // A root renews no orphaned loan until it has the first part of every report.
+        let queue = match &body {
+            Body::RenewOrphans(_) => &mut self.before_messages,
+            Body::Report(report) if report.part == 0 => &mut self.before_messages,
+            _ => &mut self.after_messages,
+        };
+        if queue.len() == OUT_OF_BAND_MAX {
+            return Queued::Dropped;
+        }
+
+        queue.push_back(body);
+        match queue.len() < OUT_OF_BAND_MAX / 2 {
+            true => Queued::WithRoom,
+            false => Queued::Filling,
+        }
+    }
+}
 
 #[doc(hidden)]
 impl Body {

@@ -25,11 +25,9 @@
 //!
 //! **Bounds.** The session's window limits the data queued for a peer that is disconnected or not
 //! reading, and queued messages are merged. If the window still overflows, the session ends and its
-//! credit is reclaimed when the lease expires. Out-of-band queries and responses have their own
-//! small queue, which is cleared when the connection changes. At most one offered connection is
-//! pending at a time.
+//! credit is reclaimed when the lease expires. The session also limits the queued out-of-band
+//! packets. At most one offered connection is pending at a time.
 
-use std::collections::VecDeque;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, RwLock};
@@ -40,7 +38,7 @@ use rm_core::id::{Incarnation, PeerId};
 use rm_core::message::Message;
 use rm_core::runtime::{LeaseDeadline, Quota};
 use rm_core::session::packet::{Body, Item, Packet};
-use rm_core::session::{DebtorSession, Session, SessionEffects, Window, WindowFull};
+use rm_core::session::{DebtorSession, Queued, Session, SessionEffects, Window, WindowFull};
 use rm_core::time::Time;
 use rm_process::Unpoisoned as _;
 use tokio::sync::{Notify, Semaphore};
@@ -77,9 +75,6 @@ pub(crate) const WINDOW: Window = Window {
     items: 1 << 20,
     bytes: 512 << 20,
 };
-
-/// Maximum number of out-of-band queries and responses waiting to be written.
-const OUT_OF_BAND_MAX: usize = 64;
 
 /// Maximum number of queries from one peer that are processed concurrently. Further queries are
 /// dropped and time out at the sender.
@@ -142,8 +137,6 @@ pub(crate) struct Peer {
     /// Notified when a connection is offered, or when another task ends the session or asks for it
     /// to end.
     changed: Notify,
-    /// Out-of-band packets, which the driver sends without involving the session's state machine.
-    out_of_band: Mutex<VecDeque<Body>>,
     /// Set while the reader is processing input. The reader flushes when it has finished.
     is_reading: AtomicBool,
     /// Set if the most recent grants arrived as a large batch and no lease renewal response has
@@ -202,7 +195,6 @@ impl Peer {
             direct: (node_state.reads_directly.load(Ordering::Relaxed)).then(Box::default),
             next: Mutex::new(NextConnection::Open(None)),
             changed: Notify::new(),
-            out_of_band: Mutex::default(),
             is_reading: AtomicBool::new(false),
             had_batch: AtomicBool::new(false),
             ends_with_return: AtomicBool::new(false),
@@ -270,31 +262,19 @@ impl Peer {
         self.state().session.has_room()
     }
 
-    fn out_of_band(&self) -> MutexGuard<'_, VecDeque<Body>> {
-        self.out_of_band.lock().unpoisoned()
-    }
-
     /// Sends an out-of-band packet. Returns `false` if there is no connection or the queue is full.
     pub(crate) fn send_out_of_band(&self, body: Body) -> bool {
         if self.connection().is_none() {
             return false;
         }
 
-        let mut out_of_band = self.out_of_band();
-        let has_room = out_of_band.len() < OUT_OF_BAND_MAX;
-        if has_room {
-            out_of_band.push_back(body);
-        }
-        let is_filling = out_of_band.len() >= OUT_OF_BAND_MAX / 2;
-        drop(out_of_band);
-
-        if is_filling {
+        let queued = self.state().session.push_out_of_band(body);
+        match queued {
+            Queued::WithRoom => self.flush(),
             // A flush may be deferred, and one batch of input can cause hundreds of probes.
-            self.write_now();
-        } else {
-            self.flush();
+            Queued::Filling | Queued::Dropped => self.write_now(),
         }
-        has_room
+        queued != Queued::Dropped
     }
 
     /// Runs the session's timers, which send renewals and detect an expired lease.
@@ -343,14 +323,11 @@ impl Peer {
         fx.append(&mut state.deferred);
         f(&mut state, fx);
 
-        // End the lease before any thread can write the final packet, because that packet allows
-        // the creditor to lend the credit again.
-        if state.session.is_terminated()
-            && let Some(lease) = self.lease()
-            // Check the lease before ending it, so that an expired lease is recorded as expired.
-            && lease.is_good(read_lease_clock())
+        // The session is still locked, so no thread can write the final packet first.
+        if let Session::Debtor(session) = &state.session
+            && let Some(why) = session.termination_reason()
         {
-            lease.end();
+            self.borrower.end_lease(read_lease_clock(), why);
         }
     }
 

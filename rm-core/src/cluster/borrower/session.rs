@@ -92,8 +92,26 @@ impl BorrowerSession {
         true
     }
 
+    /// Ends the lease of the terminated session. Call this before its final packet can be written,
+    /// because that packet lets the creditor lend the credit again.
+    pub fn end_lease(&self, now: Time, why: &TerminationReason) {
+        // A late answer makes an idle lease expire before its deadline. The loans that were claimed
+        // over the session must keep their own deadlines then too.
+        let checked_at = match why {
+            TerminationReason::Expired => Time::MAX,
+            _ => now,
+        };
+        if let Some(lease) = self.lease()
+            && lease.is_good(checked_at)
+        {
+            lease.end();
+        }
+    }
+
     /// Gives up all credit of the terminated session.
     pub fn on_terminated(&self, domain: &Domain, why: &TerminationReason) {
+        self.end_lease(domain.host().now(), why);
+
         let lost = match why {
             TerminationReason::Expired => LostReason::LeaseExpired,
             _ => LostReason::SessionEnded,

@@ -12,7 +12,7 @@ use crate::message::Message;
 use crate::session::effect::{SessionEffect, SessionEffects};
 use crate::session::lease::Renewed;
 use crate::session::link::unexpected;
-use crate::session::packet::{Body, Item};
+use crate::session::packet::{Body, Item, OrphanRenewal};
 use crate::time::Time;
 
 /// Number of renewals without a credit message after which a session may become idle.
@@ -60,6 +60,20 @@ impl DebtorSession {
     #[must_use]
     pub const fn is_idle(&self) -> bool {
         matches!(&self.state, DebtorState::Live(live) if live.lease.is_idle())
+    }
+
+    /// Limits the creditor's answer to a renewal of orphaned loans to the ordinary lease. The creditor
+    /// may have confirmed those loans already, and reclaims them with the session.
+    ///
+    /// Returns `None` under an idle lease, whose deadline moves back with the next renewal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn limit_to_lease(&self, answer: OrphanRenewal) -> Option<OrphanRenewal> {
+        if self.is_idle() {
+            return None;
+        }
+        let deadline = answer.deadline.min(self.deadline()?);
+        Some(OrphanRenewal { deadline, ..answer })
     }
 
     /// Returns the duration of the last ordinary lease that was granted, if there was one.

@@ -149,10 +149,6 @@ impl Peer {
         }
 
         let number = self.state().connection;
-        // Discard the out-of-band packets of the previous connection. The queries that they belong
-        // to have timed out or soon will.
-        self.out_of_band().clear();
-
         let inbox = Inbox::new(codec, input);
         let connection = Arc::new(Connection::new(number, stream, inbox, permit, outgoing));
         *self.connection.write().unpoisoned() = Some(Arc::clone(&connection));

@@ -263,17 +263,13 @@ impl Peer {
                 return false;
             }
 
-            let mut next = state.session.transmit(read_lease_clock, membership);
+            let next = state.session.transmit(read_lease_clock, membership);
             let is_creditor = matches!(state.session, Session::Creditor(_));
             let renews = matches!(next, Some(Body::Renew { .. } | Body::RenewIdle { .. }));
             if !is_creditor && (renews || state.session.in_flight() > 0) {
                 state.unanswered_since.get_or_insert_with(read_lease_clock);
             }
             drop(state);
-
-            if next.is_none() {
-                next = self.out_of_band().pop_front();
-            }
 
             // Check the view after dequeuing, so that a response produced under a new view is sent
             // after that view.
