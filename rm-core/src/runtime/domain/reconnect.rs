@@ -14,9 +14,10 @@
 //! credit that it had assumed to be on loan, so the notification must not be sent early. It
 //! therefore waits for all table scans that may still find resources to connect. One scan runs when
 //! the session starts, and one for each new view. The notification also waits for the answers,
-//! because a claim must be repeated if the creditor has a newer view. A relay omits the
-//! notification while a debtor may still use credit whose claim was refused, so that the creditor
-//! waits for the leases to expire.
+//! because a claim must be repeated if the creditor has a newer view. This node omits the
+//! notification while a holder may rely on credit that the node has lost, so that the creditor
+//! waits for the leases to expire. That happens after a relay's claim was refused, and after a
+//! session's lease has expired before the deadline of a loan that was claimed over it.
 //!
 //! **Backpressure.** This node stops sending claims while the session's send queue is nearly full
 //! or too many claims are unanswered. A root answers only the claims it has received, so the second
@@ -98,8 +99,8 @@ impl BatchJob for ConnectAll {
             return BatchProgress::More;
         };
 
-        // Without a cluster view, no creditor waits to be told that all claims are complete. After
-        // a refused claim, the notification would free credit that a debtor may still use.
+        // Without a cluster view, no creditor waits to be told that all claims are complete. The
+        // notification also frees lost credit, on which a holder may still rely.
         if let Some(epoch) = claimed_epoch.filter(|&epoch| epoch > 0 && !is_over)
             && !domain.may_have_lent_unclaimed()
         {

@@ -179,17 +179,17 @@ impl Domain {
     #[cold]
     pub(super) fn note_refused_claim(&self) {
         let mut routes = self.context().routes();
-        routes.unclaimed_until = routes.promised;
+        routes.unclaimed_until = routes.unclaimed_until.max(routes.promised);
     }
 
-    /// Returns `true` if a debtor may still use credit whose claim was refused.
+    /// Returns `true` if a holder may still rely on credit that this node has lost.
     pub(super) fn may_have_lent_unclaimed(&self) -> bool {
-        let until = self.context().routes().unclaimed_until;
+        let until = self.context().routes().lost_credit_until();
         until.is_some_and(|until| self.context().host.now() < until)
     }
 
     /// Shuts this relay down and returns its resources. Returns `None` if a claim is pending, or
-    /// if a debtor may still use credit whose claim was refused.
+    /// if a debtor may still use credit that this relay has lost.
     ///
     /// The sessions must have stopped receiving, and must be saved after this call.
     #[must_use]

@@ -140,7 +140,7 @@ pub(in crate::runtime) struct Routes {
     is_adopting: bool,
     /// At a relay, the latest time until which any debtor's lease may be valid.
     pub(in crate::runtime) promised: Option<Time>,
-    /// At a relay, the time until which a debtor may still use credit whose claim was refused.
+    /// The time until which a holder may rely on credit that this node has lost and will not claim.
     pub(in crate::runtime) unclaimed_until: Option<Time>,
     /// Whether the node has given up all borrowed credit permanently.
     is_closed: bool,
@@ -214,6 +214,14 @@ impl Routes {
                 && group.link.lease.why_over().is_none()
                 && !self.links.iter().any(|link| link.root == group.new_root)
         })
+    }
+
+    /// Returns the time until which a holder may rely on credit that this node will not claim. A
+    /// confirmed loan is lost with its session's lease, even if the loan had a later deadline before.
+    pub(in crate::runtime) fn lost_credit_until(&self) -> Option<Time> {
+        let sessions = self.links.iter().chain(&self.leaving);
+        let of_sessions = sessions.map(|link| link.lease.claims_valid_until()).max();
+        self.unclaimed_until.max(of_sessions)
     }
 
     /// Returns the peers of all sessions.
@@ -345,6 +353,7 @@ impl Routes {
     /// Removes the link of a session that has ended. The caller must notify the resources.
     pub(in crate::runtime) fn remove(&mut self, peer: PeerId) -> Option<Arc<CreditorLink>> {
         let index = self.links.iter().position(|link| link.peer == peer)?;
+        self.unclaimed_until = self.lost_credit_until();
         let link = self.links.remove(index);
 
         self.watched
@@ -460,6 +469,7 @@ impl Routes {
         }
 
         self.is_adopting = false;
+        self.unclaimed_until = self.lost_credit_until();
         self.leaving.drain(..).map(|link| link.peer).collect()
     }
 }
