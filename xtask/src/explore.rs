@@ -101,6 +101,12 @@ pub(crate) fn transactions(workspace: &Workspace) -> Cargo {
     search(workspace, &build, &Options::default())
 }
 
+/// Returns the command that runs the long form of the failover simulation's random combinations.
+pub(crate) fn combinations(workspace: &Workspace) -> Cargo {
+    let args = [&BUILD[..], &["--test", "failover", "random_combinations"]].concat();
+    Cargo::new(workspace, args).env(LONG, "long")
+}
+
 fn search(workspace: &Workspace, build: &[&str], options: &Options) -> Cargo {
     let mut args = [build, &["--test", "explore", "--no-fail-fast"]].concat();
     args.extend(options.filter.as_deref());

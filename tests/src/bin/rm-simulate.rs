@@ -9,7 +9,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
 use rm_core::testing::failover::{Counts, Failure, Kind};
-use rm_tests::failover::run;
+use rm_tests::failover::Scenario;
 
 /// The parsed command-line options.
 struct Job {
@@ -59,7 +59,7 @@ fn run_kind(kind: Kind, job: &Job) -> (Counts, Vec<Failure>) {
                 "cargo xtask simulate --kind {} --seed {seed} --schedules 1",
                 kind.name()
             );
-            match run(kind, seed, &replay) {
+            match Scenario::new(kind, &[], seed).run(&replay) {
                 Ok(counts) => own.add(&counts),
                 Err(failure) => {
                     let mut failures = failures.lock().unwrap_or_else(PoisonError::into_inner);

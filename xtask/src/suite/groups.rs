@@ -10,7 +10,7 @@ use crate::workspace::Workspace;
 /// A group of `cargo xtask long`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub(crate) enum Group {
-    /// The type verifier, the built-in types, the models of programs, and object transactions
+    /// The type verifier, the built-in types, models of programs, object transactions and failovers
     Models,
     /// Rare races, and the instruction limits of the fast path
     Concurrency,
@@ -37,13 +37,17 @@ const AREAS: [(Group, &[&str]); 7] = [
         Group::Models,
         &[
             "loom-tests/src",
+            "rm-core/src/cluster",
             "rm-core/src/owner",
+            "rm-core/src/runtime/routing",
+            "rm-core/src/session",
             "rm-core/src/testing",
             "rm-core/tests/verify",
             "rm-net/examples",
             "rm-txn",
             "rm-types",
             "tests/integrations/examples",
+            "tests/src/failover.rs",
             "tests/tests/applications",
             "tests/tests/guide.rs",
             "tests/tests/models",

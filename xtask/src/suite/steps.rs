@@ -73,6 +73,8 @@ pub(crate) enum Step {
     BuiltInTypes,
     /// The exhaustive exploration of object transactions finds no violation
     Transactions,
+    /// The failover simulation passes 20,000 random combinations of behaviors
+    Combinations,
 
     /// Cached reads and writes stay within their instruction limits; needs valgrind
     Instructions,
@@ -175,9 +177,11 @@ impl Step {
             | Self::Explore
             | Self::Simulations
             | Self::Loom => Tier::Verify,
-            Self::Types | Self::Applications | Self::BuiltInTypes | Self::Transactions => {
-                Tier::Long(Group::Models)
-            }
+            Self::Types
+            | Self::Applications
+            | Self::BuiltInTypes
+            | Self::Transactions
+            | Self::Combinations => Tier::Long(Group::Models),
             Self::Instructions | Self::Shuttle | Self::DeepLoom => Tier::Long(Group::Concurrency),
             Self::Crashes | Self::Stress | Self::StandaloneChaos | Self::Fuzz => {
                 Tier::Long(Group::Load)
@@ -234,6 +238,7 @@ impl Step {
             Self::Explore
             | Self::BuiltInTypes
             | Self::Transactions
+            | Self::Combinations
             | Self::Simulations
             | Self::Loom
             | Self::Shuttle
@@ -290,6 +295,7 @@ impl Step {
             Self::Explore => explore::searches(workspace),
             Self::BuiltInTypes => explore::built_in_types(workspace),
             Self::Transactions => explore::transactions(workspace),
+            Self::Combinations => explore::combinations(workspace),
             Self::Simulations => explore::simulations(workspace),
             Self::Loom => loom::interleavings(workspace, &loom::Options::SHALLOW),
             Self::DeepLoom => loom::interleavings(workspace, &loom::Options::DEEP),

@@ -3,6 +3,7 @@
 //!
 //! The simulated callers use only the public API of `Domain`, and poll its futures manually.
 
+use core::cell::Cell;
 use core::future::Future as _;
 use core::pin::Pin;
 use core::task::{Context, Poll, Waker};
@@ -87,6 +88,8 @@ pub(super) struct Holding<T: ResourceType> {
     pub(super) resource: usize,
     pub(super) credit: T::Credit,
     pub(super) classes: Classes,
+    /// The latest deadline that the hold has had, on the holder's clock.
+    pub(super) promised: Cell<Time>,
     until: Time,
     check_at: Time,
     wrote: Option<u64>,
@@ -313,6 +316,7 @@ fn begin<T: ResourceType>(
         resource,
         credit,
         classes,
+        promised: Cell::new(Time::ZERO),
         until: stage.now.after(duration),
         check_at: stage.now.after(stage.plan.look.draw(stage.random)),
         wrote,

@@ -95,6 +95,10 @@ impl DriftingHost {
         self.inner().congested_until = until;
     }
 
+    pub(super) fn is_congested(&self) -> bool {
+        self.now() < self.inner().congested_until
+    }
+
     /// Delays a timer during congestion, when a job would poll for room a hundred times a second.
     pub(super) fn coarsen(&self, due: Time) -> Time {
         let next_poll = self.now().after(Duration::from_millis(200));
@@ -139,7 +143,7 @@ impl Host for DriftingHost {
     }
 
     fn has_room(&self, _: PeerId) -> bool {
-        self.now() >= self.inner().congested_until
+        !self.is_congested()
     }
 
     fn on_debtor_stranded(&self, debtor: PeerId) {

@@ -2,17 +2,18 @@
 
 use core::time::Duration;
 
-use super::Kind;
 use super::driver::Fault;
 use super::incarnation::RegistrationSource;
 use super::plan::LEASE;
 use super::world::{CALM, World};
+use super::{Extra, Kind};
 use crate::command::Force;
 use crate::resource::ResourceType;
 use crate::testing::coordinator::Network as Way;
 use crate::testing::random::Random;
 use crate::time::Time;
 
+mod missed_release;
 mod orderly;
 
 /// A kind of fault.
@@ -87,7 +88,10 @@ enum FollowUp {
     Cut(usize, usize, Time),
     Drain(usize),
     EndOutage,
+    /// Stops the root of a resource cleanly, and starts it again.
+    HandOver(usize),
     OrderlyChange,
+    Release(usize, Force),
     Repair(usize),
     Restart(usize),
     RestoreStoreLatency,
@@ -136,19 +140,27 @@ impl Faults {
             let (_, cure) = self.follow_ups.swap_remove(due);
             return match cure {
                 FollowUp::Crash(member) => self.kill(world, member, LEASE),
+                FollowUp::HandOver(resource) => self.hand_over(world, resource),
                 FollowUp::OrderlyChange => self.change_members(world),
+                FollowUp::Release(resource, force) => world.release(resource, force),
                 cure => run_follow_up(world, cure),
             };
         }
-        if world.plan.is_orderly {
+        if world.plan.has(Extra::OrderlyChanges) {
             return self.plan_orderly_change(world);
         }
         self.add_extras(world);
-        if world.plan.stops_cleanly && world.plan.members > 1 && self.random.one_in(3) {
+        if world.plan.has(Extra::MissedReleases)
+            && self.random.one_in(2)
+            && self.miss_release(world)
+        {
+            return Ok(());
+        }
+        if world.plan.has(Extra::CleanStops) && world.plan.members > 1 && self.random.one_in(3) {
             self.stop_all(world);
             return Ok(());
         }
-        if world.plan.repeats_failovers {
+        if world.plan.has(Extra::RepeatedFailovers) {
             self.fail_over_repeatedly(world);
             return Ok(());
         }
@@ -196,16 +208,16 @@ impl Faults {
 
     /// Adds the extra behaviors of the plan to the next fault.
     fn add_extras<T: ResourceType>(&mut self, world: &mut World<T>) {
-        if world.plan.breaks_links {
+        if world.plan.has(Extra::BrokenLinks) {
             world.break_links();
         }
-        if world.plan.has_late_renewals {
+        if world.plan.has(Extra::LateRenewals) {
             let index = self.random.index(world.processes.len());
             if let Some(live) = &mut world.processes[index].live {
                 live.borrower.is_next_renewal_late = true;
             }
         }
-        if world.plan.closes_clients {
+        if world.plan.has(Extra::ClosingClients) {
             let client = world.plan.members + self.random.below(world.plan.clients as u64) as usize;
             let closes = world.now.after(part(&mut self.random, LEASE / 3));
             self.follow_ups.push((closes, FollowUp::Close(client)));
@@ -483,7 +495,7 @@ impl Faults {
             )
         });
         *world.out.counts.faults.entry("death").or_default() += 1;
-        if world.plan.stops_cleanly && self.random.percent(75) {
+        if world.plan.has(Extra::CleanStops) && self.random.percent(75) {
             world.save(index);
         }
         world.kill(index, is_told);
@@ -503,8 +515,8 @@ impl Faults {
 
     /// Ends all faults and restarts all stopped processes.
     pub(super) fn heal<T: ResourceType>(&mut self, world: &mut World<T>) -> Result<(), Fault> {
-        world.plan.mixes_types = false;
-        world.plan.has_slow_handovers = false;
+        let lasting = [Extra::MixedTypes, Extra::SlowHandovers, Extra::NarrowLinks];
+        world.plan.extras.retain(|extra| !lasting.contains(extra));
         for (_, cure) in core::mem::take(&mut self.follow_ups) {
             run_follow_up(world, cure)?;
         }
@@ -562,7 +574,10 @@ fn run_follow_up<T: ResourceType>(world: &mut World<T>, cure: FollowUp) -> Resul
         FollowUp::Cut(from, to, until) => world.network.cut(from, to, until),
         FollowUp::Break(index) => world.network.break_all(world.now, index),
         // A crash or change that is still scheduled when the faults end does not happen.
-        FollowUp::Crash(_) | FollowUp::OrderlyChange => {}
+        FollowUp::Crash(_)
+        | FollowUp::HandOver(_)
+        | FollowUp::OrderlyChange
+        | FollowUp::Release(..) => {}
         FollowUp::Close(index) => world.close_client(index)?,
         FollowUp::Drain(index) => drain(world, index),
         FollowUp::EndOutage => world.coordinator.end_outage(),

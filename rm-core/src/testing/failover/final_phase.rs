@@ -3,6 +3,7 @@
 
 use core::time::Duration;
 
+use super::Extra;
 use super::callers::Caller;
 use super::driver::Fault;
 use super::incarnation::RegistrationSource;
@@ -54,7 +55,13 @@ impl<T: ResourceType> World<T> {
     /// Waits one lease duration, so that loans unknown to the current roots expire. Then returns
     /// all unused credit and checks that it reaches the roots.
     fn return_all_credit(&mut self) -> Result<(), Fault> {
-        self.go_on(self.now.after(LEASE * 3), Self::is_known)?;
+        // The idle lease of a client that has crashed lasts for eight leases.
+        let leases = if self.plan.has(Extra::IdleLeases) {
+            9
+        } else {
+            3
+        };
+        self.go_on(self.now.after(LEASE * leases), Self::is_known)?;
         for process in &mut self.processes {
             if let Some(live) = &mut process.live {
                 live.borrower.fake_host.set(process.clock, self.now);

@@ -5,17 +5,19 @@ use core::time::Duration;
 
 use smallvec::SmallVec;
 
-use super::Kind;
 use super::callers::{Caller, Holding};
 use super::driver::Fault;
 use super::incarnation::RegistrationSource;
 use super::plan::LEASE;
+use super::process::Process;
 use super::world::World;
+use super::{Extra, Kind};
 use crate::cluster::PAST_MAX;
 use crate::credit::Credit as _;
+use crate::error::LostReason;
 use crate::resource::ResourceType;
 use crate::session::packet::Body;
-use crate::view::View;
+use crate::view::{Member, View};
 
 /// Maximum time for other members to acknowledge that they have recorded a wider summary, if no fault
 /// is injected.
@@ -28,7 +30,8 @@ impl<T: ResourceType> World<T> {
     /// Checks the invariants that must hold at all times.
     pub(super) fn check(&mut self) -> Result<(), Fault> {
         self.check_holds()?;
-        if self.plan.is_orderly {
+        self.check_closed_loans()?;
+        if self.plan.has(Extra::OrderlyChanges) && self.plan.keeps_holds {
             self.check_no_hold_is_lost()?;
         }
         self.check_notifications()?;
@@ -59,24 +62,46 @@ impl<T: ResourceType> World<T> {
         }
     }
 
-    /// Checks that no two currently valid holds on the same resource conflict.
+    /// Returns `true` if the deadline that a holder was promised has not passed.
+    fn is_promised(&self, process: &Process<T>, holding: &Holding<T>) -> Result<bool, Fault> {
+        let local = process.clock.read(self.now);
+        let Some(until) = holding.held.valid_until() else {
+            // A forced release or a refused claim waits only until the holder's node has given up
+            // the lock.
+            let was_released = matches!(
+                holding.held.why_lost(),
+                Some(LostReason::Revoked | LostReason::NotConfirmed)
+            ) && (self.released.contains(&holding.resource)
+                || self.plan.expects_refusals);
+            return Ok(!was_released && local < holding.promised.get());
+        };
+
+        let lease = process.live.as_ref().and_then(|live| live.borrower.lease);
+        if until.since(local) > lease.unwrap_or(LEASE) {
+            let index = process.index;
+            return Err(Fault(format!(
+                "a hold of {index} outlasts its lease: {until}"
+            )));
+        }
+
+        holding.promised.set(until.max(holding.promised.get()));
+        Ok(local < holding.promised.get())
+    }
+
+    /// Checks that no two holds on the same resource conflict before their promised deadlines.
     fn check_holds(&self) -> Result<(), Fault> {
         let mut holds = SmallVec::<[((usize, usize), &Holding<T>); 12]>::new();
         for process in &self.processes {
             let callers = process.live.iter().flat_map(|live| &live.callers);
             for (number, caller) in callers.enumerate() {
-                if let Caller::Holding(holding) = caller {
+                if let Caller::Holding(holding) = caller
+                    && self.is_promised(process, holding)?
+                {
                     holds.push(((process.index, number), holding));
                 }
             }
         }
-        let is_valid = |(name, holding): &((usize, usize), &Holding<T>)| {
-            let local = self.processes[name.0].clock.read(self.now);
-            holding
-                .held
-                .valid_until()
-                .is_some_and(|until| local < until)
-        };
+
         for (index, one) in holds.iter().enumerate() {
             for other in &holds[..index] {
                 let resource = one.1.resource;
@@ -85,8 +110,6 @@ impl<T: ResourceType> World<T> {
                     && !self.oracle.is_excused(resource, self.now)
                     && (one.1.credit.conflicts(&other.1.credit, capital)
                         || one.1.classes.conflicts(other.1.classes))
-                    && is_valid(one)
-                    && is_valid(other)
                 {
                     return Err(Fault(format!(
                         "caller {:?} holds {:?} and caller {:?} holds {:?} of {resource}",
@@ -127,7 +150,11 @@ impl<T: ResourceType> World<T> {
             let view = view.clone();
             self.out.note(|| format!("new view: {view}"));
             let former = self.last_view.iter().flat_map(View::members);
-            let is_growing = former.into_iter().all(|member| view.has(member.id()));
+            let gone: Vec<_> = former.map(Member::id).filter(|id| !view.has(*id)).collect();
+            if gone.iter().any(|id| !self.out.handed_over.contains(id)) {
+                self.closed_loans.clear();
+            }
+            let is_growing = gone.is_empty();
             self.is_complete &= is_growing && self.out.counts.views <= PAST_MAX as u64;
             self.last_view = Some(view);
             self.view_since = self.now;

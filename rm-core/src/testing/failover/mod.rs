@@ -21,6 +21,7 @@ mod network;
 mod other_service;
 mod plan;
 mod process;
+mod releases;
 mod report;
 mod short_lived;
 mod world;
@@ -29,7 +30,6 @@ use core::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 pub use self::extras::Extra;
-use self::extras::Release;
 use self::plan::Plan;
 pub use self::report::Counts;
 use self::world::World;
@@ -195,29 +195,7 @@ impl<T: ResourceType> Schedule<'_, T> {
     ) -> Result<Counts, (String, u64, Vec<String>)> {
         let mut random = Random::new(self.seed ^ ((self.kind as u64) << 56));
         let plan = Plan::new(self.kind, self.resource_type.clone(), self.ask, &mut random);
-        let plan = Plan {
-            stops_cleanly: extras.contains(&Extra::CleanStops),
-            breaks_links: extras.contains(&Extra::BrokenLinks),
-            closes_clients: extras.contains(&Extra::ClosingClients),
-            reuses_addresses: extras.contains(&Extra::ReusedAddresses),
-            older_release: match (extras.contains(&Extra::ReleasedMember), self.seed % 2) {
-                (false, _) => Release::Current,
-                (true, 0) => Release::WithoutSummaries,
-                (true, _) => Release::WithoutAdditions,
-            },
-            has_short_lived_clients: extras.contains(&Extra::ShortLivedClients),
-            is_orderly: extras.contains(&Extra::OrderlyChanges),
-            has_late_renewals: extras.contains(&Extra::LateRenewals),
-            has_slow_handovers: extras.contains(&Extra::SlowHandovers),
-            has_relay: extras.contains(&Extra::Relays),
-            mixes_types: extras.contains(&Extra::MixedTypes),
-            expects_refusals: extras.contains(&Extra::MixedTypes),
-            ..plan
-        };
-        let plan = match extras.contains(&Extra::RepeatedFailovers) {
-            true => plan.with_repeated_failovers(),
-            false => plan,
-        };
+        let plan = plan.with_extras(extras, self.seed);
         let mut world = World::new(plan, random, is_traced);
         let done = catch_unwind(AssertUnwindSafe(|| world.run()));
         let what = match done {

@@ -7,6 +7,7 @@
 use core::time::Duration;
 use std::sync::Arc;
 
+use super::Extra;
 use super::driver::Fault;
 use super::incarnation::{Live, RegistrationSource};
 use super::network::Arrival;
@@ -30,7 +31,7 @@ impl<T: ResourceType> World<T> {
 
     fn other_view_at(&self, index: usize) -> Option<Arc<View>> {
         let process = &self.processes[index];
-        if !self.plan.reuses_addresses || process.live.is_some() {
+        if !self.plan.has(Extra::ReusedAddresses) || process.live.is_some() {
             return None;
         }
 

@@ -2,9 +2,8 @@
 //! invariants after each one.
 
 use core::time::Duration;
-use std::sync::Arc;
+use std::collections::BTreeSet;
 
-use super::Kind;
 use super::callers::Stage;
 use super::checks::Oracle;
 use super::driver::{Fault, Out, Outbox};
@@ -15,7 +14,8 @@ use super::invariants::words;
 use super::network::{Arrival, ConnectionEvent, Network};
 use super::plan::{LEASE, Plan};
 use super::process::{Disk, FIRST_EPOCH, Input, Process, Requests};
-use crate::command::Force;
+use super::releases::ClosedLoan;
+use super::{Extra, Kind};
 use crate::credit::Credit as _;
 use crate::id::{NodeId, ResourceKey};
 use crate::resource::ResourceType;
@@ -48,6 +48,9 @@ pub(super) struct World<T: ResourceType> {
     pub(super) out: Outbox,
     pub(super) keys: Vec<ResourceKey>,
     pub(super) oracle: Oracle<T>,
+    pub(super) closed_loans: Vec<ClosedLoan>,
+    /// The resources that an operator has released by force.
+    pub(super) released: BTreeSet<usize>,
     requests: Requests,
     /// The time of each process's next step.
     due: Vec<Time>,
@@ -122,6 +125,8 @@ impl<T: ResourceType> World<T> {
             trusted: vec![vec![(T::Credit::empty(), Time::ZERO); keys.len()]; count],
             keys,
             oracle,
+            closed_loans: Vec::new(),
+            released: BTreeSet::new(),
             requests: Vec::new(),
             is_closing: false,
             last_view: None,
@@ -157,7 +162,8 @@ impl<T: ResourceType> World<T> {
     pub(super) fn start(&mut self, index: usize) -> Result<(), Fault> {
         let (boot, run) = (self.random.next_u64(), self.random.next_u64());
         let process = &mut self.processes[index];
-        process.lacks_type = self.plan.mixes_types && index < self.plan.members && run % 3 == 0;
+        process.lacks_type =
+            self.plan.has(Extra::MixedTypes) && index < self.plan.members && run % 3 == 0;
         let is_alone = matches!(self.plan.kind, Kind::Standalone | Kind::Restarts);
         let seat = if index >= self.plan.members {
             RegistrationSource::Client
@@ -170,7 +176,8 @@ impl<T: ResourceType> World<T> {
             .note(|| format!("{} starts", process.name.escape_ascii()));
         process.start(self.now, &self.plan, &self.keys, Some(seat), boot);
         if index >= self.plan.members {
-            if self.plan.has_short_lived_clients {
+            let is_relay = self.plan.has(Extra::Relays) && index == self.plan.members;
+            if self.plan.has(Extra::ShortLivedClients) && !is_relay {
                 self.start_short_lived(index);
             }
             return Ok(());
@@ -184,42 +191,6 @@ impl<T: ResourceType> World<T> {
             return process.found(self.now, &self.plan, lease, &mut self.out);
         }
         self.coordinator.connect(self.now, index);
-        Ok(())
-    }
-
-    /// Simulates an operator revoking a lock from its holders at the root.
-    pub(super) fn release(&mut self, resource: usize, force: Force) -> Result<(), Fault> {
-        let key = &self.keys[resource];
-        let now = self.now;
-        for index in 0..self.plan.members {
-            let process = &mut self.processes[index];
-            let Some(live) = process
-                .live
-                .as_mut()
-                .filter(|_| now >= process.paused_until)
-            else {
-                continue;
-            };
-            let Some(lending) = &mut live.lending else {
-                continue;
-            };
-            let root = lending.view().and_then(|view| view.root_id(T::ID, key));
-            if root != Some(lending.lender.id()) {
-                continue;
-            }
-            lending.fake_host.set(process.clock, now);
-            let revoked = lending.domain.lent(T::ID, key);
-            (lending.lender).on_revoking(process.clock.read(now), T::ID, key, &revoked);
-            let lent = lending
-                .domain
-                .release(T::ID, key, force, &Arc::from("a test"));
-            lending.hand_over(&mut self.out)?;
-            if force == Force::Now && !lent.loans.is_empty() {
-                self.oracle.excuse(resource, now.after(LEASE * 2));
-            }
-            self.work(index)?;
-            return Ok(());
-        }
         Ok(())
     }
 
@@ -238,6 +209,12 @@ impl<T: ResourceType> World<T> {
     /// that the connections are closed.
     pub(super) fn kill(&mut self, index: usize, is_told: bool) {
         let process = &mut self.processes[index];
+        let has_saved =
+            (process.saved.as_ref()).is_some_and(|saved| saved.epoch == Some(process.disk.epoch));
+        if index == 0 && self.plan.members == 1 && !has_saved {
+            self.closed_loans.clear();
+        }
+
         process.live = None;
         process.inbox.clear();
         self.network.forget(self.now, index, is_told);
@@ -467,7 +444,10 @@ impl<T: ResourceType> World<T> {
                     self.answer_as_other_service(index, ends[1].0);
                 }
                 Out::Detour(from, to, body) => {
-                    if let Some(process) = self.process_of(to).filter(|_| self.plan.breaks_links) {
+                    if let Some(process) = self
+                        .process_of(to)
+                        .filter(|_| self.plan.has(Extra::BrokenLinks))
+                    {
                         let (index, arrival) = (process.index, Arrival::Detour(from, to, body));
                         // No partition applies to a message from a process to itself.
                         self.network.post(self.now, index, index, arrival);

@@ -5,8 +5,75 @@ use std::collections::BTreeMap;
 
 use super::super::plan::LEASE;
 use crate::cluster::Report;
+use crate::credit::{Classes, Opaque};
+use crate::id::{LoanId, ResourceKey, TypeId};
+use crate::message::{Claim, Message, Unclaimed};
+use crate::session::packet::{Body, Item};
 use crate::testing::random::Random;
 use crate::time::Time;
+
+/// The type of the *ballast*: messages that each stand for thousands of other locks.
+pub(super) const BALLAST: TypeId = TypeId(u32::MAX);
+
+/// The time for which a packet with ballast occupies a link.
+const BALLAST_TIME: Duration = Duration::from_millis(600);
+
+/// The capacity of one direction of a connection. Only ballast uses a noticeable part of it.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Capacity {
+    /// The time at which the link takes the next packet, while it takes none.
+    pub(super) writable_at: Option<Time>,
+    /// The time until which a creditor has ballast to answer.
+    answers_until: Time,
+}
+
+impl Capacity {
+    pub(super) fn is_writable(&mut self, now: Time) -> bool {
+        self.writable_at.take_if(|at| *at <= now);
+        self.writable_at.is_none()
+    }
+
+    pub(super) fn on_write(&mut self, now: Time, body: &Body) {
+        if let Body::Data { items, .. } = body
+            && items.iter().any(|item| item.type_id == BALLAST)
+        {
+            self.writable_at = Some(now.after(BALLAST_TIME));
+        }
+    }
+
+    /// Makes a creditor answer for longer than the debtor's next ballast takes to arrive.
+    pub(super) fn on_ballast(&mut self, now: Time) {
+        self.answers_until = now.after(BALLAST_TIME * 3);
+    }
+
+    /// Returns the creditor's next ballast, if it has any to answer.
+    pub(super) fn next_answer(&self, now: Time) -> Option<Item> {
+        let (epoch, old, why) = (0, LoanId::default(), Unclaimed::Refused);
+        (now < self.answers_until).then(|| ballast(Message::Unclaimed { epoch, old, why }))
+    }
+}
+
+/// Returns a debtor's ballast in the view `epoch`.
+pub(super) fn other_claims(epoch: u32) -> Item {
+    ballast(Message::Claim(Claim {
+        epoch,
+        loan: LoanId::default(),
+        amount: Opaque::default(),
+        fence: 0,
+        value: None,
+        classes: Classes::default(),
+    }))
+}
+
+fn ballast(message: Message<Opaque>) -> Item {
+    Item {
+        type_id: BALLAST,
+        key: ResourceKey::new(b"others").expect("a short name"),
+        message,
+        let_go: None,
+        capital: None,
+    }
+}
 
 /// The backlog of one process. The default has no delays.
 #[derive(Debug, Default)]
@@ -14,13 +81,15 @@ pub(in crate::testing::failover) struct Backlog {
     random: Option<Random>,
     /// When the report of each epoch and registration is complete.
     complete_at: BTreeMap<(u32, u64), Time>,
+    /// Whether the process has narrow links, on which ballast takes the time of its delays.
+    pub(in crate::testing::failover) is_narrow: bool,
 }
 
 impl Backlog {
     pub(in crate::testing::failover) fn new(seed: u64) -> Self {
         Self {
             random: Some(Random::new(seed)),
-            complete_at: BTreeMap::new(),
+            ..Self::default()
         }
     }
 

@@ -6,15 +6,18 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use super::super::extras::Release;
 use super::super::fake_host::DriftingHost;
 use super::super::network::{ConnectionId, Side};
+use super::backlog::{BALLAST, other_claims};
 use super::{Backlog, Fault, Line, Outbox, PacketHeader, RelayedClient, Windows};
 use crate::cluster::borrower::{
-    Borrower, BorrowerSession, Connectivity, PAUSE_MAX, PAUSE_MIN, Renewal, STARTUP_MAX,
+    Borrower, BorrowerSession, Connectivity, CreditorKind, Debtors as _, PAUSE_MAX, PAUSE_MIN,
+    RelayWait, Renewal, STARTUP_MAX,
 };
 use crate::id::{Incarnation, PeerId};
 use crate::runtime::{Domain, Host as _};
-use crate::session::packet::{Body, Packet};
+use crate::session::packet::{Body, HelloOptions, Packet};
 use crate::session::{
     DebtorConfig, DebtorSession, EndReason, SessionEffect, SessionEffects, TerminationReason,
     Ticket,
@@ -32,6 +35,9 @@ struct Upward {
     session: DebtorSession,
     line: Option<Line>,
     connectivity: Connectivity,
+    wait: RelayWait<PeerId>,
+    /// Whether the thread that applies the renewals is stalled until the lease has expired.
+    is_stalled: bool,
 }
 
 /// The debtor side of a process, from its start until it dies.
@@ -50,15 +56,23 @@ pub(in crate::testing::failover) struct Borrowing {
     /// Whether a standalone server has a second endpoint.
     pub(in crate::testing::failover) has_alternative: bool,
     pub(in crate::testing::failover) is_next_renewal_late: bool,
+    /// Whether the client asks for idle leases.
+    pub(in crate::testing::failover) goes_idle: bool,
+    /// The longest lease that the client wants.
+    pub(in crate::testing::failover) lease: Option<Duration>,
+    pub(in crate::testing::failover) release: Release,
     pub(in crate::testing::failover) backlog: Backlog,
     /// The client in which the callers run, if this borrower is a relay.
     pub(in crate::testing::failover) relayed: Option<RelayedClient>,
+    is_closing: bool,
     /// The end of the startup, until that time has come.
     startup_end: Option<Time>,
     name: Vec<u8>,
     windows: Windows,
     /// The earliest time for the next connection to each member.
     not_before: BTreeMap<RootId, Time>,
+    /// The debtors that must leave before the next session with each member.
+    awaited: BTreeMap<RootId, Vec<PeerId>>,
     /// The current reconnection backoff for each member.
     pauses: BTreeMap<RootId, Duration>,
     upward: BTreeMap<RootId, Upward>,
@@ -82,9 +96,14 @@ impl Borrowing {
             first_server: None,
             has_alternative: false,
             is_next_renewal_late: false,
+            goes_idle: false,
+            lease: None,
+            release: Release::Current,
+            awaited: BTreeMap::new(),
             deferred: Vec::new(),
             backlog: Backlog::default(),
             relayed: None,
+            is_closing: false,
             name: name.to_vec(),
             windows,
             not_before: BTreeMap::new(),
@@ -146,7 +165,14 @@ impl Borrowing {
         };
         if let Body::RenewOrphans(answer) = packet.body {
             *out.counts.faults.entry("renewal of orphans").or_default() += 1;
-            (self.domain).on_orphans_renewed(self.upward[&root].rules.peer, answer);
+            let upward = &self.upward[&root];
+            let limited = match self.release {
+                Release::WithoutLimits => Some(answer),
+                _ => upward.session.limit_to_lease(answer),
+            };
+            if let Some(answer) = limited {
+                self.domain.on_orphans_renewed(upward.rules.peer, answer);
+            }
         }
         self.input(root, out, |session, fx| {
             session.on_packet(now, packet.body, fx)
@@ -188,12 +214,13 @@ impl Borrowing {
         for root in roots {
             self.input(root, out, |session, fx| session.on_tick(now, fx))?;
 
-            let upward = &self.upward[&root];
-            if upward.session.termination_reason().is_none()
-                && upward
-                    .connectivity
-                    .should_abandon(now, false, self.has_alternative)
-                && (self.relayed.is_none() || self.domain.stop_lending(upward.rules.peer))
+            let upward = self.upward.get_mut(&root).expect("the session exists");
+            let (peer, state) = (upward.rules.peer, upward.connectivity);
+            let relay = self.relayed.is_some().then_some(&self.domain);
+            if !state.should_abandon(now, relay.is_some(), self.has_alternative) {
+                upward.wait.resume(&self.domain, peer);
+            } else if upward.session.termination_reason().is_none()
+                && (upward.wait).try_abandon(relay, peer, CreditorKind::Root, state, &self.relayed)
                 && upward.rules.try_abandon(&self.domain)
             {
                 self.bye(now, root, out)?;
@@ -201,9 +228,11 @@ impl Borrowing {
         }
         self.domain.on_deadline(now);
         if let Some(client) = &mut self.relayed {
-            client.on_time(now, &self.domain, &self.fake_host);
+            client.on_time(now, &self.domain);
         }
         self.hand_over(now, out)?;
+        (self.awaited)
+            .retain(|_, debtors| !debtors.iter().all(|debtor| self.relayed.has_left(debtor)));
         self.connect(now, out)
     }
 
@@ -229,7 +258,7 @@ impl Borrowing {
         let is_broken = |upward: &Upward| matches!(upward.connectivity, Connectivity::Broken(_));
         roots
             .chain(self.first_server)
-            .filter(|root| !self.deferred.contains(root))
+            .filter(|root| !self.deferred.contains(root) && !self.awaited.contains_key(root))
             .filter(|root| self.upward.get(root).is_none_or(is_broken))
             .map(|root| (root, *self.not_before.get(&root).unwrap_or(&Time::ZERO)))
             .collect()
@@ -247,8 +276,14 @@ impl Borrowing {
             window: self.windows.window,
             patience: TIMEOUT,
         };
-        let mut session = DebtorSession::connect(now, config);
-        if self.is_client {
+        let options = HelloOptions {
+            lease: self.lease,
+            ..HelloOptions::default()
+        };
+        let mut session = DebtorSession::connect(now, config).with_options(options);
+        if self.relayed.is_some() {
+            session = session.for_relay();
+        } else if self.is_client {
             session = (self.rules).with_prefetches(session, Some(root), &self.domain);
         }
         if session.may_withdraw() {
@@ -260,6 +295,8 @@ impl Borrowing {
             session,
             line: Some(Line::new(Side::Debtor, out.connect(root))),
             connectivity: Connectivity::Connected,
+            wait: RelayWait::Lending,
+            is_stalled: false,
         };
         out.counts.sessions += 1;
         self.upward.insert(root, upward);
@@ -312,6 +349,7 @@ impl Borrowing {
         };
         upward.connectivity.on_effect(now, &effect);
         match effect {
+            SessionEffect::Deliver(item) if item.type_id == BALLAST => {}
             SessionEffect::Deliver(item) => {
                 out.on_answer(&item);
                 let peer = upward.rules.peer;
@@ -322,16 +360,30 @@ impl Borrowing {
                 self.pauses.remove(&root);
             }
             SessionEffect::Extended { deadline } => {
-                if let Some(lease) = upward.rules.lease()
-                    && core::mem::take(&mut self.is_next_renewal_late)
-                {
-                    lease.is_good(Time::MAX);
-                    *out.counts.faults.entry("late renewal").or_default() += 1;
+                if upward.rules.establish(&self.domain, Some(root), deadline) {
+                    return Ok(());
                 }
 
-                let is_first = upward.rules.establish(&self.domain, Some(root), deadline);
-                if !is_first && upward.rules.renew(&upward.session) == Renewal::TooLate {
+                // A lease ends only at its deadline, which an ordinary renewal cannot move back.
+                let lease = upward.rules.lease().expect("the session is established");
+                if lease.deadline() < Some(deadline)
+                    && core::mem::take(&mut self.is_next_renewal_late)
+                {
+                    upward.is_stalled = true;
+                    *out.counts.faults.entry("late renewal").or_default() += 1;
+                }
+                if upward.is_stalled && lease.is_good(now) {
+                    return Ok(());
+                }
+
+                if upward.rules.renew(&upward.session) == Renewal::TooLate {
                     upward.session.lapse(fx);
+                } else if self.goes_idle
+                    && upward.session.is_quiet()
+                    && self.domain.is_idle_at(upward.rules.peer)
+                {
+                    upward.session.go_idle();
+                    *out.counts.faults.entry("idle lease").or_default() += 1;
                 }
             }
             SessionEffect::Disconnected(why) => {
@@ -378,8 +430,15 @@ impl Borrowing {
             line.close(out);
         }
 
+        let wait = core::mem::replace(&mut upward.wait, RelayWait::Lending);
+        let debtors = wait.before_next_session(CreditorKind::Root, &self.relayed);
+        if !debtors.is_empty() {
+            self.awaited.insert(root, debtors);
+        }
+
+        // A process that has ended its leases is closing, and opens no further session.
         let allowed_at = upward.rules.next_session_at(now);
-        if *why == TerminationReason::Expired && allowed_at <= now {
+        if *why == TerminationReason::Expired && allowed_at <= now && !self.is_closing {
             return Err(Fault(
                 "the holders of an expired lease get no time to stop".into(),
             ));
@@ -428,18 +487,36 @@ impl Borrowing {
             stamp,
         };
         let renewals = self.fake_host.take_renewals();
+        let has_ballast = self.backlog.is_narrow && self.fake_host.is_congested();
         self.upward.retain(|_, upward| {
             let Some(line) = &mut upward.line else {
                 return upward.session.termination_reason().is_none();
             };
-            while let Some(body) = upward.session.transmit(now, self.windows.batch) {
-                line.say(header, body, out);
-            }
             let asked = renewals
                 .iter()
                 .filter(|(peer, _)| *peer == upward.rules.peer);
-            for &(_, request) in asked {
-                line.say(header, Body::RenewOrphans(request), out);
+            for request in asked.map(|&(_, request)| Body::RenewOrphans(request)) {
+                match self.release {
+                    Release::WithoutLimits => line.say(header, request, out),
+                    _ => _ = upward.session.push_out_of_band(request),
+                }
+            }
+
+            let session = &mut upward.session;
+            while line.capacity.is_writable(now) || !session.is_open() {
+                if has_ballast
+                    && session.is_valid(now)
+                    && session.has_room()
+                    && !session.has_unsent()
+                {
+                    *out.counts.faults.entry("ballast").or_default() += 1;
+                    _ = session.push(other_claims(view.as_ref().map_or(0, |view| view.epoch())));
+                }
+                let Some(body) = session.transmit(now, self.windows.batch) else {
+                    break;
+                };
+                line.capacity.on_write(now, &body);
+                line.say(header, body, out);
             }
             if !upward.session.is_connected() {
                 line.close(out);
@@ -460,7 +537,9 @@ impl Borrowing {
         let ticks = sessions.filter_map(|upward| upward.session.next_tick());
         let dials = self.dials().into_iter().map(|(_, at)| at);
         let timer = (self.domain.next_deadline()).map(|due| self.fake_host.coarsen(due));
-        let all = ticks.chain(dials).chain(timer);
+        let lines = self.upward.values().filter_map(|upward| upward.line);
+        let writes = lines.filter_map(|line| line.capacity.writable_at);
+        let all = ticks.chain(dials).chain(timer).chain(writes);
         let all = all.chain(self.relayed.as_ref().map(RelayedClient::next_tick));
         all.chain(self.startup_end).min().unwrap_or(Time::MAX)
     }
@@ -480,6 +559,7 @@ impl Borrowing {
         out: &mut Outbox,
     ) -> Result<(), Fault> {
         let now = self.fake_host.now();
+        self.is_closing = true;
         self.domain.return_values();
         self.rules.end_leases(Some(&self.domain));
         for root in roots {

@@ -23,6 +23,7 @@ mod relayed;
 use std::sync::Arc;
 
 pub(super) use self::backlog::Backlog;
+use self::backlog::Capacity;
 pub(super) use self::borrower::Borrowing;
 pub(super) use self::lender::Lending;
 pub(super) use self::relayed::RelayedClient;
@@ -58,6 +59,8 @@ pub(super) struct Outbox {
     /// The resources for which a new root confirmed the current process's loan during this
     /// simulation step.
     pub(super) carried: Vec<ResourceKey>,
+    /// The members that have handed everything over to others.
+    pub(super) handed_over: Vec<RootId>,
 }
 
 impl Outbox {
@@ -98,6 +101,7 @@ struct Line {
     side: super::network::Side,
     id: ConnectionId,
     told: u32,
+    capacity: Capacity,
 }
 
 /// The sender's view and timestamp, which go into a packet's header.
@@ -108,8 +112,13 @@ struct PacketHeader<'a> {
 }
 
 impl Line {
-    const fn new(side: super::network::Side, id: ConnectionId) -> Self {
-        Self { side, id, told: 0 }
+    fn new(side: super::network::Side, id: ConnectionId) -> Self {
+        Self {
+            side,
+            id,
+            told: 0,
+            capacity: Capacity::default(),
+        }
     }
 
     /// Sends the current view unless it has already been sent on this connection.

@@ -9,9 +9,10 @@ use std::sync::Arc;
 use super::super::fake_host::DriftingHost;
 use super::super::plan::LEASE;
 use super::Fault;
+use crate::cluster::borrower::Debtors;
 use crate::error::LostReason;
 use crate::id::PeerId;
-use crate::runtime::{Domain, LeaseDeadline};
+use crate::runtime::{Domain, Host as _, LeaseDeadline};
 use crate::session::packet::Item;
 use crate::time::Time;
 
@@ -27,12 +28,14 @@ pub(in crate::testing::failover) struct RelayedClient {
     peer: PeerId,
     lease: Option<Arc<LeaseDeadline>>,
     renew_at: Time,
+    host: Arc<DriftingHost>,
 }
 
 impl RelayedClient {
     /// Creates a client whose `domain` has the same host as its relay.
-    pub(in crate::testing::failover) const fn new(domain: Domain) -> Self {
+    pub(in crate::testing::failover) const fn new(domain: Domain, host: Arc<DriftingHost>) -> Self {
         Self {
+            host,
             domain,
             peer: PeerId(FIRST_PEER),
             lease: None,
@@ -54,7 +57,7 @@ impl RelayedClient {
         delivered.map_err(|violation| Fault(format!("a relay or its client {violation}")))
     }
 
-    pub(super) fn on_time(&mut self, now: Time, relay: &Domain, host: &DriftingHost) {
+    pub(super) fn on_time(&mut self, now: Time, relay: &Domain) {
         self.domain.on_deadline(now);
         if self.lease.take_if(|lease| !lease.is_good(now)).is_some() {
             (self.domain).on_creditor_down(self.relay_id(), LostReason::LeaseExpired);
@@ -69,7 +72,7 @@ impl RelayedClient {
         relay.review_leases();
         let deadline = now.after(relay.lease_for(self.peer, LEASE).unwrap_or_default());
         match &self.lease {
-            _ if deadline == now || host.is_stranded(self.peer) => {}
+            _ if deadline == now || self.host.is_stranded(self.peer) => {}
             Some(lease) => _ = lease.extend(deadline),
             None => {
                 let lease = Arc::new(LeaseDeadline::until(deadline));
@@ -82,5 +85,27 @@ impl RelayedClient {
     pub(super) fn next_tick(&self) -> Time {
         let deadline = self.domain.next_deadline().unwrap_or(Time::MAX);
         deadline.min(self.renew_at)
+    }
+}
+
+impl Debtors for Option<RelayedClient> {
+    type Debtor = PeerId;
+
+    fn dismissed(&self) -> Vec<PeerId> {
+        let dismissed = self
+            .iter()
+            .filter(|client| client.host.is_stranded(client.peer));
+        dismissed.map(|client| client.peer).collect()
+    }
+
+    fn dismiss_all(&self) -> Vec<PeerId> {
+        if let Some(client) = self {
+            client.host.on_debtor_stranded(client.peer);
+        }
+        self.dismissed()
+    }
+
+    fn has_left(&self, debtor: &PeerId) -> bool {
+        self.as_ref().is_none_or(|client| client.peer != *debtor)
     }
 }

@@ -15,7 +15,7 @@ impl Faults {
 
         for client in world.plan.members..world.processes.len() {
             // Some clients hold their locks through several changes.
-            if world.plan.has_slow_handovers || self.random.one_in(4) {
+            if world.plan.has_slow_claims() || self.random.one_in(4) {
                 continue;
             }
             let live = world.processes[client].live.iter();

@@ -1,0 +1,99 @@
+//! Forced releases, and the check of the time that the operator is told.
+
+use std::sync::Arc;
+
+use super::driver::Fault;
+use super::network::Side;
+use super::plan::LEASE;
+use super::world::World;
+use crate::command::Force;
+use crate::id::LoanId;
+use crate::resource::ResourceType;
+use crate::time::Time;
+
+/// A loan that an operator has closed. A root that crashes forgets such loans.
+#[derive(Debug)]
+pub(super) struct ClosedLoan {
+    resource: usize,
+    id: Option<LoanId>,
+    /// The real time after which the operator was told that no debtor uses the loan.
+    until: Time,
+}
+
+impl<T: ResourceType> World<T> {
+    /// Returns the member that considers itself the root of `resource`, unless it is paused.
+    pub(super) fn root_of(&self, resource: usize) -> Option<usize> {
+        self.processes.iter().position(|process| {
+            let lending = process.live.as_ref().and_then(|live| live.lending.as_ref());
+            let is_root = lending
+                .is_some_and(|lending| lending.lender.is_root_of(T::ID, &self.keys[resource]));
+            is_root && self.now >= process.paused_until
+        })
+    }
+
+    /// Simulates an operator revoking a lock from its holders at the root.
+    pub(super) fn release(&mut self, resource: usize, force: Force) -> Result<(), Fault> {
+        let Some(index) = self.root_of(resource) else {
+            return Ok(());
+        };
+        let (key, process) = (&self.keys[resource], &mut self.processes[index]);
+        let lending = process.live.as_mut().and_then(|live| live.lending.as_mut());
+        let lending = lending.expect("the root is running");
+
+        let local = process.clock.read(self.now);
+        lending.fake_host.set(process.clock, self.now);
+        let lent = lending.domain.lent(T::ID, key);
+        lending.lender.on_revoking(local, T::ID, key, &lent);
+        (lending.domain).release(T::ID, key, force, &Arc::from("a test"));
+        lending.hand_over(&mut self.out)?;
+        self.released.insert(resource);
+        if force == Force::Polite || lent.loans.is_empty() {
+            return self.work(index);
+        }
+
+        // A server refuses the command while it is recovering or suspended. Release 0.1.4 may not
+        // keep the time that it states.
+        self.oracle.excuse(resource, self.now.after(LEASE * 2));
+        let is_answered = lending.lender.is_active() && local < lending.lender.good_until();
+        if is_answered && self.plan.unlimited != Some(Side::Creditor) {
+            for (debtor, id) in lent.loans {
+                let until = process
+                    .clock
+                    .when(lending.lent_until(debtor).unwrap_or(Time::MAX));
+                self.closed_loans.push(ClosedLoan {
+                    resource,
+                    id,
+                    until,
+                });
+            }
+        }
+        self.work(index)
+    }
+
+    /// Checks that no debtor relies on a closed loan for longer than the operator was told.
+    pub(super) fn check_closed_loans(&mut self) -> Result<(), Fault> {
+        for &ClosedLoan {
+            resource,
+            id,
+            until,
+        } in &self.closed_loans
+        {
+            for (process, loans) in self.processes.iter().zip(&self.trusted) {
+                let Some(live) = &process.live else {
+                    continue;
+                };
+                let borrowed = live.handles[resource].with_owner(|owner| owner.borrowed_loan());
+                let deadline = process.clock.when(loans[resource].1);
+                if id.is_some() && borrowed == id && until < deadline {
+                    let index = process.index;
+                    return Err(Fault(format!(
+                        "{index} uses a closed loan of {resource} until {deadline}, not {until}"
+                    )));
+                }
+            }
+        }
+
+        self.closed_loans.retain(|loan| self.now < loan.until);
+        Ok(())
+    }
+}
