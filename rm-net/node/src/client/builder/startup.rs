@@ -189,7 +189,7 @@ impl ClientBuilder {
             hello: HelloOptions {
                 lease: self.lease,
                 predecessors: predecessors.unwrap_or_default(),
-                early: None,
+                ..HelloOptions::default()
             },
             caches: self.caches(),
             exit_proof: Arc::new(Mutex::new(self.exit_proof.clone())),
