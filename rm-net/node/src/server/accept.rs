@@ -15,7 +15,7 @@ use rm_core::session::packet::{Body, RefuseCode};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::access::may_connect;
+use super::access::{check_candidate, may_connect};
 use super::refusals::RefusedCallers;
 use super::{HELLO_TIMEOUT, SESSIONS_MAX, Server};
 use crate::context::NodeContext;
@@ -40,6 +40,8 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 pub(crate) struct NoServer {
     /// The node's process-wide context, which exists even without a server.
     pub(crate) context: Arc<NodeContext>,
+    /// The node's registration, which can exist shortly before its server does.
+    pub(crate) reg: Option<u64>,
     pub(crate) why: String,
 }
 
@@ -61,13 +63,17 @@ impl NoServer {
         // A member admits this node after the answer `Stopping`, so the access rules come first.
         let is_own = self.context.self_connections.has(&pending.stream);
         let rules = self.context.rules.present();
-        let allowed = match first.map(|packet| packet.body) {
-            Ok(Body::Hello(hello)) => may_connect(&rules, &pending.identity, &hello),
-            Ok(_) | Err(_) => rules.admit(&pending.identity),
+        let (allowed, addressed) = match first.map(|packet| packet.body) {
+            Ok(Body::Hello(hello)) => (
+                may_connect(&rules, &pending.identity, &hello),
+                check_candidate(&hello, self.reg),
+            ),
+            Ok(_) | Err(_) => (rules.admit(&pending.identity), Ok(())),
         };
-        let (code, text) = match allowed {
-            Err(why) if !is_own => (RefuseCode::Denied, format!("not allowed: {why}")),
-            Ok(()) | Err(_) => (RefuseCode::Stopping, self.why),
+        let (code, text) = match (allowed, addressed) {
+            (_, Err(refusal)) => (refusal.code, refusal.text),
+            (Err(why), Ok(())) if !is_own => (RefuseCode::Denied, format!("not allowed: {why}")),
+            (Ok(()) | Err(_), Ok(())) => (RefuseCode::Stopping, self.why),
         };
 
         let node_state = &self.context.node_state;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use rm_core::id::Stamp;
-use rm_core::session::packet::{Body, Hello, Packet, WIRE_VERSION};
+use rm_core::session::packet::{Body, Hello, HelloOptions, Packet, WIRE_VERSION};
 use rm_core::view::View;
 use rm_wire::frame::PacketCodec;
 use tokio_util::codec::{Decoder as _, Encoder as _};
@@ -56,14 +56,19 @@ pub(crate) async fn ask_over(
     context: &NodeContext,
     stream: Stream,
 ) -> io::Result<Option<Arc<View>>> {
-    match query(context, &context.name, stream).await? {
+    match query(context, &context.name, HelloOptions::default(), stream).await? {
         Body::View(view) => Ok(Some(view)),
         _ => Ok(None),
     }
 }
 
 /// Sends a request for the view under `name` over an unused connection, and returns the answer.
-pub(crate) async fn query(context: &NodeContext, name: &str, stream: Stream) -> io::Result<Body> {
+pub(crate) async fn query(
+    context: &NodeContext,
+    name: &str,
+    options: HelloOptions,
+    stream: Stream,
+) -> io::Result<Body> {
     // Record the connection, because the endpoint may be this node itself.
     let _outgoing = context.self_connections.note(&stream);
 
@@ -77,7 +82,7 @@ pub(crate) async fn query(context: &NodeContext, name: &str, stream: Stream) -> 
         reg: 0,
         next_expected: 1,
         capitals: Vec::new(),
-        options: Default::default(),
+        options,
     };
     let packet = Packet {
         epoch: 0,

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rm_core::session::packet::{Body, RefuseCode};
+use rm_core::session::packet::{Body, HelloOptions, RefuseCode};
 use rm_core::view::Member;
 
 use super::{ClusterMember, POLL_INTERVAL};
@@ -68,11 +68,16 @@ impl ClusterMember {
         let attempt = async {
             let dialed = self.cluster.transport.dial(address).await;
             let stream = dialed.map_err(io::Error::other)?;
-            query(self.cluster.context(), MEMBER_PROBE, stream).await
+            let options = HelloOptions {
+                candidate: candidate.reg,
+                ..HelloOptions::default()
+            };
+            query(self.cluster.context(), MEMBER_PROBE, options, stream).await
         };
 
         let cause = match tokio::time::timeout(ATTEMPT_TIMEOUT, attempt).await {
-            // This is how every release answers before it has joined.
+            // This is how every release answers before it has joined. Only an older release gives
+            // this answer without checking that it is the candidate.
             Ok(Ok(Body::Refuse {
                 code: RefuseCode::Stopping,
                 ..
