@@ -378,6 +378,15 @@ impl Peer {
         self.state().session.is_connected()
     }
 
+    /// Returns `true` if the other end of the current connection is on another machine.
+    #[cfg(feature = "etcd")]
+    pub(crate) fn is_remote(&self) -> bool {
+        let ends = self
+            .connection()
+            .and_then(|connection| connection.stream.ends());
+        ends.is_some_and(|(here, there)| there.ip() != here.ip() && !there.ip().is_loopback())
+    }
+
     pub(crate) fn is_open(&self) -> bool {
         self.state().session.is_open()
     }
