@@ -8,6 +8,7 @@ use rm_test_support::cli::{Daemon, http};
 use rm_test_support::net::connect_with;
 use rm_test_support::process::{Running, code, stdout};
 use rm_test_support::proxy::{Cable, Proxy};
+use rm_test_support::wait::wait_until;
 use rustix::process::Signal;
 use tokio::runtime::Runtime;
 
@@ -35,9 +36,47 @@ fn join_behind_proxy(
     (member, proxy)
 }
 
+/// Starts two members, and waits until they have published that they reach each other.
+fn contacted_cluster() -> Option<DaemonCluster> {
+    let cluster = DaemonCluster::start(&["a", "b"], &[])?;
+    wait_until("the members contact each other", || {
+        let records = cluster.etcd.ctl(&["get", "--prefix", "/rm/"]);
+        !records.contains("uncontacted")
+    });
+    Some(cluster)
+}
+
+#[test]
+fn founder_with_only_local_clients_admits_any_server_and_doctor_names_it() {
+    let Some(cluster) = DaemonCluster::start(&["a"], &[]) else {
+        return;
+    };
+    let runtime = Runtime::new().expect("a runtime");
+    let _unreachable = join_behind_proxy(&runtime, &cluster, Cable::Cut, "15s");
+
+    cluster.servers[0].until_output(&["doctor"], |output| {
+        stdout(output).contains("member new does not answer")
+    });
+}
+
+#[test]
+fn answer_of_another_joining_server_does_not_admit_a_candidate() {
+    let Some(cluster) = contacted_cluster() else {
+        return;
+    };
+    let runtime = Runtime::new().expect("a runtime");
+    let (joining, _proxy) = join_behind_proxy(&runtime, &cluster, Cable::Cut, "15s");
+    let flags = ["--advertise", &joining.address];
+    let _copy = start_member(&cluster.etcd.endpoint(), "copy", &flags);
+
+    let warning = format!("copy at {}: another server answers", joining.address);
+    cluster.servers[0].until_output(&["doctor"], |output| stdout(output).contains(&warning));
+    until_members(&cluster.servers[0], 2);
+}
+
 #[test]
 fn unreachable_server_stays_out_until_a_member_reaches_it() {
-    let Some(cluster) = DaemonCluster::start(&["a", "b"], &[]) else {
+    let Some(cluster) = contacted_cluster() else {
         return;
     };
     let runtime = Runtime::new().expect("a runtime");
@@ -67,7 +106,7 @@ fn server_whose_rules_lack_the_member_right_stays_out() {
 
 /// Checks that a server with the access rules `text` does not join a cluster.
 fn assert_stays_out(text: &str) {
-    let Some(cluster) = DaemonCluster::start(&["a", "b"], &[]) else {
+    let Some(cluster) = contacted_cluster() else {
         return;
     };
     let rules = tempfile::NamedTempFile::new().expect("a file");

@@ -96,7 +96,6 @@ use self::former_members::FormerMembers;
 use self::liveness::Liveness;
 use self::probation::FailureExpiry;
 use self::promises::Promises;
-use self::reachability::Reachability;
 use self::recovery::Recovery;
 
 /// Minimum interval between two epochs, in real time.
@@ -209,7 +208,8 @@ pub struct Coordination {
     promises: Promises,
     confirmation: Confirmation,
     cold_start: ColdStart,
-    reachability: Reachability,
+    /// The candidates that have answered, or `None` if the driver tries no addresses.
+    reached: Option<BTreeSet<u64>>,
 }
 
 impl Coordination {
@@ -246,7 +246,7 @@ impl Coordination {
             promises: Promises::default(),
             confirmation: Confirmation::default(),
             cold_start: ColdStart::default(),
-            reachability: Reachability::default(),
+            reached: None,
         })
     }
 
@@ -565,7 +565,6 @@ impl Coordination {
         self.begin_promises(now, &stored.value);
         self.recovery.on_accepted(&stored.value);
         self.former.on_view(&stored.value);
-        self.note_lone_start(now, &stored.value);
         self.view = Some(stored.value.clone());
         if let MembershipPhase::In(life) = &mut self.phase {
             let (was_member, reg) = (life.is_member, life.reg);

@@ -2,13 +2,19 @@
 //!
 //! Heartbeats show only that a node reaches the coordinator. If it joined with a wrong address, no
 //! client could claim the locks of its share. Only members try the address, so a node does not admit
-//! itself. The rule is waived where no member's attempt would mean anything:
+//! itself.
 //!
-//! * No running member could be a root, as in a first start or after all members have failed.
-//! * The only root has joined in that way, less than a lease ago, and has been alone since. It may
-//!   be the unreachable node.
+//! The rule applies only while a running root has been *contacted*, which means that another member
+//! or a process on another machine has opened a session with it. Otherwise any candidate joins,
+//! because the members themselves may be the unreachable nodes.
 //!
-//! Safety does not depend on this rule, and no member is evicted for it. Older releases ignore it.
+//! * Each node publishes the contact in its record, so that all proposers apply the same rule.
+//! * The contact ends with the registration. A server may be unreachable after a restart.
+//! * The contact belongs to a member, not to the cluster. If only uncontacted members remain, they
+//!   must not keep out the healthy servers that return.
+//! * A node of an older release publishes nothing, and counts as contacted.
+//!
+//! Safety does not depend on this rule, and no member is evicted for it.
 
 use core::time::Duration;
 use std::collections::BTreeSet;
@@ -21,20 +27,11 @@ use crate::view::{Member, MemberState, View};
 /// How long a node waits to be reached before it reports a problem.
 const REPORTED_AFTER: Duration = Duration::from_secs(5);
 
-/// What a node knows about the addresses of the candidates.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Reachability {
-    /// The registrations that have answered, or `None` if the driver tries no addresses.
-    reached: Option<BTreeSet<u64>>,
-    /// The time until which the only root admits any candidate.
-    waived_until: Time,
-}
-
 impl Coordination {
     /// Makes a new node admit only the [candidates](Self::unreached) that its driver has reached.
     #[must_use]
     pub fn checking_addresses(mut self) -> Self {
-        self.reachability.reached = Some(BTreeSet::new());
+        self.reached = Some(BTreeSet::new());
         self
     }
 
@@ -51,9 +48,17 @@ impl Coordination {
 
     /// Records that a joining node has answered at the address of registration `reg`.
     pub fn on_reached(&mut self, reg: u64) {
-        if let Some(reached) = &mut self.reachability.reached {
+        if let Some(reached) = &mut self.reached {
             reached.insert(reg);
             reached.retain(|&reg| self.liveness.entry(reg).is_some());
+        }
+    }
+
+    /// Records that another machine has opened a session with this node's registration `reg`.
+    pub fn on_contacted(&mut self, reg: u64) {
+        if self.reg() == Some(reg) {
+            self.has_news |= self.record.is_uncontacted;
+            self.record.is_uncontacted = false;
         }
     }
 
@@ -79,28 +84,23 @@ impl Coordination {
 
     /// Returns `true` if this rule keeps `candidate` from joining the members that are `staying`.
     pub(super) fn must_be_reached(&self, now: Time, candidate: u64, staying: &[Member]) -> bool {
-        let is_running_root = |member: &&Member| {
-            member.state == MemberState::Full
-                && !self.liveness.is_unresponsive(member.reg, now, self.wait())
-        };
-        let is_waived = match staying.iter().filter(is_running_root).count() {
-            0 => true,
-            1 => now < self.reachability.waived_until,
-            _ => false,
+        let is_contacted_root = |member: &Member| {
+            member.state == MemberState::Full && self.is_running_and_contacted(now, member.reg)
         };
 
-        let reached = self.reachability.reached.as_ref();
-        !is_waived && reached.is_some_and(|reached| !reached.contains(&candidate))
+        let reached = self.reached.as_ref();
+        reached.is_some_and(|reached| !reached.contains(&candidate))
+            && staying.iter().any(is_contacted_root)
     }
 
-    /// Starts the waiver if this node joins `next` as its only root. A second root ends it.
-    pub(super) fn note_lone_start(&mut self, now: Time, next: &View) {
-        let members = next.members().iter();
-        let roots = members.filter(|member| member.state == MemberState::Full);
-        if roots.clone().count() > 1 {
-            self.reachability.waived_until = Time::ZERO;
-        } else if !self.is_member() && roots.map(|root| Some(root.reg)).eq([self.reg()]) {
-            self.reachability.waived_until = now.after(self.record.lease.length());
+    fn is_running_and_contacted(&self, now: Time, reg: u64) -> bool {
+        // If the coordinator is slow, this node's own stored record is outdated and looks abandoned.
+        if self.reg() == Some(reg) {
+            return !self.record.is_uncontacted;
         }
+
+        let entry = self.liveness.entry(reg);
+        entry.is_some_and(|entry| !entry.record.is_uncontacted)
+            && !self.liveness.is_unresponsive(reg, now, self.wait())
     }
 }

@@ -15,6 +15,7 @@ impl Coordination {
         self.attempt = self.attempt.saturating_add(1);
         self.phase = MembershipPhase::Registering;
         self.has_news = false;
+        self.record.is_uncontacted = self.reached.is_some();
         let key = self.key();
         let useless = self.useless.take().map(Change::Delete);
         let record = Change::PutRecord(key.clone(), self.record.clone());

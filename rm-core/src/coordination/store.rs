@@ -49,6 +49,8 @@ pub struct Record {
     pub state: RecordState,
     /// Whether the node is configured to exchange membership promises.
     pub wants_promises: bool,
+    /// Whether this registration is still waiting for its first session from another machine.
+    pub is_uncontacted: bool,
     /// The `run` of an earlier process with the same name, which this node has proved dead.
     pub succeeds: Option<u64>,
     /// For each name that this node has recently seen fail, the number of failures in a row.
@@ -78,6 +80,7 @@ impl Record {
             lease,
             state: RecordState::Full,
             wants_promises: false,
+            is_uncontacted: false,
             succeeds: None,
             failures: BTreeMap::new(),
         }

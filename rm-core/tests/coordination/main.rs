@@ -19,6 +19,7 @@
 //!
 //! `world/data_loss.rs` adds a coordinator that loses its data, and has checks of its own.
 //! `world/promises.rs` adds members that extend each other's membership.
+//! `world/admission.rs` adds servers that are unreachable or misaddressed.
 //! `world/availability.rs` bounds the cost of single faults.
 //! `world/lease_change.rs` and `world/cold_start.rs` add restarts of the whole cluster.
 //!
@@ -153,6 +154,30 @@ fn with_promises(count: u64, mut scenario: impl FnMut(&mut World) -> Result<(), 
 fn in_any_cluster(count: u64, scenario: fn(&mut World) -> Result<(), String>) {
     simulate(count, scenario);
     with_promises(count, scenario);
+}
+
+#[test]
+fn unreachable_servers_neither_join_a_contacted_root_nor_keep_healthy_servers_out() {
+    in_any_cluster(20, |world| {
+        let more = [Fault::CutLink, Fault::Restart, Fault::Restart];
+        world.run_with_faulty_setups(&[&Fault::ALL[..], &more].concat())
+    });
+}
+
+#[test]
+fn healthy_servers_rejoin_among_unreachable_ones_after_data_loss_or_a_lease_change() {
+    for loss in [Loss::Emptied, Loss::FoundedByNewNode, Loss::Restored] {
+        simulate(6, |world| {
+            world
+                .start_in_any_order()
+                .and_then(|()| world.lose_data(loss))
+        });
+    }
+    simulate(6, |world| {
+        world
+            .start_in_any_order()
+            .and_then(|()| world.change_leases())
+    });
 }
 
 #[test]

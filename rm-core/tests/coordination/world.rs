@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use rm_core::coordination::{
-    Beat, Command, Coordination, Record, RecordKey, Remembered, Transaction,
+    Answer, Beat, Command, Coordination, Record, RecordKey, Remembered, Transaction,
 };
 use rm_core::session::lease::{DRIFT_PER_MILLE, LeaseTerms};
 use rm_core::testing::coordinator::{Coordinator, Delivery, Network};
@@ -12,6 +12,7 @@ use rm_core::testing::random::Random;
 use rm_core::time::Time;
 use rm_core::view::View;
 
+mod admission;
 mod availability;
 mod cold_start;
 mod data_loss;
@@ -108,6 +109,11 @@ struct Node {
     wants_promises: bool,
     /// The registration of the node's previous process.
     predecessor: Option<u64>,
+    setup: admission::Setup,
+    /// The process's latest registration that another machine has contacted, and the time of that.
+    contact: Option<(u64, Time)>,
+    /// The time at which the latest heartbeat succeeded.
+    beat_at: Time,
 }
 
 impl Node {
@@ -148,8 +154,9 @@ pub(crate) struct World {
     lent_until: BTreeMap<Duration, Time>,
     /// Set when the coordinator has lost data.
     lost: Option<data_loss::LostCluster>,
-    /// The network between the nodes, which only promises use.
+    /// The network between the nodes.
     links: promises::Links,
+    admission: admission::Admission,
 }
 
 impl World {
@@ -179,6 +186,9 @@ impl World {
                 directory: None,
                 wants_promises,
                 predecessor: None,
+                setup: admission::Setup::Healthy,
+                contact: None,
+                beat_at: Time::ZERO,
             }
         });
         let nodes = nodes.collect();
@@ -198,6 +208,7 @@ impl World {
             lent_until: BTreeMap::new(),
             lost: None,
             links: promises::Links::default(),
+            admission: admission::Admission::default(),
         };
         for node in 0..count {
             world.start(node);
@@ -262,6 +273,9 @@ impl World {
             let Some(machine) = node.machine.as_ref().filter(|it| !it.has_left()) else {
                 continue;
             };
+            if self.is_kept_out(index, view) {
+                continue;
+            }
             let is_good = machine.good_until() > Some(node.clock(self.now));
             if !is_good || machine.view() != Some(view) {
                 let clock = node.clock(self.now);
@@ -367,6 +381,9 @@ impl World {
                 }
                 Delivery::Answer(Ticket::Beat(process, beat), it) if process == node.process => {
                     machine.on_heartbeat(local, beat, it);
+                    if let Answer::Done { .. } = it {
+                        node.beat_at = now;
+                    }
                 }
                 Delivery::Answer(Ticket::Propose(process), it) if process == node.process => {
                     machine.on_proposed(local, it);
@@ -391,6 +408,9 @@ impl World {
             self.coordinator.submit(now, index, ticket, transaction);
         }
         self.request_promises(index);
+        if self.connect_to_others(index) {
+            self.work(index);
+        }
     }
 
     fn check(&mut self) -> Result<(), String> {
@@ -409,6 +429,7 @@ impl World {
             if epoch != expected {
                 return Err(format!("the epoch is {epoch}, expected {expected}"));
             }
+            view.map_or(Ok(()), |view| self.check_admission(view))?;
             self.views += 1;
             self.last_view = view.cloned();
         }
@@ -442,16 +463,19 @@ impl World {
         let terms = LeaseTerms::new(self.lease).expect("a lease");
         let record = Record {
             wants_promises: self.nodes[index].wants_promises,
-            ..Record::new(address(index), terms)
+            ..Record::new(self.choose_setup(index), terms)
         };
         let run = self.random.next_u64();
         let addresses = (0..self.nodes.len()).map(address).collect();
         let node = &mut self.nodes[index];
         let (now, name) = (node.clock(self.now), format!("n{index}"));
         node.process += 1;
+        node.contact = None;
         node.inbox.clear();
         let machine = Coordination::new(now, name.as_bytes(), run, record).expect("a record");
-        let mut machine = machine.asking_former_members(addresses);
+        let mut machine = machine
+            .asking_former_members(addresses)
+            .checking_addresses();
         if self.waits_if_empty {
             machine = machine.wait_if_empty();
         }

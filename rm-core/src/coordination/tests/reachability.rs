@@ -14,9 +14,12 @@ fn start(room: &mut Room, names: &[&str]) {
     room.pass(M);
 }
 
+/// Starts `a` and `b`, of which only `a` is contacted, and then `c`.
 fn pair_and_newcomer() -> Room {
     let mut room = Room::empty(&[]);
     start(&mut room, &["a", "b"]);
+    let reg = room.nodes[0].reg().unwrap();
+    room.nodes[0].on_contacted(reg);
     start(&mut room, &["c"]);
     room.pass(M);
     room
@@ -41,14 +44,11 @@ fn node_joins_once_any_member_has_reached_it() {
 }
 
 #[test]
-fn only_root_admits_unreached_nodes_only_in_its_first_lease() {
-    for (delay, is_admitted) in [(M, true), (LEASE_DEFAULT, false)] {
-        let mut room = Room::empty(&[]);
-        start(&mut room, &["a"]);
-        room.pass(delay);
-        start(&mut room, &["b"]);
-        assert_eq!(room.is_good(1), is_admitted);
-    }
+fn unreached_node_joins_once_only_uncontacted_roots_remain() {
+    let mut room = pair_and_newcomer();
+    room.nodes[0].drain(room.now);
+    room.pass(M);
+    assert!(room.is_good(2));
 }
 
 #[test]
@@ -57,14 +57,4 @@ fn unreached_node_joins_after_all_members_have_failed() {
     room.silent.extend([0, 1]);
     room.pass(2 * M);
     assert!(room.is_good(2));
-}
-
-#[test]
-fn first_root_admits_no_unreached_node_after_it_has_had_company() {
-    let mut room = Room::empty(&[]);
-    start(&mut room, &["a"]);
-    start(&mut room, &["b"]);
-    room.nodes[1].drain(room.now);
-    start(&mut room, &["c"]);
-    assert!(room.is_good(0) && !room.is_good(2));
 }

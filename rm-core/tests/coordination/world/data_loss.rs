@@ -121,7 +121,8 @@ impl World {
             let answers = self.nodes.iter().enumerate().filter_map(|(other, node)| {
                 let machine = node.machine.as_ref()?;
                 let is_valid = machine.good_until() > Some(node.clock(self.now));
-                if !is_valid || !asked.contains(&&address(other)) || !self.can_talk(index, other) {
+                let is_linked = self.can_talk(index, other) && self.can_dial(index, other);
+                if !is_valid || !asked.contains(&&address(other)) || !is_linked {
                     return None;
                 }
                 machine.view().cloned().map(Arc::new)

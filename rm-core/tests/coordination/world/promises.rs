@@ -46,6 +46,10 @@ impl World {
     /// Injects `faults`, and checks that the cluster recovers with at most one confirmation.
     pub(crate) fn run_with_operator(&mut self, faults: &[Fault]) -> Result<(), String> {
         self.run(faults)?;
+        self.heal_with_operator()
+    }
+
+    pub(super) fn heal_with_operator(&mut self) -> Result<(), String> {
         let healed = self.heal();
         if healed.is_err() && self.needs_confirmation() {
             self.check()?;
@@ -297,6 +301,10 @@ impl World {
         };
         let to = (0..self.nodes.len()).find(|&index| node_id(index) == to.node);
         let to = to.expect("a known node");
+        // A message travels over the session that its recipient has opened.
+        if !self.can_dial(to, from) {
+            return;
+        }
         let links = &mut self.links;
         let start = links
             .cut_until

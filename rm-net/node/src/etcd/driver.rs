@@ -247,6 +247,13 @@ impl EtcdHandle {
         self.ask(DriverRequest::Reached(reg)).await;
     }
 
+    /// Reports that another machine has opened a session with the registration `reg`. Returns
+    /// `false` if the driver's queue is full.
+    pub(crate) fn on_contacted(&self, reg: u64) -> bool {
+        let request = DriverRequest::Contacted(reg);
+        self.requests.try_send(request).is_ok()
+    }
+
     /// Sets the node's weight, which determines its share of the resources.
     ///
     /// # Errors
@@ -268,6 +275,7 @@ impl EtcdHandle {
 
 #[derive(Debug)]
 enum DriverRequest {
+    Contacted(u64),
     Dead(u64),
     /// A message from the first registration to the second.
     Detour(u64, u64, Box<Body>),
@@ -307,6 +315,7 @@ impl Core {
     fn on_ask(&mut self, ask: DriverRequest) {
         let now = self.clock.now();
         match ask {
+            DriverRequest::Contacted(reg) => self.machine.on_contacted(reg),
             DriverRequest::Dead(reg) => self.machine.on_proof_of_death(now, reg),
             DriverRequest::Detour(from, to, body) => {
                 if self.connected && self.machine.reg() == Some(from) {

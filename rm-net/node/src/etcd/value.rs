@@ -9,6 +9,7 @@
 //! * `format` is 1, or 2 in a view whose members exchange promises. A reader rejects a format that
 //!   it does not know, and ignores unknown fields.
 //! * A record has `"promises":true` if its node is configured to exchange promises.
+//! * A record has `"uncontacted":true` until another machine has opened a session with its node.
 //! * A record may have `succeeds`, the run of an earlier process that its node has proved dead, and
 //!   `failures`, such as `{"b":2}`, which counts the recent failures of members.
 //! * `state` is `full` or `leaving`. In a record, it can also be `left`.
@@ -75,6 +76,8 @@ struct RecordValue {
     state: StateValue,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     promises: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    uncontacted: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     succeeds: Option<u64>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -161,6 +164,7 @@ pub fn of_record(record: &Record) -> Vec<u8> {
         address: record.address.clone(),
         weight: record.weight,
         promises: record.wants_promises,
+        uncontacted: record.is_uncontacted,
         succeeds: record.succeeds,
         failures: (record.failures.iter())
             .map(|(name, count)| (escape(name), *count))
@@ -190,6 +194,7 @@ pub fn to_record(value: &[u8]) -> Result<Record, String> {
         address: value.address,
         weight: value.weight,
         wants_promises: value.promises,
+        is_uncontacted: value.uncontacted,
         lease: lease.map_err(|error| error.to_string())?,
         state: match value.state {
             StateValue::Full => RecordState::Full,
@@ -291,6 +296,7 @@ mod tests {
                 address: "10.0.0.1:7600".into(),
                 weight: 2,
                 wants_promises: state == RecordState::Full,
+                is_uncontacted: state == RecordState::Leaving,
                 succeeds: Some(u64::MAX),
                 failures: [(b"b/\xff".to_vec(), 2)].into(),
                 lease: LeaseTerms::default(),
@@ -298,6 +304,12 @@ mod tests {
             };
             assert_eq!(to_record(&of_record(&record)), Ok(record));
         }
+    }
+
+    #[test]
+    fn node_of_an_older_release_counts_as_contacted() {
+        let stored = br#"{"format":1,"address":"x","weight":1,"lease_ms":15000,"state":"full"}"#;
+        assert!(!to_record(stored).expect("a record").is_uncontacted);
     }
 
     #[test]

@@ -63,6 +63,9 @@ impl Server {
         self.deliver_early_reports();
         for peer in self.context.peers.all() {
             peer.flush();
+            // A new member may have opened its session while it was a candidate.
+            #[cfg(feature = "etcd")]
+            self.note_contact(&peer);
         }
         self.context.lender_changed.notify_one();
         adopted

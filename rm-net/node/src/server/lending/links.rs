@@ -39,6 +39,9 @@ pub(in crate::server) struct MemberLinks {
     unreached: Mutex<Vec<String>>,
     #[cfg(feature = "etcd")]
     coordinator: OnceLock<EtcdHandle>,
+    /// Set once the coordinator has been notified of a session from another machine.
+    #[cfg(feature = "etcd")]
+    contacted: OnceLock<()>,
 }
 
 impl Server {
@@ -119,6 +122,9 @@ impl Server {
     /// Handles a new connection from a debtor. If the debtor is another cluster member, notifies
     /// the lender.
     pub(in crate::server) fn on_debtor_connected(&self, peer: &Peer) {
+        #[cfg(feature = "etcd")]
+        self.note_contact(peer);
+
         let view = self.view();
         let members = view.iter().flat_map(|view| view.members());
         let mut ids = members.map(Member::id);
@@ -158,6 +164,20 @@ impl Server {
     /// Connects the lender to the cluster coordinator. Call this before the first view.
     pub(crate) fn use_coordinator(&self, coordinator: EtcdHandle) {
         let _ = self.links.coordinator.set(coordinator);
+    }
+
+    /// Notifies the coordinator if `peer` is the first debtor to show that this server is reachable.
+    /// Another member always counts, because a cluster may run on one machine or behind proxies.
+    pub(super) fn note_contact(&self, peer: &Peer) {
+        let node = peer.incarnation.node;
+        if let Some(coordinator) = self.links.coordinator.get()
+            && self.links.contacted.get().is_none()
+            && node != self.context.incarnation.node
+            && (self.is_member_name(node) || peer.is_remote())
+            && coordinator.on_contacted(self.config.reg)
+        {
+            let _ = self.links.contacted.set(());
+        }
     }
 
     /// Handles a message from the cluster coordinator's driver.
