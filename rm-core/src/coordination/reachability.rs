@@ -94,7 +94,7 @@ impl Coordination {
     }
 
     fn is_running_and_contacted(&self, now: Time, reg: u64) -> bool {
-        // If the coordinator is slow, this node's own stored record is outdated and looks abandoned.
+        // With a slow coordinator, this node's stored record is outdated and appears unresponsive.
         if self.reg() == Some(reg) {
             return !self.record.is_uncontacted;
         }

@@ -166,7 +166,7 @@ impl Server {
         let _ = self.links.coordinator.set(coordinator);
     }
 
-    /// Notifies the coordinator if `peer` is the first debtor to show that this server is reachable.
+    /// Notifies the coordinator of the first debtor that shows this server to be reachable.
     /// Another member always counts, because a cluster may run on one machine or behind proxies.
     pub(super) fn note_contact(&self, peer: &Peer) {
         let node = peer.incarnation.node;
