@@ -94,13 +94,15 @@ impl Coordination {
     }
 
     fn is_running_and_contacted(&self, now: Time, reg: u64) -> bool {
-        // With a slow coordinator, this node's stored record is outdated and appears unresponsive.
+        // The stored copy of this node's record may be outdated.
         if self.reg() == Some(reg) {
             return !self.record.is_uncontacted;
         }
 
+        // Promises keep a root in the view while its heartbeats are late. A member can still try
+        // the addresses then, but a node outside the view may have no member to reach it.
+        let is_running = self.is_member() || !self.liveness.is_unresponsive(reg, now, self.wait());
         let entry = self.liveness.entry(reg);
-        entry.is_some_and(|entry| !entry.record.is_uncontacted)
-            && !self.liveness.is_unresponsive(reg, now, self.wait())
+        is_running && entry.is_some_and(|entry| !entry.record.is_uncontacted)
     }
 }
