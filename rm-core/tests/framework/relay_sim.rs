@@ -135,6 +135,7 @@ impl World {
         };
         let mut owner = Settings::default().with_incarnation(incarnation, "node");
         owner.fence_room = 4;
+        owner.walk_limit = 2;
         owner.caches = node != NODES - 1;
         let (epoch, grace) = (1, false);
         let role = if node < RELAY {

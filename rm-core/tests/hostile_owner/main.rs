@@ -102,6 +102,7 @@ impl World {
         let mut settings = Settings::default().with_policy(policy);
         settings.party = incarnation(0);
         settings.wants_per_debtor_max = WANTS_MAX;
+        settings.walk_limit = 1;
         let settings = Arc::new(settings);
         let (capital, loan) = (capital(), LoanId::default());
         let owner = match part {

@@ -46,7 +46,7 @@ impl<T: ResourceType> World<'_, T> {
         }
         if self.is_quiet()
             && self.event - self.checked_at >= self.world_size()
-            && !self.is_batching()
+            && !self.is_walk_scheduled()
             && !self.has_unanswered_inquiry()
         {
             self.checked_at = self.event;
@@ -108,9 +108,9 @@ impl<T: ResourceType> World<'_, T> {
     }
 
     /// Returns `true` if an owner has inputs whose decisions wait for a timer.
-    fn is_batching(&self) -> bool {
+    fn is_walk_scheduled(&self) -> bool {
         let mut owners = self.nodes.iter().filter_map(|node| node.owner.as_ref());
-        owners.any(|owner| owner.batch_due().is_some())
+        owners.any(|owner| owner.is_walk_scheduled())
     }
 
     /// Returns `true` if an owner is about to answer an inquiry. An inquiry expires on arrival, so
