@@ -14,7 +14,7 @@ use crate::io::signals::Signals;
 
 const LOG_TARGET: &str = "rm_net::cli::serve::stop";
 
-/// Minimum time that an agent's clients get to return cached credit.
+/// Minimum time that the clients of an agent or relay get to return cached credit.
 const RECALL_MIN: Duration = Duration::from_millis(500);
 /// Maximum duration of a shutdown, not counting the wait for holders.
 pub(super) const SHUTDOWN_MARGIN: Duration = Duration::from_secs(5);
@@ -99,15 +99,34 @@ pub(super) async fn leave_to_successor(
 
 /// Recalls all credit before the server stops. Gives up after `within`, or when another signal
 /// arrives. Returns events for the holds and loans that were still outstanding at the timeout.
-pub(super) async fn drain(node: &Node, within: Duration, signals: &mut Signals) -> Vec<ServeEvent> {
+pub(super) async fn drain(
+    node: &Node,
+    args: &Rmd,
+    within: Duration,
+    signals: &mut Signals,
+) -> Vec<ServeEvent> {
+    let drained = async {
+        let events = wait_for_holders(node, within).await;
+
+        // Credit that a relay's clients only cache would otherwise stay blocked for a lease.
+        if !args.creditor.is_empty() && within < RECALL_MIN {
+            let left = RECALL_MIN.saturating_sub(within);
+            let _ = tokio::time::timeout(left, node.recall_idle_loans()).await;
+        }
+        events
+    };
+    tokio::select! {
+        events = drained => events,
+        _ = signals.next() => Vec::new(),
+    }
+}
+
+async fn wait_for_holders(node: &Node, within: Duration) -> Vec<ServeEvent> {
     if within.is_zero() {
         return Vec::new();
     }
     node.leave_clients_waiting();
-    let report = tokio::select! {
-        report = node.shut_down_gracefully(within) => report,
-        _ = signals.next() => return Vec::new(),
-    };
+    let report = node.shut_down_gracefully(within).await;
     let mut events: Vec<_> = report
         .in_the_way
         .into_iter()

@@ -58,6 +58,17 @@ fn holds_of_each_type_keep_their_tokens() {
 }
 
 #[test]
+fn released_lock_is_free_after_a_stop_without_a_successor_or_a_timeout() {
+    let (server, mut api, _dir) = start_at(Daemon::start_with_lease("1h"), &QUICK);
+    let (hold, _) = api.hold(&json!({"name": "a"}));
+    assert_eq!(api.delete(&hold), 204);
+
+    api.agent.child.signal(rustix::process::Signal::INT);
+    assert!(api.agent.child.wait().expect("a child").success());
+    assert!(is_free(&server));
+}
+
+#[test]
 fn rival_that_waits_during_the_restart_gets_the_lock_only_after_its_release() {
     let (server, mut api, dir) = start(&QUICK);
     let (hold, answer) = api.hold(&json!({"name": "a"}));
