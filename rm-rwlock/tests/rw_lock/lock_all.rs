@@ -141,8 +141,32 @@ fn limit_applies_to_distinct_names() {
         LockAllError::TooMany { names: names_asked }
     );
     let twice = names(LOCKS_MAX).chain(names(LOCKS_MAX));
-    let guards = step(lock_all(&world.domain, twice)).ready();
+    let guards = block_on(lock_all(&world.domain, twice));
     assert_eq!(guards.expect("free").len(), LOCKS_MAX);
+}
+
+fn largest_set() -> impl Iterator<Item = LockSpec> {
+    (0..LOCKS_MAX).map(|number| LockSpec::write(number.to_string()))
+}
+
+#[test]
+fn large_set_is_acquired_in_batches() {
+    let world = World::root();
+    let mut locking = step(lock_all(&world.domain, largest_set()));
+    assert!(locking.is_pending());
+    assert_eq!(world.domain.totals().holds, 32);
+}
+
+#[test]
+fn large_set_is_fetched_in_batches_without_waiting_for_answers() {
+    let mut world = World::debtor();
+    world.begin_session();
+    let mut locking = step(lock_all(&world.domain, largest_set()));
+    for batches in 1..=32 {
+        assert!(locking.is_pending());
+        let requested = LOCKS_MAX.min(1 + 32 * batches);
+        assert_eq!(world.domain.totals().waiting, requested as u64);
+    }
 }
 
 #[test]
