@@ -18,6 +18,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"sort"
 	"strconv"
 	"strings"
 	"sync"
@@ -85,6 +86,8 @@ const (
 	forever = 100 * 365 * 24 * time.Hour
 	// The most new requests in flight to one agent. A larger burst would delay the renewals.
 	startsMax = 256
+	// The most renewals that are retried concurrently once the agent answers again.
+	retriesMax = 64
 )
 
 // Options describes a request. The zero value waits for a write lock without a limit.
@@ -346,6 +349,8 @@ type Hold struct {
 	cancel context.CancelFunc
 	// The end of Options.MaxHold.
 	heldUntil time.Time
+	// Receives an element when the hold may retry its renewal.
+	turn chan struct{}
 
 	mutex    sync.Mutex
 	deadline time.Time
@@ -358,6 +363,7 @@ type Hold struct {
 func startHold(parent context.Context, r *request, path string, grant answer) *Hold {
 	hold := &Hold{agent: r.agent, path: path, names: r.names, grant: grant, deadline: grant.deadline}
 	hold.heldUntil = time.Now().Add(r.maxHold)
+	hold.turn = make(chan struct{}, 1)
 	hold.ctx, hold.cancel = context.WithCancel(parent)
 	hold.expire()
 	time.AfterFunc(pause, hold.renew)
@@ -453,19 +459,23 @@ func (h *Hold) expire() {
 }
 
 func (h *Hold) renew() {
+	retries := &h.agent.retries
+	defer retries.leave(h, 1)
+
 	// Only this goroutine changes the deadline, so it can read it without the mutex.
-	for failures := 0; h.ValidFor() > 0; {
+	for isRetry := false; h.ValidFor() > 0; {
 		// After a failure, the agent must answer immediately.
 		body := map[string]any{}
-		if failures == 0 {
+		if !isRetry {
 			body["known"] = "held"
 		}
 		got, err := h.agent.call(context.Background(), "POST", h.path+"/renew", body, time.Until(h.deadline)*3/4)
 
 		switch {
 		case errors.Is(err, errNoAnswer):
-			failures++
-			time.Sleep(backoff(failures, h.ValidFor()))
+			time.Sleep(backoff(2, h.ValidFor()))
+			retries.waitForTurn(h)
+			isRetry = true
 		case errors.Is(err, ErrLost):
 			h.end(err)
 		case err != nil:
@@ -473,9 +483,45 @@ func (h *Hold) renew() {
 		case got.Fence != h.grant.Fence || !reflect.DeepEqual(got.Fences, h.grant.Fences):
 			h.end(fmt.Errorf("%w: its token has changed", ErrLost))
 		default:
-			failures = 0
 			h.extend(got.deadline)
+			if isRetry {
+				retries.leave(h, retriesMax)
+			}
+			isRetry = false
 		}
+	}
+}
+
+// retries has the holds whose renewal has failed, which take turns in order of deadline. After a
+// failure, only one hold at a time probes the agent. Its turn includes the pause before its next
+// attempt.
+type retries struct {
+	mutex   sync.Mutex
+	waiting []*Hold
+	running map[*Hold]bool
+}
+
+func (r *retries) waitForTurn(h *Hold) {
+	r.mutex.Lock()
+	place := sort.Search(len(r.waiting), func(at int) bool { return r.waiting[at].deadline.After(h.deadline) })
+	r.waiting = append(r.waiting, nil)
+	copy(r.waiting[place+1:], r.waiting[place:])
+	r.waiting[place] = h
+	delete(r.running, h)
+	r.mutex.Unlock()
+
+	r.leave(nil, 1)
+	<-h.turn
+}
+
+// leave ends the turn of h, if it has one, and starts turns until limit are running.
+func (r *retries) leave(h *Hold, limit int) {
+	r.mutex.Lock()
+	defer r.mutex.Unlock()
+	delete(r.running, h)
+	for ; len(r.running) < limit && len(r.waiting) > 0; r.waiting = r.waiting[1:] {
+		r.running[r.waiting[0]] = true
+		r.waiting[0].turn <- struct{}{}
 	}
 }
 
@@ -547,7 +593,8 @@ type agent struct {
 	url       string
 	transport *http.Transport
 	// One element for each new request in flight.
-	starts chan struct{}
+	starts  chan struct{}
+	retries retries
 }
 
 var agents sync.Map
@@ -574,6 +621,7 @@ func agentAt(address string, names ...string) (*agent, error) {
 	pool := &agent{
 		transport: &http.Transport{MaxIdleConnsPerHost: 1024, IdleConnTimeout: 30 * time.Second},
 		starts:    make(chan struct{}, startsMax),
+		retries:   retries{running: map[*Hold]bool{}},
 	}
 	if path := strings.TrimPrefix(address, "unix:"); path != address && path != "" {
 		pool.url = "http://localhost"

@@ -19,13 +19,17 @@ import java.util.ArrayDeque;
 import java.util.ArrayList;
 import java.util.Collection;
 import java.util.Collections;
+import java.util.Comparator;
 import java.util.Deque;
 import java.util.HashMap;
+import java.util.HashSet;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.PriorityQueue;
 import java.util.Queue;
+import java.util.Set;
 import java.util.StringJoiner;
 import java.util.TreeSet;
 import java.util.UUID;
@@ -474,7 +478,7 @@ public final class RmLock implements AutoCloseable {
     }
 
     expire();
-    LOOP.schedule(PAUSE, () -> renew(0));
+    LOOP.schedule(PAUSE, () -> renew(false));
   }
 
   /**
@@ -592,28 +596,66 @@ public final class RmLock implements AutoCloseable {
     }
   }
 
-  private synchronized void renew(int failures) {
+  /** Sends a renewal unless the hold has ended, and returns whether it was sent. */
+  private synchronized boolean renew(boolean isRetry) {
     if (left() == 0) {
-      return;
+      return false;
     }
 
     // After a failure, the agent must answer immediately.
-    String body = failures == 0 ? "{\"known\":\"held\"}" : "{}";
+    String body = isRetry ? "{}" : "{\"known\":\"held\"}";
     long limit = (deadline - now()) / 4 * 3;
-    agent.send("POST", path + "/renew", body, limit, answer -> onRenewal(answer, failures));
+    agent.send("POST", path + "/renew", body, limit, this::onRenewal);
+    return true;
   }
 
-  private synchronized void onRenewal(Answer answer, int failures) {
-    LockException failure = answer.failure();
+  private synchronized void onRenewal(Answer answer) {
+    Retries retries = Retries.ALL.computeIfAbsent(agent, unused -> new Retries());
     if (answer.status == 0) {
-      LOOP.schedule(backoff(failures + 1, left()), () -> renew(failures + 1));
-    } else if (failure != null) {
+      LOOP.schedule(backoff(2, left()), () -> retries.add(this));
+      return;
+    }
+    retries.leave(this, Retries.MAX);
+
+    LockException failure = answer.failure();
+    if (failure != null) {
       end(new LostException(failure.getMessage()));
     } else if (!answer.tokens().equals(tokens)) {
       end(new LostException("the token has changed"));
     } else if (left() > 0) {
       deadline = Math.max(deadline, answer.deadline());
-      renew(0);
+      renew(false);
+    }
+  }
+
+  /**
+   * The holds whose renewal has failed, which take turns in order of deadline. After a failure,
+   * only one hold at a time probes the agent. Its turn includes the pause before its next attempt.
+   * Only the event loop uses this class.
+   */
+  private static final class Retries {
+    /** The most renewals that are retried concurrently once the agent answers again. */
+    static final int MAX = 64;
+
+    static final Map<Agent, Retries> ALL = new HashMap<>();
+
+    private final Set<RmLock> running = new HashSet<>();
+    private final Queue<RmLock> waiting =
+        new PriorityQueue<>(Comparator.comparingLong(hold -> hold.deadline));
+
+    void add(RmLock hold) {
+      waiting.add(hold);
+      leave(hold, 1);
+    }
+
+    /** Ends the turn of a hold, if it has one, and starts turns until the limit is reached. */
+    void leave(RmLock hold, int limit) {
+      running.remove(hold);
+      for (; running.size() < limit && !waiting.isEmpty(); waiting.remove()) {
+        if (waiting.element().renew(true)) {
+          running.add(waiting.element());
+        }
+      }
     }
   }
 

@@ -16,6 +16,8 @@ const GRACE_MS = 200;
 const ANSWER_MS = 1000;
 // The time in which a working agent answers a follower.
 const FOLLOW_MS = 30_000;
+// The most renewals that are retried concurrently once the agent answers again.
+const RETRIES_MAX = 64;
 // The longest path of a Unix socket, in bytes.
 const SOCKET_PATH_MAX = 107;
 // Names this process, in the form that `rmctl why` knows.
@@ -314,23 +316,62 @@ class Hold {
 
   async #renew() {
     const path = `${this.#path}/renew`;
-    for (let failures = 0; this.validFor() > 0; ) {
+    const retries = Retries.of(this.#agent, this.#options);
+    for (let isRetry = false; this.validFor() > 0; ) {
       try {
         // After a failure, the agent must answer immediately.
-        const body = failures === 0 ? { known: "held" } : {};
+        const body = isRetry ? {} : { known: "held" };
         const limit = (this.#deadline - performance.now()) * 0.75;
         const answer = await call(this.#agent, "POST", path, body, limit, this.#options);
         const tokens = String(answer.fence ?? answer.fences);
         if (tokens !== this.#tokens) throw new Error("the token has changed");
         if (this.validFor() > 0) this.#deadline = Math.max(this.#deadline, answer.deadline);
-        failures = 0;
+        if (isRetry) retries.leave(this, RETRIES_MAX);
+        isRetry = false;
       } catch (error) {
         if (error.code === "network") {
-          await sleep(backoff(++failures, this.validFor()), this.#options);
+          await sleep(backoff(2, this.validFor()), this.#options);
+          await retries.waitForTurn(this, this.#deadline);
+          isRetry = true;
         } else {
           this.#finish(new LockError("lost", error.message, error.status));
         }
       }
+    }
+    retries.leave(this, 1);
+  }
+}
+
+/**
+ * The holds whose renewal has failed, which take turns in order of deadline. After a failure, only
+ * one hold at a time probes the agent. Its turn includes the pause before its next attempt.
+ */
+class Retries {
+  static #all = new Map();
+  #waiting = [];
+  #running = new Set();
+
+  /** Background holds have their own queue, because their probe does not keep the process alive. */
+  static of(agent, { isBackground }) {
+    const key = JSON.stringify([agent, isBackground]);
+    if (!this.#all.has(key)) this.#all.set(key, new Retries());
+    return this.#all.get(key);
+  }
+
+  waitForTurn(hold, deadline) {
+    return new Promise((start) => {
+      const place = this.#waiting.findLastIndex((other) => other.deadline <= deadline) + 1;
+      this.#waiting.splice(place, 0, { hold, deadline, start });
+      this.leave(hold, 1);
+    });
+  }
+
+  /** Ends the turn of `hold`, if it has one, and starts turns until `limit` are running. */
+  leave(hold, limit) {
+    this.#running.delete(hold);
+    for (const next of this.#waiting.splice(0, limit - this.#running.size)) {
+      this.#running.add(next.hold);
+      next.start();
     }
   }
 }

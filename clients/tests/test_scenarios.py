@@ -2,6 +2,7 @@
 
 import os
 import signal
+import socket
 import time
 from pathlib import Path
 
@@ -9,7 +10,7 @@ import pytest
 
 import rmlock
 from conftest import OVER_HTTP
-from processes import is_granted, rmctl, until
+from processes import DEADLINE, is_granted, rmctl, until
 
 both_apis = pytest.mark.parametrize("api", ["api=object", "api=function"])
 default_lease = pytest.mark.parametrize("lease", ["15s"])
@@ -347,6 +348,27 @@ def test_hold_is_renewed_only_until_its_longest_time(run, lock):
     assert holder.stdout.readline() == "ended\n"
     assert time.monotonic() - started > 3
     assert is_granted(lock.write, timeout=10)
+
+
+@default_lease
+def test_one_hold_probes_a_stopped_agent_for_all(deployment, run):
+    holder = run("many", "count=200")
+    assert held(holder) == 200
+    deployment.stop("agent-0")
+
+    # This listener ends every attempt of an outage. A hold's first failure may be among them.
+    port = int(deployment.apis[0].rpartition(":")[2])
+    with socket.create_server(("127.0.0.1", port)) as listener:
+        listener.settimeout(DEADLINE)
+        attempts, end = 0, time.monotonic() + 2
+        while time.monotonic() < end:
+            listener.accept()[0].close()
+            attempts += 1
+    assert attempts < 250
+
+    deployment.start("agent-0")
+    tell(holder)
+    assert holder.stdout.readline() == "kept 200\n"
 
 
 def cpu_seconds(process):
