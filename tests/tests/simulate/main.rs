@@ -66,6 +66,7 @@ fn run_everywhere<T: ResourceType>(
                 let simulation = Simulation::new(resource_type, tree.clone())
                     .policy(policy)
                     .delay(delay)
+                    .walk_limit(2)
                     .skew(20 * MS)
                     .stalling(200, 50 * MS)
                     .until(150 * MS)

@@ -63,6 +63,7 @@ fn tries_deadlines_cancels_and_conversions_keep_the_rules() {
 #[test]
 fn inquiries_behind_local_waiters_keep_the_rules() {
     run_everywhere("inquiries", &LOCK, &LOCK.write(), |simulation| {
+        let simulation = simulation.walk_limit(usize::MAX);
         simulation.answer_limit(10 * MS).clients(
             Clients::everywhere()
                 .each(3)
