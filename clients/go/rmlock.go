@@ -463,19 +463,20 @@ func (h *Hold) renew() {
 	defer retries.leave(h, 1)
 
 	// Only this goroutine changes the deadline, so it can read it without the mutex.
-	for isRetry := false; h.ValidFor() > 0; {
+	for failures := 0; h.ValidFor() > 0; {
 		// After a failure, the agent must answer immediately.
 		body := map[string]any{}
-		if !isRetry {
+		if failures == 0 {
 			body["known"] = "held"
 		}
 		got, err := h.agent.call(context.Background(), "POST", h.path+"/renew", body, time.Until(h.deadline)*3/4)
 
 		switch {
 		case errors.Is(err, errNoAnswer):
-			time.Sleep(backoff(2, h.ValidFor()))
+			// The probe acts for all holds, so its pause stays short.
+			failures++
+			time.Sleep(clamp(backoff(failures, h.ValidFor()), 0, 2*pause))
 			retries.waitForTurn(h)
-			isRetry = true
 		case errors.Is(err, ErrLost):
 			h.end(err)
 		case err != nil:
@@ -484,10 +485,10 @@ func (h *Hold) renew() {
 			h.end(fmt.Errorf("%w: its token has changed", ErrLost))
 		default:
 			h.extend(got.deadline)
-			if isRetry {
+			if failures > 0 {
 				retries.leave(h, retriesMax)
 			}
-			isRetry = false
+			failures = 0
 		}
 	}
 }

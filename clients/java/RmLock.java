@@ -612,7 +612,8 @@ public final class RmLock implements AutoCloseable {
   private synchronized void onRenewal(Answer answer) {
     Retries retries = Retries.ALL.computeIfAbsent(agent, unused -> new Retries());
     if (answer.status == 0) {
-      LOOP.schedule(backoff(2, left()), () -> retries.add(this));
+      int failures = retries.running.contains(this) ? 2 : 1;
+      LOOP.schedule(backoff(failures, left()), () -> retries.add(this));
       return;
     }
     retries.leave(this, Retries.MAX);

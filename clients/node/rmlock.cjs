@@ -333,7 +333,7 @@ class Hold {
         isRetry = false;
       } catch (error) {
         if (error.code === "network") {
-          await sleep(backoff(2, this.validFor()), this.#options);
+          await sleep(backoff(isRetry ? 2 : 1, this.validFor()), this.#options);
           await retries.waitForTurn(this, this.#deadline);
           isRetry = true;
         } else {
