@@ -36,6 +36,7 @@ import java.util.UUID;
 import java.util.concurrent.ArrayBlockingQueue;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Executor;
 import java.util.concurrent.Semaphore;
@@ -449,6 +450,7 @@ public final class RmLock implements AutoCloseable {
   }
 
   private final Agent agent;
+  private final Retries retries;
   private final String path;
   private final long fence;
   private final Map<String, Long> fences = new LinkedHashMap<>();
@@ -468,6 +470,7 @@ public final class RmLock implements AutoCloseable {
   private RmLock(Agent agent, String path, Request request, Answer grant) {
     this.agent = agent;
     this.path = path;
+    retries = Retries.ALL.computeIfAbsent(agent, unused -> new Retries());
     heldUntil = now() + request.maxHold;
     deadline = grant.deadline();
 
@@ -610,7 +613,6 @@ public final class RmLock implements AutoCloseable {
   }
 
   private synchronized void onRenewal(Answer answer) {
-    Retries retries = Retries.ALL.computeIfAbsent(agent, unused -> new Retries());
     if (answer.status == 0) {
       int failures = retries.running.contains(this) ? 2 : 1;
       LOOP.schedule(backoff(failures, left()), () -> retries.add(this));
@@ -632,13 +634,13 @@ public final class RmLock implements AutoCloseable {
   /**
    * The holds whose renewal has failed, which take turns in order of deadline. After a failure,
    * only one hold at a time probes the agent. Its turn includes the pause before its next attempt.
-   * Only the event loop uses this class.
+   * Only the event loop calls the methods.
    */
   private static final class Retries {
     /** The most renewals that are retried concurrently once the agent answers again. */
     static final int MAX = 64;
 
-    static final Map<Agent, Retries> ALL = new HashMap<>();
+    static final Map<Agent, Retries> ALL = new ConcurrentHashMap<>();
 
     private final Set<RmLock> running = new HashSet<>();
     private final Queue<RmLock> waiting =

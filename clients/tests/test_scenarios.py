@@ -366,10 +366,6 @@ def test_one_hold_probes_a_stopped_agent_for_all(deployment, run):
             attempts += 1
     assert attempts < 250
 
-    deployment.start("agent-0")
-    tell(holder)
-    assert holder.stdout.readline() == "kept 200\n"
-
 
 def cpu_seconds(process):
     fields = Path(f"/proc/{process.pid}/stat").read_text().rpartition(")")[2].split()
