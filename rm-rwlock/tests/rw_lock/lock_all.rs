@@ -141,7 +141,7 @@ fn limit_applies_to_distinct_names() {
         LockAllError::TooMany { names: names_asked }
     );
     let twice = names(LOCKS_MAX).chain(names(LOCKS_MAX));
-    let guards = block_on(lock_all(&world.domain, twice));
+    let guards = lock_all(&world.domain, twice).blocking();
     assert_eq!(guards.expect("free").len(), LOCKS_MAX);
 }
 
