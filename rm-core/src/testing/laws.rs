@@ -166,6 +166,7 @@ pub fn check_credit<C: Credit>(
 /// Tests the methods that determine which requests may write.
 fn check_writers<T: ResourceType>(
     capital: &T::Credit,
+    samples: &impl Strategy<Value = (T::Credit, T::Credit, T::Credit)>,
     settings: LawSettings,
 ) -> Result<(), BrokenLaw> {
     let once = settings.with_cases(1);
@@ -174,6 +175,18 @@ fn check_writers<T: ResourceType>(
         &Just(T::Level::of(capital)),
         once,
         |all| T::LENDING == Lending::UsedUp || T::access(all, capital) == Access::Exclusive,
+    )?;
+    check_amounts(
+        "access is at least as strong for sup(a, b) as for a; otherwise a read-only identity can \
+         hide a write in a larger request",
+        capital,
+        samples,
+        settings,
+        |a, b, _| {
+            let access = |amount| T::access(&T::Level::of(amount), capital);
+            let larger = a.sup(b);
+            a.is_empty() || !capital.covers(&larger) || access(a) <= access(&larger)
+        },
     )?;
     check(
         "written_with consists of whole components; otherwise two holders can write the value",
@@ -261,7 +274,7 @@ pub fn check_type<T: ResourceType>(
         |_, _, _| resource_type.capital(&key) == *capital,
     )?;
     check_amounts(
-        "a conflicts with a  =>  a ticks",
+        "a conflicts with a  =>  advances_fence(a)",
         capital,
         &samples,
         settings,
@@ -272,7 +285,7 @@ pub fn check_type<T: ResourceType>(
         },
     )?;
     check_amounts(
-        "b <= a, b ticks  =>  a may tick",
+        "b <= a, advances_fence(b)  =>  may_advance_fence(a)",
         capital,
         &samples,
         settings,
@@ -310,7 +323,7 @@ pub fn check_type<T: ResourceType>(
             true
         },
     )?;
-    check_writers::<T>(capital, settings)?;
+    check_writers::<T>(capital, &samples, settings)?;
     check_epochs::<T>(capital, settings)
 }
 

@@ -10,6 +10,8 @@ use super::pieces::EncodingGrowth;
 pub(in crate::testing) struct Coverage {
     pub(super) growth: Option<EncodingGrowth>,
     pub(super) unchecked: Vec<Unchecked>,
+    /// Whether the instance is known to have the real capital.
+    is_deployed: bool,
 }
 
 /// A law without enough cases.
@@ -33,6 +35,7 @@ impl Coverage {
             own.any(|other| discriminant(other) == discriminant(law))
         };
         deployed.unchecked.retain(is_unchecked);
+        deployed.is_deployed = true;
         deployed
     }
 }
@@ -43,9 +46,15 @@ impl fmt::Display for Coverage {
         if let Some(growth) = self.growth {
             writeln!(f, "limit: {growth}")?;
         }
-        self.unchecked
-            .iter()
-            .try_for_each(|law| writeln!(f, "not checked: {law}"))
+        self.unchecked.iter().try_for_each(|law| {
+            let alternative = match law {
+                Unchecked::Pieces(_) if !self.is_deployed => {
+                    ", or pass your real capital to `deployed_as` if it is larger"
+                }
+                _ => "",
+            };
+            writeln!(f, "not checked: {law}{alternative}")
+        })
     }
 }
 
@@ -66,7 +75,7 @@ impl fmt::Display for Unchecked {
             Self::Pieces(count) => write!(
                 f,
                 "the encoding of scattered amounts, because at most {count} separate pieces could be \
-                 built; pass a larger instance to `deployed_as`, or test thousands of pieces yourself"
+                 built; test thousands of pieces yourself"
             ),
         }
     }

@@ -21,11 +21,11 @@ const TERMS: &[(&str, &str)] = &[
     ("written_with", "`ResourceType::written_with`"),
     ("capital is always", "`ResourceType::capital`"),
     (
-        "may tick",
+        "may_advance_fence",
         "`ResourceType::may_advance_fence` (formerly `ResourceType::may_tick`)",
     ),
     (
-        "ticks",
+        "advances_fence",
         "`ResourceType::advances_fence` (formerly `ResourceType::ticks`)",
     ),
     (

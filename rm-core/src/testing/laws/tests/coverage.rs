@@ -111,6 +111,17 @@ fn too_few_pieces_are_reported_without_a_figure() -> Result<(), BrokenLaw> {
 }
 
 #[test]
+fn deployed_instance_gets_no_advice_to_grow() -> Result<(), BrokenLaw> {
+    let (all, first) = (Keys::<1>(vec![0, 100]), [Keys(vec![0, 1])]);
+    let small = check_derived_cases(&all, &first, LawSettings::default().with_cases(8))?;
+    assert!(small.to_string().contains("deployed_as"), "{small}");
+
+    let deployed = small.clone().and_deployed(small);
+    assert!(!deployed.to_string().contains("deployed_as"), "{deployed}");
+    Ok(())
+}
+
+#[test]
 fn samples_without_a_conflict_are_reported() -> Result<(), BrokenLaw> {
     use crate::credit::Units;
 
