@@ -1,6 +1,6 @@
-//! Simulations of lock transactions that acquire random locks. An observer that sees all nodes
-//! checks that every denied transaction was in a deadlock, that no deadlock persists, and that no
-//! transaction is denied if all of them lock in the same order.
+//! Simulations of lock transactions that acquire and convert random locks. An observer that sees
+//! all nodes checks that every denied transaction was the youngest in a deadlock, that no deadlock
+//! persists, and that no transaction is denied if all of them lock in the same order.
 
 #![allow(
     clippy::disallowed_methods,
@@ -11,13 +11,13 @@
 mod net;
 
 use std::collections::BTreeMap;
-use std::future::Future as _;
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use net::Net;
 use rm_core::id::{Note, Order};
+use rm_core::owner::Precedence;
 use rm_core::runtime::{Acquire, AcquireError, Ask, Handle, Held, Transaction, WaitMode};
 use rm_core::time::Time;
 use rm_rwlock::{RwCredit, RwLockType};
@@ -29,7 +29,8 @@ const TICK: Duration = Duration::from_millis(100);
 /// finds the cycle within 30 seconds.
 const CYCLE_MAX: Duration = Duration::from_secs(35);
 
-type Lock = Handle<RwLockType>;
+type Guard = Held<RwLockType, Handle<RwLockType>>;
+type Request = Pin<Box<dyn Future<Output = Result<Guard, AcquireError>>>>;
 
 /// A task that acquires its planned locks one by one, works for a while, and then releases all of
 /// them.
@@ -37,11 +38,15 @@ struct Task {
     node: usize,
     transaction: Transaction,
     is_named: bool,
+    /// The locks, and whether to write each one. The second entry for a lock is a conversion.
     plan: Vec<(usize, bool)>,
-    held: Vec<Held<RwLockType, Lock>>,
-    waiting: Option<Pin<Box<Acquire<RwLockType, Lock>>>>,
+    /// The guard of each granted entry of the plan. A conversion takes over the earlier guard.
+    held: Vec<Option<Guard>>,
+    waiting: Option<Request>,
+    /// The age of the transaction, once the task has a hold or a request.
+    born: Option<Order>,
     works_until: Time,
-    /// The last time at which the task was part of a wait-for cycle.
+    /// The last time at which the task was the youngest in a wait-for cycle.
     in_cycle: Option<Time>,
     /// A number that is unique among all tasks of the run.
     number: u64,
@@ -95,13 +100,23 @@ impl Simulation {
             locks.sort_unstable();
         }
         let plan = locks.into_iter().map(|lock| (lock, self.random.bool()));
+        let mut plan: Vec<_> = plan.collect();
+
+        // Conversions can deadlock in any lock order.
+        let is_named = self.random.u8(..8) > 0;
+        let (lock, writes) = plan[self.random.usize(..plan.len())];
+        if is_named && !writes && !self.is_ordered {
+            plan.push((lock, true));
+        }
+
         self.numbers += 1;
         Task {
             number: self.numbers,
             node,
-            plan: plan.collect(),
+            plan,
             transaction: self.net.domain(node).lock_transaction(),
-            is_named: self.random.u8(..8) > 0,
+            is_named,
+            born: None,
             held: Vec::new(),
             waiting: None,
             works_until: self.net.now(),
@@ -130,6 +145,38 @@ impl Simulation {
         Ok(())
     }
 
+    /// Creates the request for the next entry of a task's plan.
+    fn request(&mut self, index: usize) -> Request {
+        let task = &mut self.tasks[index];
+        let (lock, writes) = task.plan[task.held.len()];
+        let handle = self.net.handle(task.node, &name(lock));
+        let level = if writes {
+            *handle.capital()
+        } else {
+            RwCredit::READ
+        };
+
+        let mut granted = task.plan.iter().zip(&mut task.held);
+        let guard = granted.find_map(|(entry, guard)| guard.take_if(|_| entry.0 == lock));
+        if let Some(guard) = guard {
+            let mut conversion = guard.into_convert(level);
+            if self.random.bool() {
+                conversion.set_precedence(Precedence::InTurn);
+            }
+            return Box::pin(async { (&mut conversion).await.map(|()| conversion.into_held()) });
+        }
+
+        let mut ask = Ask::new(level);
+        ask.options().label = Some(index.to_string());
+        if task.is_named {
+            return Box::pin(Acquire::new(handle, ask).transaction(&task.transaction));
+        }
+
+        // Deadlock detection ignores requests outside a transaction, so this one needs a timeout.
+        ask.patience = WaitMode::AtMost(200 * TICK);
+        Box::pin(Acquire::new(handle, ask))
+    }
+
     /// Advances a task by one step, if possible.
     fn go_on(&mut self, index: usize) -> Result<(), String> {
         let now = self.net.now();
@@ -137,46 +184,29 @@ impl Simulation {
         if task.works_until > now {
             return Ok(());
         }
-        if task.waiting.is_none() {
-            let Some(&(lock, writes)) = task.plan.get(task.held.len()) else {
-                self.done += 1;
-                let node = task.node;
-                self.tasks[index] = self.fresh(node);
-                return Ok(());
-            };
-            let handle = self.net.handle(task.node, &name(lock));
-            let level = if writes {
-                *handle.capital()
-            } else {
-                RwCredit::READ
-            };
-            let mut ask = Ask::new(level);
-            ask.options().label = Some(index.to_string());
-            if !task.is_named {
-                // Deadlock detection ignores requests outside a transaction, so this request needs
-                // a timeout.
-                ask.patience = WaitMode::AtMost(200 * TICK);
-            }
-            let request = Acquire::new(handle, ask);
-            let request = if task.is_named {
-                request.transaction(&task.transaction)
-            } else {
-                request
-            };
-            task.waiting = Some(Box::pin(request));
+        if task.held.len() == task.plan.len() {
+            self.done += 1;
+            let node = task.node;
+            self.tasks[index] = self.fresh(node);
+            return Ok(());
         }
-        let waiting = task
-            .waiting
+
+        let is_new = task.waiting.is_none();
+        let mut request = task.waiting.take().unwrap_or_else(|| self.request(index));
+        let poll = request
             .as_mut()
-            .expect("the request was created above");
-        match waiting
-            .as_mut()
-            .poll(&mut Context::from_waker(Waker::noop()))
-        {
+            .poll(&mut Context::from_waker(Waker::noop()));
+        self.tasks[index].waiting = Some(request);
+        if is_new {
+            self.note_start(index);
+        }
+
+        let task = &mut self.tasks[index];
+        match poll {
             Poll::Pending => {}
             Poll::Ready(Ok(held)) => {
                 task.waiting = None;
-                task.held.push(held);
+                task.held.push(Some(held));
                 task.works_until = now.after(TICK * self.random.u32(..30));
             }
             Poll::Ready(Err(AcquireError::WouldDeadlock { holders })) => {
@@ -184,7 +214,7 @@ impl Simulation {
                 // ticks.
                 if task.in_cycle.is_none_or(|last| now.since(last) > 20 * TICK) {
                     return Err(format!(
-                        "task {index} was denied but was not in a deadlock: {holders:?}"
+                        "task {index} was denied but was not the youngest in a deadlock: {holders:?}"
                     ));
                 }
                 self.victims += 1;
@@ -205,6 +235,31 @@ impl Simulation {
             Poll::Ready(Err(error)) => return Err(format!("task {index}: {error}")),
         }
         Ok(())
+    }
+
+    /// Records the age of a task that has just made a request, and any cycle of conversions. Such a
+    /// cycle can end before the next observation.
+    fn note_start(&mut self, index: usize) {
+        let task = &self.tasks[index];
+        let (lock, _) = task.plan[task.held.len()];
+        let born = self.net.handle(task.node, &name(lock)).with_owner(|owner| {
+            let holds = owner.holds().filter_map(|(_, hold)| hold.note.as_ref());
+            let mut notes = holds.chain(owner.waiting().filter_map(|waiting| waiting.note));
+            notes
+                .find(|note| note.label == index.to_string())?
+                .transaction()
+        });
+        self.tasks[index].born = self.tasks[index].born.or(born);
+
+        let converters = self.tasks.iter_mut().filter(|task| {
+            let (granted, rest) = task.plan.split_at(task.held.len());
+            task.waiting.is_some() && granted.contains(&(lock, false)) && rest == [(lock, true)]
+        });
+        let mut converters: Vec<_> = converters.collect();
+        converters.sort_by_key(|task| task.born);
+        for younger in converters.into_iter().skip(1) {
+            younger.in_cycle = Some(self.net.now());
+        }
     }
 
     /// Inspects the global state, records which tasks are in a cycle, and fails if a cycle has
@@ -267,6 +322,7 @@ impl Simulation {
 
     /// Returns `true` if the task transitively waits for itself. If `duration` is given, an edge
     /// counts only if it is older than `duration` and visible at the nodes that a probe visits.
+    /// Otherwise the cycle must contain no younger transaction.
     fn is_in_cycle(
         &self,
         start: usize,
@@ -284,7 +340,11 @@ impl Simulation {
         let mut open = vec![start];
         while let Some(index) = open.pop() {
             for other in self.blockers_of(index, waits, duration.is_some()) {
-                if duration.is_some_and(|duration| !has_lasted(index, other, duration)) {
+                let counts = match duration {
+                    Some(duration) => has_lasted(index, other, duration),
+                    None => self.tasks[other].born <= self.tasks[start].born,
+                };
+                if !counts {
                     continue;
                 }
                 if other == start {
@@ -321,7 +381,7 @@ impl Simulation {
         let others = self.tasks.iter().enumerate().filter(|(other, task)| {
             let held = &task.plan[..task.held.len()];
             let holds = |(of, wrote): &(usize, bool)| *of == lock && (writes || *wrote);
-            let is_holder = task.is_named && held.iter().any(holds);
+            let is_holder = task.is_named && *other != index && held.iter().any(holds);
             let is_older = waits[*other].is_some_and(|(of, wants, its)| {
                 let own = match by_node && task.node != node {
                     true => first,

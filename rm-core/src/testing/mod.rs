@@ -43,8 +43,9 @@ pub mod verify;
 
 use std::any::Any;
 use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
 
-use crate::id::ResourceKey;
+use crate::id::{Class, Incarnation, Note, Order, ResourceKey, Stamp};
 
 /// Returns the seed for randomized tests: the value of the `RM_SEED` environment variable if it is
 /// set, or a fresh random number.
@@ -95,4 +96,14 @@ pub fn visits(f: impl FnOnce()) -> usize {
 /// have the same total credit for every key.
 pub(crate) fn any_key() -> ResourceKey {
     ResourceKey::new(b"any").expect("the name is a valid resource key")
+}
+
+/// Returns the note of a request in the lock transaction that began at the time `born`.
+fn transaction_note(born: u64) -> Arc<Note> {
+    Note::new("", "", "").part_of(Order {
+        class: Class::New,
+        stamp: Stamp(born),
+        party: Incarnation::default(),
+        seq: 0,
+    })
 }

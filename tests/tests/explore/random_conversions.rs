@@ -1,8 +1,10 @@
 //! Random conversions of each kind of resource type, compared with a reference that knows only the
-//! modes of the holders and which modes conflict.
+//! modes of the holders and which modes conflict. Some conversions wait their turn among new
+//! requests, and most belong to lock transactions.
 
 use rm_core::error::Denied;
 use rm_core::message::BlockerKind;
+use rm_core::owner::Precedence;
 use rm_core::policy::Policy;
 use rm_core::resource::ResourceType;
 use rm_core::runtime::WaitMode;
@@ -14,6 +16,7 @@ use rm_tests::exploration::is_long;
 use crate::random_modes::{self, Modes};
 
 const HOLDERS_MAX: usize = 6;
+const WAITERS_MAX: usize = 2;
 const ROUNDS: usize = 150;
 
 #[derive(Clone, Copy, Debug)]
@@ -22,6 +25,10 @@ struct Holder {
     mode: usize,
     /// The target of the holder's waiting conversion.
     target: Option<usize>,
+    precedence: Precedence,
+    wait_mode: WaitMode,
+    /// The age of the holder's lock transaction. A larger number is younger.
+    transaction: Option<u64>,
 }
 
 /// The outcomes of conversions.
@@ -40,6 +47,8 @@ struct Holders<'a, T: ResourceType> {
     modes: Modes<T>,
     cluster: Cluster<T>,
     holders: Vec<Holder>,
+    /// The new requests that are still waiting.
+    waiters: Vec<Holder>,
     tally: &'a mut Tally,
 }
 
@@ -53,6 +62,7 @@ impl<'a, T: ResourceType> Holders<'a, T> {
             random,
             modes,
             holders: Vec::new(),
+            waiters: Vec::new(),
             tally,
         }
     }
@@ -66,7 +76,8 @@ impl<'a, T: ResourceType> Holders<'a, T> {
         })
     }
 
-    fn is_in_cycle(&self, start: usize) -> bool {
+    /// Returns the holders for which the conversion of holder `start` waits, even indirectly.
+    fn awaited_by(&self, start: usize) -> Vec<usize> {
         let (mut reached, mut open) = (Vec::new(), vec![start]);
         while let Some(waiter) = open.pop() {
             let new: Vec<_> = self
@@ -76,23 +87,47 @@ impl<'a, T: ResourceType> Holders<'a, T> {
             reached.extend(&new);
             open.extend(new);
         }
-        reached.contains(&start)
+        reached
+    }
+
+    /// Returns `true` if `victim` is in a cycle with a holder that need not yield to it.
+    fn may_be_denied(&self, victim: usize) -> bool {
+        let holder = self.holders[victim];
+        let counts = holder.precedence != Precedence::Classic && holder.wait_mode != WaitMode::Try;
+        let age = holder.transaction.filter(|_| counts);
+        self.awaited_by(victim).into_iter().any(|other| {
+            let may_outlast = age.is_none() || self.holders[other].transaction <= age;
+            may_outlast && self.blockers(other).any(|blocker| blocker == victim)
+        })
     }
 
     fn add_holder(&mut self) {
         let mode = self.random.index(self.modes.levels.len());
         let node = self.random.index(self.cluster.size());
-        let request = self
-            .cluster
-            .try_acquire(node, self.modes.levels[mode].clone());
-        self.cluster.settle();
-        if self.cluster.holds(request) {
-            self.holders.push(Holder {
-                request,
-                mode,
-                target: None,
-            });
-        }
+        let level = self.modes.levels[mode].clone();
+        let request = match self.waiters.len() < WAITERS_MAX && self.random.index(4) == 0 {
+            true => self.cluster.acquire(node, level),
+            false => self.cluster.try_acquire(node, level),
+        };
+
+        let rules = [
+            Precedence::First,
+            Precedence::InTurn,
+            Precedence::InTurn,
+            Precedence::Classic,
+        ];
+        self.waiters.push(Holder {
+            request,
+            mode,
+            target: None,
+            precedence: self.random.pick(&rules),
+            wait_mode: match self.random.index(8) {
+                0 => WaitMode::Try,
+                _ => WaitMode::Forever,
+            },
+            transaction: Some(self.random.below(16)).filter(|&age| age > 3),
+        });
+        self.settle();
     }
 
     /// Starts a conversion, and delivers some of the messages in flight.
@@ -101,6 +136,9 @@ impl<'a, T: ResourceType> Holders<'a, T> {
         let Holder {
             request,
             target: None,
+            precedence,
+            wait_mode,
+            transaction,
             ..
         } = self.holders[holder]
         else {
@@ -108,11 +146,8 @@ impl<'a, T: ResourceType> Holders<'a, T> {
         };
         self.holders[holder].target = Some(target);
         self.tally.conversions += 1;
-        self.cluster.convert(
-            request,
-            self.modes.levels[target].clone(),
-            WaitMode::Forever,
-        );
+        let level = self.modes.levels[target].clone();
+        (self.cluster).convert_as(request, level, wait_mode, precedence, transaction);
 
         for _ in 0..self.random.index(60) {
             let [from, to] = [(); 2].map(|()| self.random.index(self.cluster.size()));
@@ -130,8 +165,10 @@ impl<'a, T: ResourceType> Holders<'a, T> {
             let Some(why) = holder.target.and(self.cluster.denial(holder.request)) else {
                 continue;
             };
-            let Denied::WouldDeadlock { blockers } = why else {
-                panic!("{why:?}");
+            let blockers = match why {
+                Denied::WouldDeadlock { blockers } => blockers,
+                Denied::Busy { .. } if holder.wait_mode == WaitMode::Try => continue,
+                _ => panic!("{why:?}"),
             };
             if blockers
                 .iter()
@@ -141,8 +178,8 @@ impl<'a, T: ResourceType> Holders<'a, T> {
                 continue;
             }
             assert!(
-                self.is_in_cycle(index),
-                "false deadlock of {index}: {:?}",
+                self.may_be_denied(index),
+                "false deadlock or wrong victim {index}: {:?}",
                 self.holders
             );
             self.tally.deadlocks += 1;
@@ -160,11 +197,14 @@ impl<'a, T: ResourceType> Holders<'a, T> {
         }
         for index in 0..self.holders.len() {
             assert!(
-                !self.is_in_cycle(index),
+                !self.awaited_by(index).contains(&index),
                 "unreported deadlock: {:?}",
                 self.holders
             );
         }
+
+        let decided = (self.waiters).extract_if(.., |waiter| !self.cluster.waits(waiter.request));
+        (self.holders).extend(decided.filter(|waiter| self.cluster.holds(waiter.request)));
     }
 
     /// Makes a random change.
@@ -190,7 +230,7 @@ impl<'a, T: ResourceType> Holders<'a, T> {
         self.settle();
     }
 
-    /// Releases each hold when it has no waiting conversion. Every conversion must then end.
+    /// Releases each hold when it has no waiting conversion. Every request must then end.
     fn drain(&mut self) {
         while let Some(idle) = self
             .holders
@@ -201,7 +241,7 @@ impl<'a, T: ResourceType> Holders<'a, T> {
             self.settle();
         }
         assert!(
-            self.holders.is_empty(),
+            self.holders.is_empty() && self.waiters.is_empty(),
             "stuck: {:?}\n{}",
             self.holders,
             self.cluster

@@ -58,7 +58,7 @@ impl ResourceType for Rows {
 
 /// A document whose sections each have this number of shares.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Sections(u64);
+pub(crate) struct Sections(pub(crate) u64);
 
 impl ResourceType for Sections {
     type Credit = [Units; PARTS];

@@ -5,7 +5,7 @@ use crate::effect::{Effect, Effects};
 use crate::error::Denied;
 use crate::id::{Class, Order, Token};
 use crate::owner::tables::hold::Membership;
-use crate::owner::{Conversion, Owner, Requester, Spare, Waiting, sum};
+use crate::owner::{Conversion, Owner, Precedence, Requester, Spare, Waiting, sum};
 use crate::resource::ResourceType;
 use crate::time::Time;
 
@@ -20,14 +20,23 @@ impl<T: ResourceType> Owner<T> {
     ///
     /// **Fairness.** Conversions have priority over new requests, which may be waiting for the
     /// converting hold. The conversion of an empty hold is ordered by age, like a new request.
-    /// Holders that alternately grow and shrink can starve a new request, because the credit that
-    /// one releases goes to the other's conversion. To avoid this, acquire the varying part as a
-    /// separate hold.
+    /// Overlapping conversions can starve a new request, because they ignore its barrier pin.
     ///
     /// # Panics
     ///
     /// Panics if the token has no hold, or the hold is already being converted.
     pub fn convert(&mut self, now: Time, conversion: Conversion<T::Level>, fx: &mut Effects<T>) {
+        self.convert_with(now, conversion, Precedence::First, fx);
+    }
+
+    /// Like [`convert`](Self::convert), but orders the conversion by `precedence`.
+    pub(crate) fn convert_with(
+        &mut self,
+        now: Time,
+        conversion: Conversion<T::Level>,
+        precedence: Precedence,
+        fx: &mut Effects<T>,
+    ) {
         let token = conversion.token;
         let hold = self.holds.get(token);
         let hold = hold.expect("a converting token has a hold");
@@ -54,7 +63,7 @@ impl<T: ResourceType> Owner<T> {
         } else if let Some(fence) = self.convert_immediately(token, &conversion.to) {
             fence
         } else {
-            return self.queue_conversion(now, conversion, fx);
+            return self.queue_conversion(now, conversion, precedence, fx);
         };
 
         // Report the conversion's grant before giving any released credit to other requests.
@@ -66,6 +75,7 @@ impl<T: ResourceType> Owner<T> {
         &mut self,
         now: Time,
         conversion: Conversion<T::Level>,
+        precedence: Precedence,
         fx: &mut Effects<T>,
     ) {
         let hold = self.holds.get(conversion.token);
@@ -89,11 +99,17 @@ impl<T: ResourceType> Owner<T> {
             note = described.or(note);
         }
 
+        // A group that has a hold always precedes new requests.
+        if is_alone && precedence == Precedence::InTurn {
+            order.class = Class::New;
+        }
+
         let requester = Requester::Convert(conversion.token);
         let try_limit = conversion.try_only.then(|| self.try_limit());
         let request = Box::new(Waiting {
             deadline: conversion.deadline,
             note,
+            precedence,
             ..Waiting::new(now, order, requester, conversion.to, try_limit)
         });
         self.insert(request, fx);

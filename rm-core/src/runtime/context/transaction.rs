@@ -19,8 +19,10 @@ use crate::id::{Class, Order};
 /// cycle, the deadlock is detected promptly, even if it spans resources, types and nodes.
 /// Exactly one request, that of the youngest transaction, then fails with
 /// [`AcquireError::WouldDeadlock`](crate::runtime::AcquireError::WouldDeadlock). A request outside
-/// a transaction never fails with this error. A request that conflicts with its own transaction
-/// fails with [`AcquireError::SelfDeadlock`](crate::runtime::AcquireError::SelfDeadlock).
+/// a transaction never fails with this error, unless it is a conversion. If conversions of one lock
+/// form a longer cycle, any transaction but the oldest may fail. A request that conflicts with its
+/// own transaction fails with
+/// [`AcquireError::SelfDeadlock`](crate::runtime::AcquireError::SelfDeadlock).
 ///
 /// **A transaction must not release anything while one of its requests is waiting.** After a
 /// request fails because of a deadlock, release all of the transaction's guards and start again

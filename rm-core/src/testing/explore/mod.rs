@@ -14,7 +14,10 @@
 //! - Fencing tokens increase across conflicting holds.
 //! - A request is denied only if it is a contended `try`, a conversion that would deadlock, or a
 //!   request whose path to the root includes a node that is shutting down.
-//! - For a type with lock modes, a denied conversion is part of a cycle of holders.
+//! - For a type with lock modes, a denied conversion is part of a cycle of holders. Its lock
+//!   transaction is not the oldest of the cycle.
+//! - If all conversions wait their turn, a client that arrives behind the oldest request overtakes
+//!   it only if that request waits for the client's hold. Later clients thus cannot starve it.
 //!
 //! [Consumable](crate::resource::Lending::UsedUp) credit is in one place at a time and is granted
 //! only once. A root that runs low on such credit starts its next epoch.

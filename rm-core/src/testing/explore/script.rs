@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 
 use crate::credit::{Classes, CompatibilityClass, Credit};
 use crate::id::{Class, Incarnation, NodeId, Order, Stamp};
+use crate::owner::Precedence;
 
 /// Maximum number of request orders in one exploration.
 pub const ORDERS_MAX: usize = 10_000;
@@ -125,6 +126,9 @@ pub(super) enum Step<C> {
 pub struct Client<C> {
     pub(super) place: usize,
     pub(super) steps: Vec<Step<C>>,
+    pub(super) precedence: Precedence,
+    /// The age of the client's lock transaction, if it has one. A larger number is younger.
+    pub(super) transaction: Option<u64>,
 }
 
 impl<C> Client<C> {
@@ -134,7 +138,18 @@ impl<C> Client<C> {
         Self {
             place,
             steps: Vec::new(),
+            precedence: Precedence::First,
+            transaction: None,
         }
+    }
+
+    /// Sets the rule that orders the client's conversions, and the age of their lock transaction.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn converting_as(mut self, precedence: Precedence, transaction: Option<u64>) -> Self {
+        self.precedence = precedence;
+        self.transaction = transaction;
+        self
     }
 
     /// Appends a step that requests credit and waits until it is granted.
@@ -354,6 +369,7 @@ pub(super) fn requests<C: Credit>(clients: &[Client<C>]) -> Vec<Place> {
         for (step, what) in script.steps.iter().enumerate() {
             let class = match what {
                 Step::Acquire { .. } | Step::GracefulShutdown => Class::New,
+                Step::Convert { .. } if script.precedence == Precedence::InTurn => Class::New,
                 Step::Convert { .. } => Class::Convert,
                 Step::Cancel
                 | Step::Reduce { .. }
@@ -465,18 +481,21 @@ const TOO_MANY: &str = "too many orders to try them all: use Orders::ByClient or
 
 /// Returns the sort key for request `number`, which is at position `age` in the request order being
 /// explored.
-pub(super) fn order_of(number: usize, age: usize, place: Place, node: usize) -> Order {
+pub(super) fn order_of<C>(number: usize, age: usize, place: Place, clients: &[Client<C>]) -> Order {
+    let has_turns = (clients.iter()).any(|client| client.precedence == Precedence::InTurn);
+
     // A conversion that passes another takes an earlier timestamp. Leave room for one pass, so
     // that a second pass also overtakes an unrelated conversion.
     let stamp = match place.class {
         Class::Convert => (1 << 32) + 64 * age as u64,
+        Class::New if has_turns => (1 + age as u64) << 16,
         Class::New => 1 + age as u64,
     };
     Order {
         class: place.class,
         stamp: Stamp(stamp),
         party: Incarnation {
-            node: NodeId(node as u64),
+            node: NodeId(clients[place.client].place as u64),
             ..Incarnation::default()
         },
         seq: number as u64,

@@ -46,6 +46,9 @@ pub(super) struct ClientState {
     /// Whether the client was notified of a waiter since its hold last changed, and the hold is
     /// still contended.
     pub(super) is_notified: bool,
+    /// The client whose request was the oldest, and known to all nodes, when this client asked for
+    /// its hold. Cleared when that client makes another request.
+    pub(super) arrived_behind: Option<u8>,
     /// The credit that the client holds.
     pub(super) holds: CreditId,
     /// The compatibility class of the client's hold.
@@ -110,6 +113,7 @@ impl World {
             phase: Phase::Idle,
             is_alone: false,
             is_notified: false,
+            arrived_behind: None,
             holds: CreditId::EMPTY,
             classes: Classes::NONE,
             fence: 0,
@@ -203,6 +207,9 @@ impl World {
         if matches!(what, Step::Acquire { .. } | Step::Convert { .. }) {
             let fits = self.fits_among_holders(plan, store, what);
             self.note_contention(index, fits);
+        }
+        if matches!(what, Step::Acquire { .. }) {
+            self.note_arrival(plan, index);
         }
         let client = &mut self.clients[index];
         let (holds, classes) = (client.holds, client.classes);
@@ -351,6 +358,7 @@ impl World {
         }
         let converts = self.clients[index].phase == Phase::Converting;
         if converts {
+            self.check_turn(plan, store, index)?;
             let client = &mut self.clients[index];
             client.is_notified &= client.holds == granted;
             self.end_hold(index, Phase::Holding);
