@@ -176,6 +176,21 @@ fn check_writers<T: ResourceType>(
         once,
         |all| T::LENDING == Lending::UsedUp || T::access(all, capital) == Access::Exclusive,
     )?;
+    check_access::<T>(capital, samples, settings)?;
+    check(
+        "written_with consists of whole components; otherwise two holders can write the value",
+        &Just(T::written_with(capital)),
+        once,
+        |credit| capital.restrict(credit) == *credit && credit.is_empty() == capital.is_empty(),
+    )
+}
+
+/// Tests that a larger request never needs less access than a smaller one.
+fn check_access<T: ResourceType>(
+    capital: &T::Credit,
+    samples: &impl Strategy<Value = (T::Credit, T::Credit, T::Credit)>,
+    settings: LawSettings,
+) -> Result<(), BrokenLaw> {
     check_amounts(
         "access is at least as strong for sup(a, b) as for a; otherwise a read-only identity can \
          hide a write in a larger request",
@@ -187,12 +202,6 @@ fn check_writers<T: ResourceType>(
             let larger = a.sup(b);
             a.is_empty() || !capital.covers(&larger) || access(a) <= access(&larger)
         },
-    )?;
-    check(
-        "written_with consists of whole components; otherwise two holders can write the value",
-        &Just(T::written_with(capital)),
-        once,
-        |credit| capital.restrict(credit) == *credit && credit.is_empty() == capital.is_empty(),
     )
 }
 
@@ -235,6 +244,10 @@ pub(super) fn check_derived_cases<T: ResourceType>(
 ) -> Result<Coverage, BrokenLaw> {
     let capital = resource_type.capital(&crate::testing::any_key());
     let mut coverage = Coverage::default();
+
+    // Random amounts rarely combine two real requests.
+    let ask = || proptest::sample::select(asks.to_vec());
+    check_access::<T>(&capital, &(ask(), ask(), ask()), settings)?;
 
     check_asks(resource_type, asks, settings)?;
     let fits_all = |a| asks.iter().all(|b| fit_together(a, b, &capital));
