@@ -1,5 +1,5 @@
 //! Tests that the files which a release wrote can still be used. Each folder is named after the
-//! commit of its release.
+//! commit of its release. A folder may omit the files whose format did not change.
 //!
 //! Some files record their own inode or the boot ID, so that a copy is not trusted. The tests
 //! replace only those records, and the checksum that covers them.
@@ -23,6 +23,7 @@ const R3: &str = "6f68bc45";
 const V0_1_1: &str = "62f01fb5";
 const V0_1_2: &str = "b30faf3c";
 const V0_1_3: &str = "f89978a2";
+const V0_1_4: &str = "a976ffec";
 
 /// Returns the path of a file that `release` wrote.
 fn recorded(release: &str, name: &str) -> PathBuf {
@@ -69,11 +70,15 @@ mod objects {
 
     use super::*;
 
-    /// Copies the data directory `source` of a server `n0` to a new directory.
-    fn unpack(source: &Path) -> TempDir {
+    /// Copies the recorded data directory `name` of a server `n0` to a new directory.
+    fn unpack(release: &str, name: &str) -> TempDir {
         let dir = tempfile::tempdir().expect("a directory");
         let data = dir.path();
-        for entry in fs::read_dir(source).expect("a directory") {
+        // The folder of 0.1.4 has only the ledgers and the files that must match them.
+        let base = (release == V0_1_4).then_some(V0_1_3);
+        let sources = base.into_iter().chain([release]);
+        let files = |source| fs::read_dir(recorded(source, name)).expect("a directory");
+        for entry in sources.flat_map(files) {
             let entry = entry.expect("an entry");
             fs::write(data.join(entry.file_name()), read(&entry.path())).expect("written");
         }
@@ -153,8 +158,8 @@ mod objects {
 
     #[test]
     fn data_directory_keeps_its_counters_and_objects() {
-        for release in [R3, V0_1_1, V0_1_2, V0_1_3] {
-            let data = unpack(&recorded(release, "data"));
+        for release in [R3, V0_1_1, V0_1_2, V0_1_3, V0_1_4] {
+            let data = unpack(release, "data");
             let server = start(data.path());
             let next = run(&server, &["counter", "invoices", "--add", "1"]);
             assert_eq!(stdout(&next), "42\n", "{release}");
@@ -165,8 +170,8 @@ mod objects {
     /// The lock was held in the modes `A` and `C`. Its ledger has class groups and a digest.
     #[test]
     fn held_lock_of_a_declared_type_admits_only_compatible_modes() {
-        for release in [V0_1_1, V0_1_2, V0_1_3] {
-            let data = unpack(&recorded(release, "data"));
+        for release in [V0_1_1, V0_1_2, V0_1_3, V0_1_4] {
+            let data = unpack(release, "data");
             let server = start(data.path());
             let is_granted = ["B", "C"].map(|mode| {
                 let lock = ["lock", "-n", "--type", "chain", "--mode", mode, "x"];
@@ -179,7 +184,7 @@ mod objects {
     #[test]
     fn only_the_listed_counters_are_in_doubt_after_a_crash() {
         for release in [V0_1_1, V0_1_2, V0_1_3] {
-            let data = unpack(&recorded(release, "crashed"));
+            let data = unpack(release, "crashed");
             let server = start(data.path());
             let unlisted = run(&server, &["counter", "orders", "--add", "1"]);
             assert_eq!(stdout(&unlisted), "1\n");
@@ -244,6 +249,29 @@ fn handover_file_is_decoded() {
     for release in [R3, V0_1_1, V0_1_2, V0_1_3] {
         assert_handover_is_decoded(release);
     }
+}
+
+/// The saved hello announces type 5002 with one mode, and the saved welcome has `checks_capitals`.
+/// The file was written like those of `http_holds`, so its leases have not expired.
+#[test]
+fn handover_file_allows_a_change_of_an_unused_type() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let used = read(&recorded(V0_1_1, "lock-types.toml"));
+    let changed = br#"[[lock-type]]
+        name = "unused"
+        id = 5002
+        modes = [
+            { name = "A", access = "write", conflicts = ["A", "B"] },
+            { name = "B", access = "read", conflicts = ["A"] },
+        ]"#;
+    fs::write(dir.path().join("types.toml"), [&used[..], changed].concat()).expect("written");
+
+    let mut command = agent_with_handover(dir.path(), &recorded(V0_1_4, "agent.sock.handover"));
+    command.args(["--lock-types", "types.toml"]);
+    let agent = Running::start(command);
+    let line = agent.errors.find("sessions of the previous agent");
+    let line = line.expect("the agent reads the file");
+    assert!(line.contains("clients=1"), "{line}");
 }
 
 /// Copies a handover file into `dir`, and returns the command of the agent that finds it there.
