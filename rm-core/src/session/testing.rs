@@ -48,6 +48,14 @@ pub(super) fn recall() -> Item {
     })
 }
 
+/// Returns a creditor's revocation of a loan.
+pub(super) fn revoke() -> Item {
+    item(Message::Revoke {
+        loan: LoanId::default(),
+        reason: "a test".into(),
+    })
+}
+
 /// Returns the time `millis` milliseconds after the epoch.
 pub(super) const fn ms(millis: u64) -> Time {
     Time::from_nanos(millis * 1_000_000)
