@@ -262,6 +262,12 @@ impl Network {
     /// Closes the connections of a dead process. If its host is still up (`is_told`), the peers are
     /// notified.
     pub(super) fn forget(&mut self, now: Time, process: usize, is_told: bool) {
+        // The next process has not asked for these views.
+        self.flights.retain(|_, flight| {
+            let is_reply = matches!(flight.cargo, TransitPayload::Loose(Arrival::ViewReply(_)));
+            !is_reply || flight.to != process
+        });
+
         let mut others = Vec::new();
         for (&id, ends) in &mut self.connections {
             for side in [Side::Debtor, Side::Creditor] {
