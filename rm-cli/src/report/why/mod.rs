@@ -118,7 +118,8 @@ struct WaitLine {
     label: String,
     /// How long the request has been waiting, in milliseconds.
     waited_ms: u64,
-    /// Whether this is a conversion request from an existing holder.
+    /// Whether this is a conversion request from an existing holder. It is `false` for a conversion
+    /// that is queued like a new request.
     converts: bool,
     /// The older requests that this request is queued behind, as indices into `waits`.
     behind: Vec<usize>,
