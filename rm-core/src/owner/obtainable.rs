@@ -8,36 +8,18 @@ use crate::id::PeerId;
 use crate::resource::ResourceType;
 
 impl<T: ResourceType> Owner<T> {
-    /// Returns `true` if several nodes may each supply a part of a `try` request while holders keep
-    /// the rest, as with permits. A request for a lock needs one share or all of them.
-    pub(crate) fn counts_units(capital: &T::Credit) -> bool {
-        !T::HAS_MODES && T::Credit::INTERVALS.is_none() && T::shared(capital).is_none()
-    }
-
-    /// Returns the amount that a `try` request asks of the creditor, or `None` if the request would
-    /// still have to wait after receiving all the credit that it can obtain.
-    ///
-    /// The request first asks for all that is missing, so that it depends on no debtor's answer.
-    /// After a denial, it asks only for the part that the debtors cannot supply.
-    pub(super) fn try_from_creditor(
+    /// Returns `true` if a `try` request would still have to wait after receiving all the credit
+    /// that it can obtain.
+    pub(super) fn cannot_succeed(
         &self,
         walk: &mut Walk<T>,
         request: &Waiting<T::Level>,
         available: &T::Credit,
         need: &T::Level,
-    ) -> Option<T::Level> {
-        let obtainable = self.obtainable(walk, request, available, &request.busy, need);
-        if !obtainable.reaches(need) {
-            return None;
-        }
-        let Some(denied) = &request.denied_above else {
-            return Some(need.beyond(&T::Level::of(available)));
-        };
-
-        let requester = request.requester.debtor();
-        let recallable = walk.recallable_except(self, requester, &request.busy, need);
-        let rest = need.beyond(&self.obtainable_here(walk, available, &recallable));
-        (!self.loan_wanted_for(walk, &rest).reaches(denied)).then_some(rest)
+    ) -> bool {
+        !self
+            .obtainable(walk, request, available, &request.busy, need)
+            .reaches(need)
     }
 
     /// Returns `true` if a request is known to need all the credit that it can obtain. Debtors then
@@ -54,16 +36,9 @@ impl<T: ResourceType> Owner<T> {
             return false;
         }
 
-        // A debtor lowers the want of a `try` request as its own loan becomes free. A holder's
-        // `Busy` must remain true then, so the holder has to return its idle units first.
-        let loan = request.requester.debtor().and_then(|peer| self.loan(peer));
-        let may_shrink = loan.is_some_and(|loan| !loan.is_empty());
-        if request.try_only && may_shrink && Self::counts_units(&self.capital) {
-            return false;
-        }
-
         // Computing the exact answer for each request would take too long with many intervals.
         let all = T::Level::of(&self.capital);
+        let loan = request.requester.debtor().and_then(|peer| self.loan(peer));
         let has_large_loan = loan.is_some_and(is_fragmented);
         if is_fragmented(&walk.recallable) || is_fragmented(&self.credit.borrowed) || has_large_loan
         {
@@ -86,7 +61,7 @@ impl<T: ResourceType> Owner<T> {
     ) -> T::Level {
         let recallable = walk.recallable_except(self, request.requester.debtor(), busy, scope);
         let obtainable = self.obtainable_here(walk, available, &recallable);
-        if self.is_root() {
+        if self.is_root() || request.denied_above {
             return obtainable;
         }
 

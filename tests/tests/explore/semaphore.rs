@@ -1,12 +1,11 @@
 //! Explorations of a semaphore. A request can ask for any number of units, so the amount that a
 //! node needs can rise and fall in partial steps.
 
-use rm_core::policy::Policy;
 use rm_core::testing::explore::{Client, Tree};
-use rm_tests::exploration::{Family, scenario, some_orders};
+use rm_tests::exploration::{Family, scenario};
 use rm_types::{SemaphoreType, Units};
 
-use crate::{L1, L2, L3, M, ROOT, tree};
+use crate::{L1, L2, L3, M, tree};
 
 #[test]
 fn semaphores_in_a_star() {
@@ -96,39 +95,6 @@ fn semaphores_in_a_tree() {
         ),
     ];
     Family::new("semaphore of 3, tree", &SemaphoreType::with_units(3)).explore(&scenarios);
-}
-
-/// The explorer checks that a `try` request is granted if the holders leave enough units.
-#[test]
-fn try_collects_units_that_no_client_holds() {
-    let takes = |node, units| Client::at(node).acquire(Units(units)).release();
-    let tries = |node, units| Client::at(node).try_acquire(Units(units)).release();
-    let keeps_one = |node| {
-        let holder = Client::at(node).acquire(Units(2));
-        holder.reduce(Units(1)).release()
-    };
-    let tree = &tree();
-    let scenarios = [
-        scenario(
-            "cached below the relay, and free at the root",
-            tree,
-            [takes(L3, 1), takes(L1, 1), tries(L2, 2)],
-        ),
-        scenario(
-            "cached below the relay, and at a holder above it",
-            tree,
-            [keeps_one(L3), takes(L1, 1), tries(L2, 2)],
-        ),
-        scenario(
-            "held and cached below the relay, and cached above it",
-            tree,
-            [takes(L1, 1), takes(L2, 1), takes(L3, 1), tries(ROOT, 2)],
-        ),
-    ];
-    Family::new("semaphore of 3, tries", &SemaphoreType::with_units(3))
-        .policies([Policy::Exact])
-        .orders(some_orders())
-        .explore(&scenarios);
 }
 
 #[test]

@@ -40,8 +40,8 @@ pub(super) struct ClientState {
     /// The index of the client's next step.
     pub(super) next: u16,
     pub(super) phase: Phase,
-    /// Whether the pending request is uncontended, meaning that no other client has requested
-    /// credit, or held credit that the request needs, since the request was made.
+    /// Whether the pending request is uncontended, meaning that no other client has held or
+    /// requested credit since the request was made.
     pub(super) is_alone: bool,
     /// Whether the client was notified of a waiter since its hold last changed, and the hold is
     /// still contended.
@@ -204,9 +204,8 @@ impl World {
             client: index as u8,
             step: step as u8,
         };
-        if matches!(what, Step::Acquire { .. } | Step::Convert { .. }) {
-            let fits = self.fits_among_holders(plan, store, what);
-            self.note_contention(index, fits);
+        if matches!(what, Step::Acquire { .. }) {
+            self.note_contention(index);
         }
         if matches!(what, Step::Acquire { .. }) {
             self.note_arrival(plan, index);
@@ -250,40 +249,11 @@ impl World {
         Ok((script.place, outcome))
     }
 
-    /// Returns `true` if `step` is a `try` request for units that no client holds.
-    fn fits_among_holders<T: ResourceType>(
-        &self,
-        plan: &Plan<T>,
-        store: &Store<T>,
-        step: &Step<T::Credit>,
-    ) -> bool {
-        let Step::Acquire {
-            ask,
-            classes,
-            try_only: true,
-        } = step
-        else {
-            return false;
-        };
-
-        let holds = self.clients.iter().map(|client| store.credit(client.holds));
-        let free = holds.fold(plan.capital.clone(), |free, held| free.less(held));
-        T::LENDING == Lending::Loaned
-            && Owner::<T>::counts_units(&plan.capital)
-            && classes.is_empty()
-            && T::Level::of(ask).draw_all(&free).is_some()
-    }
-
-    /// Updates the `is_alone` flags for a new request. The request is uncontended if no message is
-    /// in flight, and every client is idle or has a hold alongside which the request `fits`. All
-    /// other pending requests become contended.
-    fn note_contention(&mut self, index: usize, fits: bool) {
-        let competes = |client: &ClientState| match client.phase {
-            Phase::Converting | Phase::Waiting => true,
-            Phase::Holding => !fits,
-            Phase::Idle => false,
-        };
-        let is_alone = self.is_quiet() && !self.clients.iter().any(competes);
+    /// Updates the `is_alone` flags for a new request. The request is uncontended if all clients
+    /// are idle and no message is in flight. All other pending requests become contended.
+    fn note_contention(&mut self, index: usize) {
+        let is_there = |client: &ClientState| client.phase != Phase::Idle;
+        let is_alone = self.is_quiet() && !self.clients.iter().any(is_there);
         for client in &mut self.clients {
             client.is_alone = false;
         }
