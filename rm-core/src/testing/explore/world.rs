@@ -206,8 +206,6 @@ impl World {
         };
         if matches!(what, Step::Acquire { .. }) {
             self.note_contention(index);
-        }
-        if matches!(what, Step::Acquire { .. }) {
             self.note_arrival(plan, index);
         }
         let client = &mut self.clients[index];
