@@ -17,9 +17,22 @@ impl<T: ResourceType> Owner<T> {
         available: &T::Credit,
         need: &T::Level,
     ) -> bool {
-        !self
-            .obtainable(walk, request, available, &request.busy, need)
-            .reaches(need)
+        let obtainable = self.obtainable(walk, request, available, &request.busy, need);
+        if obtainable.reaches(need) {
+            return false;
+        }
+
+        let missing = need.beyond(&T::Level::of(available));
+        let requester = request.requester.debtor();
+        let mut undecided = self.undecided_debtors(walk, requester, &request.busy, &missing);
+        !self.gathers_units(request)
+            || !self.units_left(walk, &request.busy).reaches(&missing)
+            || undecided.next().is_none()
+    }
+
+    /// Returns `true` if `level` asks for all of the resource's credit.
+    pub(super) fn is_everything(&self, level: &T::Level) -> bool {
+        *level == T::Level::of(&self.capital)
     }
 
     /// Returns `true` if a request is known to need all the credit that it can obtain. Debtors then
@@ -33,6 +46,11 @@ impl<T: ResourceType> Owner<T> {
     ) -> bool {
         // A request with classes uses each class group as soon as that group is free.
         if walk.recallable.is_empty() || !T::classes_of(&request.level).is_empty() {
+            return false;
+        }
+
+        // A debtor must return its idle units before it answers `Busy`, because they may suffice.
+        if self.gathers_units(request) {
             return false;
         }
 

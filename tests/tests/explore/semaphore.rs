@@ -1,11 +1,13 @@
 //! Explorations of a semaphore. A request can ask for any number of units, so the amount that a
 //! node needs can rise and fall in partial steps.
 
+use rm_core::policy::Policy;
+use rm_core::testing::cluster::Cluster;
 use rm_core::testing::explore::{Client, Tree};
-use rm_tests::exploration::{Family, scenario};
+use rm_tests::exploration::{Family, scenario, some_orders};
 use rm_types::{SemaphoreType, Units};
 
-use crate::{L1, L2, L3, M, tree};
+use crate::{L1, L2, L3, M, ROOT, tree};
 
 #[test]
 fn semaphores_in_a_star() {
@@ -95,6 +97,60 @@ fn semaphores_in_a_tree() {
         ),
     ];
     Family::new("semaphore of 3, tree", &SemaphoreType::with_units(3)).explore(&scenarios);
+}
+
+/// The explorer checks that a `try` request is granted if the holders leave enough units.
+#[test]
+fn try_collects_units_that_no_client_holds() {
+    let takes = |node, units| Client::at(node).acquire(Units(units)).release();
+    let tries = |node, units| Client::at(node).try_acquire(Units(units)).release();
+    let keeps_one = |node| {
+        let holder = Client::at(node).acquire(Units(2));
+        holder.reduce(Units(1)).release()
+    };
+    let tree = &tree();
+    let scenarios = [
+        scenario(
+            "cached below the relay, and free at the root",
+            tree,
+            [takes(L3, 1), takes(L1, 1), tries(L2, 2)],
+        ),
+        scenario(
+            "cached below the relay, and at a holder above it",
+            tree,
+            [keeps_one(L3), takes(L1, 1), tries(L2, 2)],
+        ),
+        scenario(
+            "held and cached below the relay, and cached above it",
+            tree,
+            [takes(L1, 1), takes(L2, 1), takes(L3, 1), tries(ROOT, 2)],
+        ),
+    ];
+    Family::new("semaphore of 3, tries", &SemaphoreType::with_units(3))
+        .policies([Policy::Exact])
+        .orders(some_orders())
+        .explore(&scenarios);
+}
+
+/// The waiter recalls both permits. Every placement of the four requests is checked.
+#[test]
+fn try_gets_a_permit_that_an_older_request_recalled_unless_it_is_held() {
+    for case in 0..2 * 5_usize.pow(4) {
+        let is_held = case % 2 == 1;
+        let nodes = [0, 1, 2, 3].map(|digit| case / 2 / 5_usize.pow(digit) % 5);
+        let mut cluster = Cluster::new(&SemaphoreType::with_units(2), tree(), Policy::Exact);
+        let holds = [nodes[0], nodes[1]].map(|node| cluster.acquire(node, Units(1)));
+        cluster.settle();
+        if !is_held {
+            holds.into_iter().for_each(|hold| cluster.release(hold));
+        }
+
+        cluster.acquire(nodes[2], Units(1));
+        let tried = cluster.try_acquire(nodes[3], Units(1));
+        cluster.settle();
+        let is_right = !cluster.waits(tried) && cluster.holds(tried) != is_held;
+        assert!(is_right, "nodes {nodes:?}, held: {is_held}\n{cluster}");
+    }
 }
 
 #[test]

@@ -46,3 +46,22 @@ fn holds_that_grow_and_shrink_keep_the_rules() {
         },
     );
 }
+
+/// The simulator checks that a `try` request is granted if the holders leave enough units.
+#[test]
+fn try_requests_among_long_holds_get_the_free_units() {
+    run_everywhere(
+        "among_long_holds",
+        &SemaphoreType::with_units(UNITS),
+        &Units(UNITS),
+        |simulation| {
+            simulation.until(600 * MS).clients(
+                Clients::everywhere()
+                    .asking(|random| Units(1 + random.below(UNITS / 2)))
+                    .thinking(DurationRange::between(MS, 500 * MS))
+                    .holding(DurationRange::between(10 * MS, 200 * MS))
+                    .trying(100),
+            )
+        },
+    );
+}

@@ -40,8 +40,8 @@ pub(super) struct ClientState {
     /// The index of the client's next step.
     pub(super) next: u16,
     pub(super) phase: Phase,
-    /// Whether the pending request is uncontended, meaning that no other client has held or
-    /// requested credit since the request was made.
+    /// Whether the pending request is uncontended, meaning that no other client has requested
+    /// credit, or held credit that the request needs, since the request was made.
     pub(super) is_alone: bool,
     /// Whether the client was notified of a waiter since its hold last changed, and the hold is
     /// still contended.
@@ -204,8 +204,8 @@ impl World {
             client: index as u8,
             step: step as u8,
         };
+        self.note_contention(plan, store, index, what);
         if matches!(what, Step::Acquire { .. }) {
-            self.note_contention(index);
             self.note_arrival(plan, index);
         }
         let client = &mut self.clients[index];
@@ -247,11 +247,30 @@ impl World {
         Ok((script.place, outcome))
     }
 
-    /// Updates the `is_alone` flags for a new request. The request is uncontended if all clients
-    /// are idle and no message is in flight. All other pending requests become contended.
-    fn note_contention(&mut self, index: usize) {
-        let is_there = |client: &ClientState| client.phase != Phase::Idle;
-        let is_alone = self.is_quiet() && !self.clients.iter().any(is_there);
+    /// Updates the `is_alone` flags if `step` is a new request. The request is uncontended if no
+    /// message is in flight, and every client is idle or holds permits that it does not need. All
+    /// other pending requests become contended.
+    fn note_contention<T: ResourceType>(
+        &mut self,
+        plan: &Plan<T>,
+        store: &Store<T>,
+        index: usize,
+        step: &Step<T::Credit>,
+    ) {
+        let holds = self.clients.iter().map(|client| store.credit(client.holds));
+        let free = || holds.fold(plan.capital.clone(), |free, held| free.less(held));
+        let fits = match step {
+            Step::Acquire { ask, try_only, .. } => T::IS_POOL && *try_only && free().covers(ask),
+            Step::Convert { .. } => false,
+            _ => return,
+        };
+
+        let competes = |client: &ClientState| match client.phase {
+            Phase::Converting | Phase::Waiting => true,
+            Phase::Holding => !fits,
+            Phase::Idle => false,
+        };
+        let is_alone = self.is_quiet() && !self.clients.iter().any(competes);
         for client in &mut self.clients {
             client.is_alone = false;
         }
