@@ -74,7 +74,8 @@ pub enum Message<C, L = C> {
         loan: LoanId,
     },
     /// Debtor to creditor: reports that credit recalled for a `try` request cannot be returned,
-    /// because a holder or an older waiting request needs it.
+    /// because a holder or an older waiting request needs it. For any other request, the message
+    /// only names the holders.
     Busy {
         /// The request for which the credit was recalled.
         order: Order,

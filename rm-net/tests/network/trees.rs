@@ -11,7 +11,7 @@ use rm_core::resource::ResourceType as _;
 use rm_net::{Client, Node};
 use rm_rwlock::{RwLock, RwLockType};
 use rm_test_support::net::{
-    Cluster, assert_no_panics, connect, connect_with, long_cache, until, within,
+    Cluster, assert_no_panics, connect, connect_with, long_cache, text, until, within,
 };
 use rm_test_support::proxy::{Cable, Proxy};
 
@@ -405,4 +405,21 @@ async fn cached_credit_does_not_keep_a_relay_from_its_second_address() {
     let request = client.rw_lock("new").write_owned().into_future();
     let granted = within("the relay uses its second address", request).await;
     drop(granted.expect("free"));
+}
+
+#[tokio::test]
+async fn timeouts_name_a_holder_behind_a_relay_and_its_label() {
+    let cluster = Cluster::new(LONG).await;
+    let (_relay, endpoint) = relay("relay", &cluster.endpoint, LONG).await;
+    let holder = connect(&endpoint, "web-1").await.rw_lock("file");
+    let _guard = holder.read().label("download").await.expect("granted");
+
+    // Only the oldest of these requests has a step in the recall.
+    let far = cluster.client("far").await.rw_lock("file");
+    let near = connect(&endpoint, "near").await.rw_lock("file");
+    let error = async |lock: &RwLock| text(lock.write().timeout(SHORT).await);
+    let errors: [String; 3] = tokio::join!(error(&far), error(&far), error(&near)).into();
+    for error in errors {
+        assert!(error.contains("download on web-1"), "{error}");
+    }
 }

@@ -9,10 +9,10 @@ use smallvec::SmallVec;
 
 use super::peer_map::PeerMap;
 use crate::access::Access;
-use crate::credit::Credit;
+use crate::credit::{Credit, Level};
 use crate::id::{LoanId, PeerId};
 use crate::ledger::LoanHolder;
-use crate::message::Steps;
+use crate::message::{Blocker, Blockers, Steps};
 use crate::time::Time;
 
 /// A debtor's entry in its creditor's ledger.
@@ -37,6 +37,18 @@ pub(in crate::owner) struct Debtor<C> {
     pub(in crate::owner) absent: Option<LoanHolder>,
     /// The unsatisfied entries of the last recall sent to this debtor.
     pub(in crate::owner) sent: Steps<C>,
+    /// The holders of recalled credit, newest report first. Empty unless a recall is pending.
+    pub(in crate::owner) reports: Vec<HolderReport<C>>,
+}
+
+/// A debtor's [report](crate::owner::diagnostics::reports) for one step of a recall.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(in crate::owner) struct HolderReport<C> {
+    /// The credit that the step recalled.
+    pub(in crate::owner) credit: C,
+    /// The size of the loan at which the report is obsolete.
+    pub(in crate::owner) keep: C,
+    pub(in crate::owner) holders: Blockers,
 }
 
 /// Which ID a debtor uses to refer to its loan.
@@ -79,7 +91,18 @@ impl<C: Credit> Debtor<C> {
             name: LoanName::Granted,
             absent: None,
             sent: Steps::new(),
+            reports: Vec::new(),
         }
+    }
+
+    /// Returns the holders that this debtor has reported for any of the `missing` credit.
+    pub(in crate::owner) fn holders_of(
+        &self,
+        missing: &impl Level<C>,
+    ) -> impl Iterator<Item = &Blocker> {
+        let reports = self.reports.iter();
+        let relevant = reports.filter(|report| !missing.draw(&report.credit).is_empty());
+        relevant.flat_map(|report| &report.holders)
     }
 }
 
@@ -131,6 +154,9 @@ impl<C: Credit> Debtors<C> {
         let was_recalled = !debtor.sent.is_empty();
         let result = change(debtor);
         let is_recalled = !debtor.sent.is_empty();
+        if !is_recalled {
+            debtor.reports.clear();
+        }
 
         self.recalled = self.recalled + u32::from(is_recalled) - u32::from(was_recalled);
         result
