@@ -13,5 +13,6 @@ pub mod line_socket;
 pub mod profile;
 #[cfg(feature = "network")]
 pub mod servers;
+pub mod service;
 pub mod stats;
 pub mod table;

@@ -2,10 +2,10 @@
 
 use rm_core::credit::Credit;
 use rm_core::testing::random::Random;
-use rm_core::testing::simulate::{Clients, DurationRange};
+use rm_core::testing::simulate::{Clients, DurationRange, Simulation, Tree};
 use rm_rwlock::{RwCredit, RwLockType};
 
-use super::{MS, run_everywhere};
+use super::{MS, run_everywhere, some_seeds};
 
 const LOCK: RwLockType = RwLockType::with_shares(1 << 20);
 
@@ -70,6 +70,7 @@ fn inquiries_behind_local_waiters_keep_the_rules() {
                 .asking(modes)
                 .thinking(DurationRange::between(MS, 40 * MS))
                 .holding(DurationRange::between(MS / 10, 5 * MS))
+                .stuck(3, 60 * MS)
                 .trying(40)
                 .with_deadline(20, DurationRange::between(MS, 30 * MS))
                 .cancelling(15, DurationRange::between(MS / 10, 30 * MS))
@@ -103,4 +104,35 @@ fn few_shares_for_many_readers_keep_the_rules() {
 #[test]
 fn the_lock_under_test_has_more_shares_than_any_slice_takes_away() {
     assert!(!LOCK.write().slice(4).is_empty());
+}
+
+/// The root parks wants once more than 128 of them wait.
+#[test]
+fn crowd_of_upgradable_readers_keeps_the_rules() {
+    for seed in some_seeds(2) {
+        let clients = Clients::at_leaves()
+            .each(2)
+            .asking(|random| match random.percent(95) {
+                true => RwCredit::UPGRADABLE,
+                false => modes(random),
+            })
+            .holding(DurationRange::between(MS / 10, MS))
+            .trying(5)
+            .with_deadline(10, DurationRange::between(MS, 500 * MS))
+            .cancelling(10, DurationRange::between(MS, 500 * MS))
+            .converting(3, up_or_down);
+        let simulation = Simulation::new(&LOCK, Tree::star(200).with(1).with(1))
+            .delay(DurationRange::between(MS / 10, MS))
+            .answer_limit(10 * MS)
+            .skew(20 * MS)
+            .until(500 * MS)
+            .seed(seed);
+        let report = simulation.clients(clients).run();
+        assert!(
+            report
+                .unwrap_or_else(|failure| panic!("{failure}"))
+                .granted()
+                > 200
+        );
+    }
 }

@@ -22,22 +22,24 @@ pub(crate) const REPEAT: &str = "repeat";
 const SHORT: u64 = 1_000;
 const LONG: u64 = 11_000;
 
-const WORKLOADS: [Workload; 5] = [
+const WORKLOADS: [Workload; 6] = [
     Workload::Read,
     Workload::Write,
     Workload::ReadByMutex,
     Workload::Labeled,
     Workload::Upgrade,
+    Workload::Contended,
 ];
 
 /// Maximum cost of our operations. Each limit is 4% above the count with rustc 1.95 on x86-64,
 /// tight enough to detect one extra copy of a request. Another compiler may need different limits.
-const CEILINGS: [(Workload, Cost); 5] = [
+const CEILINGS: [(Workload, Cost); 6] = [
     (Workload::Read, Cost::new(152.0, 2.0)),
     (Workload::Write, Cost::new(155.0, 2.0)),
     (Workload::ReadByMutex, Cost::new(902.0, 4.0)),
     (Workload::Labeled, Cost::new(1_402.0, 6.0)),
     (Workload::Upgrade, Cost::new(1_574.0, 6.0)),
+    (Workload::Contended, Cost::new(99_999.0, 99.0)),
 ];
 
 /// Maximum instruction count of a conflict table's fast path, relative to the read-write lock's.

@@ -7,6 +7,7 @@ use core::time::Duration;
 use std::sync::Arc;
 use std::time::Instant;
 
+use rm_bench::service::{Service, SharedLock};
 use rm_core::id::PeerId;
 use rm_core::owner::Settings;
 use rm_core::runtime::{Acquire, Ask, Domain, DomainSettings, Host, Observer, Role};
@@ -21,6 +22,9 @@ use crate::workload::{Workload, repeat, spent};
 pub(crate) trait Subject: Sync {
     /// Whether the lock supports upgradable reads.
     const UPGRADES: bool = false;
+
+    /// Whether the lock implements [`contend`](Self::contend).
+    const CONTENDS: bool = false;
 
     async fn read(&self);
 
@@ -40,6 +44,23 @@ pub(crate) trait Subject: Sync {
     async fn upgrade(&self) {
         unreachable!("this lock does not support upgrades");
     }
+
+    /// Serves `count` requests of 64 tasks with 5% writes, on the current thread.
+    fn contend(&self, _count: u64) {
+        unreachable!("this lock has no contended workload");
+    }
+}
+
+fn contend(lock: impl SharedLock, count: u64) {
+    let service = Service {
+        tasks: 64,
+        writes: 5,
+        work: 0,
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread().build();
+    runtime
+        .expect("a runtime")
+        .block_on(service.run(&Arc::new(lock), count));
 }
 
 /// An object-safe interface to any lock under test.
@@ -56,7 +77,8 @@ pub(crate) trait Lock {
 
 impl<S: Subject> Lock for S {
     fn can(&self, workload: Workload) -> bool {
-        S::UPGRADES || workload != Workload::Upgrade
+        (S::UPGRADES || workload != Workload::Upgrade)
+            && (S::CONTENDS || workload != Workload::Contended)
     }
 
     fn spent(&self, workload: Workload, threads: usize, count: u64) -> Duration {
@@ -117,6 +139,11 @@ impl Ours {
 
 impl Subject for Ours {
     const UPGRADES: bool = true;
+    const CONTENDS: bool = true;
+
+    fn contend(&self, count: u64) {
+        contend(self.0.clone(), count);
+    }
 
     async fn read(&self) {
         drop(self.0.read().await.expect("granted"));
@@ -201,6 +228,12 @@ impl Subject for FromTable {
 }
 
 impl Subject for tokio::sync::RwLock<()> {
+    const CONTENDS: bool = true;
+
+    fn contend(&self, count: u64) {
+        contend(Self::new(()), count);
+    }
+
     async fn read(&self) {
         drop(self.read().await);
     }

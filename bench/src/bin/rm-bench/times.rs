@@ -44,7 +44,7 @@ impl Line {
     }
 }
 
-const LINES: [Line; 9] = [
+const LINES: [Line; 7] = [
     Line::new("read", Workload::Read, 1, 10_000),
     Line::new("write", Workload::Write, 1, 10_000),
     Line::new("read by the mutex", Workload::ReadByMutex, 1, 2_000),
@@ -52,18 +52,6 @@ const LINES: [Line; 9] = [
     Line::new("upgradable read, upgrade", Workload::Upgrade, 1, 2_000),
     Line::new("read, 2 threads", Workload::Read, 2, 50_000),
     Line::new("read, 4 threads", Workload::Read, 4, 50_000),
-    Line::new(
-        "95 reads to 5 writes, 2 threads",
-        Workload::Mixed,
-        2,
-        10_000,
-    ),
-    Line::new(
-        "95 reads to 5 writes, 4 threads",
-        Workload::Mixed,
-        4,
-        10_000,
-    ),
 ];
 
 /// Prints the table.

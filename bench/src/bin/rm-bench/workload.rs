@@ -9,9 +9,6 @@ use std::time::Instant;
 
 use crate::subject::Subject;
 
-/// In a mixed workload, one in every `MIXED` operations is a write.
-const MIXED: u64 = 20;
-
 /// The operation that a thread repeats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Workload {
@@ -23,8 +20,8 @@ pub(crate) enum Workload {
     Labeled,
     /// An upgradable read that is then upgraded to a write.
     Upgrade,
-    /// A mix of 95% reads and 5% writes.
-    Mixed,
+    /// Requests of the tasks of a [service](rm_bench::service).
+    Contended,
 }
 
 impl Workload {
@@ -34,7 +31,7 @@ impl Workload {
         (Self::ReadByMutex, "read-by-mutex"),
         (Self::Labeled, "labeled-read"),
         (Self::Upgrade, "upgrade"),
-        (Self::Mixed, "mixed"),
+        (Self::Contended, "contended-request"),
     ];
 
     pub(crate) fn name(self) -> &'static str {
@@ -75,15 +72,7 @@ pub(crate) async fn repeat<S: Subject>(lock: &S, workload: Workload, count: u64)
                 lock.upgrade().await;
             }
         }
-        Workload::Mixed => {
-            for turn in 0..count {
-                if turn % MIXED == MIXED - 1 {
-                    lock.write().await;
-                } else {
-                    lock.read().await;
-                }
-            }
-        }
+        Workload::Contended => lock.contend(count),
     }
 }
 

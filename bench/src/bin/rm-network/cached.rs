@@ -1,6 +1,10 @@
 //! Measures locks that a client has cached under a lease, so that acquiring them sends no packet.
 //! The baseline is tokio's in-process lock. `rm-bench` measures locks in the server's own process.
 
+use std::sync::Arc;
+
+use rm_bench::baseline::process_cpu_time;
+use rm_bench::service::Service;
 use rm_net::Node;
 use rm_rwlock::RwLock;
 
@@ -26,6 +30,7 @@ pub(crate) async fn run() {
         .await
         .expect("connected");
     compare(&client.rw_lock("bench")).await;
+    compare_contended(Arc::new(client.rw_lock("bench"))).await;
     client.close().await;
     server.stop().await;
 }
@@ -85,4 +90,30 @@ async fn compare(ours: &RwLock) {
         write.median(),
         write_beside.median(),
     );
+}
+
+/// Compares the CPU time per request while many tasks share the lock.
+async fn compare_contended(ours: Arc<RwLock>) {
+    const REQUESTS: u64 = 50_000;
+
+    let baseline = Arc::new(tokio::sync::RwLock::new(()));
+    for (tasks, writes) in [(8, 5), (64, 5), (1_000, 5), (1_000, 1)] {
+        let service = Service {
+            tasks,
+            writes,
+            work: 500,
+        };
+        let (mut our_rounds, mut baseline_rounds) = (Rounds::default(), Rounds::default());
+        for _ in 0..7 {
+            let start = process_cpu_time();
+            service.run(&ours, REQUESTS).await;
+            let middle = process_cpu_time();
+            service.run(&baseline, REQUESTS).await;
+            our_rounds.add(middle - start, REQUESTS);
+            baseline_rounds.add(process_cpu_time() - middle, REQUESTS);
+        }
+
+        let what = format!("CPU, {tasks} tasks, {writes}% writes; tokio's");
+        line(&what, our_rounds.median(), baseline_rounds.median());
+    }
 }

@@ -34,8 +34,7 @@ impl<T: ResourceType> Owner<T> {
     #[must_use]
     pub fn local_waiting(&self) -> (usize, usize) {
         let local = self.waiting.local_len();
-        let parked = self.waiting.len() - self.waiting.unparked_len();
-        (local, local - parked)
+        (local, local - self.waiting.parked_local())
     }
 
     /// Returns the part of `free` that rounds up the loan of `peer` at the positions of `wanted`.

@@ -5,7 +5,7 @@ use crate::credit::Classes;
 use crate::credit::Credit;
 use crate::effect::Effect;
 use crate::error::Denied;
-use crate::id::LoanId;
+use crate::id::{LoanId, PeerId};
 use crate::owner::Conversion;
 use crate::policy::Policy;
 
@@ -297,4 +297,19 @@ fn merge_fails_if_no_fencing_token_is_available() {
     assert_eq!(owner.merge_holds(NOW, token(1), token(2), &mut fx), None);
     owner.check();
     assert_eq!(owner.holds().count(), 2);
+}
+
+#[test]
+fn parked_want_is_granted_although_all_older_debtors_are_unresponsive() {
+    let (mut owner, mut fx) = (root(Policy::Exact), Fx::new());
+    owner.acquire(NOW, request(0, ALL), &mut fx);
+    for number in 1..=200 {
+        let result = owner.on_message(NOW, PeerId(number), want(number, 1), &mut fx);
+        result.expect("valid want");
+    }
+    assert!(owner.waiting.is_parked(order(200)));
+
+    (1..200).for_each(|number| owner.on_debtor_unresponsive(NOW, PeerId(number), &mut fx));
+    owner.release(NOW, token(0), &mut fx);
+    assert_eq!(owner.loan(PeerId(200)), Some(&Units(1)));
 }

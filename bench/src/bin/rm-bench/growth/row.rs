@@ -6,7 +6,7 @@ use core::time::Duration;
 use std::sync::Arc;
 
 use rm_core::cluster::{Frozen, Lender};
-use rm_core::credit::Classes;
+use rm_core::credit::{Classes, Credit as _, Opaque};
 use rm_core::id::PeerId;
 use rm_core::message::Message;
 use rm_core::runtime::{Domain, Host as _, block_on};
@@ -34,6 +34,8 @@ pub(super) enum Row {
     Writers,
     /// Sessions wait to read a lock that is held for writing, and each then acquires it.
     Readers,
+    /// Sessions wait for an upgradable read of one lock, and each keeps its shares cached.
+    Upgraders,
     /// A session that holds no locks becomes unresponsive, recovers and ends, while many locks are
     /// lent to other sessions.
     Event,
@@ -43,11 +45,12 @@ pub(super) enum Row {
 }
 
 impl Row {
-    pub(super) const ALL: [Self; 6] = [
+    pub(super) const ALL: [Self; 7] = [
         Self::Tasks,
         Self::TimeOuts,
         Self::Writers,
         Self::Readers,
+        Self::Upgraders,
         Self::Event,
         Self::Member,
     ];
@@ -58,6 +61,7 @@ impl Row {
             Self::TimeOuts => "tasks time out together",
             Self::Writers => "sessions wait to write one lock: to serve all",
             Self::Readers => "sessions wait to read one lock: to serve all",
+            Self::Upgraders => "sessions wait for an upgradable read: to serve all",
             Self::Event => "one session comes and goes, with n locks lent",
             Self::Member => "a member joins, with n locks lent",
         }
@@ -66,7 +70,7 @@ impl Row {
     /// Returns the row's base size n.
     pub(super) const fn size(self) -> usize {
         match self {
-            Self::Tasks | Self::TimeOuts => 8_000,
+            Self::Tasks | Self::TimeOuts | Self::Upgraders => 8_000,
             Self::Writers | Self::Readers => 2_000,
             Self::Event => 100_000,
             Self::Member => 20_000,
@@ -99,6 +103,7 @@ impl Row {
             Self::TimeOuts => time_outs(count),
             Self::Writers => sessions(count, &RwLockType::default().write()),
             Self::Readers => sessions(count, &RwCredit::READ),
+            Self::Upgraders => sessions(count, &RwCredit::UPGRADABLE),
             Self::Event => event(count),
             Self::Member => member(count),
         }
@@ -149,7 +154,7 @@ fn time_outs(count: usize) -> Duration {
 }
 
 /// Measures the time to serve `count` sessions that request a lock while another session holds it
-/// for writing. Each session returns its grant immediately.
+/// for writing. Each session returns its grant immediately, except for an upgradable read's shares.
 fn sessions(count: usize, level: &RwCredit) -> Duration {
     let (domain, fake_host) = root("root");
     let deliver = |peer, item| domain.deliver(peer, item).expect("the message is valid");
@@ -165,9 +170,13 @@ fn sessions(count: usize, level: &RwCredit) -> Duration {
             for (peer, item) in said {
                 if let Message::Grant(grant) = item.message {
                     served += usize::from(peer != PeerId(1));
+                    let delta = match *level == RwCredit::UPGRADABLE && peer != PeerId(1) {
+                        true => Opaque::of(&level.less(&RwCredit::READ)),
+                        false => grant.delta,
+                    };
                     let back = Message::Return {
                         loan: grant.loan,
-                        delta: grant.delta,
+                        delta,
                         fence: grant.fence,
                         value: None,
                         classes: Classes::NONE,
