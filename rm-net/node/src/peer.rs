@@ -58,7 +58,6 @@ mod inbox;
 pub(crate) mod node_state;
 mod reading;
 mod renewals;
-mod request_pattern;
 pub(crate) mod role;
 pub(crate) mod self_connections;
 mod sent_requests;

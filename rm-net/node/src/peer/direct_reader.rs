@@ -1,8 +1,8 @@
 //! The direct reader, a task that reads a client's credit messages on the application's runtime.
 //!
 //! Without it, a grant wakes the background thread, which then wakes the application's thread.
-//! A client has a direct reader only with `read_on_runtime(true)`. [`mode`] has the transitions
-//! between these modes:
+//! A client has a direct reader only with `read_on_runtime(true)`.
+//! [`read_mode`](crate::handoff::read_mode) has the transitions between these modes:
 //!
 //! ```text
 //! shared      both runtimes watch the socket, and the first to wake reads
@@ -36,18 +36,17 @@ use rm_core::time::Time;
 use rm_process::{Process, Unpoisoned as _};
 use tokio::runtime::{Handle, Id};
 
-use self::mode::{ReadMode, Wake};
 use super::connection::Connection;
 use super::inbox::InputFailure;
 use super::node_state::SharedNodeState;
 use super::reading::Reading;
 use super::{Handler, Peer, ProtocolResult};
+use crate::handoff::read_mode::{ReadMode, Wake};
 use crate::sys::clock::read_lease_clock;
 use crate::sys::executor::AbortOnDrop;
 use crate::sys::os::socket::{Registration, poll_input};
 
 pub(crate) mod blocking;
-mod mode;
 
 /// How often the session's task reads the socket in exclusive mode.
 pub(super) const WATCHDOG_INTERVAL: Duration = Duration::from_millis(4);

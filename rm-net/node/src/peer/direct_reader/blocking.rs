@@ -7,7 +7,7 @@ use std::cell::Cell;
 use std::fmt;
 use std::sync::Arc;
 
-use super::mode::Wake;
+use crate::handoff::read_mode::Wake;
 use crate::peer::Peer;
 use crate::peer::connection::Connection;
 use crate::sys::clock::read_lease_clock;

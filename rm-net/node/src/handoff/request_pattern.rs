@@ -28,7 +28,7 @@ const IDLE: Duration = Duration::from_secs(2);
 
 /// The recent requests over one connection. `R` identifies a runtime.
 #[derive(Clone, Debug)]
-pub(super) struct RequestPattern<R> {
+pub(crate) struct RequestPattern<R> {
     runtime: Option<R>,
     /// The number of consecutive requests from `runtime`.
     requests: u32,
@@ -57,7 +57,7 @@ impl<R> Default for RequestPattern<R> {
 }
 
 impl<R: PartialEq> RequestPattern<R> {
-    pub(super) fn on_request(&mut self, runtime: Option<R>, now: Time) {
+    pub(crate) fn on_request(&mut self, runtime: Option<R>, now: Time) {
         if runtime != self.runtime {
             *self = Self {
                 runtime,
@@ -84,28 +84,28 @@ impl<R: PartialEq> RequestPattern<R> {
         self.awaits_grant = true;
     }
 
-    pub(super) const fn on_grant(&mut self) {
+    pub(crate) const fn on_grant(&mut self) {
         self.awaits_grant = false;
     }
 
     /// Returns `true` if no grant has followed the last request, so no new request is imminent.
-    pub(super) const fn awaits_grant(&self) -> bool {
+    pub(crate) const fn awaits_grant(&self) -> bool {
         self.awaits_grant
     }
 
-    pub(super) const fn on_return(&mut self, now: Time) {
+    pub(crate) const fn on_return(&mut self, now: Time) {
         if self.returned_at.replace(now).is_some() {
             self.prompt = self.prompt.saturating_sub(LATE_PENALTY);
         }
     }
 
     /// Returns `true` if a request will probably follow the next return promptly.
-    pub(super) const fn expects_request(&self) -> bool {
+    pub(crate) const fn expects_request(&self) -> bool {
         self.prompt >= STREAK && self.returned_at.is_none()
     }
 
     /// Returns `true` if the last request makes its runtime the place for the direct reader.
-    pub(super) const fn has_settled(&self, has_reader: bool) -> bool {
+    pub(crate) const fn has_settled(&self, has_reader: bool) -> bool {
         let required = if has_reader {
             REQUESTS_TO_MOVE
         } else {
@@ -114,16 +114,16 @@ impl<R: PartialEq> RequestPattern<R> {
         self.requests == required
     }
 
-    pub(super) const fn is_frequent(&self) -> bool {
+    pub(crate) const fn is_frequent(&self) -> bool {
         self.frequent >= STREAK
     }
 
     /// Returns `true` if the client passes a lock back and forth, and its next turn is due soon.
-    pub(super) fn is_taking_turns(&self, now: Time) -> bool {
+    pub(crate) fn is_taking_turns(&self, now: Time) -> bool {
         self.prompt >= STREAK && now.since(self.requested_at) <= TURN_MAX
     }
 
-    pub(super) fn is_idle(&self, now: Time) -> bool {
+    pub(crate) fn is_idle(&self, now: Time) -> bool {
         now.since(self.requested_at) > IDLE
     }
 }

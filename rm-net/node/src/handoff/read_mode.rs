@@ -8,7 +8,7 @@
 
 use rm_core::time::Time;
 
-use crate::peer::request_pattern::RequestPattern;
+use super::request_pattern::RequestPattern;
 
 /// The readers of one connection. `R` identifies the runtime of the direct reader's task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,7 +31,7 @@ enum SocketReaders<R> {
 
 /// The place where a request waits for its answer.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum RequestOrigin<R> {
+pub(crate) enum RequestOrigin<R> {
     Runtime(R),
     BlockedThread,
 }
@@ -39,7 +39,7 @@ pub(super) enum RequestOrigin<R> {
 /// The task that must run after an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use]
-pub(super) enum Wake {
+pub(crate) enum Wake {
     Neither,
     Session,
     Reader,
@@ -47,9 +47,9 @@ pub(super) enum Wake {
 
 /// The mode of one connection, and the recent requests that determine it.
 #[derive(Clone, Debug)]
-pub(super) struct ReadMode<R> {
+pub(crate) struct ReadMode<R> {
     mode: SocketReaders<R>,
-    pub(super) pattern: RequestPattern<RequestOrigin<R>>,
+    pub(crate) pattern: RequestPattern<RequestOrigin<R>>,
 }
 
 impl<R> Default for ReadMode<R> {
@@ -63,7 +63,7 @@ impl<R> Default for ReadMode<R> {
 
 impl<R: Copy + PartialEq> ReadMode<R> {
     /// Returns `true` if the session's task runs its watchdog instead of watching the socket.
-    pub(super) const fn is_exclusive(&self) -> bool {
+    pub(crate) const fn is_exclusive(&self) -> bool {
         match self.mode {
             SocketReaders::Exclusive(_)
             | SocketReaders::BlockedThread
@@ -76,23 +76,23 @@ impl<R: Copy + PartialEq> ReadMode<R> {
     }
 
     /// Returns `true` if only the reader's task on `runtime` watches the socket.
-    pub(super) fn is_exclusive_on(&self, runtime: R) -> bool {
+    pub(crate) fn is_exclusive_on(&self, runtime: R) -> bool {
         self.mode == SocketReaders::Exclusive(runtime)
     }
 
     /// Returns `true` if only a blocked thread watches the socket.
-    pub(super) const fn is_blocked_thread(&self) -> bool {
+    pub(crate) const fn is_blocked_thread(&self) -> bool {
         matches!(self.mode, SocketReaders::BlockedThread)
     }
 
     /// Returns `true` if the reader's task should start on `runtime`, which made the last request.
-    pub(super) fn wants_task_on(&self, runtime: R) -> bool {
+    pub(crate) fn wants_task_on(&self, runtime: R) -> bool {
         let current = self.runtime();
         current != Some(runtime) && self.pattern.has_settled(current.is_some())
     }
 
     /// Handles a request from `runtime`, or from a thread that has no runtime and will not read.
-    pub(super) fn on_request(&mut self, runtime: Option<R>, now: Time) -> Wake {
+    pub(crate) fn on_request(&mut self, runtime: Option<R>, now: Time) -> Wake {
         let origin = runtime.map(RequestOrigin::Runtime);
         self.pattern.on_request(origin, now);
         match runtime {
@@ -110,7 +110,7 @@ impl<R: Copy + PartialEq> ReadMode<R> {
 
     /// Handles a request from a thread that offers to read the answer. Returns `None`, and ignores
     /// the request, if another reader exists.
-    pub(super) fn on_blocking_request(&mut self, now: Time) -> Option<Wake> {
+    pub(crate) fn on_blocking_request(&mut self, now: Time) -> Option<Wake> {
         if !matches!(
             self.mode,
             SocketReaders::Background | SocketReaders::BetweenBlockedReads
@@ -127,12 +127,12 @@ impl<R: Copy + PartialEq> ReadMode<R> {
     }
 
     /// Handles the start of the reader's task on `runtime`, which replaces any earlier task.
-    pub(super) fn on_task_start(&mut self, runtime: R) -> Wake {
+    pub(crate) fn on_task_start(&mut self, runtime: R) -> Wake {
         self.enter(SocketReaders::Shared(runtime))
     }
 
     /// Handles a poll of the reader's task.
-    pub(super) fn on_reader_poll(&mut self) -> Wake {
+    pub(crate) fn on_reader_poll(&mut self) -> Wake {
         if let SocketReaders::EnteringExclusive(runtime) = self.mode {
             return self.enter(SocketReaders::Exclusive(runtime));
         }
@@ -140,19 +140,19 @@ impl<R: Copy + PartialEq> ReadMode<R> {
     }
 
     /// Handles a watchdog interval without input. The session's task calls this, so it is awake.
-    pub(super) fn on_watchdog(&mut self, now: Time) {
+    pub(crate) fn on_watchdog(&mut self, now: Time) {
         if self.is_exclusive() && !self.pattern.is_taking_turns(now) {
             let _awake = self.share();
         }
     }
 
     /// Handles input that a blocked thread has left to the session's task.
-    pub(super) fn on_unhandled_input(&mut self) -> Wake {
+    pub(crate) fn on_unhandled_input(&mut self) -> Wake {
         self.share()
     }
 
     /// Handles the end of a blocked thread's wait. The session's task continues as before.
-    pub(super) const fn on_blocked_read_end(&mut self) {
+    pub(crate) const fn on_blocked_read_end(&mut self) {
         self.mode = match self.mode {
             SocketReaders::BlockedThread => SocketReaders::BetweenBlockedReads,
             SocketReaders::SharedWithBlockedThread => SocketReaders::Background,
@@ -165,7 +165,7 @@ impl<R: Copy + PartialEq> ReadMode<R> {
     }
 
     /// Handles the end of the connection or of the reader's task.
-    pub(super) fn on_stop(&mut self) -> Wake {
+    pub(crate) fn on_stop(&mut self) -> Wake {
         self.pattern = RequestPattern::default();
         self.enter(SocketReaders::Background)
     }
