@@ -11,6 +11,8 @@
 #[cfg(all(rm_loom, rm_shuttle))]
 compile_error!("rm_loom and rm_shuttle exclude each other: set one of them");
 
+use std::sync::TryLockError;
+
 use rm_process::Unpoisoned as _;
 
 #[cfg(not(any(rm_loom, rm_shuttle)))]
@@ -102,6 +104,16 @@ impl<T> Mutex<T> {
         guard
     }
 
+    /// Acquires the lock, unless another thread holds it.
+    #[inline]
+    pub fn try_lock(&self) -> Option<MutexGuard<'_, T>> {
+        match self.0.try_lock() {
+            Ok(guard) => Some(guard),
+            Err(TryLockError::Poisoned(poisoned)) => Some(poisoned.into_inner()),
+            Err(TryLockError::WouldBlock) => None,
+        }
+    }
+
     /// Waits for a busy lock. An input to a resource outlasts the spinning of the standard mutex,
     /// but takes much less time than a thread's sleep and wakeup.
     #[cold]
@@ -117,7 +129,7 @@ impl<T> Mutex<T> {
     /// Returns `true` if another thread holds the lock. The result is only a hint, so models ignore
     /// it.
     pub(crate) fn is_busy(&self) -> bool {
-        !IS_MODELLED && matches!(self.0.try_lock(), Err(std::sync::TryLockError::WouldBlock))
+        !IS_MODELLED && matches!(self.0.try_lock(), Err(TryLockError::WouldBlock))
     }
 }
 

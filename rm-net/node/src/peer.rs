@@ -29,8 +29,8 @@
 //! packets. At most one offered connection is pending at a time.
 
 use std::io;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, RwLock};
+use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::{Arc, OnceLock, RwLock};
 
 use rm_core::access::Identity;
 use rm_core::cluster::borrower::BorrowerSession;
@@ -39,11 +39,15 @@ use rm_core::message::Message;
 use rm_core::runtime::{LeaseDeadline, Quota};
 use rm_core::session::packet::{Body, Item, Packet};
 use rm_core::session::{DebtorSession, Queued, Session, SessionEffects, Window, WindowFull};
+use rm_core::sync::{Mutex, MutexGuard};
 use rm_core::time::Time;
 use rm_process::Unpoisoned as _;
 use tokio::sync::{Notify, Semaphore};
 use tokio_util::sync::CancellationToken;
 
+use crate::handoff::Signal;
+use crate::handoff::read_ahead::SessionState;
+use crate::handoff::writers::ResponseBatch;
 use crate::peer::connection::{Connection, PendingConnection};
 use crate::peer::direct_reader::DirectReader;
 use crate::peer::node_state::SharedNodeState;
@@ -79,35 +83,9 @@ pub(crate) const WINDOW: Window = Window {
 /// dropped and time out at the sender.
 const QUERIES_MAX: usize = 16;
 
-/// The state of a session, including which connection it currently uses.
-struct SessionState {
-    session: Session,
-    /// The number of the current or most recent connection, or 0 before the first.
-    connection: u64,
-    /// The time since which a creditor has owed an acknowledgment or the answer to a renewal.
-    unanswered_since: Option<Time>,
-    /// Whether any messages were still unacknowledged when this side sent its `Bye` packet.
-    is_bye_early: bool,
-    /// The time of the last renewal or answer that arrived. `None` if the debtor last asked for an
-    /// idle lease.
-    renewed_at: Option<Time>,
-    /// The effects of the renewals that were served ahead. They precede those of the next input.
-    deferred: SessionEffects,
-}
-
-impl SessionState {
-    /// Passes a packet to the session, and records the evidence that the peer is responsive.
-    fn on_packet(&mut self, now: Time, body: Body, fx: &mut SessionEffects) {
-        if body.is_renewal() {
-            self.renewed_at = Some(now);
-        } else if matches!(body, Body::RenewIdle { .. }) {
-            self.renewed_at = None;
-        }
-
-        self.session.on_packet(now, body, fx);
-        if self.session.in_flight() == 0 {
-            self.unanswered_since = None;
-        }
+impl Signal for Notify {
+    fn wake(&self) {
+        self.notify_one();
     }
 }
 
@@ -136,27 +114,18 @@ pub(crate) struct Peer {
     /// Notified when a connection is offered, or when another task ends the session or asks for it
     /// to end.
     changed: Notify,
-    /// Set while the reader is processing input. The reader flushes when it has finished.
-    is_reading: AtomicBool,
-    /// Set if the most recent grants arrived as a large batch and no lease renewal response has
-    /// arrived since. Writes are coalesced while this is set.
-    had_batch: AtomicBool,
-    /// Set if the most recently queued message returns credit.
-    ends_with_return: AtomicBool,
+    responses: ResponseBatch,
+    hints: writer::TrafficHints,
     /// On the debtor's side, the lease of the borrowed credit.
     pub(crate) borrower: BorrowerSession,
     /// Set if the send window overflowed. A message was then dropped, so the session is unusable.
     overrun: OnceLock<WindowFull>,
-    is_superseded: AtomicBool,
-    is_dismissed: AtomicBool,
-    /// Set when the debtor's process is proved to have exited.
-    has_exited: AtomicBool,
-    /// Set when the session's task has stopped for a handover.
-    is_parked: AtomicBool,
+    /// The set of [reasons](ending::Ending) why the session ends.
+    endings: AtomicU8,
     /// Canceled when the session has ended and its loans have been reclaimed.
     pub(crate) over: CancellationToken,
     /// On the creditor's side, the count of this peer's waiting wants (requests for credit).
-    pub(crate) wants: Mutex<Quota>,
+    pub(crate) wants: std::sync::Mutex<Quota>,
     pub(crate) requests: sent_requests::SentRequests,
     /// A single permit, which limits the peer to one command at a time.
     pub(crate) commands: Arc<Semaphore>,
@@ -182,29 +151,18 @@ impl Peer {
             incarnation,
             name,
             identity,
-            state: Mutex::new(SessionState {
-                session,
-                connection: 0,
-                unanswered_since: None,
-                is_bye_early: false,
-                renewed_at: Some(read_lease_clock()),
-                deferred: SessionEffects::new(),
-            }),
+            state: Mutex::new(SessionState::new(session, read_lease_clock())),
             connection: RwLock::default(),
-            direct: (node_state.reads_directly.load(Ordering::Relaxed)).then(Box::default),
+            direct: (node_state.reads_directly.load(Ordering::Relaxed)).then(DirectReader::new),
             next: Mutex::new(NextConnection::Open(None)),
             changed: Notify::new(),
-            is_reading: AtomicBool::new(false),
-            had_batch: AtomicBool::new(false),
-            ends_with_return: AtomicBool::new(false),
+            responses: ResponseBatch::default(),
+            hints: writer::TrafficHints::default(),
             borrower: BorrowerSession::new(id),
             overrun: OnceLock::new(),
-            is_superseded: AtomicBool::new(false),
-            is_dismissed: AtomicBool::new(false),
-            has_exited: AtomicBool::new(false),
-            is_parked: AtomicBool::new(false),
+            endings: AtomicU8::new(0),
             over: CancellationToken::new(),
-            wants: Mutex::default(),
+            wants: std::sync::Mutex::default(),
             requests: sent_requests::SentRequests::default(),
             commands: Arc::new(Semaphore::new(1)),
             queries: Arc::new(Semaphore::new(QUERIES_MAX)),
@@ -213,12 +171,11 @@ impl Peer {
     }
 
     fn state(&self) -> MutexGuard<'_, SessionState> {
-        self.state.lock().unpoisoned()
+        self.state.lock()
     }
 
     fn connection(&self) -> Option<Arc<Connection>> {
-        let connection = self.connection.read();
-        connection.unpoisoned().clone()
+        self.connection.read().unpoisoned().clone()
     }
 
     /// Appends a credit message to the send queue.
@@ -228,8 +185,8 @@ impl Peer {
         }
 
         let is_return = matches!(item.message, Message::Return { .. });
-        // Relaxed: the flag only selects which task writes.
-        self.ends_with_return.store(is_return, Ordering::Relaxed);
+        let hints = &self.hints;
+        hints.ends_with_return.store(is_return, Ordering::Relaxed);
 
         // The caller holds a resource lock, so it cannot end an overrun session itself.
         let session = &mut self.state().session;
@@ -308,21 +265,24 @@ impl Peer {
 
         self.flush();
         if let Some(connection) = self.connection() {
-            connection.work.notify_one();
+            connection.output.task.notify_one();
         }
     }
 
-    /// Calls `f` with the session locked. Every input that can end the session passes through here.
+    /// Calls `f` with the session locked. Use this for every input that can end the session.
     fn update_session(
         &self,
         fx: &mut SessionEffects,
         f: impl FnOnce(&mut SessionState, &mut SessionEffects),
     ) {
         let mut state = self.state();
-        fx.append(&mut state.deferred);
-        f(&mut state, fx);
+        state.update(fx, f);
+        self.end_lease_locked(&state);
+    }
 
-        // The session is still locked, so no thread can write the final packet first.
+    /// Ends the lease of a terminated session, before any thread can write the final packet.
+    #[inline]
+    fn end_lease_locked(&self, state: &SessionState) {
         if let Session::Debtor(session) = &state.session
             && let Some(why) = session.termination_reason()
         {

@@ -209,7 +209,7 @@ impl<R: Copy + PartialEq> ReadMode<R> {
     }
 }
 
-#[cfg(test)]
+#[cfg(all(test, not(any(rm_loom, rm_shuttle))))]
 mod tests {
     use std::collections::HashSet;
     use std::mem::{Discriminant, discriminant};

@@ -137,7 +137,7 @@ const fn extend(streak: &mut u32, continues: bool) {
     };
 }
 
-#[cfg(test)]
+#[cfg(all(test, not(any(rm_loom, rm_shuttle))))]
 mod tests {
     use super::*;
 

@@ -7,7 +7,6 @@ use std::io;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use rm_process::Unpoisoned as _;
 
 use super::Peer;
 use super::connection::Connection;
@@ -71,12 +70,9 @@ impl Peer {
     }
 
     fn backlog(&self, connection: &Connection) -> Backlog {
-        let unwritten_bytes = connection.output.lock().unpoisoned().bytes.len();
-        // The writer task may have found the output locked.
-        connection.work.notify_one();
         Backlog {
+            unwritten_bytes: connection.output.inspect(|output| output.bytes.len()),
             items_in_flight: self.state().session.in_flight(),
-            unwritten_bytes,
         }
     }
 }

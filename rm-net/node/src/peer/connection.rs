@@ -4,18 +4,18 @@
 //! earlier connection sees the mismatch and sends nothing, so no packet is dequeued for an
 //! abandoned stream.
 
-use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
 use rm_core::access::Identity;
 use rm_core::session::packet::{Hello, Packet};
-use rm_process::Unpoisoned as _;
+use rm_core::sync::{Mutex, MutexGuard};
 use rm_wire::frame::PacketCodec;
 use tokio::sync::Notify;
 use tokio_util::codec::{Decoder as _, Encoder as _};
 
+use crate::handoff::writers::SharedWriter;
 use crate::peer::connection_limiter::ConnectionPermit;
 use crate::peer::inbox::Inbox;
 use crate::peer::self_connections::{MadeConnection, SelfConnections};
@@ -143,11 +143,7 @@ pub(crate) struct Connection {
     pub(crate) number: u64,
     pub(crate) stream: Stream,
     inbox: Mutex<Inbox>,
-    pub(crate) output: Mutex<WriteBuffer>,
-    /// Set by a thread that wants to write. Whichever thread unlocks `output` then writes again.
-    pub(super) has_output: AtomicBool,
-    /// Notified when there is data to write.
-    pub(crate) work: Notify,
+    pub(super) output: SharedWriter<WriteBuffer, Notify>,
     /// The connection permit, held as long as the stream is open.
     _permit: Option<ConnectionPermit>,
 }
@@ -167,19 +163,17 @@ impl Connection {
             number,
             stream,
             inbox: Mutex::new(inbox),
-            output: Mutex::new(WriteBuffer {
+            output: SharedWriter::new(WriteBuffer {
                 codec,
                 bytes: BytesMut::new(),
                 sent_epoch: 0,
             }),
-            has_output: AtomicBool::new(false),
-            work: Notify::new(),
             _permit: permit,
         }
     }
 
     pub(super) fn inbox(&self) -> MutexGuard<'_, Inbox> {
-        self.inbox.lock().unpoisoned()
+        self.inbox.lock()
     }
 
     /// Shuts down reading and writing.

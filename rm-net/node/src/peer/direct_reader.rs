@@ -18,22 +18,22 @@
 //! A thread without a runtime can take the slot of the task. See [`blocking`].
 //!
 //! **Ordering.** The direct reader works only while the session's task has lent it the read state.
-//! See [`SharedReader`].
+//! See [`Readers`].
 
 use std::future::poll_fn;
 use std::io;
 use std::pin::pin;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
-use std::task::{Context, Poll, Waker};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use rm_core::id::PeerId;
 use rm_core::message::Message;
 use rm_core::session::packet::{Body, Packet};
-use rm_core::session::{SessionEffect, SessionEffects, SharedReader};
+use rm_core::session::{SessionEffect, SessionEffects};
 use rm_core::time::Time;
-use rm_process::{Process, Unpoisoned as _};
+use rm_process::Process;
 use tokio::runtime::{Handle, Id};
 
 use super::connection::Connection;
@@ -41,7 +41,8 @@ use super::inbox::InputFailure;
 use super::node_state::SharedNodeState;
 use super::reading::Reading;
 use super::{Handler, Peer, ProtocolResult};
-use crate::handoff::read_mode::{ReadMode, Wake};
+use crate::handoff::Signal as _;
+use crate::handoff::readers::{Readers, schedule, unlock_and_wake};
 use crate::sys::clock::read_lease_clock;
 use crate::sys::executor::AbortOnDrop;
 use crate::sys::os::socket::{Registration, poll_input};
@@ -52,30 +53,7 @@ pub(crate) mod blocking;
 pub(super) const WATCHDOG_INTERVAL: Duration = Duration::from_millis(4);
 
 /// The direct reader of one session.
-#[derive(Default)]
-pub(super) struct DirectReader {
-    state: SharedReader<Box<Reading>>,
-    control: Mutex<ReaderControl>,
-    /// Whether the direct reader has received input since the watchdog's last check. All accesses
-    /// are relaxed, because the flag only selects which task reads.
-    has_progressed: AtomicBool,
-}
-
-#[derive(Default)]
-struct ReaderControl {
-    mode: ReadMode<Id>,
-    /// The reader's task, which is kept only to abort it.
-    task: Option<AbortOnDrop<()>>,
-    waker: Option<Waker>,
-    due: ReaderWork,
-}
-
-/// The work that the reader performs when it next runs.
-#[derive(Clone, Copy, Default)]
-struct ReaderWork {
-    read: bool,
-    write: bool,
-}
+pub(super) type DirectReader = Readers<Box<Reading>, Id, AbortOnDrop<()>>;
 
 /// A guard that takes the read state back, even if the session's task is canceled.
 pub(super) struct LentReading<'a> {
@@ -90,14 +68,6 @@ impl Drop for LentReading<'_> {
 }
 
 impl DirectReader {
-    fn control(&self) -> MutexGuard<'_, ReaderControl> {
-        self.control.lock().unpoisoned()
-    }
-
-    pub(super) fn is_exclusive(&self) -> bool {
-        self.control().mode.is_exclusive()
-    }
-
     /// Lends the read state in `slot` until the guard is dropped.
     pub(super) fn lend<'a>(&'a self, slot: &'a mut Option<Box<Reading>>) -> LentReading<'a> {
         if let Some(reading) = slot.take() {
@@ -115,7 +85,7 @@ impl DirectReader {
 
             let socket = connection.stream.socket();
             socket.deregister();
-            if !socket.may_have_input() {
+            if !socket.input.is_set() {
                 tokio::time::sleep(WATCHDOG_INTERVAL).await;
                 if !self.has_progressed.swap(false, Ordering::Relaxed) {
                     self.control().mode.on_watchdog(read_lease_clock());
@@ -130,35 +100,6 @@ impl DirectReader {
             ready = watched => ready,
         }
     }
-
-    /// Ends the reader's task and exclusive mode. Later requests start a new task.
-    pub(super) fn stop(&self) {
-        let mut control = self.control();
-        let wake = control.mode.on_stop();
-        control.due = ReaderWork::default();
-        let former = (control.task.take(), control.waker.take());
-        drop(control);
-
-        drop(former);
-        if wake == Wake::Session {
-            self.wake_session();
-        }
-    }
-
-    /// Makes the session's task read and check the mode.
-    fn wake_session(&self) {
-        self.state.read(|_| false);
-    }
-}
-
-/// Records work for the reader, and wakes it after unlocking.
-fn schedule(mut control: MutexGuard<'_, ReaderControl>, add: impl FnOnce(&mut ReaderWork)) {
-    add(&mut control.due);
-    let waker = control.waker.take();
-    drop(control);
-    if let Some(waker) = waker {
-        waker.wake();
-    }
 }
 
 impl Peer {
@@ -169,35 +110,18 @@ impl Peer {
         let mut control = direct.control();
         let wake = control.mode.on_request(id, read_lease_clock());
         let wants_task = id.is_some_and(|id| control.mode.wants_task_on(id));
-        self.unlock_and_wake(control, wake);
+        unlock_and_wake(control, wake, &self.changed);
 
         if wants_task
             && let Some(runtime) = runtime
             && let Some(connection) = self.connection()
         {
-            let reader = run(Arc::downgrade(self), Arc::downgrade(&connection));
-            let reader = Process::current().confine(reader);
-            let task = AbortOnDrop::new(runtime.spawn(async {
-                reader.await;
-            }));
-
-            let mut control = direct.control();
-            let former = control.task.replace(task);
-            let wake = control.mode.on_task_start(runtime.id());
-            self.unlock_and_wake(control, wake);
-            drop(former);
-        }
-    }
-
-    /// Unlocks `control`, and wakes a task. This does not wait for a read that is in progress.
-    fn unlock_and_wake(&self, control: MutexGuard<'_, ReaderControl>, wake: Wake) {
-        match wake {
-            Wake::Neither => {}
-            Wake::Reader => schedule(control, |_| {}),
-            Wake::Session => {
-                drop(control);
-                self.changed.notify_one();
-            }
+            direct.start(runtime.id(), &self.changed, |generation| {
+                let connection = Arc::downgrade(&connection);
+                let reader = run(Arc::downgrade(self), connection, generation);
+                let reader = Process::current().confine(reader);
+                AbortOnDrop::new(runtime.spawn(async { _ = reader.await }))
+            });
         }
     }
 
@@ -208,18 +132,8 @@ impl Peer {
     /// If another node waits for the return, it is deferred only if the previous returns were
     /// promptly followed by a request.
     pub(super) fn defer_return(&self, runtime: Option<&Handle>, is_awaited: bool) -> bool {
-        let Some(direct) = self.direct.as_ref() else {
-            return false;
-        };
-
-        let control = direct.control();
-        let may_wait = !is_awaited || control.mode.pattern.expects_request();
-        let defers =
-            may_wait && runtime.is_some_and(|runtime| control.mode.is_exclusive_on(runtime.id()));
-        if defers {
-            schedule(control, |due| due.write = true);
-        }
-        defers
+        let reader = self.direct.as_ref().zip(runtime);
+        reader.is_some_and(|(direct, runtime)| direct.defer_write(runtime.id(), is_awaited))
     }
 
     /// Records that this thread has written or deferred a return.
@@ -232,8 +146,7 @@ impl Peer {
     /// Makes the direct reader check for input. A runtime that always has a task to run polls its
     /// sockets rarely.
     pub(crate) fn read_soon(&self) {
-        let direct = self.direct.as_ref();
-        if let Some(control) = direct.map(|direct| direct.control())
+        if let Some(control) = self.direct.as_ref().map(|direct| direct.control())
             && control.mode.is_exclusive()
         {
             schedule(control, |due| due.read = true);
@@ -244,23 +157,18 @@ impl Peer {
     fn poll_direct(
         &self,
         direct: &DirectReader,
+        generation: u64,
         registration: &Registration,
         cx: &mut Context<'_>,
     ) -> Poll<()> {
-        let mut control = direct.control();
-        let waker = control.waker.as_ref();
-        if !waker.is_some_and(|waker| waker.will_wake(cx.waker())) {
-            control.waker = Some(cx.waker().clone());
-        }
-        let due = std::mem::take(&mut control.due);
-        let wake = control.mode.on_reader_poll();
-        let is_exclusive = control.mode.is_exclusive();
-        let is_idle = !is_exclusive && control.mode.pattern.is_idle(read_lease_clock());
-        drop(control);
+        let work = direct.take_work(generation, cx.waker(), |mode| {
+            let is_idle = !mode.is_exclusive() && mode.pattern.is_idle(read_lease_clock());
+            (mode.is_exclusive(), is_idle)
+        });
+        let Some((due, (is_exclusive, is_idle))) = work else {
+            return Poll::Ready(());
+        };
 
-        if wake == Wake::Session {
-            direct.wake_session();
-        }
         if due.write && self.as_debtor(|session| session.has_unsent()) == Some(true) {
             self.write_now();
         }
@@ -289,8 +197,7 @@ impl Peer {
     /// A task that keeps reacquiring a cached lock requests it again right after a recall. In that
     /// case the return waits for the tasks that are ready, so that it shares the request's packet.
     fn write_responses(&self, direct: &DirectReader, cx: &mut Context<'_>) {
-        // Relaxed: the flag only selects which task writes.
-        let has_return = self.ends_with_return.load(Ordering::Relaxed)
+        let has_return = self.hints.ends_with_return.load(Ordering::Relaxed)
             && self.as_debtor(|session| session.has_unsent()) == Some(true);
         if !has_return || direct.control().mode.pattern.awaits_grant() {
             return self.write_now();
@@ -318,7 +225,7 @@ impl Peer {
         write_responses: impl FnOnce(),
     ) -> bool {
         if reading.is_paused() {
-            reading.connection.stream.socket().note_input();
+            reading.connection.stream.socket().input.set();
             return false;
         }
 
@@ -330,32 +237,31 @@ impl Peer {
                 deferred: SessionEffects::new(),
                 direct,
             };
-            if let Err(why) = self.on_input(reading, &mut handler) {
+            let process = || self.on_input(reading, &mut handler);
+            if let Err(why) = self.responses.collect(process, write_responses) {
                 reading.failure = Some(InputFailure::Violation(why));
             }
             reading.deferred = (!handler.deferred.is_empty()).then(|| Box::new(handler.deferred));
-            write_responses();
         }
 
-        !reading.is_paused() && !reading.connection.stream.socket().may_have_input()
+        !reading.is_paused() && !reading.connection.stream.socket().input.is_set()
     }
 }
 
 /// Runs the direct reader. It holds only weak references, because its runtime may never run again.
-async fn run(peer: Weak<Peer>, connection: Weak<Connection>) {
-    let registered = connection
-        .upgrade()
-        .map(|connection| connection.stream.socket().register());
+async fn run(peer: Weak<Peer>, connection: Weak<Connection>, generation: u64) {
+    let register = |connection: Arc<Connection>| connection.stream.socket().register();
+    let registered = connection.upgrade().map(register);
     let poll = |cx: &mut Context<'_>| {
         let peer = peer.upgrade()?;
         let direct = peer.direct.as_ref()?;
         if let Some(Ok(registration)) = &registered
-            && peer.poll_direct(direct, registration, cx).is_pending()
+            && peer.poll_direct(direct, generation, registration, cx) == Poll::Pending
         {
             return Some(Poll::Pending);
         }
-        direct.stop();
-        direct.wake_session();
+        direct.stop(Some(generation));
+        direct.state.wake();
         None
     };
     poll_fn(|cx| poll(cx).unwrap_or(Poll::Ready(()))).await;

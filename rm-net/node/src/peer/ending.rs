@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use rm_core::session::{SavedSession, Session, SessionEffect, SessionEffects};
+use rm_core::session::{CreditorSession, SavedSession, Session, SessionEffect, SessionEffects};
 use rm_core::time::Time;
 
 use super::{Handler, Peer, forward_effects};
@@ -11,42 +11,56 @@ use crate::sys::clock::read_lease_clock;
 use crate::sys::executor::AbortOnDrop;
 use crate::sys::task;
 
+/// A reason why a session ends. Each is one bit, because several can apply: a dismissed debtor may
+/// exit or open a newer session.
+#[derive(Clone, Copy)]
+pub(super) enum Ending {
+    /// The debtor has opened a newer session.
+    Superseded = 1,
+    /// This node has asked the debtor to leave.
+    Dismissed = 1 << 1,
+    /// The debtor's process is proved to have exited.
+    Exited = 1 << 2,
+    /// The session's task has stopped for a handover.
+    Parked = 1 << 3,
+}
+
+/// An input that terminates a creditor's session.
+type Termination = fn(&mut CreditorSession, &mut SessionEffects);
+
 impl Peer {
+    /// Records a reason permanently, and wakes the session's task.
+    fn note_ending(&self, reason: Ending) {
+        // Release pairs with the acquire in `is_ending`.
+        self.endings.fetch_or(reason as u8, Ordering::Release);
+        self.changed.notify_one();
+    }
+
+    pub(super) fn is_ending(&self, reason: Ending) -> bool {
+        self.endings.load(Ordering::Acquire) & reason as u8 != 0
+    }
+
     /// Requests the end of this session because the same debtor process has opened a newer one. The
     /// session's own task ends the session. If another task did so, the termination could overtake
     /// messages that were received but not yet delivered.
     pub(crate) fn supersede(&self) {
-        // Release pairs with the acquire in `is_superseded`.
-        self.is_superseded.store(true, Ordering::Release);
-        self.changed.notify_one();
-    }
-
-    pub(super) fn is_superseded(&self) -> bool {
-        self.is_superseded.load(Ordering::Acquire)
+        self.note_ending(Ending::Superseded);
     }
 
     /// Requests the end of this session with a debtor. The session's task sends a `Bye` packet,
     /// then waits for the debtor to respond or for the debtor's lease to expire.
     pub(crate) fn dismiss(&self) {
-        // Release pairs with the acquire in `is_dismissed`.
-        self.is_dismissed.store(true, Ordering::Release);
-        self.changed.notify_one();
+        self.note_ending(Ending::Dismissed);
     }
 
     pub(crate) fn is_dismissed(&self) -> bool {
-        self.is_dismissed.load(Ordering::Acquire)
+        self.is_ending(Ending::Dismissed)
     }
 
     /// Requests the end of this session because the debtor's process is proved to have exited. The
     /// session's task first reads the data that has already arrived, which may include lock values.
     pub(crate) fn note_exit(&self) {
-        // Relaxed: the flag guards no data, and the notification makes it visible.
-        self.has_exited.store(true, Ordering::Relaxed);
-        self.changed.notify_one();
-    }
-
-    pub(super) fn has_exited(&self) -> bool {
-        self.has_exited.load(Ordering::Relaxed)
+        self.note_ending(Ending::Exited);
     }
 
     /// Watches for the debtor's exit, if its current connection came with a means of proving it.
@@ -91,32 +105,24 @@ impl Peer {
         self.changed.notify_one();
     }
 
-    pub(super) fn on_superseded(&self, handler: &mut dyn Handler) {
+    /// Ends the session with a debtor through `end`.
+    pub(super) fn terminate(&self, handler: &mut dyn Handler, end: Termination) {
         self.on_local_input(forward_effects(handler), |session, _, fx| {
             if let Session::Creditor(session) = session {
-                session.on_superseded(fx);
-            }
-        });
-    }
-
-    pub(super) fn on_exited(&self, handler: &mut dyn Handler) {
-        self.on_local_input(forward_effects(handler), |session, _, fx| {
-            if let Session::Creditor(session) = session {
-                session.on_exited(fx);
+                end(session, fx);
             }
         });
     }
 
     /// Stops the disconnected session permanently, so that it can be saved. Never returns.
     pub(super) async fn park(&self) {
-        // Release pairs with the acquire in `is_parked`.
-        self.is_parked.store(true, Ordering::Release);
+        self.note_ending(Ending::Parked);
         std::future::pending().await
     }
 
     /// Returns `true` if the session has delivered its last input in this process.
     pub(crate) fn is_parked(&self) -> bool {
-        self.is_parked.load(Ordering::Acquire)
+        self.is_ending(Ending::Parked)
     }
 
     /// Returns the state of a parked session, or `None` if the session must not continue.

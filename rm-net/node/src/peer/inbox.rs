@@ -3,7 +3,6 @@
 //! Normally the inbox holds the bytes of one read. While the session is behind, the inbox also
 //! holds the packets that were read ahead in search of [renewals](super::renewals).
 
-use std::collections::VecDeque;
 use std::io;
 
 use bytes::BytesMut;
@@ -11,6 +10,7 @@ use rm_core::session::packet::{Body, Item, Packet};
 use rm_wire::frame::PacketCodec;
 use tokio_util::codec::Decoder as _;
 
+use crate::handoff::read_ahead::{BufferedPacket, PacketQueue};
 use crate::transport::Stream;
 
 /// Maximum number of bytes per read.
@@ -29,39 +29,26 @@ pub(super) enum InputFailure {
     Violation(String),
 }
 
-/// A decoded packet that waits in the inbox.
-struct BufferedPacket {
-    packet: Packet,
-    /// The approximate memory size of the packet.
-    bytes: usize,
-}
-
 /// The unprocessed input of one connection.
 pub(super) struct Inbox {
     pub(super) codec: PacketCodec,
     input: BytesMut,
     /// The packets that precede `input`.
-    packets: VecDeque<BufferedPacket>,
-    /// The total memory size of `packets`.
-    ahead_bytes: usize,
+    pub(super) packets: PacketQueue,
     /// Whether `input` may contain a complete packet.
     may_decode: bool,
     /// The failure that follows all packets.
     failure: Option<InputFailure>,
-    /// Whether the packet that was taken last revokes a loan. It may not be processed yet.
-    is_revoking: bool,
 }
 
 impl Inbox {
-    pub(super) const fn new(codec: PacketCodec, input: BytesMut) -> Self {
+    pub(super) fn new(codec: PacketCodec, input: BytesMut) -> Self {
         Self {
             codec,
             input,
-            packets: VecDeque::new(),
-            ahead_bytes: 0,
+            packets: PacketQueue::default(),
             may_decode: true,
             failure: None,
-            is_revoking: false,
         }
     }
 
@@ -77,16 +64,9 @@ impl Inbox {
     pub(super) fn next_if(&mut self, accepts: impl FnOnce(&Packet) -> bool) -> Option<Packet> {
         let next = match self.packets.is_empty() {
             true => self.decode()?,
-            false => self.remove(0)?,
+            false => self.packets.remove(0)?,
         };
-        if !accepts(&next.packet) {
-            self.ahead_bytes += next.bytes;
-            self.packets.push_front(next);
-            return None;
-        }
-
-        self.is_revoking = next.packet.body.revokes();
-        Some(next.packet)
+        self.packets.take_if(accepts(&next.packet), next)
     }
 
     /// Returns `true` if no packet or failure remains until the next read.
@@ -97,13 +77,12 @@ impl Inbox {
     /// Reads and decodes the input that has arrived, up to a limit.
     pub(super) fn read_ahead(&mut self, stream: &Stream) {
         for _ in 0..AHEAD_BYTES_MAX / READ_BYTES {
-            while self.ahead_bytes < AHEAD_BYTES_MAX
+            while self.packets.bytes < AHEAD_BYTES_MAX
                 && let Some(next) = self.decode()
             {
                 let is_probe = matches!(next.packet.body, Body::Look(_));
-                if self.ahead_bytes < AHEAD_BYTES_MAX / 2 || !is_probe {
-                    self.ahead_bytes += next.bytes;
-                    self.packets.push_back(next);
+                if self.packets.bytes < AHEAD_BYTES_MAX / 2 || !is_probe {
+                    self.packets.push(next);
                 }
             }
 
@@ -111,26 +90,6 @@ impl Inbox {
                 return;
             }
         }
-    }
-
-    /// Takes the first renewal that was read ahead, if it may overtake all earlier packets and if
-    /// `accepts` allows it.
-    pub(super) fn renewal_if(&mut self, accepts: impl FnOnce(&Packet) -> bool) -> Option<Packet> {
-        let mut packets = self.packets.iter().map(|next| &next.packet).enumerate();
-        let (index, packet) = packets.find(|(_, packet)| !packet.body.yields_to_renewals())?;
-        if self.is_revoking || !packet.body.is_renewal() || !accepts(packet) {
-            return None;
-        }
-        self.remove(index).map(|renewal| renewal.packet)
-    }
-
-    fn remove(&mut self, index: usize) -> Option<BufferedPacket> {
-        let removed = self.packets.remove(index)?;
-        self.ahead_bytes -= removed.bytes;
-        if self.packets.is_empty() {
-            self.packets.shrink_to(1);
-        }
-        Some(removed)
     }
 
     /// Reads from the socket without blocking. Returns `true` if any data has arrived.

@@ -1,7 +1,6 @@
 //! Reads a connection's packets and feeds them to the session.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rm_core::session::packet::{Body, EarlyData, Packet};
@@ -9,6 +8,7 @@ use rm_core::session::{EndReason, Session, SessionEffect, SessionEffects};
 use rm_core::time::Time;
 
 use super::connection::Connection;
+use super::ending::Ending;
 use super::inbox::{Inbox, InputFailure};
 use super::{Handler, Peer, ProtocolResult, forward_effects};
 use crate::sys::busy_poll;
@@ -89,7 +89,7 @@ impl Peer {
 
     /// Processes the early data from a debtor's hello, before the session runs.
     pub(crate) fn on_early_data(&self, early: EarlyData, handler: &mut dyn Handler) {
-        if self.is_dismissed() || self.is_superseded() {
+        if self.is_dismissed() || self.is_ending(Ending::Superseded) {
             return;
         }
 
@@ -106,7 +106,7 @@ impl Peer {
         }
     }
 
-    /// Processes the received packets for one time slice. The caller must write the responses.
+    /// Processes the received packets for one time slice. The caller collects the responses.
     ///
     /// Processing stops at a packet that the handler does not accept, or that belongs to a cluster
     /// view that this node has not adopted yet.
@@ -124,8 +124,6 @@ impl Peer {
         let mut fx = SessionEffects::new();
         let mut result = Ok(());
 
-        // Suspend flushes, so that all responses share the caller's write. Relaxed: see `flush`.
-        self.is_reading.store(true, Ordering::Relaxed);
         loop {
             // The inbox stays locked until the session has the packet. Otherwise the lease thread
             // could let a later renewal overtake the packet.
@@ -134,7 +132,7 @@ impl Peer {
             let Some(packet) = next else {
                 // The remaining input has left the socket, so no readiness event will report it.
                 if !inbox.is_empty() {
-                    connection.stream.socket().note_input();
+                    connection.stream.socket().input.set();
                 }
                 break;
             };
@@ -152,7 +150,6 @@ impl Peer {
                 }
             }
         }
-        self.is_reading.store(false, Ordering::Relaxed);
 
         reading.awaited_view = pass.awaited_view;
         result

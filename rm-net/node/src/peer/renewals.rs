@@ -7,20 +7,20 @@
 //! ahead, and feeds the renewals and answers that it finds to the session. All other packets stay in
 //! the [inbox](super::inbox), and the session's effects wait for the session's task.
 //!
-//! **Invariants.** This code locks no resource and calls no [`Handler`](super::Handler). A packet
-//! leaves the inbox and reaches the session under the inbox's lock, so a renewal overtakes only the
-//! packets that [allow it](rm_core::session::packet::Body::yields_to_renewals).
+//! **Invariant.** This code locks no resource and calls no [`Handler`](super::Handler).
+//! [`read_ahead`](crate::handoff::read_ahead) keeps the packets and their effects in order.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use rm_core::session::Session;
 use rm_core::session::lease::LEASE_MIN;
 use rm_core::session::packet::Packet;
-use rm_core::session::{Session, SessionEffects};
 use rm_core::time::Time;
 
-use super::Peer;
 use super::connection::Connection;
+use super::inbox::Inbox;
+use super::{Peer, SessionState};
 use crate::sys::clock::read_lease_clock;
 use crate::sys::executor::{AbortOnDrop, Executor};
 
@@ -89,15 +89,13 @@ impl Peer {
         let is_ready = |packet: &Packet| {
             is_creditor || (self.lease().is_some() && !self.node_state.has_to_adopt(packet.epoch))
         };
-        while let Some(packet) = inbox.renewal_if(is_ready) {
-            self.update_session(&mut SessionEffects::new(), |state, fx| {
-                if state.connection == connection.number && state.session.is_open() {
-                    state.on_packet(read_lease_clock(), packet.body, fx);
-                }
-                state.deferred.append(fx);
-            });
-        }
-        drop(inbox);
+        let take = |inbox: &mut Inbox| inbox.packets.renewal_if(is_ready);
+        SessionState::serve_ahead(&self.state, inbox, take, |state, packet, fx| {
+            if state.connection == connection.number && state.session.is_open() {
+                state.on_packet(read_lease_clock(), packet.body, fx);
+                self.end_lease_locked(state);
+            }
+        });
 
         // If the lease has ended, the session's task finds out when it applies the effects.
         self.as_debtor(|session| self.borrower.renew(session));
@@ -105,8 +103,7 @@ impl Peer {
         self.write_now();
 
         // The socket does not report the packets that were read ahead.
-        connection.stream.socket().note_input();
-        self.changed.notify_one();
+        connection.stream.socket().input.hand_over(&self.changed);
     }
 }
 

@@ -13,10 +13,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rm_core::session::packet::{Body, RefuseCode};
-use rm_core::session::{EndReason, SessionEffects};
+use rm_core::session::{CreditorSession, EndReason, SessionEffects};
 use rm_core::time::Time;
 use rm_process::Unpoisoned as _;
 
+use super::ending::Ending;
 use super::inbox::{Inbox, InputFailure};
 use super::reading::{Reading, TIME_SLICE};
 use super::timer::Alarm;
@@ -65,7 +66,7 @@ impl Peer {
     /// Offers a new connection to the session, and closes any previously offered connection that is
     /// still pending. If the session has already ended, notifies the peer instead.
     pub(crate) fn offer(&self, pending: PendingConnection) {
-        let mut next = self.next.lock().unpoisoned();
+        let mut next = self.next.lock();
         let former = match &mut *next {
             NextConnection::Open(slot) => slot.replace(Box::new(pending)),
             NextConnection::Closed => {
@@ -80,8 +81,7 @@ impl Peer {
     }
 
     fn take_pending(&self) -> Option<PendingConnection> {
-        let mut next = self.next.lock().unpoisoned();
-        match &mut *next {
+        match &mut *self.next.lock() {
             NextConnection::Open(slot) => slot.take().map(|pending| *pending),
             NextConnection::Closed => None,
         }
@@ -121,9 +121,7 @@ impl Peer {
         }
 
         // A debtor whose connection arrives too late must learn that it needs a new session.
-        let mut next = self.next.lock().unpoisoned();
-        let late = std::mem::replace(&mut *next, NextConnection::Closed);
-        drop(next);
+        let late = std::mem::replace(&mut *self.next.lock(), NextConnection::Closed);
         if let NextConnection::Open(Some(pending)) = late {
             refuse_resumption(&self.node_state, *pending, "the session has ended");
         }
@@ -204,7 +202,7 @@ impl Peer {
         // No other task may read the connection once the session has left it.
         drop(renewals);
         if let Some(direct) = &self.direct {
-            direct.stop();
+            direct.stop(None);
         }
 
         match close {
@@ -352,7 +350,7 @@ impl Peer {
         // Earlier input comes first. Keep the readiness, because it is not reported again.
         if reading.is_paused() {
             if is_readable {
-                reading.connection.stream.socket().note_input();
+                reading.connection.stream.socket().input.set();
             }
             return false;
         }
@@ -396,8 +394,8 @@ impl Peer {
             }
             Some(InputFailure::Violation(why)) => Some(Close::Violation(why)),
             None => self.check_requests(handler).or_else(|| {
-                let result = self.on_input(reading, handler);
-                self.write_now();
+                let process = || self.on_input(reading, handler);
+                let result = self.responses.collect(process, || self.write_now());
                 result.err().map(Close::Violation)
             }),
         }
@@ -405,7 +403,7 @@ impl Peer {
 
     /// Waits until the debtor opens a newer session or exits. Cancel safe.
     async fn superseded(&self) {
-        while !self.is_superseded() && !self.has_exited() {
+        while !self.is_ending(Ending::Superseded) && !self.is_ending(Ending::Exited) {
             self.changed.notified().await;
         }
     }
@@ -414,8 +412,8 @@ impl Peer {
     /// connection must be closed, returns the reason.
     fn check_requests(&self, handler: &mut dyn Handler) -> Option<Close> {
         // The debtor has abandoned this session and opened a newer one.
-        if self.is_superseded() {
-            self.on_superseded(handler);
+        if self.is_ending(Ending::Superseded) {
+            self.terminate(handler, CreditorSession::on_superseded);
             return Some(Close::Ended);
         }
 
@@ -423,7 +421,7 @@ impl Peer {
             return Some(Close::Ended);
         }
 
-        if self.has_exited() {
+        if self.is_ending(Ending::Exited) {
             // A forked child may keep the socket open. Data that has arrived remains readable.
             self.hang_up();
         }
@@ -454,8 +452,8 @@ impl Peer {
     /// is terminated first.
     async fn wait_for_connection(&self, handler: &mut dyn Handler) -> Option<Box<Reading>> {
         while !self.is_terminated() {
-            if self.has_exited() {
-                self.on_exited(handler);
+            if self.is_ending(Ending::Exited) {
+                self.terminate(handler, CreditorSession::on_exited);
                 break;
             }
             if self.node_state.is_handing_over() {
@@ -516,7 +514,7 @@ impl Peer {
 /// longer than a time slice.
 #[inline]
 fn has_used_time_slice(connection: &Connection, started: Time) -> bool {
-    connection.stream.socket().may_have_input() && read_lease_clock().since(started) > TIME_SLICE
+    connection.stream.socket().input.is_set() && read_lease_clock().since(started) > TIME_SLICE
 }
 
 /// Tells a connecting peer that its session cannot be resumed.

@@ -7,19 +7,19 @@
 //! grants or a renewal response arrives.
 
 use std::io;
-use std::sync::atomic::{Ordering, fence};
-use std::sync::{Arc, MutexGuard, TryLockError};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Buf;
 use rm_core::message::Message;
 use rm_core::session::buffers::ITEMS;
 use rm_core::session::packet::{Body, Item};
 use rm_core::session::{Membership, Session};
-use rm_process::Unpoisoned as _;
 use tokio::runtime::Handle;
 use tokio_util::codec::Encoder as _;
 
 use super::Peer;
+use crate::handoff::writers::WriteOutcome;
 use crate::peer::connection::{Connection, WriteBuffer};
 use crate::sys::clock::read_lease_clock;
 use crate::sys::executor::{self, Executor};
@@ -37,23 +37,21 @@ const BUSY_ITEMS: usize = 8;
 /// Minimum number of grants in one packet that counts as a batch.
 const BATCH_GRANTS: usize = 16;
 
-/// The result of an attempt to write all pending output.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum WriteOutcome {
-    All,
-    /// The socket would block.
-    Blocked,
-    /// The connection is closed.
-    Closed,
+/// The recent traffic of a session. All accesses are relaxed, because the hints only select which
+/// task reads or writes.
+#[derive(Default)]
+pub(super) struct TrafficHints {
+    /// Set if the most recent grants arrived as a large batch and no lease renewal response has
+    /// arrived since. Writes are coalesced while this is set.
+    had_batch: AtomicBool,
+    /// Set if the most recently queued message returns credit.
+    pub(super) ends_with_return: AtomicBool,
 }
 
 impl Peer {
     /// Writes as much queued output as the socket accepts, and leaves the rest to the writer task.
     pub(crate) fn flush(&self) {
-        // Relaxed: the session lock orders this load with the reader, which stores `false` before
-        // it takes that lock to check for output. If we queued before that check, the reader sees
-        // our message. If we queued after it, we see `false`.
-        if self.is_reading.load(Ordering::Relaxed) {
+        if self.responses.is_open() {
             return;
         }
         let Some(connection) = self.connection() else {
@@ -61,8 +59,9 @@ impl Peer {
         };
 
         // More messages will probably follow, and the writer task sends them in one write.
-        if self.had_batch() || self.state().session.in_flight() >= BUSY_ITEMS {
-            connection.work.notify_one();
+        let had_batch = self.hints.had_batch.load(Ordering::Relaxed);
+        if had_batch || self.state().session.in_flight() >= BUSY_ITEMS {
+            connection.output.task.notify_one();
         } else {
             self.write_or_wake(&connection);
         }
@@ -72,9 +71,8 @@ impl Peer {
     /// client's sessions.
     pub(crate) fn flush_for_client(self: &Arc<Self>, executor: &Executor, caches: bool) {
         let runtime = Handle::try_current().ok();
-        // Relaxed: these flags only select which task reads and writes.
-        let is_return = self.ends_with_return.load(Ordering::Relaxed);
-        let is_application = !self.is_reading.load(Ordering::Relaxed)
+        let is_return = self.hints.ends_with_return.load(Ordering::Relaxed);
+        let is_application = !self.responses.is_open()
             && !runtime
                 .as_ref()
                 .is_some_and(|runtime| executor.is_on(runtime));
@@ -103,7 +101,7 @@ impl Peer {
         if !self.defer_return(Handle::try_current().ok().as_ref(), false)
             && let Some(connection) = self.connection()
         {
-            connection.work.notify_one();
+            connection.output.task.notify_one();
         }
     }
 
@@ -118,13 +116,7 @@ impl Peer {
             },
             _ => false,
         };
-        // Relaxed: the flag only selects which task writes. The data is written either way.
-        self.had_batch.store(is_batch, Ordering::Relaxed);
-    }
-
-    fn had_batch(&self) -> bool {
-        // Relaxed: see `note_batch`.
-        self.had_batch.load(Ordering::Relaxed)
+        self.hints.had_batch.store(is_batch, Ordering::Relaxed);
     }
 
     /// Writes as much queued output as the socket accepts, regardless of how much is in flight. Use
@@ -139,65 +131,24 @@ impl Peer {
     /// the last write before the process may exit.
     pub(crate) fn write_last(&self) {
         if let Some(connection) = self.connection() {
-            let output = connection.output.lock();
-            let output = output.unpoisoned();
-            let outcome = self.write_to(&connection, output);
-            if outcome != WriteOutcome::All || self.write_pending(&connection) != WriteOutcome::All
-            {
-                connection.work.notify_one();
-            }
+            let write = |output: &mut _| self.write_to(&connection, output);
+            connection.output.wait_and_write(write);
         }
     }
 
     /// Writes as much as the socket accepts, and wakes the writer task for the rest.
     fn write_or_wake(&self, connection: &Connection) {
-        if self.write(connection) != WriteOutcome::All {
-            connection.work.notify_one();
-        }
-    }
-
-    /// Writes the queued output, or leaves it to a thread that is already writing.
-    fn write(&self, connection: &Connection) -> WriteOutcome {
-        connection.has_output.store(true, Ordering::Release);
-        self.write_pending(connection)
-    }
-
-    /// Writes until no thread has a pending write request. Call this after unlocking the output.
-    fn write_pending(&self, connection: &Connection) -> WriteOutcome {
-        loop {
-            // One thread sets the flag and then tries the lock. Another unlocks and then reads the
-            // flag. The fence ensures that at least one of them sees the other's change.
-            fence(Ordering::SeqCst);
-            if !connection.has_output.load(Ordering::Relaxed) {
-                return WriteOutcome::All;
-            }
-
-            let output = match connection.output.try_lock() {
-                Ok(output) => output,
-                Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
-                Err(TryLockError::WouldBlock) => return WriteOutcome::All,
-            };
-
-            // Acquire pairs with the release in `write`, so that the queued messages are visible.
-            connection.has_output.swap(false, Ordering::Acquire);
-            match self.write_to(connection, output) {
-                WriteOutcome::All => {}
-                stopped => return stopped,
-            }
-        }
+        let write = |output: &mut _| self.write_to(connection, output);
+        connection.output.write_or_wake(write);
     }
 
     /// Encodes and writes packets until none is left or the socket accepts no more.
-    fn write_to(
-        &self,
-        connection: &Connection,
-        mut output: MutexGuard<'_, WriteBuffer>,
-    ) -> WriteOutcome {
+    fn write_to(&self, connection: &Connection, output: &mut WriteBuffer) -> WriteOutcome {
         // A thread that queues a message after the queue was emptied asks for its own write.
         let mut has_more = true;
         loop {
             if output.bytes.is_empty() && has_more {
-                has_more = self.fill(connection.number, &mut output);
+                has_more = self.fill(connection.number, output);
             }
             if output.bytes.is_empty() {
                 return self.finish_write(connection);
@@ -315,11 +266,12 @@ impl Peer {
 
     /// Writes until the connection is closed.
     pub(super) async fn run_writer(self: Arc<Self>, connection: Arc<Connection>) {
+        let write = |output: &mut _| self.write_to(&connection, output);
         loop {
-            match self.write(&connection) {
+            match connection.output.write(write) {
                 WriteOutcome::All => {
-                    connection.work.notified().await;
-                    if self.had_batch() {
+                    connection.output.task.notified().await;
+                    if self.hints.had_batch.load(Ordering::Relaxed) {
                         executor::yield_cpu();
                     }
                 }
@@ -327,7 +279,7 @@ impl Peer {
                 WriteOutcome::Blocked => {
                     tokio::select! {
                         ready = connection.stream.writable() => if ready.is_err() { return },
-                        () = connection.work.notified() => {}
+                        () = connection.output.task.notified() => {}
                     }
                     tokio::task::yield_now().await;
                 }

@@ -7,7 +7,7 @@ use std::cell::Cell;
 use std::fmt;
 use std::sync::Arc;
 
-use crate::handoff::read_mode::Wake;
+use crate::handoff::readers::unlock_and_wake;
 use crate::peer::Peer;
 use crate::peer::connection::Connection;
 use crate::sys::clock::read_lease_clock;
@@ -50,10 +50,9 @@ impl AnswerReader {
         });
 
         if !is_handled {
-            let wake = direct.control().mode.on_unhandled_input();
-            if wake == Wake::Session {
-                direct.wake_session();
-            }
+            let mut control = direct.control();
+            let wake = control.mode.on_unhandled_input();
+            unlock_and_wake(control, wake, &direct.state);
         }
         is_handled.then_some(self)
     }
@@ -98,7 +97,7 @@ impl Peer {
             return false;
         };
         let is_accepted = control.mode.is_blocked_thread();
-        self.unlock_and_wake(control, wake);
+        unlock_and_wake(control, wake, &self.changed);
 
         if is_accepted {
             let peer = Arc::clone(self);

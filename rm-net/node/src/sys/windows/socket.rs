@@ -7,7 +7,6 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Once;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -18,6 +17,8 @@ use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 
+use crate::handoff::input::InputFlag;
+
 /// A registration with a second runtime, which cannot exist.
 pub(crate) enum Registration {}
 
@@ -26,9 +27,7 @@ pub(crate) struct Socket {
     stream: TcpStream,
     /// Canceled when both directions are shut down, because the poller does not report that.
     closed: CancellationToken,
-    /// Whether the next read should not wait. All accesses are relaxed, because the callers order
-    /// their reads.
-    may_have_input: AtomicBool,
+    pub(crate) input: InputFlag,
 }
 
 impl Socket {
@@ -46,7 +45,7 @@ impl Socket {
         Ok(Self {
             stream,
             closed: CancellationToken::new(),
-            may_have_input: AtomicBool::new(true),
+            input: InputFlag::new(),
         })
     }
 
@@ -72,18 +71,10 @@ impl Socket {
 
     pub(crate) const fn deregister(&self) {}
 
-    pub(crate) fn may_have_input(&self) -> bool {
-        self.may_have_input.load(Ordering::Relaxed)
-    }
-
-    pub(crate) fn note_input(&self) {
-        self.may_have_input.store(true, Ordering::Relaxed);
-    }
-
     pub(crate) async fn readable(&self) -> io::Result<()> {
-        if !self.may_have_input() {
+        if !self.input.is_set() {
             self.ready(Interest::READABLE, PollFlags::RDNORM).await?;
-            self.note_input();
+            self.input.set();
         }
         Ok(())
     }
@@ -105,14 +96,11 @@ impl Socket {
     }
 
     pub(crate) fn try_read(&self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.may_have_input.store(false, Ordering::Relaxed);
-        match rustix::net::recv(self.as_fd(), &mut *buffer, RecvFlags::empty()) {
-            Ok((count, _)) => {
-                if count == buffer.len() {
-                    self.note_input();
-                }
-                Ok(count)
-            }
+        let room = buffer.len();
+        let read = || rustix::net::recv(self.as_fd(), &mut *buffer, RecvFlags::empty());
+        let is_empty = |result: &_| !matches!(*result, Ok((count, _)) if count == room);
+        match self.input.read(read, is_empty) {
+            Ok((count, _)) => Ok(count),
             Err(Errno::WOULDBLOCK | Errno::SHUTDOWN) if self.closed.is_cancelled() => Ok(0),
             Err(error) => Err(error.into()),
         }
