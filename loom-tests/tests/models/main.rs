@@ -12,6 +12,7 @@ mod idle_resources;
 mod journal;
 mod lease;
 mod lease_validity;
+mod node;
 #[cfg(rm_loom)]
 mod public_api;
 mod racy_lock;

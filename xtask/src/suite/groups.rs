@@ -61,6 +61,7 @@ const AREAS: [(Group, &[&str]); 7] = [
             "loom-tests",
             "rm-core/src/owner",
             "rm-core/src/runtime",
+            "rm-net/node/src/handoff",
             "rm-rwlock/src",
         ],
     ),
