@@ -50,6 +50,10 @@ impl Scheduler for Coroutines {
         self.running.set(outer);
     }
 
+    fn can_resume(&self, task: TaskId) -> bool {
+        matches!(self.stacks.borrow().get(task.index()), Some(Some(stack)) if !stack.is_done())
+    }
+
     fn can_delay_polls(&self) -> bool {
         true
     }
@@ -170,9 +174,11 @@ impl Driver<'_> {
         let can_run = |task: &TaskId| match tasks[task.index()].status {
             TaskStatus::Ready(Pause::Exclusive) => true,
             TaskStatus::Ready(_) => is_node_open(tasks[task.index()].node),
-            TaskStatus::Slow(_) | TaskStatus::Blocked | TaskStatus::Crashed | TaskStatus::Done => {
-                false
-            }
+            TaskStatus::Slow(_)
+            | TaskStatus::Blocked
+            | TaskStatus::Contending
+            | TaskStatus::Crashed
+            | TaskStatus::Done => false,
         };
 
         // The later of two unfinished polls must end first.
@@ -324,10 +330,7 @@ impl Driver<'_> {
                 return true;
             };
             self.resume(task);
-            if !self.scheduler.stacks.borrow()[task.index()]
-                .as_ref()
-                .is_some_and(Coroutine::is_done)
-            {
+            if self.scheduler.can_resume(task) {
                 return false;
             }
         }

@@ -13,6 +13,7 @@ mod delays;
 mod disruptions;
 mod faults;
 mod local;
+mod mutexes;
 mod operations;
 mod origins;
 mod outages;
@@ -48,6 +49,8 @@ use rm_node::internal::client_in_model;
 use self::cycles::TimedOutRequest;
 use self::disruptions::Disruptions;
 use self::local::{Handover, LocalSteps, StretchStart};
+use self::mutexes::Mutexes;
+pub(super) use self::mutexes::{GuardKind, LockCall};
 use self::origins::Origins;
 use self::round_trip::Traffic;
 pub(super) use self::round_trip::{Leg, SentUpdate, Transit};
@@ -95,8 +98,13 @@ pub(super) trait Scheduler {
     /// Runs other tasks until it is the turn of the current task, which has set its status.
     fn switch(&self, execution: &Execution, task: TaskId);
 
-    /// Resumes a task of a stopped execution from within the code of another task.
+    /// Resumes a task from within the code of another task.
     fn resume_nested(&self, _: TaskId) {}
+
+    /// Returns `true` if the task has a paused stack for [`resume_nested`](Self::resume_nested).
+    fn can_resume(&self, _: TaskId) -> bool {
+        false
+    }
 
     /// Orders the current task's memory accesses with all other steps, without a switch.
     fn synchronize(&self) {}
@@ -131,7 +139,10 @@ pub(super) struct Execution {
     pub(super) blind_spots: RefCell<BTreeSet<BlindSpot>>,
     /// Whether a task has accessed [`Shared`](super::Shared) data.
     pub(super) has_used_store: Cell<bool>,
+    /// The names of the spawned tasks that have continued after a release.
+    pub(super) spawned_releasers: RefCell<BTreeSet<String>>,
     pub(super) local: LocalSteps,
+    mutexes: Mutexes,
     scheduler: Rc<dyn Scheduler>,
     deployment: LazyDeployment,
     nodes: RefCell<Vec<Client>>,
@@ -211,7 +222,9 @@ impl Execution {
             trace: RefCell::default(),
             blind_spots: RefCell::default(),
             has_used_store: Cell::new(false),
+            spawned_releasers: RefCell::default(),
             local: LocalSteps::default(),
+            mutexes: Mutexes::default(),
             scheduler,
             deployment: LazyCell::new(Box::new(deploy)),
             nodes: RefCell::default(),
@@ -557,6 +570,7 @@ impl Execution {
         self.deliver_messages();
         self.run_spawned_tasks();
         self.check_woken_holders();
+        self.wake_contenders();
 
         let has_stopped = self.has_stopped();
         for task in self.tasks.borrow_mut().iter_mut() {

@@ -2,8 +2,9 @@
 //!
 //! A [`Model`] runs your tasks on clients of a simulated server. The locks are the production
 //! implementation. The model explores the orders of the tasks' *steps*: their lock operations,
-//! their accesses to [`Shared`] data, and their awaits of tokio's types. It can also inject
-//! *faults*: slow tasks, lease loss, outages, failed requests, cancellation and crashes.
+//! their accesses to [`Shared`] data, their awaits of tokio's types, and their operations on the
+//! mutexes and atomics of [`steps`]. It can also inject *faults*: slow tasks, lease loss, outages,
+//! failed requests, cancellation and crashes.
 //!
 //! A model runs in an ordinary `cargo test`. See docs/tutorial/model-checking.md for a guide, and
 //! docs/reference/models.md for the details.
@@ -30,9 +31,12 @@
 //! - It can use an `rm_net::Client`, `tokio::spawn`, `select!`, `join!`, `tokio::sync` and
 //!   `tokio::time`. It cannot use sockets or threads.
 //! - It must not block its thread, because all tasks share one. In particular, it must not hold a
-//!   mutex from `std` during an `.await` or an access to [`Shared`] data.
+//!   mutex from `std` during an `.await`, an access to [`Shared`] data or a use of [`steps`].
 //!
 //! # Loom's types
+//!
+//! Use loom's types only for questions of memory ordering. Loom does not see tokio's types, so it
+//! misses races that [`steps`] finds, and rejects some correct programs.
 //!
 //! If a task uses a type from [`sync`] or from loom itself, the tasks run as loom threads, and loom
 //! also explores the operations on those types. Loom requires deterministic code and at most three
@@ -57,6 +61,7 @@ mod loom_threads;
 mod report;
 mod search;
 mod shared;
+pub mod steps;
 mod trace;
 mod waits;
 mod watchdog;

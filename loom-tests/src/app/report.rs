@@ -17,6 +17,8 @@ pub struct Report {
     pub wait_cycle: Option<String>,
     pub(super) faults: Vec<FaultKind>,
     pub(super) blind_spots: Vec<BlindSpot>,
+    /// The names of the spawned tasks that have continued after a release.
+    pub(super) spawned_releasers: Vec<String>,
     /// Whether the clock decided how many executions ran.
     pub(super) is_out_of_time: bool,
 }
@@ -40,10 +42,15 @@ pub(super) enum BlindSpot {
     NoticedStep,
     LockedHandover,
     SpawnedAwait,
+    SpawnedRelease,
+    SpawnedStep,
+    CrashedHolder,
     Unconstrained,
+    UnreadableBudget,
 }
 
 impl BlindSpot {
+    #[expect(clippy::too_many_lines, reason = "a table")]
     const fn warning(self) -> &'static str {
         match self {
             Self::NoSharedData => {
@@ -98,6 +105,22 @@ impl BlindSpot {
             Self::SpawnedAwait => {
                 "a task of `tokio::spawn` awaited tokio's types, where only some orders can be \
                  tried; also run its function with `Node::spawn`"
+            }
+            Self::SpawnedRelease => {
+                "a task of `tokio::spawn` continued after a release, where another task of its \
+                 node could have overtaken it; also run its function with `Node::spawn`"
+            }
+            Self::SpawnedStep => {
+                "a task of `tokio::spawn` used a mutex or an atomic, where it cannot be preempted; \
+                 also run its function with `Node::spawn`"
+            }
+            Self::CrashedHolder => {
+                "a crashed task held a mutex that other code needed, so that execution was \
+                 abandoned; keep data that outlives a node in `Shared`"
+            }
+            Self::UnreadableBudget => {
+                "this version of tokio hides its cooperative budget, so awaits of tokio's types \
+                 were not steps; update `rm-loom`, or use tokio 1.54"
             }
             Self::Unconstrained => {
                 "tasks had no cooperative budget, so their awaits of tokio's types were not steps; \
@@ -181,9 +204,21 @@ impl fmt::Display for Report {
             .iter()
             .try_for_each(|fault| write!(f, ", {}", fault.name()))?;
         f.write_str(
-            "\nnot explored: preemptions between two steps, tasks of `tokio::spawn` before their \
-             first step and after their last, the clocks of `std`, rare random choices",
+            "\nnot explored: races on the mutexes and atomics of `std`; import them from \
+             `rm_loom::app::steps`\
+             \nnot explored: races between synchronous calls of tokio's types, such as `try_send`, \
+             `subscribe` and `notified`; put a step between them, such as an access to `Shared`\
+             \nnot explored: tasks of `tokio::spawn` before their first step and after their last, \
+             the clocks of `std`, rare random choices",
         )?;
+        if !self.spawned_releasers.is_empty() {
+            let names = self.spawned_releasers.join(", ");
+            write!(
+                f,
+                "\nnot explored: races after a release in {names}, because a task of \
+                 `tokio::spawn` continues without a pause; use `Node::spawn`"
+            )?;
+        }
 
         for blind_spot in &self.blind_spots {
             write!(f, "\nwarning: {}", blind_spot.warning())?;

@@ -203,11 +203,12 @@ impl<T: Debug> Shared<T> {
         };
 
         let execution = Execution::current();
-        let output = match &execution {
-            Some(execution) => execution.atomically(|| f(&mut value)),
-            None => f(&mut value),
+        let access = || (f(&mut value), excerpt(&*value));
+        let (output, shown) = match &execution {
+            Some(execution) => execution.atomically(access),
+            None => access(),
         };
-        let action = format!("{verb} {} = {}", self.0.name, excerpt(&*value));
+        let action = format!("{verb} {} = {shown}", self.0.name);
         drop(value);
 
         if let Some(execution) = execution {

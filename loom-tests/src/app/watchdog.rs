@@ -13,7 +13,8 @@ const INTERVAL: Duration = Duration::from_secs(10);
 const SILENT_INTERVALS_MAX: u32 = 6;
 
 const BLOCKED: &str = "a task blocks its thread, which all tasks of a model share; do not hold a \
-    mutex from `std` during an `.await` or an access to `Shared` data, and yield in each loop";
+    mutex from `std` during an `.await`, an access to `Shared` data or a use of \
+    `rm_loom::app::steps`, and yield in each loop";
 
 // Relaxed ordering suffices because the counters guard no data.
 #[derive(Debug, Default)]

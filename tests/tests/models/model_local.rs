@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use super::tickers::Verdict as _;
 
 /// Runs `handler` in the tasks 0 and 1 of one node, which share a `T`.
-fn pair<T: Default + 'static>(
+pub(crate) fn pair<T: Default + 'static>(
     handler: impl AsyncFn(Node, Arc<T>, usize) + Copy + 'static,
 ) -> impl Fn(&World) + Copy {
     move |world| {
@@ -34,7 +34,7 @@ fn model() -> Model {
 }
 
 #[track_caller]
-fn assert_warns(verdict: Result<Report, Failure>, warning: &str) {
+pub(crate) fn assert_warns(verdict: Result<Report, Failure>, warning: &str) {
     let report = verdict.unwrap().to_string();
     assert!(report.contains(warning), "{report}");
 }
@@ -226,6 +226,34 @@ fn mutex_at_the_end_of_a_spawned_task_qualifies_the_pass() {
         task.await.unwrap();
     }));
     assert_warns(verdict, "only some orders");
+}
+
+#[test]
+fn release_in_a_spawned_task_qualifies_the_pass_and_names_the_task() {
+    let verdict = model()
+        .exhaustive()
+        .explore(pair::<()>(async |node, _, index| {
+            let work = async move { drop(node.rw_lock("x").write().await) };
+            match index {
+                0 => tokio::spawn(work).await.unwrap(),
+                _ => work.await,
+            }
+        }));
+    assert_warns(
+        verdict.clone(),
+        "warning: a task of `tokio::spawn` continued",
+    );
+    assert_warns(verdict, "after a release in web#3,");
+}
+
+#[test]
+fn pass_names_the_types_that_it_cannot_see() {
+    let verdict = model().explore(pair::<()>(async |_, _, _| {}));
+    assert_warns(
+        verdict.clone(),
+        "atomics of `std`; import them from `rm_loom::app::steps`",
+    );
+    assert_warns(verdict, "synchronous calls of tokio's types");
 }
 
 #[tokio::test]

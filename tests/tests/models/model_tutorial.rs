@@ -1,4 +1,4 @@
-//! The code of docs/tutorial/model-checking.md: three bugs, each found and then fixed.
+//! The code of docs/tutorial/model-checking.md: bugs, each found and then fixed.
 
 use std::error::Error;
 
@@ -177,6 +177,7 @@ fn lock_transaction_resolves_the_deadlock() -> Result<(), Failure> {
 fn tutorials_show_the_code_as_it_is() {
     let code = [
         include_str!("model_tutorial.rs"),
+        include_str!("model_published.rs"),
         include_str!("../../integrations/tests/service_model.rs"),
         include_str!("../applications/lock_type.rs"),
         include_str!("../../../rm-net/examples/paths.rs"),
@@ -190,5 +191,19 @@ fn tutorials_show_the_code_as_it_is() {
             let (block, _) = rest.split_once("```").expect("the block is closed");
             assert!(code.contains(block), "no file has this:\n{block}");
         }
+    }
+}
+
+#[test]
+fn reference_lists_the_start_of_each_warning() {
+    let source = include_str!("../../../loom-tests/src/app/report.rs");
+    let (_, rest) = source.split_once("fn warning").unwrap();
+    let (table, _) = rest.split_once("impl FaultKind").unwrap();
+
+    let rows = include_str!("../../../docs/reference/models.md").lines();
+    let cells: Vec<_> = rows.filter_map(|row| row.split('|').nth(1)).collect();
+    for warning in table.split('"').skip(1).step_by(2) {
+        let is_listed = cells.iter().any(|cell| warning.starts_with(cell.trim()));
+        assert!(is_listed, "{warning}");
     }
 }

@@ -50,7 +50,7 @@ pub(in crate::app) struct LocalSteps {
     /// dropped a branch.
     pub(in crate::app) is_distorted: Cell<bool>,
     /// Whether a closure of [`Shared`](crate::app::Shared) is running, which is atomic.
-    is_in_access: Cell<bool>,
+    pub(super) is_in_access: Cell<bool>,
 }
 
 struct Stretch {
@@ -152,7 +152,7 @@ impl Execution {
         };
 
         let budget = coop::remaining();
-        if budget.is_none() && self.has_neighbor(task) {
+        if budget.is_none() && coop::is_readable() && self.has_neighbor(task) {
             self.note_blind_spot(BlindSpot::Unconstrained);
         }
         self.local.stretch.replace(Some(Stretch {

@@ -189,6 +189,9 @@ impl Monitor for Execution {
 
     fn after_release(&self) {
         if let Some(task) = self.running_task() {
+            if self.is_spawned(task) {
+                self.note_spawned_release(task);
+            }
             self.begin_stretch(task, StretchStart::Handover);
         }
     }

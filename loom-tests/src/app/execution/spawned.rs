@@ -34,10 +34,7 @@ pub(super) struct SpawnedTasks {
 impl Execution {
     /// Returns the task that tokio is polling, if any.
     pub(super) fn current_spawned_task(&self) -> Option<TaskId> {
-        if self.clock.is_nested() {
-            return None;
-        }
-        let id = tokio::task::try_id()?;
+        let id = self.tokio_task()?;
 
         // The clock must stop, because the call may send messages or make the task ready.
         self.spawned.calls.update(|calls| calls + 1);
@@ -56,10 +53,36 @@ impl Execution {
 
     /// Returns the running task, if it is known. This does not count as a call of the model.
     pub(super) fn running_task(&self) -> Option<TaskId> {
-        match tokio::task::try_id() {
+        match self.tokio_task() {
             _ if std::thread::panicking() => None,
-            Some(id) if !self.clock.is_nested() => self.spawned.ids.borrow().get(&id).copied(),
-            Some(_) | None => self.scheduler.current(),
+            Some(id) => self.spawned.ids.borrow().get(&id).copied(),
+            None => self.scheduler.current(),
+        }
+    }
+
+    /// Returns tokio's ID of the running code, unless that is the ID of the test or of a helper.
+    fn tokio_task(&self) -> Option<tokio::task::Id> {
+        let is_own = !self.clock.is_nested() && self.mutexes.helper.get().is_none();
+        is_own.then(tokio::task::try_id)?
+    }
+
+    /// Records that a spawned task cannot pause after its release. Warns if a task that shares its
+    /// memory could have run there.
+    pub(super) fn note_spawned_release(&self, task: TaskId) {
+        let name = self.task_name(task).to_string();
+        self.spawned_releasers.borrow_mut().insert(name);
+
+        let node = self.with_task(task, |task| task.node);
+        let is_rival = |id: TaskId| {
+            let other = &self.tasks.borrow()[id.index()];
+            let is_woken = other.is_blocked() && other.wake_flag.is_set();
+            other.node == node && (other.is_ready() || is_woken || self.awaits_lock(id))
+        };
+        if self
+            .task_ids()
+            .any(|id| id != task && !self.must_end(id) && is_rival(id))
+        {
+            self.note_blind_spot(BlindSpot::SpawnedRelease);
         }
     }
 
@@ -145,6 +168,7 @@ impl Execution {
     pub(super) fn wait_for_blocking_closures(&self) {
         if self.clock.has_blocking_thread() {
             self.note_blind_spot(BlindSpot::BlockingClosure);
+            self.help_all_holders();
             if !self.clock.wait_for_blocking_thread() {
                 self.fail(BLOCKING.into());
             }

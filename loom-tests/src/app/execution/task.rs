@@ -82,6 +82,8 @@ pub(in crate::app) enum TaskStatus {
     Slow(Pause),
     /// The future is pending. A spawned task also has this status after it has ended.
     Blocked,
+    /// The task waits for a [mutex](super::mutexes) within its poll.
+    Contending,
     /// The task's node has crashed. The future is dropped only after the final checks.
     Crashed,
     Done,
@@ -123,7 +125,10 @@ impl ModelTask {
     pub(in crate::app) const fn pause(&self) -> Option<Pause> {
         match self.status {
             TaskStatus::Ready(pause) | TaskStatus::Slow(pause) => Some(pause),
-            TaskStatus::Blocked | TaskStatus::Crashed | TaskStatus::Done => None,
+            TaskStatus::Blocked
+            | TaskStatus::Contending
+            | TaskStatus::Crashed
+            | TaskStatus::Done => None,
         }
     }
 

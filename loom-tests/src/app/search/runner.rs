@@ -9,7 +9,7 @@ use crate::app::choice::{Alternative, Chooser, FaultClass, Plan};
 use crate::app::coroutines::Coroutines;
 use crate::app::execution::{Execution, Setup, Stop};
 use crate::app::report::BlindSpot;
-use crate::app::{Coverage, Failure, Report, loom_threads};
+use crate::app::{Coverage, Failure, Report, coop, loom_threads};
 
 /// Number of steps that cost as much as one more execution.
 const STEPS_PER_COST: usize = 64;
@@ -80,6 +80,7 @@ struct SearchTotals {
     errors: RefCell<BTreeMap<Rc<str>, Option<Failure>>>,
     wait_cycle: RefCell<Option<String>>,
     blind_spots: RefCell<BTreeSet<BlindSpot>>,
+    spawned_releasers: RefCell<BTreeSet<String>>,
     has_used_store: Cell<bool>,
     /// Whether a local step may have distorted the last execution.
     is_distorted: Cell<bool>,
@@ -204,6 +205,7 @@ impl Runner {
         let no_data = has_no_data.then_some(BlindSpot::NoSharedData);
         no_data
             .into_iter()
+            .chain((!coop::is_readable()).then_some(BlindSpot::UnreadableBudget))
             .chain(self.totals.blind_spots.borrow().iter().copied())
             .collect()
     }
@@ -224,6 +226,7 @@ impl Runner {
             wait_cycle: self.totals.wait_cycle.take(),
             faults: self.setup.model.fault_kinds(),
             blind_spots: self.blind_spots(),
+            spawned_releasers: Vec::from_iter(self.totals.spawned_releasers.take()),
             is_out_of_time,
         })
     }
@@ -268,6 +271,8 @@ impl SearchTotals {
         self.blind_spots
             .borrow_mut()
             .append(&mut execution.blind_spots.take());
+        let releasers = execution.spawned_releasers.take();
+        self.spawned_releasers.borrow_mut().extend(releasers);
         self.has_used_store
             .update(|has_used| has_used || execution.has_used_store.get());
         if let Some(cycle) = execution.wait_cycle.take() {

@@ -1,0 +1,207 @@
+//! Replacements for the locks and atomics of [`std::sync`], whose operations are steps of a model.
+//!
+//! A model can preempt a task before and after each operation, also while the task holds a guard.
+//! A deadlock fails the model. Outside a model, these types behave like those of `std`.
+//!
+//! A task of `tokio::spawn` can use these types, but cannot be preempted there. See
+//! docs/reference/models.md for the other limitations.
+//!
+//! # Examples
+//!
+//! ```
+//! #[cfg(test)]
+//! use rm_loom::app::steps as sync;
+//! #[cfg(not(test))]
+//! use std::sync;
+//!
+//! let jobs = sync::Mutex::new(Vec::new());
+//! jobs.lock().unwrap().push("resize");
+//! ```
+
+use core::fmt;
+use core::ops::{Deref, DerefMut};
+use core::panic::Location;
+use std::sync;
+pub use std::sync::{Arc, LockResult, PoisonError, TryLockError, TryLockResult, Weak};
+
+use super::execution::{Execution, GuardKind, LockCall};
+
+/// Defines a wrapper of a type of `std`, with the methods that are not steps.
+macro_rules! wrapper {
+    ($std:ident::$Name:ident $(<$T:ident>)?, $Value:ty, $Owned:ty, $Borrowed:ty) => {
+        #[doc = concat!("The `", stringify!($Name), "` of `std`, with operations that are steps.")]
+        #[derive(Default)]
+        pub struct $Name$(<$T: ?Sized>)?($std::$Name$(<$T>)?);
+
+        impl$(<$T>)? $Name$(<$T>)? {
+            /// Wraps a value.
+            pub const fn new(value: $Value) -> Self {
+                Self($std::$Name::new(value))
+            }
+
+            /// Returns the value.
+            pub fn into_inner(self) -> $Owned {
+                self.0.into_inner()
+            }
+        }
+
+        impl$(<$T: ?Sized>)? $Name$(<$T>)? {
+            /// Borrows the value.
+            pub fn get_mut(&mut self) -> $Borrowed {
+                self.0.get_mut()
+            }
+        }
+
+        impl$(<$T>)? From<$Value> for $Name$(<$T>)? {
+            fn from(value: $Value) -> Self {
+                Self::new(value)
+            }
+        }
+
+        forward_format!($(<$T>)? Debug for $Name$(<$T>)?, |wrapper| &wrapper.0);
+    };
+}
+
+macro_rules! forward_format {
+    ($(<$T:ident>)? $Trait:ident for $Wrapper:ty, |$wrapper:ident| $inner:expr) => {
+        impl$(<$T: fmt::$Trait + ?Sized>)? fmt::$Trait for $Wrapper {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                let $wrapper = self;
+                fmt::$Trait::fmt($inner, f)
+            }
+        }
+    };
+}
+
+/// Defines a method that calls the method of `std` in one step.
+macro_rules! method {
+    ($name:ident($($argument:ident: $Type:ty),*) $(-> $Output:ty)?) => {
+        #[doc = concat!("Calls `", stringify!($name), "` of `std` in one step.")]
+        #[track_caller]
+        pub fn $name(&self, $($argument: $Type),*) $(-> $Output)? {
+            step(stringify!($name), || self.0.$name($($argument),*))
+        }
+    };
+}
+
+// This module uses the macros above.
+pub mod atomic;
+
+/// Defines a guard, and the two methods that return it.
+macro_rules! guard {
+    ($Guard:ident, $Lock:ident, $lock:ident, $try_lock:ident, $kind:ident) => {
+        #[doc = concat!("The guard of [`", stringify!($Lock), "::", stringify!($lock), "`].")]
+        #[must_use = "dropping the guard unlocks the lock"]
+        pub struct $Guard<'a, T: ?Sized> {
+            lock: &'a sync::$Lock<T>,
+            /// `None` before the lock is taken, and while the guard is dropped.
+            inner: Option<sync::$Guard<'a, T>>,
+            /// `None` outside a model.
+            call: Option<LockCall>,
+        }
+
+        impl<T: ?Sized> $Lock<T> {
+            /// Waits for the lock. Returns the guard, within an error if the lock is poisoned.
+            #[track_caller]
+            pub fn $lock(&self) -> LockResult<$Guard<'_, T>> {
+                let guard = $Guard::begin(&self.0);
+                guard.report(Execution::wait_for_lock);
+                guard.complete(self.0.$lock())
+            }
+
+            /// Takes the lock without waiting. Fails if the lock is busy or poisoned.
+            #[track_caller]
+            pub fn $try_lock(&self) -> TryLockResult<$Guard<'_, T>> {
+                let guard = $Guard::begin(&self.0);
+                match self.0.$try_lock() {
+                    Ok(inner) => Ok(guard.complete(Ok(inner))?),
+                    Err(TryLockError::Poisoned(error)) => Ok(guard.complete(Err(error))?),
+                    Err(TryLockError::WouldBlock) => Err(TryLockError::WouldBlock),
+                }
+            }
+        }
+
+        impl<'a, T: ?Sized> $Guard<'a, T> {
+            #[track_caller]
+            fn begin(lock: &'a sync::$Lock<T>) -> Self {
+                let call = LockCall::begin(core::ptr::from_ref(lock).addr(), GuardKind::$kind);
+                Self { lock, inner: None, call }
+            }
+
+            fn complete(mut self, locked: LockResult<sync::$Guard<'a, T>>) -> LockResult<Self> {
+                self.inner = Some(locked.unwrap_or_else(PoisonError::into_inner));
+                self.report(Execution::on_lock);
+                if self.lock.is_poisoned() { Err(PoisonError::new(self)) } else { Ok(self) }
+            }
+
+            fn report(&self, event: fn(&Execution, LockCall)) {
+                if let Some((execution, call)) = Execution::current().zip(self.call) {
+                    // Such poison would only cause further panics, which can abort the test.
+                    if execution.is_poison_spurious() {
+                        self.lock.clear_poison();
+                    }
+                    event(&execution, call);
+                }
+            }
+        }
+
+        impl<T: ?Sized> Drop for $Guard<'_, T> {
+            fn drop(&mut self) {
+                // The lock must be free when other tasks run.
+                self.inner = None;
+                self.report(Execution::on_unlock);
+            }
+        }
+
+        impl<T: ?Sized> Deref for $Guard<'_, T> {
+            type Target = T;
+
+            fn deref(&self) -> &T {
+                self.inner.as_ref().expect("the lock is held")
+            }
+        }
+
+        forward_format!(<T> Debug for $Guard<'_, T>, |guard| &**guard);
+        forward_format!(<T> Display for $Guard<'_, T>, |guard| &**guard);
+    };
+}
+
+/// Defines a lock and its exclusive guard.
+macro_rules! lock {
+    ($Guard:ident, $Lock:ident, $lock:ident, $try_lock:ident, $kind:ident) => {
+        wrapper!(sync::$Lock<T>, T, LockResult<T>, LockResult<&mut T>);
+        guard!($Guard, $Lock, $lock, $try_lock, $kind);
+
+        impl<T: ?Sized> $Lock<T> {
+            method!(is_poisoned() -> bool);
+            method!(clear_poison());
+        }
+
+        impl<T: ?Sized> DerefMut for $Guard<'_, T> {
+            fn deref_mut(&mut self) -> &mut T {
+                self.inner.as_mut().expect("the lock is held")
+            }
+        }
+    };
+}
+
+lock!(MutexGuard, Mutex, lock, try_lock, Mutex);
+lock!(RwLockWriteGuard, RwLock, write, try_write, RwLockWrite);
+guard!(RwLockReadGuard, RwLock, read, try_read, RwLockRead);
+
+/// Runs an operation that never waits, and lets other tasks run before and after it.
+#[track_caller]
+fn step<R: fmt::Debug>(method: &str, operation: impl FnOnce() -> R) -> R {
+    let Some(execution) = Execution::current() else {
+        return operation();
+    };
+
+    execution.memory_step();
+    let output = operation();
+    let action = format!("calls `{method}`: {output:?}").replace(": ()", "");
+    execution.record(method, action, Some(Location::caller()));
+
+    // The next statement may be invisible to the model, like `Notify::notified`.
+    execution.memory_step();
+    output
+}

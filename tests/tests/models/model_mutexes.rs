@@ -1,0 +1,279 @@
+//! Waits, deadlocks and poisoning of the locks in `rm_loom::app::steps`.
+
+use std::panic::catch_unwind;
+
+use rm_loom::app::steps::atomic::AtomicU8;
+use rm_loom::app::steps::atomic::Ordering::SeqCst;
+use rm_loom::app::steps::{Arc, Mutex, RwLock, TryLockError};
+use rm_loom::app::{Model, World, sync};
+
+use super::model_local::{assert_warns, pair};
+use super::tickers::Ticker;
+
+/// Asserts that the scenario fails, and that a replay fails in the same way.
+#[track_caller]
+pub(crate) fn assert_fails(expected: &str, scenario: impl Fn(&World) + Copy + 'static) {
+    let failure = Model::new().explore(scenario).unwrap_err();
+    assert!(failure.message.contains(expected), "{failure}");
+
+    let replay = Model::new().replay(failure.replay.as_deref().unwrap());
+    assert_eq!(replay.explore(scenario), Err(failure));
+}
+
+/// A critical section that contains steps.
+#[derive(Default)]
+struct Section {
+    mutex: Mutex<()>,
+    inside: AtomicU8,
+}
+
+impl Section {
+    fn run(&self) {
+        let _guard = self.mutex.lock().unwrap();
+        assert_eq!(self.inside.swap(1, SeqCst), 0);
+        self.inside.store(0, SeqCst);
+    }
+}
+
+struct LockOnDrop<'a>(&'a Mutex<()>);
+
+impl Drop for LockOnDrop<'_> {
+    fn drop(&mut self) {
+        drop(self.0.lock().unwrap());
+    }
+}
+
+fn lock_both(mutexes: &[Mutex<()>; 2], first: usize) {
+    let _cleanup = LockOnDrop(&mutexes[first]);
+    let _first = mutexes[first].lock().unwrap();
+    let _second = mutexes[1 - first].lock().unwrap();
+}
+
+#[test]
+fn steps_under_a_guard_are_exhaustive() {
+    let verdict = Model::new().preemptions(1).explore(|world| {
+        let state = Arc::new((Mutex::new(()), world.shared("row", 0)));
+        for state in [Arc::clone(&state), Arc::clone(&state)] {
+            world.node("web").spawn(async move |node| {
+                let reader = node.rw_lock("x").read_owned().await;
+                let (mutex, row) = &*state;
+                let _guard = mutex.lock().unwrap();
+                let before = row.get();
+                drop(reader);
+                assert_eq!(row.update(|row| std::mem::replace(row, before + 1)), before);
+                Ok(())
+            });
+        }
+    });
+    assert_warns(verdict, "(exhaustive");
+}
+
+#[test]
+fn state_under_a_guard_is_visible_without_the_mutex() {
+    let scenario = pair::<Section>(async |_, section, index| match index {
+        0 => section.run(),
+        _ => assert_eq!(section.inside.load(SeqCst), 0, "seen"),
+    });
+    assert_fails("seen", scenario);
+}
+
+#[test]
+fn try_lock_finds_an_empty_section_busy() {
+    let scenario = pair::<Mutex<()>>(async |_, mutex, _| drop(mutex.try_lock().unwrap()));
+    assert_fails("WouldBlock", scenario);
+}
+
+#[test]
+fn readers_overlap() {
+    let scenario = pair::<RwLock<AtomicU8>>(async |_, lock, _| {
+        let inside = lock.read().unwrap();
+        assert_eq!(inside.swap(1, SeqCst), 0, "overlap");
+        inside.store(0, SeqCst);
+    });
+    assert_fails("overlap", scenario);
+}
+
+#[test]
+fn spawned_task_waits_for_a_preempted_holder() {
+    let verdict = Model::new().explore(pair::<Section>(async |_, section, index| match index {
+        0 => section.run(),
+        _ => tokio::spawn(async move { section.run() }).await.unwrap(),
+    }));
+    assert_warns(verdict, "used a mutex or an atomic");
+}
+
+#[test]
+fn blocking_closure_waits_for_a_preempted_holder() {
+    Model::new().check(pair::<Section>(async |_, section, index| match index {
+        0 => section.run(),
+        _ => tokio::task::spawn_blocking(move || section.run())
+            .await
+            .unwrap(),
+    }));
+}
+
+#[test]
+fn closure_of_a_store_stays_atomic() {
+    Model::new().check(|world| {
+        let row = world.shared("row", ());
+        let section = Arc::<Section>::default();
+        for _ in 0..2 {
+            let (row, section) = (row.clone(), Arc::clone(&section));
+            world.node("web").spawn(async move |_| {
+                row.read(|()| section.run());
+                section.run();
+                Ok(())
+            });
+        }
+    });
+}
+
+#[tokio::test]
+async fn mutex_works_in_an_async_test() {
+    Model::new().check(pair::<Section>(async |_, section, _| section.run()));
+}
+
+#[test]
+fn contention_under_loom_is_sampled() {
+    let scenario = pair::<(Section, sync::atomic::AtomicU8)>(async |_, state, _| state.0.run());
+    assert_warns(
+        Model::new().faults(0).explore(scenario),
+        "cannot wait for a lock",
+    );
+}
+
+#[test]
+fn crashed_holder_qualifies_the_pass() {
+    let verdict = Model::new().crashes().preemptions(1).explore(|world| {
+        let section = Arc::<Section>::default();
+        for name in ["web-1", "web-2"] {
+            let section = Arc::clone(&section);
+            world.node(name).spawn(async move |_| {
+                section.run();
+                Ok(())
+            });
+        }
+        world.finally(move || section.run());
+    });
+    assert_warns(verdict, "a crashed task held a mutex");
+}
+
+#[test]
+fn equal_orders_pass() {
+    Model::new().check(pair(async |_, mutexes, _| lock_both(&mutexes, 0)));
+}
+
+#[test]
+fn opposite_orders_are_a_deadlock_that_leaves_statics_usable() {
+    static MUTEXES: [Mutex<()>; 2] = [Mutex::new(()), Mutex::new(())];
+    assert_fails(
+        "deadlock",
+        pair::<()>(async |_, _, index| lock_both(&MUTEXES, index)),
+    );
+    assert!(MUTEXES.iter().all(|mutex| mutex.try_lock().is_ok()));
+}
+
+#[test]
+fn tickers_hide_no_deadlock_of_background_tasks() {
+    for ticker in Ticker::ALL {
+        assert_fails("deadlock", move |world| {
+            pair(async |node, mutexes, index| {
+                node.spawn_background(async move |_| {
+                    lock_both(&mutexes, index);
+                    Ok(())
+                });
+            })(world);
+            ticker.add_to(world);
+        });
+    }
+}
+
+#[test]
+fn deadlock_with_a_spawned_task_is_found() {
+    let scenario = pair(async |_, mutexes, index| match index {
+        0 => lock_both(&mutexes, 0),
+        _ => drop(tokio::spawn(async move { lock_both(&mutexes, 1) })),
+    });
+    assert_fails("deadlock", scenario);
+}
+
+#[test]
+fn second_lock_by_the_holder_is_a_deadlock() {
+    let scenario = pair::<Mutex<()>>(async |_, mutex, _| drop((mutex.lock(), mutex.lock())));
+    assert_fails("web already holds", scenario);
+}
+
+#[test]
+fn second_read_behind_a_writer_is_a_deadlock() {
+    let scenario = pair::<RwLock<()>>(async |_, lock, index| match index {
+        0 => drop((lock.read(), lock.read())),
+        _ => drop(lock.write()),
+    });
+    assert_fails("deadlock", scenario);
+}
+
+#[test]
+fn guard_across_an_await_is_a_deadlock() {
+    let scenario = pair::<Mutex<()>>(async |_, mutex, _| {
+        let _guard = mutex.lock();
+        tokio::task::yield_now().await;
+    });
+    assert_fails("holds at an `.await`", scenario);
+}
+
+#[test]
+fn panic_does_not_poison_the_mutex_of_another_task() {
+    Model::new().check(pair::<Section>(async |_, section, index| match index {
+        0 => section.run(),
+        _ => drop(catch_unwind(|| {
+            let _cleanup = LockOnDrop(&section.mutex);
+            panic!("caught");
+        })),
+    }));
+}
+
+#[test]
+fn failure_under_a_guard_does_not_abort_in_another_task() {
+    let scenario = pair::<Section>(async |_, section, index| {
+        if index == 0 {
+            let _guard = section.mutex.lock();
+            return assert_eq!(section.inside.load(SeqCst), 0, "seen");
+        }
+        let _cleanup = LockOnDrop(&section.mutex);
+        section.inside.store(1, SeqCst);
+        drop(LockOnDrop(&section.mutex));
+    });
+    assert_fails("seen", scenario);
+}
+
+fn poison_and_recover() {
+    let mutex = Mutex::new(7);
+    let _ = catch_unwind(|| {
+        let _guard = mutex.lock();
+        panic!("caught");
+    });
+    assert!(mutex.is_poisoned());
+    assert!(matches!(mutex.try_lock(), Err(TryLockError::Poisoned(_))));
+    assert_eq!(*mutex.lock().unwrap_err().into_inner(), 7);
+
+    mutex.clear_poison();
+    assert_eq!(mutex.into_inner().unwrap(), 7);
+}
+
+#[test]
+fn panic_poisons_within_and_outside_a_model() {
+    poison_and_recover();
+    Model::new()
+        .preemptions(0)
+        .check(pair::<()>(async |_, _, _| poison_and_recover()));
+}
+
+#[test]
+fn mutex_excludes_threads_outside_a_model() {
+    let section = Section::default();
+    std::thread::scope(|scope| {
+        for _ in 0..2 {
+            scope.spawn(|| (0..1_000).for_each(|_| section.run()));
+        }
+    });
+}
