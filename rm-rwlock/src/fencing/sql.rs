@@ -16,7 +16,8 @@
 //!
 //! **Reading.** To read under a lock, query the mark ([`Statements::mark`]) in the same transaction
 //! and snapshot as the data, and check it with [`HighWaterMark::admit_read`]. If there is no row,
-//! nothing has been written ([`HighWaterMark::NONE`]). A read does not change the mark.
+//! nothing has been written ([`HighWaterMark::NONE`]). A read does not change the mark. To cache
+//! the data, use [`bind_for_load`] instead.
 //!
 //! **A single row.** If the lock protects a single row, you can store the mark in that row, in a
 //! column `fence BIGINT NOT NULL DEFAULT 0`. One statement then does both the check and the write.
@@ -33,13 +34,10 @@
 //!
 //! **Never delete** a row of `rm_fence`, or a protected row that stores its own high-water mark.
 //! Without the mark, stale writes are accepted again. Keep the row and flag it as deleted instead.
-//!
-//! [`HighWaterMark::admit_read`]: super::HighWaterMark::admit_read
-//! [`HighWaterMark::NONE`]: super::HighWaterMark::NONE
 
 use thiserror::Error;
 
-use super::{Refused, is_exclusive};
+use super::{HighWaterMark, Refused, is_exclusive};
 
 /// The fencing statements in one SQL dialect.
 ///
@@ -65,7 +63,7 @@ pub struct Statements {
     /// are the token, the lock name, and the token again.
     pub admit_write: &'static str,
     /// Selects a lock's high-water mark, to be passed to
-    /// [`HighWaterMark::stored`](super::HighWaterMark::stored). It returns no row if the lock is
+    /// [`HighWaterMark::stored`]. It returns no row if the lock is
     /// not registered. The parameter is the lock name.
     pub mark: &'static str,
 }
@@ -126,6 +124,19 @@ pub const fn bind(token: u64) -> Result<i64, BindError> {
         return Err(BindError::TooLarge { token });
     }
     Ok(signed)
+}
+
+/// Converts any guard's token to the mark of [`HighWaterMark::raise_for_load`].
+///
+/// Before you read data that you will cache, run [`Statements::register`], and then
+/// [`Statements::admit_write`] with this value. If no row changes, the mark is already higher, and
+/// you can continue. Commit the transaction before you cache the data.
+///
+/// # Errors
+///
+/// Returns [`BindError::TooLarge`] if the mark does not fit in an `i64`.
+pub const fn bind_for_load(token: u64) -> Result<i64, BindError> {
+    bind(HighWaterMark::NONE.raise_for_load(token).highest())
 }
 
 /// The reason why a token cannot be bound in [`Statements::admit_write`].

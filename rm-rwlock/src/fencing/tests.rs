@@ -81,6 +81,15 @@ proptest! {
     }
 
     #[test]
+    fn a_load_rejects_only_earlier_writers(old in 0_u64..9, load in 1_u64..9, writer in 0_u64..9) {
+        let old = HighWaterMark::stored(old | 1).expect("odd");
+        let writer = writer | 1;
+
+        let raised = HighWaterMark::stored(old.raise_for_load(load).highest()).expect("odd");
+        prop_assert_eq!(raised.admit_write(writer).is_ok(), old.admits(writer) && writer >= load);
+    }
+
+    #[test]
     fn a_shared_hold_never_writes(mark in 0_u64..100, token in any::<u64>()) {
         let mark = HighWaterMark::stored(mark | 1).expect("odd");
         let token = token & !1;

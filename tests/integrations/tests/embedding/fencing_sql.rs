@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rm_rwlock::RwLock;
 use rm_rwlock::doc::{block_on, domain};
-use rm_rwlock::fencing::sql::{BindError, MYSQL, SQLITE, bind};
+use rm_rwlock::fencing::sql::{BindError, MYSQL, SQLITE, bind, bind_for_load};
 use rm_rwlock::fencing::{HighWaterMark, Refused};
 use rusqlite::{Connection, ErrorCode, TransactionBehavior, params};
 use tempfile::TempDir;
@@ -251,6 +251,21 @@ fn readers_do_not_raise_the_mark() {
         assert_eq!(mark(&snapshot).admit_read(reader), Ok(()));
     }
     assert_eq!(database.mark().highest(), 103);
+}
+
+#[test]
+fn a_load_for_a_cache_rejects_only_earlier_writers() {
+    let database = Database::new();
+    for reader in [104, 102] {
+        let mark = bind_for_load(reader).expect("small");
+        let raised = database
+            .first
+            .execute(SQLITE.admit_write, params![LOCK, mark]);
+        raised.expect("a valid mark");
+    }
+
+    assert_eq!(database.holder(103).write(), Ran::Refused);
+    assert_eq!(database.holder(105).write(), Ran::Done);
 }
 
 #[test]
