@@ -16,7 +16,7 @@ const ENTRIES_MAX: usize = 10_000;
 
 /// The shared storage, which keeps a high-water mark for each key. Each call must be atomic.
 pub(crate) trait Store {
-    /// Raises the mark to `token` if it is lower, and returns the value.
+    /// Raises the mark with `HighWaterMark::raise_for_load`, and returns the value.
     ///
     /// Without the new mark, a delayed write of an earlier holder could change a cached value.
     async fn load(&self, key: &str, token: u64) -> Result<String, BoxError>;

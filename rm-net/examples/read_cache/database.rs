@@ -3,6 +3,8 @@
 use std::collections::HashMap;
 use std::sync::Mutex;
 
+use rm_net::rwlock::fencing::HighWaterMark;
+
 use super::cache::{BoxError, Store};
 
 #[derive(Default)]
@@ -11,7 +13,7 @@ pub(crate) struct Database(Mutex<HashMap<String, Row>>);
 #[derive(Default)]
 struct Row {
     value: String,
-    mark: u64,
+    mark: HighWaterMark,
     loads: u64,
 }
 
@@ -30,7 +32,7 @@ impl Database {
 impl Store for &Database {
     async fn load(&self, key: &str, token: u64) -> Result<String, BoxError> {
         self.with_row(key, |row| {
-            row.mark = row.mark.max(token);
+            row.mark = row.mark.raise_for_load(token);
             row.loads += 1;
             Ok(row.value.clone())
         })
@@ -38,10 +40,7 @@ impl Store for &Database {
 
     async fn save(&self, key: &str, value: &str, token: u64) -> Result<(), BoxError> {
         self.with_row(key, |row| {
-            if token < row.mark {
-                return Err(format!("cannot save '{key}': the lock was lost; try again").into());
-            }
-            row.mark = token;
+            row.mark = row.mark.admit_write(token)?;
             row.value = value.into();
             Ok(())
         })

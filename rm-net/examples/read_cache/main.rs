@@ -3,6 +3,8 @@
 mod cache;
 mod database;
 
+use std::time::Duration;
+
 use cache::{BoxError, ReadCache};
 use database::Database;
 use rm_net::{Client, Node};
@@ -13,7 +15,15 @@ async fn main() -> Result<(), BoxError> {
     let server = Node::builder().listen("127.0.0.1:0").data_dir(dir.path());
     let server = server.start().await?;
     let address = server.addresses()[0].to_string();
-    let connect = |name: &str| Client::from_env().name(name).endpoint(&address);
+
+    // A key is loaded again after its credit was returned, which by default takes only seconds.
+    let hour = Duration::from_secs(3_600);
+    let connect = |name: &str| {
+        Client::from_env()
+            .name(name)
+            .endpoint(&address)
+            .cache_for(hour)
+    };
 
     let database = Database::default();
     let admin = ReadCache::new(connect("admin").await?, &database);

@@ -19,7 +19,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let connect = |name: &str| Client::from_env().name(name).endpoint(&address);
 
     let disk = Arc::new(Disk::new(b"............"));
-    let open = |client: &Client| WriteBack::new(client.byte_range("disk"), Arc::clone(&disk));
+    let open =
+        |client: &Client| WriteBack::new(client.byte_range("disk"), Arc::clone(&disk), 1 << 20);
     let show = async |event| println!("{} after {event}", disk.read(0..12).await.escape_ascii());
     let client = connect("writer").await?;
     let mut writer = open(&client);
@@ -31,6 +32,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     assert_eq!(reader.read(7..10).await?, b"wor");
     show("another client's read").await;
 
+    disk.fail_next_write();
     assert_eq!(writer.sync().await, Ok(()));
     show("a sync").await;
 

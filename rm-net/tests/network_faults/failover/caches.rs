@@ -120,7 +120,8 @@ async fn write_back_cache_loses_no_write() {
     let disk = Arc::new(Disk::new(&[0; (CLIENTS + 2) * REGION]));
     let written = [const { Cell::new(0) }; CLIENTS];
 
-    let open = |client: Client| WriteBack::new(client.byte_range("disk"), Arc::clone(&disk));
+    let open =
+        |client: Client| WriteBack::new(client.byte_range("disk"), Arc::clone(&disk), 1 << 20);
     run_with_a_crash(open, async |cache, own, number, random| {
         for start in [(own * REGION) as u64, END + random.below(REGION as u64)] {
             cache
@@ -146,4 +147,44 @@ async fn write_back_cache_loses_no_write() {
     })
     .await;
     assert_eq!(disk.read(0..END).await, [ROUNDS; CLIENTS * REGION]);
+}
+
+/// Runs `test` with an empty disk of 64 bytes and two clients, whose caches fit three extents.
+async fn with_small_caches(test: impl AsyncFnOnce(&Disk, WriteBack, WriteBack)) {
+    let dir = tempfile::tempdir().expect("a directory");
+    let server = serve(&dir, "127.0.0.1:0").await;
+    let disk = Arc::new(Disk::new(&[0; 64]));
+    let open = async |name| {
+        let client = connect(&server.endpoint(), name).await;
+        WriteBack::new(client.byte_range("disk"), Arc::clone(&disk), 4_096)
+    };
+    within(
+        "the test ends",
+        test(&disk, open("a").await, open("b").await),
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn write_back_cache_limits_its_dirty_data() {
+    with_small_caches(async |disk, writer, reader| {
+        for offset in 0..64 {
+            writer.write(offset, &[1]).await.expect("granted");
+        }
+
+        let stored: u8 = disk.read(0..64).await.iter().sum();
+        assert!(stored >= 61, "only {stored} bytes are on the disk");
+        assert_eq!(reader.read(0..64).await, Ok(vec![1; 64]));
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn write_back_cache_keeps_its_data_through_an_error_of_the_disk() {
+    with_small_caches(async |disk, writer, reader| {
+        writer.write(0, &[1]).await.expect("granted");
+        disk.fail_next_write();
+        assert_eq!(reader.read(0..1).await, Ok(vec![1]));
+    })
+    .await;
 }

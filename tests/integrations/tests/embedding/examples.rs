@@ -33,3 +33,8 @@ fn bank_runs_against_a_real_server() {
     let said = example_output("bank");
     assert!(said.contains("ann has 76 and ben has 126"), "{said}");
 }
+
+#[test]
+fn moka_cache_loads_each_value_once_for_each_client() {
+    assert_eq!(example_output("moka_cache"), "200 reads needed 4 loads\n");
+}
