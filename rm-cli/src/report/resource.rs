@@ -35,7 +35,7 @@ pub(crate) struct ShowLine {
     name_hex: String,
     /// The resource type. Empty if the server has no resource with this name.
     r#type: String,
-    /// Whether the server has any state for the resource. If not, it has no holders and no waiters.
+    /// Whether the server has any state for the resource.
     known: bool,
     /// The highest fencing token that the server has seen.
     fence: u64,
@@ -43,7 +43,7 @@ pub(crate) struct ShowLine {
     fence_text: String,
     /// The holders, the nodes with cached credit, and the waiting requests.
     entries: Vec<EntryLine>,
-    /// The number of entries that the server omitted.
+    /// The number of omitted entries. At least 1 if a lock without known holders may be held.
     omitted: u32,
 }
 

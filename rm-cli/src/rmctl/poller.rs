@@ -10,7 +10,7 @@ use crate::io::exit::Failure;
 use crate::io::output::Output;
 use crate::remote::servers::Servers;
 use crate::remote::types;
-use crate::report::why;
+use crate::report::why::evidence::Observation;
 use crate::report::why::graph::Graph;
 
 /// A poller for the state of the resources with one name.
@@ -94,15 +94,16 @@ impl<'a> ChangePoller<'a> {
         }
         let mut graphs = Vec::new();
         match &self.only {
-            None => graphs = why::graphs(&mut servers, self.name).await?,
+            None => {
+                let found = Observation::of_name(&mut servers, self.name).await?;
+                graphs.extend(found.into_iter().map(|seen| seen.graph));
+            }
             Some((type_id, keys)) => {
                 for key in keys {
-                    graphs.push(why::graph_of(&mut servers, *type_id, key).await?);
+                    let seen = Observation::of_listed(&mut servers, *type_id, key).await?;
+                    graphs.push(seen.graph);
                 }
             }
-        }
-        if graphs.is_empty() {
-            graphs.push(why::unreported(&mut servers, self.name).await?);
         }
         if servers.is_partial() {
             // Reconnect on the next poll, to retry the servers that did not respond.

@@ -10,9 +10,10 @@ use crate::io::exit::{Exit, Failure};
 use crate::io::output::Output;
 use crate::remote::servers::Servers;
 use crate::remote::similar_names::notice_similar;
+use crate::report::why::evidence::Observation;
 use crate::report::why::graph::{Graph, GraphWait};
 use crate::report::why::paths::follow;
-use crate::report::why::{WhyLine, ancestors, graphs, notice_other_types, render, unreported};
+use crate::report::why::{WhyLine, ancestors, notice_other_types, render};
 
 pub(crate) async fn run(
     endpoints: &[String],
@@ -31,11 +32,12 @@ async fn explain(
     args: &WhyArgs,
     output: Output,
 ) -> Result<Exit, Failure> {
-    let mut graphs = graphs(servers, &args.name).await?;
-    if graphs.is_empty() {
+    let found = Observation::of_name(servers, &args.name).await?;
+    if found.iter().all(|seen| seen.view.is_none()) {
         notice_similar(servers, &args.name, output).await;
-        graphs.push(unreported(servers, &args.name).await?);
     }
+
+    let mut graphs: Vec<_> = found.into_iter().map(|seen| seen.graph).collect();
     notice_other_types(&args.name, &graphs, None, output);
     ancestors::notice(&args.name, &graphs, output);
 

@@ -503,6 +503,16 @@ fn show_and_ls_warn_of_unknown_holders_after_a_restart() {
 }
 
 #[test]
+fn show_does_not_call_a_lock_free_during_a_recovery() {
+    let daemon = Daemon::start_with(&["--wait-if-empty"]);
+    assert_eq!(stdout(&daemon.run(&["show", "x"])), "x: no known holders\n");
+    assert_eq!(
+        objects(&daemon.run(&["--json", "show", "x"]))[0]["omitted"],
+        1
+    );
+}
+
+#[test]
 fn watching_operator_does_not_delay_locks_after_a_restart() {
     let mut daemon = Daemon::start_with_lease("1m");
     let watcher = Running::start(daemon.rmctl(&["watch", "x"]));

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use rm_net::testing::Etcd;
-use rm_test_support::cli::cluster::{DaemonCluster, until_members};
+use rm_test_support::cli::cluster::{DaemonCluster, start_member, until_members};
 use rm_test_support::cli::http::{self, request};
 use rm_test_support::cli::{Daemon, objects};
 use rm_test_support::process::{Lines, Running, code};
@@ -190,6 +190,38 @@ fn member_that_resumes_after_its_eviction_calls_no_held_lock_free() {
         let status = answer.split(' ').nth(1);
         assert!(matches!(status, Some("200" | "503")), "{answer}");
     }
+}
+
+#[test]
+fn joining_member_calls_no_held_lock_free() {
+    let Some(pair) = Pair::with_paused_member("5m") else {
+        return;
+    };
+    let flags = ["--http=127.0.0.1:0", "--lease=5m", "--weight=16"];
+    let joining = start_member(&pair.cluster.etcd.endpoint(), "c", &flags);
+    let page = http::page(&joining);
+
+    // The new member lists the locks that moved to it, but still awaits the paused member's report.
+    let listed = http::get_until(&page, "/resources", |answer| answer.body.contains("\"x0"));
+    let path = format!("/resource?type=1&name={}", names(&listed.json())[0]);
+    let answer = http::get(&page, &path);
+    assert!(
+        answer.status == 503 || answer.body.contains("\"holds\""),
+        "{}",
+        answer.body
+    );
+}
+
+#[test]
+fn relay_of_a_cluster_answers_for_an_unheld_lock() {
+    let Some(cluster) = DaemonCluster::start(&["a"], &[]) else {
+        return;
+    };
+    let (relay, page) = http::daemon(&["--creditor", &cluster.endpoints()]);
+    assert_eq!(code(&relay.run(&["lock", "x", "--", "true"])), Some(0));
+
+    let answer = http::get(&page, "/resource?type=1&name=x");
+    assert!(matches!(answer.status, 200 | 404), "{}", answer.body);
 }
 
 #[test]

@@ -9,28 +9,11 @@ use rm_core::resource::ResourceType as _;
 use rm_types::PathType;
 
 use super::graph::{Graph, Possession};
-use crate::io::exit::Failure;
 use crate::io::output::{Output, readable};
 use crate::remote::servers::Servers;
 
 /// The modes that cover all paths below a path.
 const COVERING_MODES: [&str; 2] = ["Read", "Write"];
-
-/// Returns the resources that are called `name`, followed by the path locks that cover `name`.
-pub(crate) async fn views(
-    servers: &mut Servers,
-    name: &ResourceKey,
-) -> Result<Vec<ResourceView>, Failure> {
-    let mut views = servers.views(name).await?;
-    let covering = covering(servers, name).await;
-
-    // A covered path must not be reported as free.
-    if !covering.is_empty() {
-        views.retain(|view| view.type_id != PathType::ID || !Graph::new(view.clone()).is_free());
-    }
-    views.extend(covering);
-    Ok(views)
-}
 
 /// Returns the path locks with another name that are known to cover `name`, nearest first.
 ///

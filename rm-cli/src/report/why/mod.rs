@@ -9,11 +9,10 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::incarnation;
-use crate::io::exit::Failure;
 use crate::io::output::{Output, escape_text, hex, millis, readable};
-use crate::remote::servers::Servers;
 
 pub(crate) mod ancestors;
+pub(crate) mod evidence;
 pub(crate) mod graph;
 pub(crate) mod paths;
 pub(crate) mod render;
@@ -166,46 +165,6 @@ struct LinkLine {
     waited_ms: u64,
 }
 
-/// Fetches the wait-for graph of each resource called `name`, one per resource type, and of each
-/// path lock that covers `name`.
-pub(crate) async fn graphs(
-    servers: &mut Servers,
-    name: &ResourceKey,
-) -> Result<Vec<Graph>, Failure> {
-    let views = ancestors::views(servers, name).await?;
-    let mut graphs: Vec<Graph> = views.into_iter().map(Graph::new).collect();
-    for graph in &mut graphs {
-        graph.doubts = servers.doubts(&[graph.type_id], &graph.key).await?;
-    }
-    Ok(graphs)
-}
-
-/// Returns the graph of the resource `name` of one type, which is empty if no server reports it.
-pub(crate) async fn graph_of(
-    servers: &mut Servers,
-    type_id: TypeId,
-    name: &ResourceKey,
-) -> Result<Graph, Failure> {
-    let is_listed = servers
-        .called(name)
-        .await?
-        .iter()
-        .any(|it| it.type_id == type_id);
-    let view = if is_listed {
-        servers.show(type_id, name).await?
-    } else {
-        None
-    };
-    let doubts = servers.doubts(&[type_id], name).await?;
-    Ok(match view {
-        Some(view) => Graph {
-            doubts,
-            ..Graph::new(view)
-        },
-        None => Graph::unreported(name, doubts),
-    })
-}
-
 /// Prints a notice if `graphs` show that `name` is held under a type other than `asked`, or under
 /// several types.
 pub(crate) fn notice_other_types(
@@ -236,15 +195,6 @@ pub(crate) fn notice_other_types(
 /// Returns `true` if `wanted` is the name or the numeric ID of a type.
 pub(crate) fn is_type(wanted: &str, id: TypeId, name: &str) -> bool {
     name == wanted || wanted.parse() == Ok(id.0)
-}
-
-/// Returns an empty graph for `name`, with any reasons why it may have unreported holders.
-pub(crate) async fn unreported(
-    servers: &mut Servers,
-    name: &ResourceKey,
-) -> Result<Graph, Failure> {
-    let doubts = servers.doubts(&TYPES, name).await?;
-    Ok(Graph::unreported(name, doubts))
 }
 
 impl WhyLine {

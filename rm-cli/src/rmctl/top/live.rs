@@ -21,6 +21,7 @@ use super::screen::{KeyAction, Screen};
 use crate::args::Sort;
 use crate::io::exit::{Exit, Failure};
 use crate::io::signals::{ENDING, Signals};
+use crate::report::why::evidence::Observation;
 use crate::report::why::{self, render};
 
 /// How often the keyboard thread checks whether it should exit.
@@ -156,15 +157,12 @@ async fn explained(sampler: &mut Sampler, name: &str) -> Result<String, Failure>
     })?;
     let mut servers = sampler.servers().await?;
     let mut texts = Vec::new();
-    for graph in why::graphs(&mut servers, &key).await? {
+    for Observation { graph, .. } in Observation::of_name(&mut servers, &key).await? {
         let paths = why::paths::follow(&mut servers, &graph).await?;
         let from = graph.waits.len().checked_sub(1);
         texts.push(render::in_plain_words(&graph, from, &paths));
     }
     sampler.keep(servers);
-    if texts.is_empty() {
-        return Ok("the server no longer reports this lock".into());
-    }
     Ok(texts.join("\n\n"))
 }
 

@@ -11,9 +11,7 @@ use std::sync::Arc;
 use hyper::StatusCode;
 use rm_core::access::Target;
 use rm_core::id::{ResourceKey, TypeId};
-use rm_core::inspect::{
-    Answer, MembersView, NodeRole, NodeState, Query, ResourceView, Summary, TOP_MAX,
-};
+use rm_core::inspect::{Answer, MembersView, NodeRole, NodeState, Query, Summary, TOP_MAX};
 use rm_core::resource::ResourceType as _;
 use rm_types::PathType;
 use serde::Serialize;
@@ -26,10 +24,12 @@ use super::routes::{Handled, HttpReply};
 use super::visibility::Visibility;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{hex, readable};
+use crate::remote::contact::without_creditors_view;
 use crate::remote::servers::Servers;
 use crate::report::contended::{self, ContendedLine};
 use crate::report::long_wait::TopWaitLine;
 use crate::report::resource::ShowLine;
+use crate::report::why::evidence::Observation;
 use crate::report::why::graph::Graph;
 use crate::report::why::paths::{Path, follow};
 use crate::report::why::{WhyLine, ancestors, render};
@@ -111,32 +111,15 @@ impl ClusterSnapshot {
             return Err(handlers::outside());
         }
 
+        let members = without_creditors_view(*members);
         let (servers, silent) = Servers::of_node(&state.node, &members).await;
         Ok(Self {
             servers,
-            members: *members,
+            members,
             silent,
         })
     }
-
-    /// Returns a resource as its root sees it, and the reasons why it may have other holders.
-    async fn show(&mut self, type_id: TypeId, key: &ResourceKey) -> Result<Shown, Failure> {
-        let mut doubts = self.servers.doubts(&[type_id], key).await?;
-        let view = match self.servers.show(type_id, key).await {
-            // An unresponsive root is one of the doubts, and no other member knows the state.
-            Err(_) if !doubts.is_empty() => None,
-            view => view?,
-        };
-
-        // The root may have lost the resource since the first check.
-        if doubts.is_empty() {
-            doubts = self.servers.doubts(&[type_id], key).await?;
-        }
-        Ok((view, doubts))
-    }
 }
-
-type Shown = (Option<ResourceView>, Vec<String>);
 
 /// Runs `work` against the whole cluster on a blocking thread.
 async fn ask<T: Send + 'static>(
@@ -216,17 +199,25 @@ pub(super) async fn resource(state: &Arc<HttpState>, query: Option<&str>) -> Han
     let (type_id, key) = handlers::show_query(query)?;
     Visibility::of(&state.node).check(Target::Resource(type_id, &key))?;
 
-    // An unresponsive member must not delay the answer for one of this server's resources.
+    // An unresponsive member must not delay the answer if this server knows a holder.
     let name = key.clone();
-    let (view, doubts) = match handlers::ask(state, Query::Show { type_id, key }).await {
-        Some(Answer::Show(Some(view))) => (Some(view), Vec::new()),
-        _ => ask(state, async move |mut all| all.show(type_id, &name).await).await?,
+    let view = match handlers::ask(state, Query::Show { type_id, key }).await {
+        Some(Answer::Show(Some(view))) if Graph::new(view.clone()).is_held() => Some(view),
+        _ => {
+            let observe = async move |mut all: ClusterSnapshot| {
+                Observation::of(&mut all.servers, type_id, &name).await
+            };
+            let Observation { view, graph } = ask(state, observe).await?;
+            if let Some(doubt) = graph.doubts.first()
+                && !graph.is_held()
+            {
+                return Err(Failure::new(Exit::UNAVAILABLE, doubt).into());
+            }
+            view
+        }
     };
 
     let Some(view) = view else {
-        if let Some(doubt) = doubts.first() {
-            return Err(Failure::new(Exit::UNAVAILABLE, doubt).into());
-        }
         let error = "no holder, cache or request of exactly this resource is known here";
         let hint = "see /why and /resources; percent-encode each special byte of a name";
         return Err(HttpReply::refuse(StatusCode::NOT_FOUND, error, hint));
@@ -268,19 +259,14 @@ async fn graph(
     type_id: TypeId,
     key: &ResourceKey,
 ) -> Result<Graph, Failure> {
-    let (view, mut doubts) = all.show(type_id, key).await?;
+    let Observation { mut graph, .. } = Observation::of(&mut all.servers, type_id, key).await?;
     if all.members.role == NodeRole::Relay {
-        doubts.push(format!(
+        graph.doubts.push(format!(
             "this server is a relay: ask {} about holders on other nodes",
             all.members.creditor
         ));
     }
-    let mut graph = match view {
-        Some(view) => Graph::new(view),
-        None => Graph::unreported(key, Vec::new()),
-    };
     graph.type_id = type_id;
-    graph.doubts = doubts;
     Ok(graph)
 }
 
