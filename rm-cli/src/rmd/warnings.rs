@@ -10,7 +10,7 @@ use std::path::Path;
 use rm_dlm::counter::Width;
 
 use super::log_filter::LogFilter;
-use super::settings::{DaemonSettings, SettingSource};
+use super::settings::{ADDRESSES, DaemonSettings, SettingSource};
 use super::values::literal_address;
 use crate::io::output::is_invisible;
 
@@ -44,6 +44,16 @@ const PATH_KEYS: [&str; 12] = [
     "etcd-key",
     "etcd-password-file",
 ];
+/// Settings other than addresses that ignore surrounding whitespace.
+const TRIMMED_KEYS: [&str; 5] = [
+    "log",
+    "lease",
+    "drain-timeout",
+    "socket-mode",
+    "dlm-socket-mode",
+];
+/// The quotes of shells and word processors.
+const QUOTES: [char; 6] = ['"', '\'', '“', '”', '‘', '’'];
 
 /// Returns all warnings, each prefixed with the source of its setting.
 pub(super) fn find(settings: &DaemonSettings) -> Vec<String> {
@@ -55,7 +65,7 @@ pub(super) fn find(settings: &DaemonSettings) -> Vec<String> {
     found.unused_variables();
     found.relative_paths();
     found.log_filter();
-    found.name();
+    found.literal_values();
     found.socket_modes();
     found.plain_text_peers();
     found.value_limit();
@@ -172,14 +182,19 @@ impl SettingWarnings<'_> {
         }
     }
 
-    fn name(&mut self) {
-        if let Some(name) = &self.settings.args.name
-            && (name.trim() != name
-                || name.contains(is_invisible)
-                || name.starts_with(['"', '\'', '$']))
-        {
-            let text = format!("the server's name is exactly {name:?}, with every character shown");
-            self.add("name", &text);
+    /// Reports text that a shell would have removed, but that `docker run --env-file` keeps.
+    fn literal_values(&mut self) {
+        for setting in self.settings.told() {
+            let key = &setting.key;
+            if let Some(value) = &setting.value
+                && setting.source != SettingSource::Default
+                && let Some(stray) = find_stray_text(key, value)
+            {
+                let text = format!(
+                    "{key} is exactly {value:?}, including {stray}: write only the value itself"
+                );
+                self.add(key, &text);
+            }
         }
     }
 
@@ -240,5 +255,29 @@ impl SettingWarnings<'_> {
                 self.add(key, &text);
             }
         }
+    }
+}
+
+/// Describes the part of a setting's `value` that is probably unintended.
+fn find_stray_text(key: &str, value: &str) -> Option<&'static str> {
+    // A shell interprets this setting, so only quotes around the whole command are a mistake.
+    if key == "dlm-on-lost" {
+        let quote = value.matches(QUOTES).next()?;
+        let inside = value.trim().strip_prefix(quote)?.strip_suffix(QUOTES)?;
+        return (!inside.contains(quote)).then_some("quotes");
+    }
+
+    let is_trimmed = ADDRESSES.contains(&key) || TRIMMED_KEYS.contains(&key);
+    let value = if is_trimmed { value.trim() } else { value };
+    if value.starts_with(QUOTES) || value.ends_with(QUOTES) {
+        Some("quotes")
+    } else if value.split_whitespace().any(|word| word.starts_with('#')) {
+        Some("a comment")
+    } else if value.contains('$') {
+        Some("an unexpanded variable")
+    } else if value.trim() != value || value.contains(is_invisible) {
+        Some("spaces or invisible characters")
+    } else {
+        None
     }
 }
