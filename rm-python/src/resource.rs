@@ -131,7 +131,7 @@ impl NamedResource {
             }
             RequestedAccess::Mode(mode @ AnyMode::SixModes(_)) => typed!(DlmType, mode),
             RequestedAccess::Mode(mode @ AnyMode::Declared(..)) => typed!(DeclaredType, mode),
-            RequestedAccess::Mode(mode @ AnyMode::Path(_)) => {
+            RequestedAccess::Mode(mode @ (AnyMode::Path(_) | AnyMode::Units(_))) => {
                 GrantedAccess::Other(mode.acquire(domain, &self.name, label, timeout).await?)
             }
             RequestedAccess::Units { units, total } => {

@@ -90,7 +90,7 @@ impl Selection {
         match self.0 {
             AnyMode::SixModes(mode) => mode == Mode::Nl,
             AnyMode::Declared(declared, mode) => declared.layout().table().0[mode].conflicts == 0,
-            AnyMode::ReadWrite(_) | AnyMode::Path(_) => false,
+            AnyMode::ReadWrite(_) | AnyMode::Path(_) | AnyMode::Units(_) => false,
         }
     }
 
@@ -114,7 +114,7 @@ impl Selection {
             AnyMode::ReadWrite(LockMode::Read) => [LockMode::Read, LockMode::Upgradable]
                 .map(|it| it.name().into())
                 .into(),
-            AnyMode::ReadWrite(_) => Vec::new(),
+            AnyMode::ReadWrite(_) | AnyMode::Units(_) => Vec::new(),
             AnyMode::SixModes(mode) => {
                 let all = Mode::ALL.iter().filter(|it| it.is_compatible_with(mode));
                 all.map(|it| it.name().into()).collect()

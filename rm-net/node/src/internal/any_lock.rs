@@ -14,7 +14,8 @@ use rm_core::time::Time;
 use rm_dlm::{DlmLock, DlmType};
 use rm_rwlock::{LockMode, OwnedReadGuard, OwnedWriteGuard, RwLock, RwLockType};
 use rm_types::path::PathMode;
-use rm_types::{Lock, OwnedLockGuard, PathGuard, PathLock, PathType};
+use rm_types::semaphore::Units;
+use rm_types::{Lock, OwnedLockGuard, PathGuard, PathLock, PathType, Semaphore, SemaphoreType};
 
 /// A lock type with one of its modes.
 #[derive(Clone, Copy, Debug)]
@@ -28,6 +29,8 @@ pub enum AnyMode {
     Path(LockMode),
     /// A conflict table and the index of a mode.
     Declared(DeclaredType, usize),
+    /// A number of units of a semaphore, whose name has the form `NAME#CAPACITY`.
+    Units(u64),
 }
 
 /// The guard of a lock of any type. The methods are those of each guard.
@@ -184,6 +187,7 @@ impl AnyMode {
             Self::ReadWrite(_) => (RwLockType::NAME, read_write.map(Self::ReadWrite).into()),
             Self::Path(_) => (PathType::NAME, read_write.map(Self::Path).into()),
             Self::SixModes(_) => (DlmType::NAME, rm_dlm::Mode::ALL.map(Self::SixModes).into()),
+            Self::Units(_) => (SemaphoreType::NAME, vec![self]),
             Self::Declared(declared, _) => {
                 let indices = 0..declared.layout().table().0.len();
                 let modes = indices.map(|mode| Self::Declared(declared, mode));
@@ -209,6 +213,7 @@ impl AnyMode {
             Self::SixModes(_) => DlmType::ID,
             Self::Path(_) => PathType::ID,
             Self::Declared(declared, _) => declared.id(),
+            Self::Units(_) => SemaphoreType::ID,
         }
     }
 
@@ -219,6 +224,7 @@ impl AnyMode {
             Self::ReadWrite(mode) | Self::Path(mode) => mode.name(),
             Self::SixModes(mode) => mode.name(),
             Self::Declared(declared, mode) => declared.layout().name(mode),
+            Self::Units(_) => "use",
         }
     }
 
@@ -237,6 +243,9 @@ impl AnyMode {
             }
             Self::Declared(declared, mode) => {
                 DeclaredType::access(&declared.level(mode), &declared.capital(name))
+            }
+            Self::Units(units) => {
+                SemaphoreType::access(&Units(units), &SemaphoreType::default().capital(name))
             }
             Self::Path(mode) => {
                 let steps = PathType::steps(name.as_bytes(), mode != LockMode::Read)?;
@@ -270,6 +279,9 @@ impl AnyMode {
             Self::Declared(declared, mode) => {
                 let resource = domain.resource_of(declared.id(), name);
                 former.restore::<DeclaredType>(resource, |_| declared.level(mode))
+            }
+            Self::Units(units) => {
+                former.restore::<SemaphoreType>(domain.resource(name), |_| Units(units))
             }
             Self::Path(mode) => {
                 let steps = PathType::steps(name.as_bytes(), mode != LockMode::Read).ok()?;
@@ -352,6 +364,13 @@ impl AnyMode {
                 let lock = Lock::<DeclaredType>::of_type(domain, declared.id(), name);
                 let level = declared.level(mode);
                 acquire!(lock.acquire_owned(level), lock.try_acquire_owned(level))
+            }
+            Self::Units(units) => {
+                let why = "the name of a semaphore must end with its capacity";
+                let (name, capacity) =
+                    SemaphoreType::split(name).ok_or(AcquireError::BadRequest { why })?;
+                let pool = Semaphore::new(domain, name, capacity.get());
+                acquire!(pool.acquire_owned(units), pool.try_acquire_owned(units))
             }
         })
     }

@@ -7,12 +7,11 @@ use rm_core::access::Access;
 use rm_core::id::{NAME_BYTES_MAX, ResourceKey, TypeId};
 use rm_core::modes::DeclaredType;
 use rm_core::resource::ResourceType as _;
-use rm_core::runtime::{AcquireError, Domain, Held};
+use rm_core::runtime::{AcquireError, Domain};
 use rm_node::internal::any_lock::{AnyGuard, AnyMode, FormerHold};
 use rm_rwlock::RwLockType;
 use rm_rwlock::all::{LOCKS_MAX, LockSpec};
-use rm_types::semaphore::Units;
-use rm_types::{Semaphore, SemaphoreType};
+use rm_types::SemaphoreType;
 use serde::Serialize;
 
 use super::body::{HoldBody, ListedLock, invalid};
@@ -32,13 +31,7 @@ pub(super) struct HoldTarget {
 #[derive(Clone, Debug)]
 pub(super) struct TargetPart {
     name: ResourceKey,
-    level: TargetLevel,
-}
-
-#[derive(Clone, Copy, Debug)]
-enum TargetLevel {
-    Mode(AnyMode),
-    Units(u64),
+    mode: AnyMode,
 }
 
 /// The fencing tokens of a hold, as a field of a response.
@@ -104,10 +97,7 @@ impl HoldTarget {
     }
 
     pub(super) fn type_id(&self) -> TypeId {
-        match self.parts[0].level {
-            TargetLevel::Mode(mode) => mode.type_id(),
-            TargetLevel::Units(_) => SemaphoreType::ID,
-        }
+        self.parts[0].mode.type_id()
     }
 
     /// Returns the distinct locks of the field `locks`, if the request has that field.
@@ -124,14 +114,8 @@ impl HoldTarget {
     /// Returns the resources that the locks consist of, each with the access that it needs.
     pub(super) fn resources(&self) -> Result<Vec<(ResourceKey, Access)>, AcquireError> {
         let mut resources = Vec::new();
-        for TargetPart { name, level } in &self.parts {
-            match *level {
-                TargetLevel::Mode(mode) => resources.extend(mode.resources(name)?),
-                TargetLevel::Units(units) => {
-                    let capital = SemaphoreType::default().capital(name);
-                    resources.push((name.clone(), SemaphoreType::access(&Units(units), &capital)));
-                }
-            }
+        for TargetPart { name, mode } in &self.parts {
+            resources.extend(mode.resources(name)?);
         }
         Ok(resources)
     }
@@ -160,8 +144,7 @@ impl TargetPart {
         let mode = AnyMode::named(declared, kind, mode.unwrap_or("write"));
         let mode = mode.map_err(|error| invalid(&error, "correct `type` or `mode`"))?;
 
-        let level = TargetLevel::Mode(mode);
-        Ok(Self { name, level })
+        Ok(Self { name, mode })
     }
 
     fn semaphore(name: &str, body: &HoldBody) -> Result<Self, HttpReply> {
@@ -187,13 +170,13 @@ impl TargetPart {
             let error = format!("the name of this semaphore must have 1 to {longest} bytes");
             invalid(&error, "correct `name`")
         })?;
-        let level = TargetLevel::Units(units);
-        Ok(Self { name, level })
+        let mode = AnyMode::Units(units);
+        Ok(Self { name, mode })
     }
 
     /// Describes a read-write lock for `lock_all`.
     fn spec(&self) -> Option<LockSpec> {
-        let TargetLevel::Mode(AnyMode::ReadWrite(mode)) = self.level else {
+        let AnyMode::ReadWrite(mode) = self.mode else {
             return None;
         };
         Some(LockSpec::new(self.name.as_bytes(), mode))
@@ -213,23 +196,9 @@ impl TargetPart {
         timeout: Option<Duration>,
         age: Duration,
     ) -> Result<Box<dyn AnyGuard>, AcquireError> {
-        let units = match self.level {
-            TargetLevel::Mode(mode) => {
-                let request = mode.acquire_backdated(domain, &self.name, label, timeout, age);
-                return request.await;
-            }
-            TargetLevel::Units(units) => units,
-        };
-
-        let (name, capacity) = SemaphoreType::split(&self.name).expect("the name was joined");
-        let semaphore = Semaphore::new(domain, name, capacity.get());
-        let request = match timeout {
-            Some(Duration::ZERO) => semaphore.try_acquire_owned(units),
-            Some(timeout) => semaphore.acquire_owned(units).timeout(timeout),
-            None => semaphore.acquire_owned(units),
-        };
-        let request = request.label(label.unwrap_or_default()).priority(age);
-        Ok(Box::new(request.await?))
+        self.mode
+            .acquire_backdated(domain, &self.name, label, timeout, age)
+            .await
     }
 
     /// Recreates the guard of `former`. Returns `None` if the loaded credit does not cover it.
@@ -238,18 +207,6 @@ impl TargetPart {
         domain: &Domain,
         former: FormerHold<'_>,
     ) -> Option<Box<dyn AnyGuard>> {
-        match self.level {
-            TargetLevel::Mode(mode) => mode.restore(domain, &self.name, former),
-            TargetLevel::Units(units) => {
-                let resource = domain.resource::<SemaphoreType>(&self.name).ok()?;
-                let FormerHold {
-                    label,
-                    fence,
-                    since,
-                } = former;
-                let held = Held::restore(resource, &Units(units), label, fence, since)?;
-                Some(Box::new(held))
-            }
-        }
+        self.mode.restore(domain, &self.name, former)
     }
 }
