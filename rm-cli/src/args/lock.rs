@@ -1,6 +1,7 @@
 //! The flags of `rmctl lock`.
 
 use std::ffi::OsString;
+use std::num::NonZeroU64;
 use std::time::Duration;
 
 use clap::Args;
@@ -18,6 +19,11 @@ use super::{ModeArgs, OnLost};
 pub(crate) struct LockArgs {
     #[command(flatten)]
     pub(crate) wanted: ModeArgs,
+    /// Hold one of the N permits of the semaphore NAME, so that up to N commands run concurrently.
+    /// All users must pass the same N. Permits can share a token, so they cannot fence writes
+    #[arg(long, value_name = "N", value_parser = parse_permits)]
+    #[arg(conflicts_with_all = ["shared", "mode", "lock_type", "file"])]
+    pub(crate) permits: Option<NonZeroU64>,
     /// Print no message while waiting, or if a lock is busy or the wait times out
     #[arg(short, long)]
     pub(crate) quiet: bool,
@@ -68,11 +74,26 @@ impl LockArgs {
     pub(crate) fn is_for_descriptor(&self) -> bool {
         self.file && self.command.is_empty() && self.text.is_none()
     }
+
+    /// Returns the number in `-n 3 NAME`, which is a name here, but a limit in `consul lock`.
+    pub(crate) fn mistaken_limit(&self) -> Option<NonZeroU64> {
+        match &self.names[..] {
+            [first, _] if self.wanted.nonblock && self.permits.is_none() && !self.file => {
+                first.to_str()?.parse().ok()
+            }
+            _ => None,
+        }
+    }
+}
+
+fn parse_permits(text: &str) -> Result<NonZeroU64, &'static str> {
+    text.parse()
+        .or(Err("expected a whole number of at least 1"))
 }
 
 /// The flags that are valid only with `--file`.
 #[derive(Args, Debug)]
-#[group(requires = "file", conflicts_with_all = ["mode", "lock_type", "label", "lease", "no_reclaim_on_exit"])]
+#[group(requires = "file", conflicts_with_all = ["permits", "mode", "lock_type", "label", "lease", "no_reclaim_on_exit"])]
 pub(crate) struct FileLockArgs {
     /// With --file, take only a flock(2) lock, as flock does. Use this if the command locks the
     /// file with fcntl(2), as SQLite does
@@ -113,8 +134,9 @@ impl FileLockArgs {
 
 const LOCK_HELP: &str = "\
 The command receives these environment variables:
-  RM_LOCK   the name of the lock
-  RM_MODE   read or write; with --mode, the name of the mode, such as PW
+  RM_LOCK   the name of the lock; with --permits, NAME#N
+  RM_MODE   read or write; with --mode, the name of the mode, such as PW; with
+            --permits, use
   RM_FENCE  the fencing token; pass it to your storage, which must reject lower
             tokens
   RM_HOLDS  the locks of this and all enclosing calls, for

@@ -11,6 +11,9 @@ mod json;
 mod lock;
 mod other_services;
 mod outages;
+mod permits;
+#[cfg(feature = "objects")]
+mod recipes;
 mod release;
 mod scenarios;
 #[cfg(feature = "tls")]

@@ -68,6 +68,14 @@ impl LockTarget {
                 "the path of a lock file must not be empty",
             ));
         }
+
+        // A semaphore's limit is part of its name. An empty name must stay invalid.
+        if let Some(permits) = args.permits {
+            for name in names.iter_mut().filter(|name| !name.is_empty()) {
+                name.push(format!("#{permits}"));
+            }
+        }
+
         let names = acquire::in_order(&names, |name| name.as_bytes())?;
         let together: usize = names.iter().map(|name| name.as_bytes().len() + 1).sum();
         if "RM_LOCK=".len() + together > VARIABLE_BYTES_MAX {

@@ -1,0 +1,65 @@
+//! Tests of `rmctl lock --permits`.
+
+use rm_test_support::cli::Daemon;
+use rm_test_support::net::connect;
+use rm_test_support::process::{code, stderr, stdout};
+
+#[tokio::test]
+async fn permits_are_shared_with_a_rust_client() {
+    let daemon = Daemon::start();
+    let semaphore = connect(&daemon.address, "rust").await.semaphore("x", 2);
+    let permit = semaphore.acquire(1).await.expect("free");
+    let _second = daemon.hold(&["--permits=2", "x"], "read line");
+
+    let third = |wait| daemon.run(&["lock", wait, "--permits=2", "x", "--", "true"]);
+    assert_eq!(code(&third("-n")), Some(1));
+    drop(permit);
+    assert_eq!(code(&third("-w20")), Some(0));
+}
+
+#[test]
+fn environment_names_the_semaphore_with_its_limit() {
+    let script = "echo $RM_LOCK $RM_MODE $RM_HOLDS";
+    let text =
+        stdout(&Daemon::start().run(&["lock", "--permits=3", "x", "--", "sh", "-c", script]));
+    assert!(text.starts_with("x#3 use semaphore "), "{text}");
+    assert!(text.contains(" x#3="), "{text}");
+}
+
+#[test]
+fn loss_of_a_permit_ends_the_command() {
+    let daemon = Daemon::start();
+    let mut job = daemon.hold(&["--permits=2", "x"], "exec sleep 600");
+    daemon.run(&[
+        "release",
+        "--force",
+        "--reason=test",
+        "--type=semaphore",
+        "x#2",
+    ]);
+    assert_eq!(job.end().code(), Some(113));
+}
+
+#[test]
+fn invalid_use_of_permits_is_a_usage_error() {
+    let daemon = Daemon::start();
+    let flags = [
+        "-s",
+        "--mode=ex",
+        "--type=path",
+        "--file",
+        "--fcntl",
+        "--permits=0",
+    ];
+    let too_long = "x".repeat(254);
+    for argument in flags.into_iter().chain(["", &too_long]) {
+        let output = daemon.run(&["lock", "--permits=2", argument, "x", "--", "true"]);
+        assert_eq!(code(&output), Some(64), "{argument}: {}", stderr(&output));
+    }
+}
+
+#[test]
+fn numeric_name_causes_no_hint_in_a_script() {
+    let output = Daemon::start().run(&["lock", "-n", "3", "deploy", "--", "true"]);
+    assert_eq!(stderr(&output), "");
+}
