@@ -137,6 +137,22 @@ impl PyRwLock {
         self.request(LockMode::Write, timeout, label)
     }
 
+    /// Starts to fetch the credit for a request, if the client is connected and caches.
+    fn _prefetch(&self, writes: bool) {
+        let mode = if writes {
+            LockMode::Write
+        } else {
+            LockMode::Read
+        };
+        if let Some(client) = self.0.client.connected()
+            && client.caches
+            && let Some(resource) =
+                RwLock::new(client.backend.domain(), self.0.name.as_bytes()).resource()
+        {
+            resource.prefetch(mode.ask(resource.capital()));
+        }
+    }
+
     /// Finds the writer. If it `waits`, the result differs from the writer with the token `known`,
     /// or is `False` after `timeout`.
     fn _writer(

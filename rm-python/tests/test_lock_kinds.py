@@ -39,6 +39,23 @@ def test_failed_group_holds_nothing(client, name, other):
     assert is_granted(first.write)
 
 
+@pytest.mark.parametrize("is_async", [False, True])
+def test_group_fetches_later_locks_without_holding_them(
+    address: str, name: str, other: rmlock.RwLock, is_async: bool
+) -> None:
+    later = f"{name}/later"
+    with rmlock.Client(address, cache=True) as client, ThreadPoolExecutor(1) as pool:
+        client.connect()
+        group = client.lock_all(write=[name, later], timeout=DEADLINE)
+        with other.write():
+            acquired = pool.submit(
+                lambda: asyncio.run(group.acquire_async()) if is_async else group.acquire()
+            )
+            until(lambda: later in rmctl(address, "ls", later))
+            assert is_granted(rmlock.Client(address).rw_lock(later).write, DEADLINE)
+        acquired.result().release()
+
+
 def test_name_in_both_lists_is_locked_for_writing(client, name, other):
     async def main():
         async with client.lock_all(read=[name], write=[name]) as guards:

@@ -16,6 +16,7 @@ from ._native import Notifier, Operation
 
 if TYPE_CHECKING:
     import asyncio
+    from collections.abc import Callable
 
 _T = TypeVar("_T")
 
@@ -26,12 +27,17 @@ _POLL_INTERVAL = 0.05
 _EVENTLET_WAIT_MAX = 1.0
 
 
-def wait(operation: Operation[_T]) -> _T:
-    """Blocks the thread, or only the green thread if gevent or eventlet has patched `select`."""
+def wait(operation: Operation[_T], on_wait: Callable[[], None] | None = None) -> _T:
+    """Blocks the thread, or only the green thread if gevent or eventlet has patched `select`.
+
+    Calls `on_wait` once, unless the operation finishes immediately.
+    """
     with operation:
         # The request is sent first, so that the setup below overlaps with the round trip.
         is_native = isinstance(getattr(select, "poll", None), BuiltinFunctionType)
         socket = operation.start_blocking() if is_native else None
+        if on_wait and not operation.poll():
+            on_wait()
         while not operation.poll():
             if not _wait_notified(operation, socket):
                 time.sleep(_POLL_INTERVAL)
@@ -95,10 +101,12 @@ def running_task() -> asyncio.Task[Any] | None:
     return current_task() if running_loop and running_loop() else None
 
 
-async def wait_async(operation: Operation[_T]) -> _T:
+async def wait_async(operation: Operation[_T], on_wait: Callable[[], None] | None = None) -> _T:
     """Suspends the current asyncio task."""
     with operation:
         current_task()
+        if on_wait and not operation.poll():
+            on_wait()
         while not operation.poll():
             # Synchronous programs should not pay for this import.
             import asyncio
