@@ -143,6 +143,12 @@ impl PyGuard {
         Some(state.lost.map_or(Ok(()), |why| Err(self.loss(&hold, why))))
     }
 
+    /// Returns the name of the lock and the thread that acquired it, unless it was released.
+    pub(crate) fn acquisition(&self) -> Option<(String, u64)> {
+        let PyCaller(thread, _) = self.with_hold(|hold| hold.registration.caller()).ok()?;
+        Some((self.resource.name.to_string(), thread))
+    }
+
     pub(crate) fn client(&self) -> &LazyClient {
         &self.resource.client
     }

@@ -1,7 +1,7 @@
 //! The holds of lock objects that keep their guards, such as `client.lock(name)`.
 //!
-//! `release` and `__exit__` run no Python code, so an exception from a signal handler cannot prevent
-//! a release. The holds are in a table, so they outlive their object.
+//! `release` and `__exit__` run no Python code first, so an exception from a signal handler cannot
+//! prevent a release. The holds are in a table, so they outlive their object.
 //!
 //! A lock object admits one holder at a time, even if that holder has lost the lock. A release does
 //! not identify its caller reliably, so with two holders it could free the wrong hold.
@@ -270,6 +270,8 @@ impl PyMutex {
 
     /// Releases one acquisition. Returns `false` if it belongs to the parent process.
     fn leave(&self, how: ReleaseKind, kind: &Bound<'_, PyAny>) -> PyResult<bool> {
+        let has_own = self.is_reentrant
+            || self.with_entries(|entries| entries.iter().any(|entry| self.has_created(entry)));
         let mut guards = self.remove(kind.py(), how)?;
         if guards.is_none() && matches!(how, ReleaseKind::Call) {
             guards = self.remove_stranded(kind.py())?;
@@ -277,7 +279,19 @@ impl PyMutex {
 
         match guards {
             Some(guards) => {
-                let outcomes: Vec<_> = guards.iter().map(|it| it.get().leave_block(kind)).collect();
+                let stranded = match guards.first() {
+                    Some(guard) if !has_own => guard.get().acquisition(),
+                    _ => None,
+                };
+                let release = |guard: &Py<PyGuard>| guard.get().leave_block(kind);
+                let outcomes: Vec<_> = guards.iter().map(release).collect();
+
+                // The warning runs Python code, so it must follow the release.
+                if let Some(acquisition) = stranded {
+                    let log = kind.py().import("rmlock._log")?;
+                    log.call_method1("released_stranded_hold", acquisition)?;
+                }
+
                 outcomes
                     .into_iter()
                     .collect::<PyResult<()>>()

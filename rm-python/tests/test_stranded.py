@@ -70,3 +70,30 @@ def test_reentrant_hold_of_another_thread_stays(address: str, name: str) -> None
     with ThreadPoolExecutor(1) as pool, pytest.raises(rmlock.UsageError):
         pool.submit(lock.release).result()
     lock.release()
+
+
+@pytest.mark.parametrize("shares_client", [False, True])
+@pytest.mark.parametrize("acquirer", ["caller", "running thread", "ended thread"])
+def test_only_a_release_for_another_running_thread_warns(
+    address: str, name: str, caplog: pytest.LogCaptureFixture, acquirer: str, shares_client: bool
+) -> None:
+    client = rmlock.Client(address)
+    with ThreadPoolExecutor(1) as pool:
+        if acquirer == "caller":
+            client.lock(name).acquire()
+        else:
+            pool.submit(lambda: client.lock(name).acquire()).result()
+        if acquirer == "ended thread":
+            pool.shutdown()
+        (client if shares_client else rmlock.Client(address)).lock(name).release()
+    assert (f"released '{name}'" in caplog.text) == (acquirer == "running thread")
+
+
+def test_release_through_the_same_object_does_not_warn(
+    address: str, name: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    lock = rmlock.Client(address).lock(name)
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(lock.acquire).result()
+        lock.release()
+    assert name not in caplog.text

@@ -7,6 +7,7 @@ takes its importer for the main thread, and the interpreter waits for that threa
 import linecache
 import logging
 import sys
+import threading
 import tokenize  # noqa: F401 (`linecache` imports this module on demand)
 import traceback
 import warnings
@@ -67,6 +68,16 @@ def unused_request(name: str) -> None:
     # An exception from a signal handler can come before the `with` statement starts.
     if sys.exc_info()[0] is None:
         _report(f"a request for '{name}' was never used, so it locked nothing: put it in `with`")
+
+
+def released_stranded_hold(name: str, thread: int) -> None:
+    # Only `threading` knows green threads, and only `sys` knows the threads of other libraries.
+    alive = {*sys._current_frames(), *(known.ident for known in threading.enumerate())}
+    if thread != threading.get_ident() and thread in alive:
+        _report(
+            f"released '{name}', which another running thread acquired through another lock "
+            "object: call release() only after acquire() succeeds, or share one lock object"
+        )
 
 
 def _report(text: str) -> None:
