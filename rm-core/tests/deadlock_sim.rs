@@ -66,6 +66,8 @@ struct Simulation {
     numbers: u64,
     /// The time at which each wait-for edge appeared.
     blockers: BTreeMap<WaitEdge, Time>,
+    /// The lock and the age of each denied conversion whose withdrawal may still be in flight.
+    withdrawing: Vec<(usize, Option<Order>)>,
 }
 
 fn name(lock: usize) -> String {
@@ -84,6 +86,7 @@ impl Simulation {
             done: 0,
             numbers: 0,
             blockers: BTreeMap::new(),
+            withdrawing: Vec::new(),
         };
         for node in 0..2 * NODES {
             let task = simulation.fresh(1 + node % NODES);
@@ -130,7 +133,9 @@ impl Simulation {
         self.observe()?;
         self.net.advance(TICK);
         for _ in 0..self.random.usize(..40) {
-            self.net.deliver_one();
+            if !self.net.deliver_one() {
+                self.withdrawing.clear();
+            }
         }
         self.observe()?;
         for _ in 0..self.random.usize(..40) {
@@ -218,6 +223,11 @@ impl Simulation {
                     ));
                 }
                 self.victims += 1;
+                if task.held.iter().any(Option::is_none) {
+                    let (lock, _) = task.plan[task.held.len()];
+                    self.withdrawing.push((lock, task.born));
+                }
+
                 let (node, again) = (task.node, task.transaction.retry());
                 let plan = core::mem::take(&mut task.plan);
                 let next = self.fresh(node);
@@ -257,8 +267,12 @@ impl Simulation {
         });
         let mut converters: Vec<_> = converters.collect();
         converters.sort_by_key(|task| task.born);
-        for younger in converters.into_iter().skip(1) {
-            younger.in_cycle = Some(self.net.now());
+        for (older, task) in converters.into_iter().enumerate() {
+            // For other nodes, a conversion lasts until its withdrawal arrives.
+            let mut withdrawing = self.withdrawing.iter();
+            if older > 0 || withdrawing.any(|&(of, born)| of == lock && born < task.born) {
+                task.in_cycle = Some(self.net.now());
+            }
         }
     }
 
