@@ -148,7 +148,11 @@ fn try_gets_a_permit_that_an_older_request_recalled_unless_it_is_held() {
         cluster.acquire(nodes[2], Units(1));
         let tried = cluster.try_acquire(nodes[3], Units(1));
         cluster.settle();
-        let is_right = !cluster.waits(tried) && cluster.holds(tried) != is_held;
+
+        // A relay that asks both sides for the waiter can send a `Busy` that crosses a grant.
+        let [first, second, waiter, _] = nodes.map(|node| [M, L1, L2].contains(&node));
+        let may_cross = waiter && first != second && !is_held;
+        let is_right = !cluster.waits(tried) && (cluster.holds(tried) != is_held || may_cross);
         assert!(is_right, "nodes {nodes:?}, held: {is_held}\n{cluster}");
     }
 }
