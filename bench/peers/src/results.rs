@@ -14,6 +14,7 @@ use crate::workload::{Latencies, Sample, Workload};
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Measure {
     Time,
+    TimePerAcquire,
     MedianLatency,
     TailLatency,
     CpuTime,
@@ -22,8 +23,9 @@ pub(crate) enum Measure {
 }
 
 impl Measure {
-    pub(crate) const ALL: [Self; 6] = [
+    pub(crate) const ALL: [Self; 7] = [
         Self::Time,
+        Self::TimePerAcquire,
         Self::MedianLatency,
         Self::TailLatency,
         Self::CpuTime,
@@ -34,6 +36,7 @@ impl Measure {
     pub(crate) const fn title(self) -> &'static str {
         match self {
             Self::Time => "time",
+            Self::TimePerAcquire => "time per acquire",
             Self::MedianLatency => "acquire p50",
             Self::TailLatency => "acquire p99",
             Self::CpuTime => "CPU time",
@@ -88,6 +91,14 @@ impl Series {
         } else {
             median(waits)
         }
+    }
+
+    /// Converts the time per handover into the time per acquire, which counts a holder's reuse too.
+    fn nanos_per_acquire(&self) -> f64 {
+        let each = |sample: &Sample| {
+            sample.nanos * sample.latencies.count() as f64 / sample.operations.max(1) as f64
+        };
+        median(self.samples.iter().map(each).collect())
     }
 
     fn waits(&self) -> Vec<f64> {
@@ -159,6 +170,9 @@ impl Results {
         let series = self.of(recipe, workload)?;
         match measure {
             Measure::Time => (workload != Workload::FirstGrant).then(|| series.median()),
+            Measure::TimePerAcquire => {
+                (workload == Workload::PingPongProcesses).then(|| series.nanos_per_acquire())
+            }
             Measure::MedianLatency => series.latency(50),
             Measure::TailLatency => series.latency(99),
             Measure::CpuTime => series

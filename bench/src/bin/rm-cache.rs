@@ -20,7 +20,6 @@ use rm_bench::client::connect;
 use rm_bench::line_socket::{LineSocket, Measured, start_redis};
 use rm_bench::stats::median_duration;
 use rm_bench::table::{print_header, row};
-use rm_core::testing::random::Random;
 use rm_net::Node;
 use tokio::runtime::Builder;
 
@@ -86,10 +85,10 @@ impl Samples {
         read: impl AsyncFn(&str) -> Measured<String>,
         write: impl AsyncFn(&str) -> Measured<()>,
     ) -> Measured<()> {
-        let mut random = Random::new(seed);
+        let mut random = fastrand::Rng::with_seed(seed);
         for _ in 0..OPERATIONS_PER_BATCH {
-            let key = random.index(KEYS).to_string();
-            let is_write = random.percent(write_percent);
+            let key = random.usize(..KEYS).to_string();
+            let is_write = random.u32(..100) < write_percent;
 
             let started = Instant::now();
             if is_write {

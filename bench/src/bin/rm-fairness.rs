@@ -24,7 +24,6 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use rm_bench::stats::percentile;
-use rm_core::testing::random::Random;
 use rm_net::Node;
 use rm_rwlock::RwLock;
 use rm_test_support::process::ChildGuard;
@@ -116,10 +115,10 @@ impl Word for Pace {
 
 impl Pace {
     /// Returns a hold time and the pause that follows it.
-    fn draw(self, random: &mut Random) -> (Duration, Duration) {
+    fn draw(self, random: &mut fastrand::Rng) -> (Duration, Duration) {
         let mut about = |mean: Duration| {
             let most = mean.as_micros() as u64;
-            mean / 2 + Duration::from_micros(random.below(most))
+            mean / 2 + Duration::from_micros(random.u64(..most))
         };
         match self {
             Self::Between => (Duration::from_millis(1), about(HOLD)),
@@ -204,7 +203,7 @@ fn play(args: &[String]) {
     };
     let (mode, pace) = (Mode::of(mode), Pace::of(pace));
     let lock = Lock::open(Kind::of(kind), place);
-    let mut random = Random::new(seed.parse().expect("a number"));
+    let mut random = fastrand::Rng::with_seed(seed.parse().expect("a number"));
     println!("{ASKS}");
     loop {
         let (hold, pause) = pace.draw(&mut random);

@@ -77,7 +77,10 @@ impl Part {
                 return Ok(());
             }
             Self::Profile => build_with_rmd(workspace, "rm-grants", &["profile"]),
-            Self::Policies => build_with_rmd(workspace, "rm-policies", &[]),
+            Self::Policies => {
+                let build = [&selection("rm-policies")[..], &["--features", "simulation"]].concat();
+                Cargo::program(workspace, &build, "rm-policies", [""; 0])
+            }
             Self::Fairness => build_with_rmd(workspace, "rm-fairness", &[]),
             Self::Crowd => build_with_rmd(workspace, "rm-crowd", &[]),
             Self::Failover | Self::Neighbors if !has_etcd() => {
@@ -87,10 +90,7 @@ impl Part {
             Self::Failover => build_with_rmd(workspace, "rm-failover", &[]),
             Self::Neighbors => build_with_rmd(workspace, "rm-growth", &["neighbors"]),
             Self::Http => build_with_rmd(workspace, "rm-http", &[]),
-            Self::Cache => {
-                let build = [&selection("rm-cache")[..], &["--features", "network"]].concat();
-                Cargo::program(workspace, &build, "rm-cache", [""; 0])
-            }
+            Self::Cache => build_with_rmd(workspace, "rm-cache", &[]),
             Self::Transactions => peers::program(workspace, ["--transactions", "--seconds", "20"]),
         }?
         .run(report)
@@ -148,7 +148,7 @@ fn build_with_rmd(workspace: &Workspace, name: &str, args: &[&str]) -> Result<Ca
         "--package",
         "rm-cli",
         "--features",
-        "rm-bench/network,rm-bench/simulation",
+        "rm-bench/network",
         // Keep the symbols, because profiling the server needs function names.
         "--config",
         "profile.release.package.rm-cli.strip=false",

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rm_bench::table;
-use rm_core::testing::random::Random;
 use rm_net::{AcquireError, Client};
 use tokio::sync::Barrier;
 use tokio::task::JoinSet;
@@ -20,10 +19,10 @@ pub(crate) async fn run(size: usize) -> Outcome {
     let clients = &fixture.clients;
     table::print_header("| Deadlocks | Transactions finished | Elapsed time |");
     for (transfers, accounts) in [(100, 10), (300, 100), (size, 10)] {
-        let mut random = Random::new(1);
+        let mut random = fastrand::Rng::with_seed(1);
         let tasks = (0..transfers).map(|index| {
-            let from = random.below(accounts);
-            let to = (from + 1 + random.below(accounts - 1)) % accounts;
+            let from = random.u64(..accounts);
+            let to = (from + 1 + random.u64(..accounts - 1)) % accounts;
             transfer(clients[index % 4].clone(), from, to)
         });
         let title = format!("{transfers} transfers over {accounts} accounts");
