@@ -29,12 +29,10 @@ impl<T: ResourceType> Owner<T> {
 
     /// Returns `true` if `request` is a `try` request that this module's rule applies to.
     pub(in crate::owner) fn gathers_units(&self, request: &Waiting<T::Level>) -> bool {
-        // A debtor lowers a want for everything as its own loan becomes free.
-        let loan = || request.requester.debtor().and_then(|peer| self.loan(peer));
-        let may_shrink = || loan().is_some_and(|loan| !loan.is_empty());
-        request.try_only
-            && self.counts_units()
-            && (!self.is_everything(&request.level) || may_shrink())
+        // A want also counts the debtor's other requests and holds, so it can shrink.
+        let may_need_less =
+            || request.requester.debtor().is_some() || !self.is_everything(&request.level);
+        request.try_only && self.counts_units() && may_need_less()
     }
 
     /// Returns the most that peers could still supply after the visited items have been served.
