@@ -11,7 +11,7 @@ use rm_core::id::TypeId;
 use rm_core::modes::TypeDescription;
 use rm_core::resource::ResourceType as _;
 use rm_dlm::DlmType;
-use rm_types::PathType;
+use rm_types::{PathType, SemaphoreType};
 use schemars::JsonSchema;
 use serde::Serialize;
 use tokio::time::sleep;
@@ -116,6 +116,12 @@ async fn select(
         (kind, mode) => (kind.unwrap_or(DlmType::NAME), mode),
     };
     let describe = || limit.retry(|| types::find(endpoints, kind));
+
+    // A semaphore's resource is `NAME#UNITS`, which only the search of all types finds by its name.
+    let is_semaphore = mode.is_none() && parse_type(kind) == Ok(SemaphoreType::ID);
+    if is_semaphore && !args.name.as_bytes().contains(&b'#') {
+        return Ok(None);
+    }
 
     // Without a mode, every holder and waiter of the one resource counts.
     if mode.is_none() && parse_type(kind) != Ok(PathType::ID) {
