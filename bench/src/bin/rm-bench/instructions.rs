@@ -39,7 +39,7 @@ const CEILINGS: [(Workload, Cost); 6] = [
     (Workload::ReadByMutex, Cost::new(902.0, 4.0)),
     (Workload::Labeled, Cost::new(1_402.0, 6.0)),
     (Workload::Upgrade, Cost::new(1_574.0, 6.0)),
-    (Workload::Contended, Cost::new(99_999.0, 99.0)),
+    (Workload::Contended, Cost::new(10_816.0, 35.0)),
 ];
 
 /// Maximum instruction count of a conflict table's fast path, relative to the read-write lock's.
