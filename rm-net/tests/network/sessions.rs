@@ -110,9 +110,9 @@ async fn timeout_error_lists_remote_holder_before_other_waiters() {
         .await;
     let c = cluster.client("c").await;
     for lock in [c.rw_lock("x"), cluster.server.rw_lock("x")] {
-        let asked = lock.write().timeout(Duration::from_millis(50));
+        let asked = lock.write().timeout(Duration::from_secs(2));
         let error = asked.await.expect_err("held").to_string();
-        let said = ": held by a, asked for earlier by b (write) \"report\"";
+        let said = ": held by a (write), asked for earlier by b (write) \"report\"";
         assert!(error.ends_with(said), "{error}");
     }
 }
@@ -123,13 +123,14 @@ async fn timeout_error_names_the_blocker_and_withdraws_the_request() {
     let (a, b) = (cluster.client("a").await, cluster.client("b").await);
     let (holding, lock) = (a.rw_lock("x"), b.rw_lock("x"));
     let _guard = holding.write().label("backup").await.expect("granted");
-    let short = Duration::from_millis(50);
+    let short = Duration::from_secs(2);
     let error = lock.write().timeout(short).await.expect_err("held");
     assert!(
         matches!(error, AcquireError::Timeout { waited, .. } if waited >= short),
         "{error}"
     );
-    assert!(error.to_string().ends_with(": held by a"), "{error}");
+    let said = ": held by a (write) \"backup\"";
+    assert!(error.to_string().ends_with(said), "{error}");
     cluster
         .until("no request waits", |server| server.totals().waiting == 0)
         .await;

@@ -420,6 +420,6 @@ async fn timeouts_name_a_holder_behind_a_relay_and_its_label() {
     let error = async |lock: &RwLock| text(lock.write().timeout(SHORT).await);
     let errors: [String; 3] = tokio::join!(error(&far), error(&far), error(&near)).into();
     for error in errors {
-        assert!(error.contains("download on web-1"), "{error}");
+        assert!(error.contains("web-1 (read) \"download\""), "{error}");
     }
 }

@@ -100,7 +100,11 @@ impl<C: Credit> Debtor<C> {
         &self,
         missing: &impl Level<C>,
     ) -> impl Iterator<Item = &Blocker> {
-        let reports = self.reports.iter();
+        // An unresponsive debtor could not have reported a release.
+        let reports = match self.unresponsive {
+            true => [].iter(),
+            false => self.reports.iter(),
+        };
         let relevant = reports.filter(|report| !missing.draw(&report.credit).is_empty());
         relevant.flat_map(|report| &report.holders)
     }

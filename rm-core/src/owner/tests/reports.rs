@@ -94,3 +94,11 @@ fn timeout_omits_a_reported_holder_that_has_released() {
     report(&mut top, &mut leaf);
     assert_eq!(labels_in_timeout(&mut top), ["2"]);
 }
+
+#[test]
+fn timeout_omits_the_report_of_an_unresponsive_debtor() {
+    let (mut top, mut leaf) = blocked();
+    report(&mut top, &mut leaf);
+    top.on_debtor_unresponsive(NOW, DEBTOR, &mut Fx::new());
+    assert!(labels_in_timeout(&mut top).is_empty());
+}
