@@ -3,6 +3,7 @@
 //! Debtors with a loan are stored separately from those that are only waiting for credit, so that a
 //! search for credit to recall can skip the latter.
 
+use core::time::Duration;
 use std::collections::BTreeSet;
 
 use smallvec::SmallVec;
@@ -37,7 +38,7 @@ pub(in crate::owner) struct Debtor<C> {
     pub(in crate::owner) absent: Option<LoanHolder>,
     /// The unsatisfied entries of the last recall sent to this debtor.
     pub(in crate::owner) sent: Steps<C>,
-    /// The holders of recalled credit, newest report first. Empty unless a recall is pending.
+    /// The holders of recalled credit, newest report first.
     pub(in crate::owner) reports: Vec<HolderReport<C>>,
 }
 
@@ -49,6 +50,8 @@ pub(in crate::owner) struct HolderReport<C> {
     /// The size of the loan at which the report is obsolete.
     pub(in crate::owner) keep: C,
     pub(in crate::owner) holders: Blockers,
+    /// The time at which the recall was withdrawn. The debtor reports no change after that.
+    pub(in crate::owner) withdrawn_at: Option<Time>,
 }
 
 /// Which ID a debtor uses to refer to its loan.
@@ -93,6 +96,19 @@ impl<C: Credit> Debtor<C> {
             sent: Steps::new(),
             reports: Vec::new(),
         }
+    }
+
+    /// Drops the outdated reports before the recall `next` is sent. A report outlasts its recall by
+    /// `grace`, because a request behind an expired one asks only afterward.
+    #[inline]
+    pub(in crate::owner) fn age_reports(&mut self, now: Time, next: &Steps<C>, grace: Duration) {
+        self.reports.retain_mut(|report| match report.withdrawn_at {
+            Some(at) => now.since(at) < grace,
+            None => {
+                report.withdrawn_at = next.is_empty().then_some(now);
+                !self.sent.is_empty()
+            }
+        });
     }
 
     /// Returns the holders that this debtor has reported for any of the `missing` credit.
@@ -158,9 +174,6 @@ impl<C: Credit> Debtors<C> {
         let was_recalled = !debtor.sent.is_empty();
         let result = change(debtor);
         let is_recalled = !debtor.sent.is_empty();
-        if !is_recalled {
-            debtor.reports.clear();
-        }
 
         self.recalled = self.recalled + u32::from(is_recalled) - u32::from(was_recalled);
         result
