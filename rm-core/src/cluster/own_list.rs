@@ -17,6 +17,7 @@
 //! * A loan is in its ledger before its message passes the list. A review therefore finds the loan
 //!   in the ledger or among the recent names.
 //! * The messages about one resource stay in order.
+//! * A session knows of each held revocation, so that no renewal overtakes the revocation.
 //!
 //! **Locks.** The list's lock is taken under a resource's lock, and never the other way around.
 
@@ -81,6 +82,8 @@ struct PendingEntry {
     /// The newest summary that another member has recorded.
     recorded: NameSummary,
     held: Vec<Item>,
+    /// The number of revocations in `held`.
+    revocations: usize,
 }
 
 /// A change that widened the summary of a session.
@@ -107,6 +110,10 @@ impl OwnList {
             && listing.entry.names.covers(&item.key)
             && !pending.recorded.covers(&item.key)
         {
+            if matches!(item.message, Message::Revoke { .. }) {
+                pending.revocations += 1;
+                host.on_revocations_held(to, pending.revocations);
+            }
             pending.held.push(item);
             return None;
         }
@@ -135,8 +142,11 @@ impl OwnList {
             return;
         }
 
-        let held = Vec::new();
-        (listing.pending).get_or_insert(PendingEntry { recorded, held });
+        listing.pending.get_or_insert(PendingEntry {
+            recorded,
+            held: Vec::new(),
+            revocations: 0,
+        });
         let (party, names) = (listing.party, listing.entry.names.clone());
         self.announce(party);
         self.unrecorded.push_back(Widening {
@@ -228,7 +238,7 @@ impl OwnList {
 
         for (&peer, recorded) in &newest {
             if let Some(listing) = self.listings.get_mut(&peer) {
-                listing.on_recorded(recorded, |item| host.queue(peer, item));
+                listing.on_recorded(host, peer, recorded);
             }
         }
         newest.into_keys().collect()
@@ -314,13 +324,19 @@ impl ListedSession {
     }
 
     /// Sends the held messages that `recorded` covers.
-    fn on_recorded(&mut self, recorded: &NameSummary, send: impl FnMut(Item)) {
+    fn on_recorded(&mut self, host: &dyn Host, peer: PeerId, recorded: &NameSummary) {
         let Some(pending) = &mut self.pending else {
             return;
         };
         let held = &mut pending.held;
-        held.extract_if(.., |item| recorded.covers(&item.key))
-            .for_each(send);
+        for item in held.extract_if(.., |item| recorded.covers(&item.key)) {
+            let is_revocation = matches!(item.message, Message::Revoke { .. });
+            host.queue(peer, item);
+            if is_revocation {
+                pending.revocations -= 1;
+                host.on_revocations_held(peer, pending.revocations);
+            }
+        }
 
         pending.recorded = recorded.clone();
         if *recorded == self.entry.names {

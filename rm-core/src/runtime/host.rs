@@ -94,6 +94,13 @@ pub trait Host: Send + Sync + 'static {
     /// [`Lender`](crate::cluster::Lender)'s messages soon. Called under a resource's lock.
     fn on_borrowers_changed(&self) {}
 
+    /// Called when the number of revocations for `debtor` that wait for another member changes. The
+    /// host must pass `count` to the session. May be called under a resource's lock.
+    #[doc(hidden)]
+    fn on_revocations_held(&self, debtor: PeerId, count: usize) {
+        let _ = (debtor, count);
+    }
+
     /// Called when this relay has lost credit that it had lent to `debtor`. The host must never
     /// renew that debtor's lease again. Called under a resource's lock.
     fn on_debtor_stranded(&self, debtor: PeerId) {

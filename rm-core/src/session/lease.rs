@@ -595,6 +595,11 @@ impl CreditorLease {
         self.reclaim_at = self.reclaim_at.max(self.claimed_until);
     }
 
+    /// Returns the arrival time of the newest renewal.
+    pub(super) const fn received_at(&self) -> Time {
+        self.received_at
+    }
+
     /// Returns the earliest time at which the loans may be reclaimed.
     #[must_use]
     pub const fn take_back_at(&self) -> Time {

@@ -199,6 +199,13 @@ impl Peer {
         }
     }
 
+    /// Sets the number of revocations for this debtor that wait for the borrower list.
+    pub(crate) fn on_revocations_held(&self, count: usize) {
+        if let Session::Creditor(session) = &mut self.state().session {
+            session.on_revocations_held(count);
+        }
+    }
+
     /// Calls `f` with the session if this node is its debtor. `f` must not produce effects.
     pub(crate) fn as_debtor<R>(&self, f: impl FnOnce(&mut DebtorSession) -> R) -> Option<R> {
         match &mut self.state().session {

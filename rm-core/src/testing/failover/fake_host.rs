@@ -60,6 +60,7 @@ struct Inner {
     /// The time before which bulk messages, such as claims, must wait.
     congested_until: Time,
     stranded: Vec<PeerId>,
+    held_revocations: BTreeMap<PeerId, usize>,
 }
 
 impl DriftingHost {
@@ -84,6 +85,10 @@ impl DriftingHost {
     /// creditor is paired with the epoch of the view that prompted the claims.
     pub(super) fn take_claimed(&self) -> Vec<(PeerId, u32)> {
         core::mem::take(&mut self.inner().claimed)
+    }
+
+    pub(super) fn take_held_revocations(&self) -> BTreeMap<PeerId, usize> {
+        core::mem::take(&mut self.inner().held_revocations)
     }
 
     pub(super) fn take_renewals(&self) -> Vec<(PeerId, OrphanRenewal)> {
@@ -144,6 +149,10 @@ impl Host for DriftingHost {
 
     fn has_room(&self, _: PeerId) -> bool {
         !self.is_congested()
+    }
+
+    fn on_revocations_held(&self, debtor: PeerId, count: usize) {
+        self.inner().held_revocations.insert(debtor, count);
     }
 
     fn on_debtor_stranded(&self, debtor: PeerId) {

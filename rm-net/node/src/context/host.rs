@@ -125,6 +125,12 @@ impl Host for NodeContext {
         self.lender_changed.notify_one();
     }
 
+    fn on_revocations_held(&self, debtor: PeerId, count: usize) {
+        if let Some(peer) = self.peers.get(debtor) {
+            peer.on_revocations_held(count);
+        }
+    }
+
     fn on_debtor_stranded(&self, debtor: PeerId) {
         if let Some(peer) = self.peers.get(debtor) {
             peer.dismiss();
