@@ -516,7 +516,7 @@ pub struct HealthView {
     pub files: u64,
     /// The process's limit on open files.
     pub files_max: u64,
-    /// Maximum number of sessions that the node accepts.
+    /// Maximum number of sessions that the node accepts from one identity.
     pub sessions_max: u32,
     /// The node's data directory, if it has one.
     pub data_dir: Option<DataDirView>,

@@ -142,7 +142,8 @@ impl CreditorSessions {
         };
         if self.open.len() >= self.limit {
             return Err(limit(format!(
-                "the server has {} sessions, which is its maximum: close some, or raise its limit",
+                "the server has {} sessions, which is its maximum: close some, or connect clients \
+                 through agents or relays",
                 self.limit
             )));
         }
@@ -151,7 +152,7 @@ impl CreditorSessions {
         if has >= most {
             return Err(limit(format!(
                 "{identity} has {has} sessions, which is half of the server's maximum: close \
-                 some, or raise its limit"
+                 some, or connect clients through agents or relays"
             )));
         }
         Ok(())
@@ -389,7 +390,7 @@ mod tests {
         let one_more = sessions.admit(&hello(5, 1), &Identity::unix(3), PeerId(20));
         let (code, text) = refused(one_more);
         assert_eq!(code, RefuseCode::Limit);
-        assert!(text.contains("raise its limit"), "{text}");
+        assert!(text.contains("agents or relays"), "{text}");
         let later = sessions.admit(&hello(2, 2), &Identity::unix(1), PeerId(13));
         assert_eq!(later, Admission::Succeeds { ends: PeerId(11) });
     }

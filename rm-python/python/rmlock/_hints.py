@@ -6,7 +6,7 @@ from ._client import Client
 from ._native import Guard, Handle, Request
 
 _REQUEST = "lock.write(), lock.read(), semaphore.permit() or lock.request(mode)"
-_RUST = "only the Rust API has {}"
+_RUST = "unlike the Rust API, rmlock has no {}"
 
 _HINTS: dict[type, dict[str, str]] = {
     Client: {

@@ -165,7 +165,11 @@ pub(crate) const ALL: [ServerMetric; 46] = [
         "",
         "number of sessions with clients and relays",
     ),
-    gauge_of("rmd_sessions_max", "", "maximum number of sessions"),
+    gauge_of(
+        "rmd_sessions_max",
+        "",
+        "maximum number of sessions for one identity, which is half of the server's limit",
+    ),
     counter_of("rmd_grants_total", "grants to clients and relays"),
     WAITS,
     counter_of(

@@ -1,4 +1,4 @@
-//! Request groups, which let the requests of one lock transaction share a single hold at an owner.
+//! Request groups, which let requests with the same group ID share a single hold at an owner.
 //!
 //! A group holds the smallest credit that covers every member's request. The ledger stores this
 //! credit as one part per member, so each unit is still in exactly one place. When a member leaves,
