@@ -107,6 +107,12 @@ const ROWS: &[Row] = &[
     row(TERMINAL, DASH, "set -m; $L sh ask true </dev/null &
         until jobs >list; grep -q Stopped list; do sleep 0.05; done; fg", &[ANSWER], SUCCEEDED),
 
+    // An interactive program continues after Ctrl-C, so its success is an ordinary end.
+    row(TERMINAL, DASH, BACKGROUND_JOB, &[ANSWER, READY, Type("\x03"), AwaitExit],
+        "done, next 0, exit 0")
+        .differs("done, next 0, overlap, exit 0",
+            "If the command succeeds, even after Ctrl-C, background jobs continue without the \
+             lock."),
     // A lost lock must stop the command but not the caller, so they are in different groups.
     row(BOTH, DASH, "$L sh -c '[ ! -t 0 ] || stty echo; kill -INT 0'", &[], "signal 2")
         .differs("next 130, exit 0", "`kill 0` in the command spares the caller."),
@@ -154,12 +160,6 @@ const ROWS: &[Row] = &[
     row(NO_TERMINAL, BASH, "$L sh job", &[READY, SignalGroup(Signal::INT)], INTERRUPTED)
         .differs("done, got INT, next 130, exit 0",
             "Without a terminal, a Bash script continues after SIGINT."),
-    // An interactive program continues after Ctrl-C, so its success is an ordinary end.
-    row(TERMINAL, DASH, BACKGROUND_JOB, &[ANSWER, READY, Type("\x03"), AwaitExit],
-        "done, next 0, exit 0")
-        .differs("done, next 0, overlap, exit 0",
-            "If the command succeeds, even after Ctrl-C, background jobs continue without the \
-             lock."),
 ];
 
 struct Row {
