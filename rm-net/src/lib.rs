@@ -161,7 +161,4 @@ mod guides {
     #[cfg(feature = "objects")]
     #[doc = include_str!("../../docs/guides/transactions.md")]
     struct Transactions;
-
-    #[doc = include_str!("../../docs/guides/using-locks.md")]
-    struct UsingLocks;
 }
