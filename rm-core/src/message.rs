@@ -57,9 +57,6 @@ pub(crate) const AMOUNT_BYTES_MAX: usize = 4 << 20;
 /// part of a frame that is reserved for the other steps of a recall.
 pub const EXTENDED_CONVERSION_BYTES_MAX: usize = 63 * CREDIT_BYTES_MAX;
 
-/// The tag of the blocker that marks a denied conversion as part of a proven cycle.
-pub(crate) const CYCLE: &str = "cycle";
-
 /// A message between two owners of the same resource.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[expect(
@@ -330,18 +327,57 @@ pub struct Blocker {
 }
 
 impl Blocker {
-    /// Returns a blocker that carries a tag and a text from `node`, instead of describing a request.
-    pub(crate) fn tagged(tag: &str, text: &str, node: &str) -> Blockers {
+    /// Returns a blocker that states the cause of a denial, instead of describing a request.
+    pub(crate) fn cause(cause: DenialCause) -> Blockers {
+        Self::cause_with_details(cause, "", "")
+    }
+
+    /// Like [`cause`](Self::cause), with a text and the name of the node that denied the request.
+    pub(crate) fn cause_with_details(cause: DenialCause, text: &str, node: &str) -> Blockers {
         smallvec::smallvec![Self {
             party: Incarnation::default(),
             kind: BlockerKind::Rule,
-            note: Some(Note::new(tag, text, node)),
+            note: Some(Note::new(cause.tag(), text, node)),
             value: None,
         }]
     }
 
-    pub(crate) fn has_tag(&self, tag: &str) -> bool {
-        self.kind == BlockerKind::Rule && self.note.as_ref().is_some_and(|note| note.mode == tag)
+    /// Returns `true` if this blocker states `cause`.
+    pub(crate) fn is(&self, cause: DenialCause) -> bool {
+        let has_tag = |note: &Note| note.mode == cause.tag();
+        self.kind == BlockerKind::Rule && self.note.as_deref().is_some_and(has_tag)
+    }
+}
+
+/// A cause of a denial for which the wire format has no [`Refusal`]. It travels as a blocker of the
+/// kind [`BlockerKind::Rule`], which every release forwards.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum DenialCause {
+    /// A conversion is part of a proven cycle.
+    Cycle,
+    /// The nodes define different total credit for the resource.
+    OtherCapital,
+    /// A conversion may be part of a cycle.
+    PossibleDeadlock,
+    /// An amount exceeds the size limit.
+    TooLarge,
+    /// An outage delays the request.
+    Unavailable,
+    /// The resource type is not registered.
+    UnknownType,
+}
+
+impl DenialCause {
+    /// Returns the mode of the blocker's note, which is part of the wire format.
+    pub(crate) const fn tag(self) -> &'static str {
+        match self {
+            Self::Cycle => "cycle",
+            Self::OtherCapital => "capital",
+            Self::PossibleDeadlock => "possible deadlock",
+            Self::TooLarge => "too large",
+            Self::Unavailable => "unavailable",
+            Self::UnknownType => "type",
+        }
     }
 }
 

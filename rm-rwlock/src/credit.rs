@@ -254,8 +254,7 @@ impl ResourceType for RwLockType {
     ///
     /// A creditor that reclaims such a loan skips every fencing token that the debtor could have
     /// issued, so that the next holder gets a larger one.
-    // This is the former name of `may_advance_fence`, which calls it. Callers may use either.
-    fn may_tick(loan: &RwCredit, capital: &RwCredit) -> bool {
+    fn may_advance_fence(loan: &RwCredit, capital: &RwCredit) -> bool {
         loan.intent > 0 || loan.shares >= capital.shares
     }
 
@@ -266,8 +265,7 @@ impl ResourceType for RwLockType {
     }
 
     /// Returns the amount that a writer acquires through the exclusive fast path.
-    // This is the former name of `exclusive`, which calls it. Callers may use either.
-    fn sole(capital: &RwCredit) -> Option<RwCredit> {
+    fn exclusive(capital: &RwCredit) -> Option<RwCredit> {
         Some(*capital)
     }
 
@@ -292,6 +290,16 @@ impl ResourceType for RwLockType {
         } else {
             "read"
         }
+    }
+
+    // Released programs may call the former names.
+
+    fn may_tick(loan: &RwCredit, capital: &RwCredit) -> bool {
+        Self::may_advance_fence(loan, capital)
+    }
+
+    fn sole(capital: &RwCredit) -> Option<RwCredit> {
+        Self::exclusive(capital)
     }
 }
 

@@ -22,6 +22,28 @@ const OMITTED_MAX: u64 = 65_536;
 const SUMMARY_AT: usize = PATH_MAX / 2;
 
 impl Link {
+    /// Returns the summary of `count` edges. Its unused fields repeat those of the `next` edge.
+    fn summary(count: u64, digest: u128, next: &Self) -> Self {
+        Self {
+            transaction: None,
+            given_back: count,
+            request: next.request,
+            is_older: false,
+            type_id: next.type_id,
+            key: ResourceKey::new(&digest.to_le_bytes()).expect("a name may have 16 bytes"),
+            note: None,
+        }
+    }
+
+    /// Returns the number of edges that this entry stands for.
+    const fn edges(&self) -> u64 {
+        if self.is_summary() {
+            self.given_back
+        } else {
+            1
+        }
+    }
+
     pub(super) const fn is_summary(&self) -> bool {
         self.transaction.is_none() && !self.is_older
     }
@@ -39,23 +61,9 @@ pub(super) fn extended(path: &[Link], next: Link) -> Option<Vec<Link>> {
     }
     let (head, rest) = path.split_at(SUMMARY_AT);
     let (last, omitted) = rest.split_last()?;
-    let edges = |link: &Link| {
-        if link.is_summary() {
-            link.given_back
-        } else {
-            1
-        }
-    };
-    let count = omitted.iter().map(edges).fold(0, u64::saturating_add);
-    let summary = Link {
-        transaction: None,
-        given_back: count,
-        request: last.request,
-        is_older: false,
-        type_id: last.type_id,
-        key: ResourceKey::new(&digest(omitted).to_le_bytes()).ok()?,
-        note: None,
-    };
+    let count = omitted.iter().map(Link::edges).fold(0, u64::saturating_add);
+    let summary = Link::summary(count, digest(omitted), last);
+
     (count <= OMITTED_MAX).then(|| {
         head.iter()
             .cloned()

@@ -12,12 +12,9 @@ use crate::access::RuleMatch;
 use crate::deadlock::Member;
 use crate::error::LostReason;
 use crate::id::BadName;
-use crate::message::{Blocker, BlockerKind};
+use crate::message::{Blocker, BlockerKind, DenialCause};
 use crate::trace::TraceContext;
 use crate::value::Value;
-
-/// The mode of the rule that denies a conversion without proof of a cycle.
-const UNDECIDED: &str = "possible deadlock";
 
 /// The function that describes this process's unreachable servers.
 static OUTAGE_DETAILS: ProcessLocal<OnceLock<fn() -> String>> = ProcessLocal::new(OnceLock::new);
@@ -275,11 +272,13 @@ pub struct Holder {
 impl Holder {
     /// Returns the rule that denies a conversion without proof of a cycle.
     pub(super) fn undecided() -> Self {
-        Blocker::tagged(UNDECIDED, "", "").remove(0).into()
+        Blocker::cause(DenialCause::PossibleDeadlock)
+            .remove(0)
+            .into()
     }
 
     fn is_undecided(&self) -> bool {
-        self.kind == BlockerKind::Rule && self.mode == UNDECIDED
+        self.kind == BlockerKind::Rule && self.mode == DenialCause::PossibleDeadlock.tag()
     }
 
     pub(super) fn in_cycle(member: &Member) -> Self {
@@ -330,7 +329,7 @@ impl fmt::Display for Holder {
             BlockerKind::Rule if self.is_undecided() => {
                 return write!(
                     f,
-                    "{UNDECIDED}: an older conversion needs part of this hold"
+                    "possible deadlock: an older conversion needs part of this hold"
                 );
             }
             BlockerKind::Rule => return f.write_str(&describe_rule(self)),

@@ -11,7 +11,7 @@
 
 use crate::credit::{Credit, Opaque};
 use crate::message::{
-    AMOUNT_BYTES_MAX, Blocker, Blockers, CREDIT_BYTES_MAX, FRAGMENTED_BYTES_MAX, Steps,
+    AMOUNT_BYTES_MAX, Blocker, Blockers, CREDIT_BYTES_MAX, DenialCause, FRAGMENTED_BYTES_MAX, Steps,
 };
 use crate::owner::{Owner, Requester, sum};
 use crate::resource::{Lending, ResourceType, has_growing_credit};
@@ -19,11 +19,8 @@ use crate::resource::{Lending, ResourceType, has_growing_credit};
 /// Maximum total size of the amounts in a recall after its first step, in bytes.
 const LATER_STEPS_BYTES_MAX: usize = 1 << 20;
 
-/// The tag of the blocker that reports an amount as too large.
-pub(crate) const TOO_LARGE: &str = "too large";
-
 pub(crate) fn too_large() -> Blockers {
-    Blocker::tagged(TOO_LARGE, "", "")
+    Blocker::cause(DenialCause::TooLarge)
 }
 
 /// Returns `true` if `credit` is encoded in at most `bytes_max` bytes, which the decoder accepts.

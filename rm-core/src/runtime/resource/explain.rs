@@ -9,8 +9,7 @@ use core::time::Duration;
 use super::Resource;
 use crate::effect::{Effects, Undecided};
 use crate::error::Denied;
-use crate::message::{Blocker, BlockerKind, Blockers, CYCLE};
-use crate::owner::features::size::TOO_LARGE;
+use crate::message::{Blocker, BlockerKind, Blockers, DenialCause};
 use crate::owner::{CreditorHealth, Owner};
 use crate::resource::ResourceType;
 use crate::runtime::error::{AcquireError, Holder};
@@ -19,8 +18,6 @@ use crate::runtime::routing::mismatch;
 
 /// How long a creditor must leave a request unacknowledged before it counts as unavailable.
 const SILENCE_MIN: Duration = Duration::from_millis(900);
-/// The mode of the blocker that reports an outage.
-const UNAVAILABLE: &str = "unavailable";
 /// The blocker's label if a server is unreachable, unresponsive, suspended or recovering.
 const STALLED: &str = "the server cannot grant locks now";
 /// The blocker's label if the server is reachable, for example during its grace period.
@@ -73,8 +70,10 @@ impl<T: ResourceType> Resource<T> {
                 ahead,
             },
             Denied::WouldDeadlock { mut blockers } => {
-                let is_cycle = blockers.iter().any(|blocker| blocker.has_tag(CYCLE));
-                blockers.retain(|blocker| !blocker.has_tag(CYCLE));
+                let is_cycle = blockers
+                    .iter()
+                    .any(|blocker| blocker.is(DenialCause::Cycle));
+                blockers.retain(|blocker| !blocker.is(DenialCause::Cycle));
 
                 let mut holders = named(blockers);
                 if !is_cycle {
@@ -92,7 +91,9 @@ impl<T: ResourceType> Resource<T> {
             },
             Denied::NotAllowed { blockers } => not_allowed(named(blockers)),
             Denied::Unlike { blockers }
-                if blockers.iter().any(|blocker| blocker.has_tag(TOO_LARGE)) =>
+                if blockers
+                    .iter()
+                    .any(|blocker| blocker.is(DenialCause::TooLarge)) =>
             {
                 AcquireError::BadRequest {
                     why: EXCEEDS_SIZE_LIMIT,
@@ -138,7 +139,7 @@ impl<T: ResourceType> Resource<T> {
             };
 
             if let Some(blockers) = fx.blockers_mut(denial) {
-                *blockers = Blocker::tagged(UNAVAILABLE, label, "");
+                *blockers = Blocker::cause_with_details(DenialCause::Unavailable, label, "");
             }
         }
     }
@@ -159,9 +160,8 @@ fn not_allowed(blockers: Vec<Holder>) -> AcquireError {
 
 /// Returns the label of the blocker that reports an outage, if there is one.
 fn outage_in(blockers: &Blockers) -> Option<&str> {
-    let rules = blockers
+    let outage = blockers
         .iter()
-        .filter(|blocker| blocker.kind == BlockerKind::Rule);
-    let mut notes = rules.filter_map(|rule| rule.note.as_deref());
-    Some(&notes.find(|note| note.mode == UNAVAILABLE)?.label)
+        .find(|blocker| blocker.is(DenialCause::Unavailable))?;
+    Some(&outage.note.as_deref()?.label)
 }

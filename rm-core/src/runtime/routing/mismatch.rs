@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::credit::Opaque;
 use crate::id::{NOTE_BYTES_MAX, PeerId, ResourceKey, TypeId};
-use crate::message::{BLOCKER_VALUE_MAX, Blocker, Blockers};
+use crate::message::{BLOCKER_VALUE_MAX, Blocker, Blockers, DenialCause};
 use crate::modes::ModeTable;
 use crate::resource::ResourceType;
 use crate::session::packet::Capital;
@@ -69,23 +69,19 @@ pub(in crate::runtime) fn any_resource() -> ResourceKey {
     ResourceKey::new(b"any").expect("a three-byte name is valid")
 }
 
-/// Tags that tell the requester whether the type's total credit differs or the type is unknown.
-const CAPITAL: &str = "capital";
-const TYPE: &str = "type";
-
 /// The phrases by which error messages refer to the creditor and to the requester.
 const THERE: &str = "on the server";
 const HERE: &str = "on this node";
 
 /// Returns the reason to report when denying a request whose type is not registered on this node.
 pub(in crate::runtime) fn unknown_type(node: &str) -> Blockers {
-    Blocker::tagged(TYPE, "", node)
+    Blocker::cause_with_details(DenialCause::UnknownType, "", node)
 }
 
 /// Returns the reason to report when denying a debtor that defines a different total credit for the
 /// resource. `here` describes this node's amount, and `table` is its conflict table, if any.
 pub(in crate::runtime) fn other_capital(here: &str, table: &ModeTable) -> Blockers {
-    let mut blockers = Blocker::tagged(CAPITAL, here, "");
+    let mut blockers = Blocker::cause_with_details(DenialCause::OtherCapital, here, "");
 
     // With the conflict table, the debtor can report how the two definitions differ.
     let bytes = table.encode();
@@ -111,7 +107,9 @@ pub(in crate::runtime) fn describe<T: ResourceType>(
         note: Some(note),
         value,
         ..
-    }) = blockers.iter().find(|blocker| blocker.has_tag(CAPITAL))
+    }) = blockers
+        .iter()
+        .find(|blocker| blocker.is(DenialCause::OtherCapital))
     else {
         return describe_unknown_type(blockers, name, TypeId(number));
     };
@@ -138,7 +136,9 @@ fn describe_unknown_type(blockers: &Blockers, name: &str, TypeId(number): TypeId
     let mut notes = blockers
         .iter()
         .filter_map(|blocker| blocker.note.as_deref());
-    let node = match notes.find(|note| note.mode == TYPE && !note.node.is_empty()) {
+    let node = match notes
+        .find(|note| note.mode == DenialCause::UnknownType.tag() && !note.node.is_empty())
+    {
         Some(note) => format!("the node '{}'", note.node),
         None => "the server or an agent".into(),
     };

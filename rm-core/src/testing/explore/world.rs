@@ -19,7 +19,7 @@ use crate::credit::{Classes, Credit, Level};
 use crate::effect::Effects;
 use crate::error::Denied;
 use crate::id::{LoanId, PeerId, Token};
-use crate::message::CYCLE;
+use crate::message::DenialCause;
 use crate::owner::{Hold, Owner};
 use crate::resource::{Lending, ResourceType};
 use crate::testing::compatibility::kept;
@@ -390,7 +390,10 @@ impl World {
         let is_try = matches!(script.steps[step], Step::Acquire { try_only: true, .. });
         let is_closing = *why == Denied::ShuttingDown && self.shuts_down_above(plan, store, node);
         if let Denied::WouldDeadlock { blockers } = why
-            && (T::HAS_MODES || blockers.iter().any(|blocker| blocker.has_tag(CYCLE)))
+            && (T::HAS_MODES
+                || blockers
+                    .iter()
+                    .any(|blocker| blocker.is(DenialCause::Cycle)))
         {
             self.check_cycle(plan, store, index)?;
         }
