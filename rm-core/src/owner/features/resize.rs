@@ -137,7 +137,7 @@ impl<T: ResourceType> Owner<T> {
 
         // The other members of a group may still need what this one gives up.
         let released = if let Some(id) = hold.group() {
-            hold.extras_mut().group = Some(Membership { id, asked: usable });
+            hold.extras_mut().group = Some(Box::new(Membership { id, asked: usable }));
             self.share_out(id)
         } else {
             let released = hold.credit.less(&usable);
@@ -194,7 +194,7 @@ impl<T: ResourceType> Owner<T> {
         // The other members of a group may still need what this one gives up.
         let released = if let Some(id) = hold.group() {
             let asked = keep.clone();
-            hold.extras_mut().group = Some(Membership { id, asked });
+            hold.extras_mut().group = Some(Box::new(Membership { id, asked }));
             self.share_out(id)
         } else {
             let released = hold.credit.less(keep);

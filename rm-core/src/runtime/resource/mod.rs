@@ -38,7 +38,7 @@ use std::sync::{Arc, Weak};
 
 use smallvec::SmallVec;
 
-use self::cell::ResourceCell;
+use self::cell::{LockedLedger, ResourceCell};
 pub(super) use self::fast_path::HoldKey;
 use self::fast_path::{FastPathHolders, SelectedModes};
 pub(super) use self::requests::{Decided, Started};
@@ -60,7 +60,7 @@ use crate::id::{Note, Order, ResourceKey, Token};
 use crate::monitor::{self, Operation};
 use crate::owner::Owner;
 use crate::resource::{ResourceType, describe_mode, reported_mode};
-use crate::sync::{AtomicBool, Mutex};
+use crate::sync::{AtomicBool, Mutex, Ordering};
 use crate::time::Time;
 use crate::trace::TraceContext;
 
@@ -223,15 +223,17 @@ impl<T: ResourceType> Resource<T> {
     }
 
     /// Releases a hold and keeps its credit cached, provided that no other request is affected.
-    /// Returns `true` on success.
+    /// Otherwise returns the ledger, which is still locked.
     ///
     /// This method does not read the clock. Credit with an expired lease can safely stay in the
     /// cache, because every acquisition checks the lease.
     #[inline]
-    fn release_immediately(&self, token: Token, ending_hold: &mut Option<EndingHold>) -> bool {
-        let Some(mut inner) = self.lock_or_release(token, ending_hold) else {
-            return true;
-        };
+    fn release_immediately(
+        &self,
+        token: Token,
+        ending_hold: &mut Option<EndingHold>,
+    ) -> Option<LockedLedger<'_, T>> {
+        let mut inner = self.lock_or_release(token, ending_hold)?;
         *ending_hold = inner.ending_hold(self, token);
 
         // The hold outlives this guard if other guards share it. A hold with wakers needs a full
@@ -244,7 +246,7 @@ impl<T: ResourceType> Resource<T> {
         }
 
         inner.keep_closed();
-        is_shared || is_cached
+        (!is_shared && !is_cached).then_some(inner)
     }
 
     /// Releases a hold.
@@ -258,8 +260,8 @@ impl<T: ResourceType> Resource<T> {
         self.doubt_value_if_panicking(HoldKey::Slot(token));
 
         let mut ending_hold = None;
-        if !self.release_immediately(token, &mut ending_hold) {
-            ending_hold = self.release_contended(token);
+        if let Some(inner) = self.release_immediately(token, &mut ending_hold) {
+            ending_hold = self.release_contended(inner, token);
         } else if self.returns_on_release() {
             self.return_after_first_use();
         }
@@ -284,8 +286,11 @@ impl<T: ResourceType> Resource<T> {
 
     /// Releases a hold whose credit may be needed elsewhere.
     #[inline(never)]
-    fn release_contended(&self, token: Token) -> Option<EndingHold> {
-        let mut transition = self.enter(ClockPrecision::Exact);
+    fn release_contended(&self, inner: LockedLedger<'_, T>, token: Token) -> Option<EndingHold> {
+        // Relaxed: the `used` flag is only a hint for the eviction sweep.
+        self.used.store(true, Ordering::Relaxed);
+
+        let mut transition = self.begin(inner, ClockPrecision::Exact);
         let now = transition.now;
         let inner = &mut *transition.inner;
         let ending_hold = inner.ending_hold(self, token);

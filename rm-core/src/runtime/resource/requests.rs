@@ -69,7 +69,7 @@ impl<T: ResourceType> Resource<T> {
 
         match now.and_then(|now| inner.take(self, now, &ask.level, path, note)) {
             Some((hold_key, fence)) => Started::Cached(hold_key, fence),
-            None => self.start_locked(inner, ask, waker),
+            None => self.start_locked(inner, now, ask, waker),
         }
     }
 
@@ -78,10 +78,17 @@ impl<T: ResourceType> Resource<T> {
     fn start_locked(
         &self,
         inner: LockedLedger<'_, T>,
+        now: Option<Time>,
         ask: &Ask<T::Level>,
         waker: &Waker,
     ) -> Started {
-        let transition = self.ready_to_ask(self.begin(inner, ClockPrecision::Exact));
+        // Only the check of a lease has read the exact time.
+        let clock = match now {
+            Some(now) if inner.link.is_some() => ClockPrecision::Known(now),
+            Some(_) | None => ClockPrecision::Exact,
+        };
+
+        let transition = self.ready_to_ask(self.begin(inner, clock));
         self.start_in(transition, ask, PartOf::default(), waker)
     }
 

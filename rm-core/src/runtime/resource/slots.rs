@@ -33,6 +33,8 @@ struct Slot {
     sharers: u32,
     /// The caller's waker, which is woken at the next state change.
     waker: Option<Waker>,
+    /// The latest request that has started waiting for this hold.
+    notice: Option<Arc<Notice>>,
     /// Rarely used state.
     extras: Option<Box<SlotExtras>>,
 }
@@ -44,10 +46,6 @@ struct SlotExtras {
     watchers: Vec<Watcher>,
     /// The signals to complete when the hold ends.
     signals: Vec<Arc<LossSender>>,
-    /// The number of requests that have started waiting for this hold.
-    notices: u32,
-    /// The latest of those requests.
-    notice: Option<Notice>,
     /// The holder whose release freed the credit that was granted to this caller.
     released_by: Option<Arc<Note>>,
     /// The lock transaction that the caller belongs to.
@@ -62,8 +60,10 @@ struct Watcher {
 }
 
 /// A notification that a request is waiting for a hold.
-#[derive(Clone, Debug)]
-struct Notice {
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Notice {
+    /// The number of notices that the hold has received, including this one.
+    number: u32,
     waiter: Conflict,
     /// The time at which this node learned of the request.
     since: Time,
@@ -197,6 +197,7 @@ impl Slots {
             state: SlotState::Held(_),
             sharers: 0,
             waker: None,
+            notice: None,
             extras: None,
         } = self.slot(token)?
         else {
@@ -245,6 +246,7 @@ impl Slots {
             state,
             sharers: 0,
             waker: None,
+            notice: None,
             extras: None,
         });
         self.generation = self.generation.wrapping_add(1);
@@ -280,18 +282,33 @@ impl Slots {
     }
 
     /// Records that a request is waiting for the hold, and returns the wakers to wake.
+    ///
+    /// `previous` is the last notice of this transition. A writer usually waits for many readers,
+    /// which then share one notice.
     #[must_use]
-    pub(super) fn notify(&mut self, token: Token, by: Conflict, now: Time) -> Wakers {
+    pub(super) fn notify(
+        &mut self,
+        token: Token,
+        waiter: Conflict,
+        now: impl FnOnce() -> Time,
+        previous: &mut Option<Arc<Notice>>,
+    ) -> Wakers {
         let mut wake = SmallVec::new();
         if let Some(slot) = self.slot_mut(token) {
-            let extras = slot.extras.get_or_insert_default();
-            extras.notices = extras.notices.wrapping_add(1);
-            extras.notice = Some(Notice {
-                waiter: by,
-                since: now,
-            });
+            let received = slot.notice.as_ref().map_or(0, |notice| notice.number);
+            let notice = Notice {
+                number: received.wrapping_add(1),
+                waiter,
+                since: previous.as_ref().map_or_else(now, |notice| notice.since),
+            };
+            if previous.as_deref() != Some(&notice) {
+                *previous = Some(Arc::new(notice));
+            }
+            slot.notice.clone_from(previous);
 
-            wake.extend(slot.watchers());
+            if slot.is_watched() {
+                wake.extend(slot.watchers());
+            }
         }
         wake
     }
@@ -305,11 +322,8 @@ impl Slots {
     /// waiter. Returns `None` if the guard has already reported that notification, meaning that its
     /// sequence number equals `reported`.
     pub(super) fn notice(&self, token: Token, reported: u32) -> Option<(u32, &Conflict, Time)> {
-        let extras = self.slot(token)?.extras.as_deref()?;
-        let latest = extras.notice.as_ref();
-        latest
-            .filter(|_| extras.notices != reported)
-            .map(|notice| (extras.notices, &notice.waiter, notice.since))
+        let notice = self.slot(token)?.notice.as_deref()?;
+        (notice.number != reported).then_some((notice.number, &notice.waiter, notice.since))
     }
 
     /// Registers a signal to complete when the hold ends.
@@ -327,12 +341,12 @@ impl Slots {
         let extras = self.slot(from).and_then(|slot| slot.extras.as_ref());
         let copy = extras.map(|extras| SlotExtras {
             signals: extras.signals.clone(),
-            notices: extras.notices,
-            notice: extras.notice.clone(),
             ..SlotExtras::default()
         });
+        let notice = self.slot(from).and_then(|slot| slot.notice.clone());
 
         if let Some(slot) = self.slot_mut(to) {
+            slot.notice = notice;
             slot.extras = copy.map(Box::new);
         }
     }
@@ -595,8 +609,8 @@ impl Slots {
     /// Takes the wakers that must be dropped after the lock is released.
     #[must_use]
     #[inline]
-    pub(super) fn take_spent(&mut self) -> Wakers {
-        core::mem::take(&mut self.spent)
+    pub(super) fn take_spent(&mut self) -> Option<Wakers> {
+        (!self.spent.is_empty()).then(|| core::mem::take(&mut self.spent))
     }
 
     /// Returns `true` if the slot belongs to a holder and has no waker or watchers.
