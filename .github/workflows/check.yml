@@ -12,6 +12,10 @@ on:
         description: The name of the build cache
         type: string
         required: true
+      minutes:
+        description: The time limit
+        type: number
+        default: 90
 
 permissions:
   contents: read
@@ -19,7 +23,7 @@ permissions:
 jobs:
   run:
     runs-on: ubuntu-latest
-    timeout-minutes: 90
+    timeout-minutes: ${{ inputs.minutes }}
     container:
       image: rust:1-bookworm
       # The tests create namespaces and loop devices, and leave orphans for init to reap.
