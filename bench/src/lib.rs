@@ -10,7 +10,6 @@ pub mod client;
 pub mod delay;
 #[cfg(feature = "network")]
 pub mod line_socket;
-pub mod profile;
 #[cfg(feature = "network")]
 pub mod servers;
 pub mod service;

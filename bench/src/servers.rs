@@ -8,7 +8,6 @@ use rm_core::id::{ResourceKey, TypeId};
 use rm_core::view::View;
 use rm_net::testing::Etcd;
 use rm_net::{Client, ClientBuilder};
-use rm_test_support::built::artifact;
 use rm_test_support::process::Listening;
 use rustix::process::Signal;
 
@@ -36,16 +35,7 @@ pub struct Servers {
 }
 
 impl Servers {
-    /// Starts etcd and the members.
-    ///
-    /// # Errors
-    ///
-    /// Fails if etcd is not installed or `rmd` does not start.
-    pub fn start(lease: Duration) -> Result<Self, String> {
-        Self::start_from(&artifact("rmd"), lease)
-    }
-
-    /// Like [`start`](Self::start), with the server program at the path `rmd`.
+    /// Starts etcd and the members, which run the program at the path `rmd`.
     ///
     /// # Errors
     ///

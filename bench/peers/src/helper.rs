@@ -15,7 +15,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::contest::Recipe;
-use crate::crashes::{self, Locker};
 use crate::peer::failed;
 use crate::workload::processes::Writer;
 
@@ -26,8 +25,6 @@ pub(crate) enum Role {
     BusyLoop,
     /// Forwards connections to a loopback port with a delay, and reports its own port.
     Proxy { port: u16, each_way: Duration },
-    /// Holds a lock until it is killed.
-    Holder(Locker),
     /// Connects, waits for [`Helper::resume`], competes for a write lock and reports the result.
     Writer {
         recipe: Recipe,
@@ -100,7 +97,6 @@ pub(crate) async fn run(role: &str) -> Result<(), String> {
             let proxy = delayed((Ipv4Addr::LOCALHOST, port).into(), each_way);
             report_and_wait(proxy.map_err(failed("cannot start the proxy"))?.port());
         }
-        Role::Holder(locker) => crashes::hold(&locker, || report_and_wait(())).await?,
         Role::Writer {
             recipe,
             port,

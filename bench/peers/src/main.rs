@@ -46,7 +46,6 @@
 mod clients;
 mod cluster;
 mod contest;
-mod crashes;
 mod etcd;
 mod exclusion;
 mod helper;
@@ -63,7 +62,6 @@ mod server;
 mod setting;
 #[cfg(test)]
 mod tests;
-mod transactions;
 mod workload;
 mod zookeeper;
 
@@ -105,11 +103,10 @@ struct Options {
     workloads: Vec<Workload>,
     /// Run in these settings [default: idle, or all with --runs]
     #[arg(long, value_enum, value_delimiter = ',', value_name = "SETTING")]
-    #[arg(conflicts_with_all = ["transactions", "crashes"])]
     settings: Vec<Setting>,
     /// Run N times with new servers, and print one table of ratios to Redis and PostgreSQL
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=25))]
-    #[arg(conflicts_with_all = ["transactions", "crashes", "json", "locks"])]
+    #[arg(conflicts_with_all = ["json", "locks"])]
     runs: Option<u32>,
     /// Write an SVG chart of the ratios to this file
     #[arg(long, value_name = "FILE", requires = "runs")]
@@ -124,15 +121,8 @@ struct Options {
     /// minutes for 100,000
     #[arg(long, default_value_t = 20_000, value_parser = clap::value_parser!(u32).range(..=150_000))]
     locks: u32,
-    /// Measure transactions instead of locks: rmd, PostgreSQL and etcd, for `--seconds` each
-    #[arg(long, conflicts_with_all = ["only", "workloads", "json"])]
-    transactions: bool,
-    /// Measure the wait for a lock whose holder is killed: rmd, PostgreSQL, Redis and etcd
-    #[arg(long, conflicts_with_all = ["workloads", "json", "transactions"])]
-    crashes: bool,
     /// Measure three members with TLS, directly and through agents, three etcd servers and Redis
     #[arg(long, conflicts_with_all = ["only", "workloads", "settings", "runs", "json"])]
-    #[arg(conflicts_with_all = ["transactions", "crashes"])]
     cluster: bool,
     /// Run as a helper process, with this role in JSON
     #[arg(long, hide = true)]
@@ -231,14 +221,8 @@ fn start(options: &Options) -> Result<(), String> {
 
 /// Runs the benchmark. Dropping this future stops the servers.
 async fn run(options: &Options) -> Result<(), String> {
-    if options.crashes {
-        return crashes::run(&options.only, options.rounds).await;
-    }
     if options.cluster {
         return cluster::run(options.rounds, |number| options.round(number)).await;
-    }
-    if options.transactions {
-        return transactions::run(options.seconds(), options.rounds).await;
     }
     let recipes = recipes(options);
     if let Some(runs) = options.runs {

@@ -89,7 +89,6 @@ static DELETE: LazyLock<Script> = LazyLock::new(|| {
 struct Session {
     connection: MultiplexedConnection,
     id: u64,
-    ttl_millis: u64,
     holds: AtomicU64,
 }
 
@@ -110,7 +109,6 @@ impl Session {
         Ok(Self {
             connection,
             id: fastrand::u64(..),
-            ttl_millis: TIME_TO_LIVE,
             holds: AtomicU64::new(0),
         })
     }
@@ -131,7 +129,7 @@ impl Session {
         hold: &Guard,
     ) -> Result<T, String> {
         let mut invocation = script.key(&hold.lock);
-        invocation.arg(&hold.holder).arg(self.ttl_millis);
+        invocation.arg(&hold.holder).arg(TIME_TO_LIVE);
         let answer = invocation.invoke_async(&mut self.connection.clone()).await;
         answer.map_err(failed("redis"))
     }
@@ -196,12 +194,6 @@ impl Redis {
             session: Session::connect(client).await?,
             channels: Channels::connect(client).await?,
         })
-    }
-
-    /// Sets the time after which this client's locks expire.
-    pub(crate) const fn with_ttl(mut self, ttl: Duration) -> Self {
-        self.session.ttl_millis = ttl.as_millis() as u64;
-        self
     }
 
     /// Retries until the lock is acquired. Stays subscribed between attempts, so that no
@@ -334,7 +326,7 @@ impl Peer for RedisExclusive {
         let hold = self.session.hold(lock);
         let mut set = redis::cmd("SET");
         set.arg(&hold.lock).arg(&hold.holder).arg("NX");
-        set.arg("PX").arg(self.session.ttl_millis);
+        set.arg("PX").arg(TIME_TO_LIVE);
         loop {
             let done = set.query_async(&mut self.session.connection.clone()).await;
             let done: Option<String> = done.map_err(failed("redis"))?;

@@ -6,7 +6,7 @@
 //!
 //! A lock counts as *unused* if it was not acquired between two eviction sweeps. It then shrinks to
 //! its compact form. The figures exclude handles. Resident memory differs, because the allocator
-//! rounds sizes up and reuses freed space; `cargo xtask bench grants` reports it.
+//! rounds sizes up and reuses freed space.
 
 use core::mem::{size_of, size_of_val};
 use std::alloc::System;

@@ -4,7 +4,7 @@
 //! The task runs `rm-peers` and passes any extra arguments on unchanged. `rm-peers` expects `rmd`
 //! in its own directory.
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 
 use crate::cargo::Cargo;
 use crate::report::Report;
@@ -45,17 +45,10 @@ pub(crate) fn run(
     }
     args.extend(options.json.then(|| "--json".into()));
     args.extend(options.more.iter().cloned());
-    program(workspace, args)?.run(report)
-}
 
-/// Builds `rm-peers` and `rmd`, and returns the command that runs `rm-peers` with `args`.
-pub(crate) fn program<A: AsRef<OsStr>>(
-    workspace: &Workspace,
-    args: impl IntoIterator<Item = A>,
-) -> Result<Cargo, String> {
     let packages = ["--package", "rm-peers", "--package", "rm-cli"];
     let programs = ["--bin", "rm-peers", "--bin", "rmd"];
     let features = ["--release", "--features", "rm-peers/services"];
     let selection = [&features[..], &packages, &programs].concat();
-    Cargo::program(workspace, &selection, "rm-peers", args)
+    Cargo::program(workspace, &selection, "rm-peers", args)?.run(report)
 }

@@ -18,11 +18,10 @@ mod session;
 mod wire;
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use bytes::Bytes;
 
-use self::session::{Session, TTL};
+use self::session::Session;
 use self::wire::{
     ASCENDING, BY_CHANGE, BY_CREATION, CREATION, Compare, DESCENDING, Operation, PutRequest,
     RangeRequest, Request, Transaction, TransactionResponse,
@@ -39,12 +38,8 @@ pub(crate) struct Etcd {
 
 impl Etcd {
     pub(crate) async fn connect(address: &str) -> Result<Self, String> {
-        Self::with_ttl(address, TTL).await
-    }
-
-    pub(crate) async fn with_ttl(address: &str, ttl: Duration) -> Result<Self, String> {
         Ok(Self {
-            session: Session::connect(address, ttl).await?,
+            session: Session::connect(address).await?,
             requests: AtomicU64::new(0),
         })
     }
@@ -109,7 +104,7 @@ pub(crate) struct EtcdExclusive {
 
 impl EtcdExclusive {
     pub(crate) async fn connect(address: &str) -> Result<Self, String> {
-        let session = Session::connect(address, TTL).await?;
+        let session = Session::connect(address).await?;
         Ok(Self { session })
     }
 
@@ -180,35 +175,6 @@ impl Peer for EtcdExclusive {
 
     async fn release(&self, guard: Self::Guard<'_>) -> Result<(), String> {
         self.session.delete(guard).await
-    }
-}
-
-/// A client that updates two keys atomically.
-#[derive(Debug)]
-pub(crate) struct EtcdPairs {
-    session: Session,
-}
-
-impl EtcdPairs {
-    pub(crate) async fn connect(address: &str) -> Result<Self, String> {
-        let session = Session::connect(address, TTL).await?;
-        Ok(Self { session })
-    }
-
-    /// Sets both keys to `value` in one transaction.
-    pub(crate) async fn put(&self, keys: &[Bytes; 2], value: &Bytes) -> Result<(), String> {
-        let put = |key: &Bytes| Operation {
-            request: Some(Request::Put(PutRequest {
-                key: key.clone(),
-                value: value.clone(),
-                lease: 0,
-            })),
-        };
-        let transaction = Transaction {
-            success: keys.iter().map(put).collect(),
-            ..Transaction::default()
-        };
-        self.session.transact(transaction).await.map(drop)
     }
 }
 

@@ -23,7 +23,7 @@ use crate::cluster::Credentials;
 use crate::peer::failed;
 
 /// The Go library's default lease TTL.
-pub(super) const TTL: Duration = Duration::from_secs(60);
+const TTL: Duration = Duration::from_secs(60);
 
 const DELETE: &str = "/etcdserverpb.KV/DeleteRange";
 const GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
@@ -42,9 +42,9 @@ pub(super) struct Session {
 }
 
 impl Session {
-    pub(super) async fn connect(address: &str, ttl: Duration) -> Result<Self, String> {
+    pub(super) async fn connect(address: &str) -> Result<Self, String> {
         let endpoint = Endpoint::from_shared(format!("http://{address}"));
-        Self::open(endpoint.map_err(failed("etcd"))?, ttl).await
+        Self::open(endpoint.map_err(failed("etcd"))?).await
     }
 
     pub(super) async fn with_tls(address: &str, tls: &Credentials) -> Result<Self, String> {
@@ -53,19 +53,19 @@ impl Session {
             .identity(Identity::from_pem(&tls.certificate, &tls.key));
         let endpoint = Endpoint::from_shared(format!("https://{address}"));
         let endpoint = endpoint.and_then(|endpoint| endpoint.tls_config(config));
-        Self::open(endpoint.map_err(failed("etcd"))?, TTL).await
+        Self::open(endpoint.map_err(failed("etcd"))?).await
     }
 
-    async fn open(endpoint: Endpoint, ttl: Duration) -> Result<Self, String> {
+    async fn open(endpoint: Endpoint) -> Result<Self, String> {
         let endpoint = endpoint.tcp_nodelay(true);
         let channel = endpoint.connect().await.map_err(failed("etcd"))?;
         let request = LeaseGrantRequest {
-            ttl: ttl.as_secs().cast_signed(),
+            ttl: TTL.as_secs().cast_signed(),
         };
         let granted: LeaseGrantResponse = call(&channel, GRANT, request).await?;
         let broken = std::sync::Arc::<Mutex<Option<String>>>::default();
         let told = std::sync::Arc::clone(&broken);
-        let kept = keep(channel.clone(), granted.id, ttl);
+        let kept = keep(channel.clone(), granted.id);
         let keeper = tokio::spawn(async move {
             let Err(why) = kept.await;
             *told.lock().unwrap_or_else(PoisonError::into_inner) = Some(why);
@@ -133,13 +133,9 @@ impl Drop for Session {
 }
 
 /// Renews the lease three times per TTL, as the Go library does, until a renewal fails.
-async fn keep(
-    channel: Channel,
-    id: i64,
-    ttl: Duration,
-) -> Result<std::convert::Infallible, String> {
+async fn keep(channel: Channel, id: i64) -> Result<std::convert::Infallible, String> {
     loop {
-        tokio::time::sleep(ttl / 3).await;
+        tokio::time::sleep(TTL / 3).await;
         let request = tokio_stream::once(KeepAliveRequest { id });
         let answers = stream::<_, KeepAliveResponse>(&channel, KEEP, request).await;
         let answer = answers.map_err(failed("etcd"))?.message().await;

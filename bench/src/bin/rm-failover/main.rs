@@ -4,7 +4,6 @@
 //! cargo xtask bench failover                  builds this program, and runs many-locks and faults
 //! rm-failover faults restart crash-loop       runs only these rows
 //! rm-failover --programs DIR faults           measures the rmd and rmctl in DIR
-//! rm-failover first-use DIR                   compares rmd with the rmd in DIR
 //! rm-failover restarts                        restarts each member under many cached locks
 //! ```
 //!
@@ -13,7 +12,6 @@
 //! program was built with.
 
 mod faults;
-mod first_use;
 mod many_locks;
 mod probes;
 mod restarts;
@@ -57,11 +55,6 @@ enum Part {
         /// The number of restarts of each member
         #[arg(default_value_t = 3)]
         rounds: usize,
-    },
-    /// Compare the first use of a lock in a cluster with that of another build
-    FirstUse {
-        /// The directory with the other build's rmd
-        baseline: PathBuf,
     },
     /// Measure one timing of one row
     #[command(hide = true)]
@@ -115,7 +108,6 @@ async fn run(programs: &Path, options: &Options) -> Result<(), String> {
         }
         Some(Part::ManyLocks) => many_locks::run(&rmd, &options.many_locks).await,
         Some(Part::Restarts { cached, rounds }) => restarts::run(&rmd, *cached, *rounds).await,
-        Some(Part::FirstUse { baseline }) => first_use::run(&rmd, &baseline.join("rmd")).await,
         Some(Part::Trial { row, number }) => {
             faults::trial::run(programs, &options.faults, row, *number).await
         }

@@ -1,4 +1,4 @@
-//! Measures the server's CPU time per grant, and the memory per lock on the server and the client.
+//! Measures the server's CPU time per grant.
 //!
 //! The server is a separate process pinned to one CPU. The clients run in this process on the other
 //! CPUs. The server's cost is read from its CPU-time clock, so the results barely depend on
@@ -6,11 +6,8 @@
 //!
 //! ```text
 //! cargo xtask bench grants
-//! cargo xtask bench profile      # the same work, under strace and callgrind
 //! ```
 
-mod memory;
-mod profile;
 mod server;
 mod work;
 
@@ -34,9 +31,7 @@ fn main() -> ExitCode {
     let result = match arguments.as_slice() {
         [] => run(),
         [server::ARGUMENT] => server::serve(),
-        [profile::ARGUMENT] => profile::run(),
-        [profile::CLIENTS, work, operations] => profile::run_clients(work, operations),
-        _ => Err("expected no argument or `profile`".into()),
+        _ => Err("expected no argument".into()),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,
@@ -48,12 +43,6 @@ fn main() -> ExitCode {
 }
 
 fn run() -> Result<(), String> {
-    grants()?;
-    println!();
-    memory::run()
-}
-
-fn grants() -> Result<(), String> {
     table::print_header(
         "| work | per second of one server processor | server's time for each | client's | per second by the clock |",
     );
@@ -61,8 +50,8 @@ fn grants() -> Result<(), String> {
     for work in Work::ALL {
         let mut rounds = Vec::new();
         for _ in 0..ROUNDS {
-            let mut server = Server::start(&[])?;
-            rounds.push(work::runtime().block_on(work.run(&mut server, work.operations()))?);
+            let mut server = Server::start()?;
+            rounds.push(work::runtime().block_on(work.run(&mut server))?);
         }
         rounds.sort_by_key(|round| round.server);
         let median = percentile(&rounds, 50).expect("at least one round");

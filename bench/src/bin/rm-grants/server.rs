@@ -1,6 +1,6 @@
 //! Runs the server as a separate process on a dedicated CPU.
 //!
-//! The server prints its address, and then prints its resource usage for each input line. It exits
+//! The server prints its address, and then prints its CPU time for each input line. It exits
 //! immediately at end of input, so the cost of client disconnects is not measured.
 
 use std::io::{BufRead as _, BufReader, Lines, Write as _};
@@ -14,41 +14,6 @@ use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 /// The argument that makes this program run as the server.
 pub(crate) const ARGUMENT: &str = "server";
 
-/// The cumulative resource usage of a process.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Usage {
-    /// CPU time.
-    pub(crate) spent: Duration,
-    /// Resident memory in bytes.
-    pub(crate) resident: u64,
-}
-
-impl Usage {
-    /// Returns the usage of the current process.
-    pub(crate) fn now() -> Self {
-        Self {
-            spent: process_cpu_time(),
-            resident: resident().unwrap_or(0),
-        }
-    }
-
-    fn parse(line: &str) -> Option<Self> {
-        let mut numbers = line.split(' ').map(|number| number.parse().ok());
-        let mut next = || numbers.next().flatten();
-        Some(Self {
-            spent: Duration::from_nanos(next()?),
-            resident: next()?,
-        })
-    }
-}
-
-/// Reads the resident size from the second field of `/proc/self/statm`, which counts pages.
-fn resident() -> Option<u64> {
-    let file = std::fs::read_to_string("/proc/self/statm").ok()?;
-    let pages: u64 = file.split(' ').nth(1)?.parse().ok()?;
-    Some(pages * rustix::param::page_size() as u64)
-}
-
 /// A running server, which is stopped on drop.
 pub(crate) struct Server {
     process: Child,
@@ -59,13 +24,13 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    /// Starts a server. If `wrapper` is not empty, the server runs under that command.
+    /// Starts a server.
     ///
     /// # Errors
     ///
     /// Fails if the server does not start.
-    pub(crate) fn start(wrapper: &[String]) -> Result<Self, String> {
-        let mut command = own_command(wrapper)?;
+    pub(crate) fn start() -> Result<Self, String> {
+        let mut command = Command::new("/proc/self/exe");
         let command = command
             .arg(ARGUMENT)
             .stdin(Stdio::piped())
@@ -89,16 +54,17 @@ impl Server {
         let _ = self.process.wait();
     }
 
-    /// Returns the server's cumulative resource usage.
+    /// Returns the server's cumulative CPU time.
     ///
     /// # Errors
     ///
     /// Fails if the server has died.
-    pub(crate) fn usage(&mut self) -> Result<Usage, String> {
+    pub(crate) fn cpu_time(&mut self) -> Result<Duration, String> {
         let input = self.input.as_mut().expect("the server's input is open");
         writeln!(input).map_err(|error| format!("cannot write to the server: {error}"))?;
         let line = self.line()?;
-        Usage::parse(&line).ok_or(format!("unexpected server output: {line}"))
+        let spent = line.parse().map(Duration::from_nanos);
+        spent.map_err(|_| format!("unexpected server output: {line}"))
     }
 
     fn line(&mut self) -> Result<String, String> {
@@ -111,24 +77,6 @@ impl Drop for Server {
     fn drop(&mut self) {
         self.end();
     }
-}
-
-/// Returns a command that runs this program, under `wrapper` if that is not empty.
-///
-/// # Errors
-///
-/// Fails if the path of this program is unknown.
-pub(crate) fn own_command(wrapper: &[String]) -> Result<Command, String> {
-    let own = std::env::current_exe()
-        .map_err(|error| format!("cannot find the current executable: {error}"))?;
-    Ok(match wrapper {
-        [] => Command::new(own),
-        [program, arguments @ ..] => {
-            let mut command = Command::new(program);
-            command.args(arguments).arg(own);
-            command
-        }
-    })
 }
 
 /// Runs the server until end of input.
@@ -151,11 +99,9 @@ pub(crate) fn serve() -> Result<(), String> {
     println!("{}", node.local_addr().expect("the server is listening"));
     for line in std::io::stdin().lines() {
         line.map_err(|error| format!("cannot read standard input: {error}"))?;
-        let usage = Usage::now();
-        let nanos = usage.spent.as_nanos();
-        println!("{nanos} {}", usage.resident);
+        println!("{}", process_cpu_time().as_nanos());
     }
-    // Exiting makes callgrind write its counts.
+    drop(dir);
     std::process::exit(0)
 }
 

@@ -2,10 +2,11 @@
 
 use std::time::{Duration, Instant};
 
+use rm_bench::baseline::process_cpu_time;
 use rm_net::Client;
 use tokio::runtime::Runtime;
 
-use crate::server::{Server, Side, Usage, pin_to_cpus};
+use crate::server::{Server, Side, pin_to_cpus};
 
 /// Number of concurrent tasks per client.
 const TASKS: u64 = 256;
@@ -28,8 +29,6 @@ pub(crate) enum Work {
 /// The result of a round.
 pub(crate) struct Round {
     pub(crate) operations: u64,
-    /// Number of untimed warm-up operations.
-    pub(crate) warm_up: u64,
     /// The server's CPU time.
     pub(crate) server: Duration,
     /// This process's CPU time.
@@ -65,7 +64,7 @@ impl Work {
     }
 
     /// Returns the number of operations per round.
-    pub(crate) const fn operations(self) -> u64 {
+    const fn operations(self) -> u64 {
         match self {
             Self::Batched => 102_400,
             Self::HandOversBatched => 51_200,
@@ -78,7 +77,8 @@ impl Work {
     /// # Errors
     ///
     /// Fails if the server dies or an acquire fails.
-    pub(crate) async fn run(self, server: &mut Server, operations: u64) -> Result<Round, String> {
+    pub(crate) async fn run(self, server: &mut Server) -> Result<Round, String> {
+        let operations = self.operations();
         let mut clients = Vec::new();
         for _ in 0..CLIENTS {
             // Connect in a task, so that the library's thread inherits the clients' CPU affinity
@@ -89,15 +89,14 @@ impl Work {
             clients.push(client.map_err(|error| format!("cannot connect: {error}"))?);
         }
         // Warm up to exclude one-time costs.
-        let warm_up = self.play(&clients, "before", operations / 20).await?;
-        let (before, mine, start) = (server.usage()?.spent, Usage::now().spent, Instant::now());
+        self.play(&clients, "before", operations / 20).await?;
+        let (before, mine, start) = (server.cpu_time()?, process_cpu_time(), Instant::now());
         let done = self.play(&clients, "measured", operations).await?;
         let round = Round {
             operations: done,
-            warm_up,
             wall: start.elapsed(),
-            client: Usage::now().spent - mine,
-            server: server.usage()?.spent - before,
+            client: process_cpu_time() - mine,
+            server: server.cpu_time()? - before,
         };
         // Stop the server first, so that it does not process the disconnects.
         server.end();

@@ -1,11 +1,10 @@
 //! Measures locks that a client has cached under a lease, so that acquiring them sends no packet.
-//! The baseline is tokio's in-process lock. `rm-bench` measures locks in the server's own process.
+//! The baseline is tokio's in-process lock.
 
 use std::sync::Arc;
 
 use rm_bench::baseline::process_cpu_time;
 use rm_bench::service::Service;
-use rm_net::Node;
 use rm_rwlock::RwLock;
 
 use crate::rounds::{ROUNDS, Rounds, line, timed};
@@ -14,25 +13,13 @@ use crate::rounds::{ROUNDS, Rounds, line, timed};
 /// interrupted.
 const OPERATIONS: u64 = 10_000;
 
-pub(crate) async fn run() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let server = Node::builder()
-        .listen("127.0.0.1:0")
-        .data_dir(dir.path())
-        .start()
-        .await;
-    let server = server.expect("started");
-    let endpoint = server
-        .local_addr()
-        .expect("the server is listening")
-        .to_string();
-    let client = rm_bench::client::connect(&endpoint)
+pub(crate) async fn run(endpoint: &str) {
+    let client = rm_bench::client::connect(endpoint)
         .await
         .expect("connected");
     compare(&client.rw_lock("bench")).await;
     compare_contended(Arc::new(client.rw_lock("bench"))).await;
     client.close().await;
-    server.stop().await;
 }
 
 async fn compare(ours: &RwLock) {

@@ -9,11 +9,11 @@
 
 mod cached;
 mod machine;
-mod network;
 mod read_paths;
 mod rounds;
 
 use rm_bench::baseline;
+use rm_net::Node;
 
 fn main() {
     println!("{}", machine::line());
@@ -23,14 +23,20 @@ fn main() {
         .enable_all()
         .build()
         .expect("a runtime");
-    runtime.block_on(async {
-        println!(
-            "{:<50} {:>12} {:>12} {:>7}",
-            "what", "ours", "baseline", "ratio"
-        );
-        cached::run().await;
-        network::run().await;
-    });
+
+    let dir = tempfile::tempdir().expect("a directory");
+    let builder = Node::builder().listen("127.0.0.1:0").data_dir(dir.path());
+    let server = runtime.block_on(builder.start()).expect("started");
+    let endpoint = server.local_addr().expect("listening").to_string();
+
+    println!(
+        "{:<50} {:>12} {:>12} {:>7}",
+        "what", "ours", "baseline", "ratio"
+    );
+    runtime.block_on(cached::run(&endpoint));
+    read_paths::run(&endpoint);
+    runtime.block_on(server.stop());
+
     if let (Ok(began), Ok(ended)) = (began, baseline::CpuTimes::now()) {
         println!(
             "steal time during the run: {:.0} %",

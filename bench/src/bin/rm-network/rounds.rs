@@ -38,13 +38,8 @@ pub(crate) fn line(what: &str, ours: f64, baseline: f64) {
     );
 }
 
-/// Prints a result that has no baseline.
-pub(crate) fn alone(what: &str, figure: &str) {
-    println!("{what:<50} {figure:>12}");
-}
-
 /// Formats a time given in nanoseconds.
-pub(crate) fn text(nanos: f64) -> String {
+fn text(nanos: f64) -> String {
     if nanos < 10_000.0 {
         format!("{nanos:.1} ns")
     } else {

@@ -1,9 +1,7 @@
 //! The heavy workloads. Each one starts its own servers, and prints one row for each of its phases.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
-use rm_bench::servers::{Servers, VICTIM, names_of};
 use rm_core::inspect::{Answer, Query};
 use rm_net::{AcquireError, Client, Operator};
 use rm_rwlock::OwnedWriteGuard;
@@ -12,9 +10,7 @@ use rm_types::byte_range::WAITING_MAX;
 use tokio::sync::Barrier;
 use tokio::task::JoinSet;
 
-use super::{LEASE, Neighbors};
-use crate::deadlocks::join_cycle;
-use crate::fixture::{Outcome, submit};
+use crate::{LEASE, Neighbors, Outcome};
 
 /// Number of concurrent requests with which a client takes many locks.
 const TASKS: usize = 64;
@@ -66,6 +62,18 @@ pub(super) async fn deadlocks(count: usize) -> Outcome {
     join(tasks.collect()).await?;
     let title = format!("{count} deadlocks on ranges of one lock");
     neighbors.row(&title).await
+}
+
+/// Acquires one lock, and requests the second once all transactions hold their first.
+async fn join_cycle(client: Client, names: [String; 2], barrier: Arc<Barrier>) -> Outcome {
+    let [first, second] = names.map(|name| client.rw_lock(name));
+    let transaction = client.lock_transaction();
+    let _first = first.write_owned().transaction(&transaction).await?;
+    barrier.wait().await;
+    match second.write_owned().transaction(&transaction).await {
+        Ok(_) | Err(AcquireError::WouldDeadlock { .. }) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// Acquires one range, and requests its neighbor once all transactions hold their first range.
@@ -152,33 +160,6 @@ async fn list(operator: &mut Operator) -> Outcome<usize> {
     }
 }
 
-/// Kills one of three members while a client with the default lease holds many locks.
-pub(super) async fn failover(count: usize) -> Outcome {
-    let lease = Duration::from_secs(15);
-    let mut servers = Servers::start(lease)?;
-    let (holder, prober) = (
-        servers.client("holder").await?,
-        servers.client("prober").await?,
-    );
-    let guards = take(std::slice::from_ref(&holder), count).await?;
-    // A lease that is shorter than the failover cannot protect the locks of the dead member.
-    let held = names_of(&holder, "a", "held", 0..);
-    let mut neighbors = Neighbors::with_held(servers.address(), held)?;
-    neighbors.guards = guards;
-    let free = names_of(&holder, VICTIM, "probe", 0..).next();
-    let free = prober.rw_lock(free.ok_or("the member has no locks")?);
-    servers.kill(VICTIM);
-    let killed = Instant::now();
-    drop(free.write().await?);
-    let seconds = killed.elapsed().as_secs_f64();
-    // Wait until every lock that was not claimed has expired.
-    tokio::time::sleep(lease.saturating_sub(killed.elapsed())).await;
-    let title = format!(
-        "Failover with {count} locks; a lock of the dead member is granted after {seconds:.1} s"
-    );
-    neighbors.row_with_target(&title, Duration::MAX).await
-}
-
 /// Acquires `count` locks, which are spread over the clients.
 async fn take(clients: &[Client], count: usize) -> Outcome<Vec<OwnedWriteGuard>> {
     let step = TASKS * clients.len();
@@ -198,4 +179,15 @@ async fn take(clients: &[Client], count: usize) -> Outcome<Vec<OwnedWriteGuard>>
 
 async fn join<T: 'static>(tasks: JoinSet<Outcome<T>>) -> Outcome<Vec<T>> {
     tasks.join_all().await.into_iter().collect()
+}
+
+/// Submits a request that has to wait, and returns its future.
+async fn submit<R: IntoFuture>(request: R) -> Outcome<impl Future<Output = R::Output>> {
+    // Without `unconstrained`, the request might yield to the runtime before it is submitted.
+    let mut request = Box::pin(tokio::task::unconstrained(request.into_future()));
+    tokio::select! {
+        biased;
+        _ = &mut request => Err("a request did not wait for a conflicting holder".into()),
+        () = std::future::ready(()) => Ok(request),
+    }
 }

@@ -10,8 +10,7 @@ use std::time::{Duration, Instant};
 
 use rm_test_support::process::{ChildGuard, Lines};
 
-use super::LEASE;
-use crate::fixture::Outcome;
+use crate::{LEASE, Outcome};
 
 /// The first argument of the light client's process.
 pub(crate) const COMMAND: &str = "light-client";
