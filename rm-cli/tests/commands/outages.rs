@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use rm_test_support::cli::agent::Agent;
 use rm_test_support::cli::{Daemon, rmctl};
 use rm_test_support::process::{Running, code, stderr};
+use rm_test_support::proxy::Proxy;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
@@ -78,6 +79,19 @@ fn nonblock_with_a_wait_outlasts_the_lease_of_an_unresponsive_client() {
         let mut job = start(&server.address, "lock -n -w 600 x -- true");
         assert_eq!(job.end().code(), Some(0), "{signal:?}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn nonblock_with_a_wait_recognizes_an_unresponsive_client_over_a_slow_link() {
+    let server = Daemon::start_with_lease("8s");
+    let link = Proxy::to(&server.address).await;
+    link.set_delays(Duration::from_millis(70), Duration::from_millis(70));
+    let holder = start(&server.address, "hold x");
+    assert!(holder.lines.find("held").is_some());
+    holder.signal(Signal::STOP);
+
+    let mut job = start(&link.endpoint, "lock -n -w 600 x -- true");
+    assert_eq!(job.end().code(), Some(0));
 }
 
 #[test]

@@ -113,16 +113,7 @@ pub(crate) async fn take(
     limit: CommandWait,
     output: Output,
 ) -> Result<Taken, Failure> {
-    let attempt = || {
-        take_once(
-            client,
-            endpoints,
-            names,
-            wanted,
-            limit.for_request(),
-            output,
-        )
-    };
+    let attempt = || take_once(client, endpoints, names, wanted, limit, output);
     limit.retry(attempt).await
 }
 
@@ -131,7 +122,7 @@ async fn take_once(
     endpoints: &[String],
     names: &[ResourceKey],
     wanted: Wanted<'_>,
-    wait: Option<Duration>,
+    limit: CommandWait,
     output: Output,
 ) -> Result<Taken, Failure> {
     let conflict = Exit(wanted.1.conflict_exit_code);
@@ -142,9 +133,9 @@ async fn take_once(
     };
 
     // A failover can end while a failure is being explained. A free lock is not reported as busy.
-    let mut outcome = request(client, awaited, wanted, wait, output).await;
+    let mut outcome = request(client, awaited, wanted, limit, output).await;
     if wanted.1.is_try() && matches!(outcome, Err(Denial::NowFree(_))) {
-        outcome = request(client, awaited, wanted, wait, output).await;
+        outcome = request(client, awaited, wanted, limit, output).await;
     }
     let guards =
         outcome.map_err(|(Denial::Confirmed(failure) | Denial::NowFree(failure))| failure)?;
@@ -170,11 +161,11 @@ async fn request(
     client: &Client,
     awaited: Awaited<'_>,
     wanted: Wanted<'_>,
-    wait: Option<Duration>,
+    limit: CommandWait,
     output: Output,
 ) -> Result<Guards, Denial> {
     let done = tokio::select! {
-        done = ask(client, awaited.names, wanted, wait) => done,
+        done = ask(client, awaited.names, wanted, limit.for_request()) => done,
         name = causes::closed(awaited), if wanted.1.is_try() => Err(LockAllError::Lock {
             name: name.as_bytes().into(),
             why: AcquireError::Busy { holders: Vec::new() },
@@ -188,7 +179,7 @@ async fn request(
             let key = ResourceKey::new(&name);
             let names =
                 &[key.map_err(|error| Denial::Confirmed(Failure::new(Exit::USAGE, error)))?];
-            Err(explain(client, Awaited { names, ..awaited }, wanted, why).await)
+            Err(explain(client, Awaited { names, ..awaited }, wanted, limit, why).await)
         }
         Err(error) => Err(Denial::Confirmed(Failure::new(Exit::USAGE, error))),
     }
@@ -200,6 +191,7 @@ async fn explain(
     client: &Client,
     awaited: Awaited<'_>,
     wanted: Wanted<'_>,
+    limit: CommandWait,
     mut why: AcquireError,
 ) -> Denial {
     let name = output::readable(awaited.names[0].as_bytes());
@@ -218,7 +210,9 @@ async fn explain(
         // The error may name only the holder's node, so query the server for details.
         && !holders.iter().any(|one| one.kind == BlockerKind::Holder && !one.mode.is_empty())
     {
-        let found = causes::try_find(awaited, CauseFilter::Anything).await;
+        // Time is left only with both `-n` and `-w`, where the cause decides whether to try again.
+        let time_left = limit.left().unwrap_or_default();
+        let found = causes::try_find(awaited, CauseFilter::Anything, time_left).await;
         let has_timed_out = found.is_err();
         let is_holder =
             |one: &Holder| one.kind == BlockerKind::Holder && one.node != BEFORE_RESTART;
@@ -228,7 +222,8 @@ async fn explain(
         };
         if cause.is_some() {
             holders.clear();
-        } else if holders.iter().all(|one| one.kind == BlockerKind::Older) {
+        } else if !time_left.is_zero() || holders.iter().all(|one| one.kind == BlockerKind::Older) {
+            // The blocker may have left, or its lease may have expired, during the diagnosis.
             match try_again(client, awaited.names, wanted, has_timed_out).await {
                 TryOutcome::Granted => denial = Denial::NowFree,
                 TryOutcome::Busy => {}

@@ -17,6 +17,8 @@ use crate::report::why::render;
 
 /// Timeout for one diagnosis. It is short because it adds to the wait that the user asked for.
 const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout for a diagnosis that decides whether the command keeps waiting.
+const DIAGNOSIS_TIMEOUT_MAX: Duration = Duration::from_secs(5);
 /// How long a try-lock may take before we check whether its server is available.
 const TRY_MAX: Duration = Duration::from_millis(250);
 /// How long to wait before telling the user why the lock is not granted.
@@ -58,15 +60,19 @@ pub(crate) enum CauseFilter {
 
 /// Returns what blocks one of the awaited locks, or `None` if the cause is unknown.
 pub(crate) async fn find(awaited: Awaited<'_>, sought: CauseFilter) -> Option<Cause> {
-    try_find(awaited, sought).await.ok().flatten()
+    let found = try_find(awaited, sought, Duration::ZERO).await;
+    found.ok().flatten()
 }
 
-/// Like [`find`], but fails if a server does not respond in time.
+/// Like [`find`], but fails if a server does not respond in time. `time_left` is the unused part of
+/// `--wait`, which extends the timeout.
 pub(crate) async fn try_find(
     awaited: Awaited<'_>,
     sought: CauseFilter,
+    time_left: Duration,
 ) -> Result<Option<Cause>, Elapsed> {
-    tokio::time::timeout(DIAGNOSIS_TIMEOUT, diagnose(awaited, sought)).await
+    let timeout = time_left.clamp(DIAGNOSIS_TIMEOUT, DIAGNOSIS_TIMEOUT_MAX);
+    tokio::time::timeout(timeout, diagnose(awaited, sought)).await
 }
 
 async fn diagnose(awaited: Awaited<'_>, sought: CauseFilter) -> Option<Cause> {
