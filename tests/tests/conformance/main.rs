@@ -9,6 +9,7 @@
 //! borrows from T. Many scenarios are scripts in the language of `rm_core::testing::script`.
 
 mod cinder;
+mod custom_type;
 mod file_lock;
 mod groups;
 mod guards;
@@ -45,6 +46,12 @@ const READ: RwCredit = RwCredit::READ;
 const ALL: RwCredit = RwLockType::with_shares(SHARES).write();
 
 type Lock = Cluster<RwLockType>;
+
+/// The entry point of the child processes.
+#[test]
+fn process() {
+    rm_test_support::net::process::run();
+}
 
 /// Runs a script against one lock.
 #[track_caller]

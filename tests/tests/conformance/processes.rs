@@ -1,7 +1,7 @@
 //! Scenarios F4 and J8 and the multiprocess tests of fasteners, run over real sockets. The server
 //! and each client use their own handle.
 //!
-//! Tasks stand in for processes. Their critical sections are not atomic and yield partway through,
+//! In most tests, tasks stand in for processes. Their critical sections yield partway through,
 //! so overlapping holders are detected.
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,7 +9,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use rm_rwlock::RwLock;
-use rm_test_support::net::{Cluster, background_reads, defaults};
+use rm_test_support::net::process::{Process, Turns};
+use rm_test_support::net::{Cluster, background_reads, defaults, until_async, within};
 use tokio::task::{JoinSet, yield_now};
 
 /// A timeout that expires only if there is a bug.
@@ -84,6 +85,41 @@ async fn fasteners_f2_twenty_tasks_lock_ten_times_each_without_overlap() {
     finish(tasks).await;
     // Relaxed: all tasks have finished.
     assert_eq!(visits.load(Ordering::Relaxed), 200);
+}
+
+/// The reads overlap, so the lock becomes free only because the writer's barrier pin stops them.
+#[tokio::test]
+async fn writer_is_not_starved_by_processes_that_read_continuously() {
+    let (cluster, locks) = start(1).await;
+    let mut readers = [37, 53, 71].map(|millis| {
+        let turns = Turns {
+            writes: false,
+            hold: Duration::from_millis(millis),
+            pause: Duration::ZERO,
+        };
+        Process::flood(&cluster.endpoint, turns)
+    });
+    for reader in &mut readers {
+        let _: u32 = reader.heard("goes").await;
+    }
+
+    let write = within("the writer is granted", locks[1].write().into_future());
+    drop(write.await.expect("granted"));
+}
+
+#[tokio::test]
+async fn barrier_pin_of_a_remote_writer_stops_a_reader_with_cached_credit() {
+    let (_cluster, locks) = start(2).await;
+    let early = locks[1].read().await.expect("granted");
+    let writer = tokio::spawn(locks[2].write_owned().into_future());
+
+    let is_stopped = || async { locks[1].try_read().await.is_err() };
+    until_async("a later reader is denied", is_stopped).await;
+    assert!(!writer.is_finished());
+
+    drop(early);
+    let outcome = within("the writer is granted", writer).await;
+    drop(outcome.expect("no panic").expect("granted"));
 }
 
 /// A log of entries into and exits from the critical section. The flag is `true` for a writer.
