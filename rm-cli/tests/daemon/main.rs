@@ -10,7 +10,7 @@ mod http_metrics;
 mod lock_api;
 mod lock_types;
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
-mod memory;
+mod memory_stress;
 mod passwords;
 mod programs;
 mod refusals;

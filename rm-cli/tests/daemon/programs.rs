@@ -522,22 +522,31 @@ fn watching_operator_does_not_delay_locks_after_a_restart() {
     assert_eq!(code(&output), Some(0), "{}", stderr(&output));
 }
 
-#[test]
-fn ls_resumes_after_its_reader_pauses_beyond_the_session_timeout() {
-    let daemon = Daemon::start_with_lease("1s");
-    let names: Vec<_> = (0..3_000)
-        .map(|number| format!("list/{number:04}"))
-        .collect();
-    let names: Vec<_> = names.iter().map(String::as_str).collect();
-    let holders = names.chunks(1_000);
-    let _holders: Vec<_> = holders.map(|some| daemon.hold(some, "read line")).collect();
-    let mut listing = daemon.rmctl(&["--json", "ls", "list/"]);
-    let mut listing = listing.stdout(Stdio::piped()).spawn().expect("started");
-    // `rmctl` blocks on the full pipe, so it sends no further queries.
-    std::thread::sleep(Duration::from_secs(3));
-    let mut text = String::new();
-    let mut output = listing.stdout.take().expect("piped");
-    output.read_to_string(&mut text).expect("read");
-    assert!(listing.wait().expect("wait succeeds").success());
-    assert_eq!(text.lines().count(), names.len());
+mod stress {
+    use super::*;
+
+    #[test]
+    fn ls_resumes_after_its_reader_pauses_beyond_the_session_timeout() {
+        // The lease is also the session timeout. The holders must keep theirs on a busy machine.
+        let daemon = Daemon::start_with_lease("10s");
+        let names: Vec<_> = (0..3_000)
+            .map(|number| format!("list/{number:04}"))
+            .collect();
+        let names: Vec<_> = names.iter().map(String::as_str).collect();
+        let holders = names.chunks(1_000);
+        let holders: Vec<_> = holders.map(|some| daemon.hold(some, "read line")).collect();
+        let mut listing = daemon.rmctl(&["--json", "ls", "list/"]);
+        let mut listing = listing.stdout(Stdio::piped()).spawn().expect("started");
+        // `rmctl` blocks on the full pipe, so it sends no further queries.
+        std::thread::sleep(Duration::from_secs(30));
+        let mut text = String::new();
+        let mut output = listing.stdout.take().expect("piped");
+        output.read_to_string(&mut text).expect("read");
+        assert!(listing.wait().expect("wait succeeds").success());
+        for mut holder in holders {
+            let status = holder.child.try_wait().expect("wait succeeds");
+            assert_eq!(status, None, "a holder has lost its locks");
+        }
+        assert_eq!(text.lines().count(), names.len());
+    }
 }

@@ -448,35 +448,39 @@ fn assert_new_locks_wait_for_no_lease(cluster: &DaemonCluster, killed: Instant) 
     assert!(took < LONG_LEASE * 2 / 3, "{took:?}");
 }
 
-#[test]
-fn takeover_does_not_wait_for_lease_of_a_watching_operator() {
-    let Some(mut cluster) = start_for_successors() else {
-        return;
-    };
-    let watcher = Running::start(cluster.servers[2].rmctl(&["watch", "x"]));
-    assert!(watcher.lines.next().is_some());
-    // A loan to this client implies that another member has learned about all earlier clients,
-    // including the watcher.
-    let _holder = hold_six(&cluster, 0, "read line");
-    let killed = kill_last(&mut cluster);
-    assert_new_locks_wait_for_no_lease(&cluster, killed);
-}
+mod stress {
+    use super::*;
 
-#[test]
-fn takeover_does_not_wait_for_leases_of_live_clients() {
-    let Some(mut cluster) = start_for_successors() else {
-        return;
-    };
-    let mut holder = hold_six(&cluster, 0, "read line");
-    // This client exits after it has noticed the server's failure, but before the other members
-    // take over.
-    let mut ends_meanwhile = hold_six(&cluster, 6, "read line; sleep 1");
-    let killed = kill_last(&mut cluster);
-    ends_meanwhile.close_stdin();
-    assert_new_locks_wait_for_no_lease(&cluster, killed);
-    ends_meanwhile.end();
-    let busy = cluster.servers[0].run(&["lock", "-n", "lock/0", "--", "true"]);
-    assert_eq!(code(&busy), Some(1), "{}", stderr(&busy));
-    holder.close_stdin();
-    assert_ne!(holder.end().code(), Some(113), "the holder lost its locks");
+    #[test]
+    fn takeover_does_not_wait_for_lease_of_a_watching_operator() {
+        let Some(mut cluster) = start_for_successors() else {
+            return;
+        };
+        let watcher = Running::start(cluster.servers[2].rmctl(&["watch", "x"]));
+        assert!(watcher.lines.next().is_some());
+        // A loan to this client implies that another member has learned about all earlier clients,
+        // including the watcher.
+        let _holder = hold_six(&cluster, 0, "read line");
+        let killed = kill_last(&mut cluster);
+        assert_new_locks_wait_for_no_lease(&cluster, killed);
+    }
+
+    #[test]
+    fn takeover_does_not_wait_for_leases_of_live_clients() {
+        let Some(mut cluster) = start_for_successors() else {
+            return;
+        };
+        let mut holder = hold_six(&cluster, 0, "read line");
+        // This client exits after it has noticed the server's failure, but before the other members
+        // take over.
+        let mut ends_meanwhile = hold_six(&cluster, 6, "read line; sleep 1");
+        let killed = kill_last(&mut cluster);
+        ends_meanwhile.close_stdin();
+        assert_new_locks_wait_for_no_lease(&cluster, killed);
+        ends_meanwhile.end();
+        let busy = cluster.servers[0].run(&["lock", "-n", "lock/0", "--", "true"]);
+        assert_eq!(code(&busy), Some(1), "{}", stderr(&busy));
+        holder.close_stdin();
+        assert_ne!(holder.end().code(), Some(113), "the holder lost its locks");
+    }
 }

@@ -86,16 +86,20 @@ fn invalid_schedule_is_reported() {
     assert!(failure.unwrap_err().message.contains("not a schedule"));
 }
 
-#[test]
-fn execution_takes_a_hundred_thousand_steps() {
-    Model::new().time_limit(SHORT).check(|world| {
-        let count = world.shared("count", 0);
-        for count in vec![count.clone(); 2] {
-            world.node("web").spawn(async move |_| {
-                (0..50_000).for_each(|_| count.update(|count| *count += 1));
-                Ok(())
-            });
-        }
-        world.finally(move || assert_eq!(count.get(), 100_000));
-    });
+mod stress {
+    use super::*;
+
+    #[test]
+    fn execution_takes_a_hundred_thousand_steps() {
+        Model::new().time_limit(SHORT).check(|world| {
+            let count = world.shared("count", 0);
+            for count in vec![count.clone(); 2] {
+                world.node("web").spawn(async move |_| {
+                    (0..50_000).for_each(|_| count.update(|count| *count += 1));
+                    Ok(())
+                });
+            }
+            world.finally(move || assert_eq!(count.get(), 100_000));
+        });
+    }
 }

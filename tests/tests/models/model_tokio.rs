@@ -123,18 +123,6 @@ fn timers_of_tokio_and_of_requests_share_one_order() {
 }
 
 #[test]
-fn loop_on_a_closed_channel_is_reported() {
-    assert_fails("still running", |world| {
-        world.node("web").spawn(async |_| {
-            let (_, mut rx) = mpsc::channel::<()>(1);
-            loop {
-                rx.recv().await;
-            }
-        });
-    });
-}
-
-#[test]
 fn task_that_spins_lets_a_sleeping_task_continue() {
     Model::new().time_limit(SECOND / 2).check(|world| {
         let flag = world.shared("flag", false);
@@ -208,4 +196,20 @@ fn panic_in_the_drop_of_a_background_task_is_reported() {
         });
         world.node("web").spawn(async |_| Ok(()));
     });
+}
+
+mod stress {
+    use super::*;
+
+    #[test]
+    fn loop_on_a_closed_channel_is_reported() {
+        assert_fails("still running", |world| {
+            world.node("web").spawn(async |_| {
+                let (_, mut rx) = mpsc::channel::<()>(1);
+                loop {
+                    rx.recv().await;
+                }
+            });
+        });
+    }
 }

@@ -115,31 +115,6 @@ fn busy_worlds() -> [Explorer<Semaphore<SOUND>>; 4] {
 }
 
 #[test]
-fn reduction_reaches_every_quiescent_state_with_fewer_states() -> Result<(), Violation> {
-    for world in busy_worlds() {
-        for policy in [Policy::Exact, Policy::Max] {
-            let world = world.clone().policy(policy);
-            let full = world.clone().reduction(Reduction::None).run()?;
-            let reduced = world.run()?;
-            assert_eq!(full.quiet, reduced.quiet, "{full}\n{reduced}");
-            assert!(reduced.states < full.states, "{full}\n{reduced}");
-        }
-    }
-    Ok(())
-}
-
-#[test]
-fn reduction_reaches_every_quiescent_state_with_fences() -> Result<(), Violation> {
-    for world in busy_worlds() {
-        let world = world.with_fences();
-        let full = world.clone().reduction(Reduction::None).run()?;
-        let reduced = world.run()?;
-        assert_eq!(full.quiet, reduced.quiet, "{full}\n{reduced}");
-    }
-    Ok(())
-}
-
-#[test]
 fn unlawful_type_yields_same_trace_with_and_without_reduction() {
     let found = |reduction| {
         let explorer = two_takers::<CONFLICT_IS_LOOSE>().reduction(reduction);
@@ -148,16 +123,6 @@ fn unlawful_type_yields_same_trace_with_and_without_reduction() {
             .expect_err("both units are held concurrently")
     };
     assert_eq!(found(Reduction::None), found(Reduction::PersistentSets));
-}
-
-#[test]
-fn merged_registers_change_state_count_without_violations() -> Result<(), Violation> {
-    for world in busy_worlds() {
-        let full = world.clone().reduction(Reduction::None).run()?;
-        let merged = world.with_merged_registers().run()?;
-        assert_ne!(full.states, merged.states);
-    }
-    Ok(())
 }
 
 /// A resource type with consumable credit that issues the same units in every epoch.
@@ -191,4 +156,43 @@ fn epoch_that_reissues_consumed_credit_is_detected() {
     let violation = explorer.clients([takes.clone(), takes]).run();
     let violation = violation.expect_err("the second epoch issues the same units again");
     assert!(violation.what.contains("in two places"), "{violation}");
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn reduction_reaches_every_quiescent_state_with_fewer_states() -> Result<(), Violation> {
+        for world in busy_worlds() {
+            for policy in [Policy::Exact, Policy::Max] {
+                let world = world.clone().policy(policy);
+                let full = world.clone().reduction(Reduction::None).run()?;
+                let reduced = world.run()?;
+                assert_eq!(full.quiet, reduced.quiet, "{full}\n{reduced}");
+                assert!(reduced.states < full.states, "{full}\n{reduced}");
+            }
+        }
+        Ok(())
+    }
+
+    #[test]
+    fn reduction_reaches_every_quiescent_state_with_fences() -> Result<(), Violation> {
+        for world in busy_worlds() {
+            let world = world.with_fences();
+            let full = world.clone().reduction(Reduction::None).run()?;
+            let reduced = world.run()?;
+            assert_eq!(full.quiet, reduced.quiet, "{full}\n{reduced}");
+        }
+        Ok(())
+    }
+
+    #[test]
+    fn merged_registers_change_state_count_without_violations() -> Result<(), Violation> {
+        for world in busy_worlds() {
+            let full = world.clone().reduction(Reduction::None).run()?;
+            let merged = world.with_merged_registers().run()?;
+            assert_ne!(full.states, merged.states);
+        }
+        Ok(())
+    }
 }
