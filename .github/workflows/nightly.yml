@@ -30,7 +30,6 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - uses: Swatinem/rust-cache@v2
-      - run: pipx install typos==1.53.0
       - run: cargo xtask test
       - run: cargo run --profile demo --no-default-features --bin rmctl -- demo
 

@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use std::env;
 use std::ffi::OsStr;
 use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::time::Instant;
 
 use serde_json::Value;
 
-use crate::report::{LineCounter, Report};
+use crate::report::Report;
 use crate::workspace::Workspace;
 
 /// A command that is ready to run. It invokes either cargo or another program.
@@ -91,12 +92,6 @@ impl Cargo {
         Self::started_in(workspace.root(), name.as_ref(), name, args)
     }
 
-    /// Creates a command that runs a test binary in its package directory, as cargo does.
-    pub(crate) fn test_program(folder: &Path, program: &Path, args: &[&str]) -> Self {
-        let name = program.display().to_string();
-        Self::started_in(folder, program.as_os_str(), &name, args).env("CARGO_MANIFEST_DIR", folder)
-    }
-
     fn started_in<A: AsRef<OsStr>>(
         folder: &Path,
         program: &OsStr,
@@ -167,95 +162,63 @@ impl Cargo {
         &self.line
     }
 
-    /// Starts the command at idle priority. Its output goes to `log`, or is discarded.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the command cannot be started, for example because `nice` is missing.
-    pub(crate) fn spawn_at_idle_priority(self, log: Option<File>) -> io::Result<Child> {
-        // On Linux, use the idle scheduling class, which yields to all other work.
-        let has_class = Command::new("chrt").arg("--version").output().is_ok();
-        let mut command = Command::new(if has_class { "chrt" } else { "nice" });
-        if has_class {
-            command.args(["--idle", "0", "nice"]);
-        }
-        command.args(["-n", "19"]).arg(self.command.get_program());
-        command.args(self.command.get_args());
-        for (name, value) in self.command.get_envs() {
-            match value {
-                Some(value) => command.env(name, value),
-                None => command.env_remove(name),
-            };
-        }
-        if let Some(folder) = self.command.get_current_dir() {
-            command.current_dir(folder);
-        }
-        command.stdin(Stdio::null());
-        match log {
-            Some(log) => command.stdout(log.try_clone()?).stderr(log),
-            None => command.stdout(Stdio::null()).stderr(Stdio::null()),
-        };
-        command.spawn()
-    }
-
-    /// Runs the command, lets its output stream to the terminal, and adds the tests it ran to
-    /// `report`.
+    /// Runs the command with its output on the terminal, and records its duration in `report`.
     ///
     /// # Errors
     ///
     /// Fails if the command cannot be started or exits unsuccessfully.
     pub(crate) fn run(mut self, report: &mut Report) -> Result<(), String> {
-        eprintln!("$ {}", self.line);
+        let started = Instant::now();
+        let child = self.spawn()?;
+        let result = self.wait(child);
+        report.ran(&self.line, started.elapsed());
+        result
+    }
+
+    /// Runs a `cargo test` command, and fails if no test ran. A misspelled filter would otherwise
+    /// select nothing and pass.
+    pub(crate) fn run_tests(mut self, report: &mut Report) -> Result<(), String> {
+        let started = Instant::now();
         self.command.stdout(Stdio::piped());
-        let mut child = self
-            .command
-            .spawn()
-            .map_err(|error| format!("cannot start `{}`: {error}", self.line))?;
-        let output = child
-            .stdout
-            .take()
-            .expect("the output was piped just above");
-        let copied = copy_and_count(output, &mut io::stdout().lock(), report);
-        let status = child
-            .wait()
-            .map_err(|error| format!("cannot wait for `{}`: {error}", self.line))?;
-        copied.map_err(|error| format!("cannot forward the output of `{}`: {error}", self.line))?;
-        if status.success() {
-            Ok(())
-        } else {
-            Err(format!("`{}` failed: {status}", self.line))
+        let mut child = self.spawn()?;
+
+        let output = BufReader::new(child.stdout.take().expect("the output is piped"));
+        let mut has_tests = false;
+        for line in output.split(b'\n').map_while(Result::ok) {
+            let line = String::from_utf8_lossy(&line);
+            has_tests |= reports_passed_tests(&line);
+            println!("{line}");
+        }
+
+        report.ran(&self.line, started.elapsed());
+        self.wait(child)?;
+        match has_tests {
+            true => Ok(()),
+            false => Err(format!("`{}` ran no tests; check the name", self.line)),
         }
     }
 
-    /// Like [`Cargo::run`], but fails if no test ran. A misspelled filter would otherwise select
-    /// nothing and pass.
-    pub(crate) fn run_tests(self, report: &mut Report) -> Result<(), String> {
-        let line = self.line.clone();
-        let mut own = Report::default();
-        let result = self.run(&mut own);
-        let passed = own.tally.passed;
-        *report += own;
-        result?;
-        match passed {
-            0 => Err(format!("`{line}` ran no tests; check the name")),
-            _ => Ok(()),
-        }
-    }
-
-    /// Runs a build command and returns cargo's JSON messages.
-    pub(crate) fn messages(mut self) -> Result<Vec<Value>, String> {
+    fn spawn(&mut self) -> Result<Child, String> {
         eprintln!("$ {}", self.line);
-        self.command.arg("--message-format=json-render-diagnostics");
-        let messages = self.output()?;
-        Ok(messages
-            .lines()
-            .filter_map(|line| line.parse().ok())
-            .collect())
+        let child = self.command.spawn();
+        child.map_err(|error| format!("cannot start `{}`: {error}", self.line))
+    }
+
+    fn wait(&self, mut child: Child) -> Result<(), String> {
+        match child.wait() {
+            Ok(status) if status.success() => Ok(()),
+            Ok(status) => Err(format!("`{}` failed: {status}", self.line)),
+            Err(error) => Err(format!("cannot wait for `{}`: {error}", self.line)),
+        }
     }
 
     /// Runs a build command and returns the path of each program by name.
-    fn programs(self) -> Result<BTreeMap<String, PathBuf>, String> {
-        let messages = self.messages()?.into_iter();
+    fn programs(mut self) -> Result<BTreeMap<String, PathBuf>, String> {
+        eprintln!("$ {}", self.line);
+        self.command.arg("--message-format=json-render-diagnostics");
+        let output = self.output()?;
+
+        let messages = output.lines().filter_map(|line| line.parse().ok());
         let program = |message: Value| {
             let path = message["executable"].as_str()?;
             let name = message["target"]["name"].as_str()?;
@@ -293,14 +256,13 @@ impl Cargo {
         status.is_ok_and(|status| status.success())
     }
 
-    /// Runs the command with all output redirected to `log`. Returns whether it succeeded, and its
-    /// test results.
+    /// Runs the command with all output redirected to `log`. Returns whether it succeeded.
     ///
     /// # Errors
     ///
     /// Fails if the command cannot be started or the log cannot be accessed. An unsuccessful exit
     /// is not an error.
-    pub(crate) fn logged(mut self, log: &Path) -> Result<(bool, Report), String> {
+    pub(crate) fn logged(mut self, log: &Path) -> Result<bool, String> {
         let unusable =
             |error: io::Error| format!("cannot use the log file {}: {error}", log.display());
         let mut file = File::create(log).map_err(unusable)?;
@@ -311,28 +273,12 @@ impl Cargo {
             .stderr(file)
             .status()
             .map_err(|error| format!("cannot start `{}`: {error}", self.line))?;
-        let output = std::fs::read(log).map_err(unusable)?;
-        Ok((status.success(), Report::of_output(&output)))
+        Ok(status.success())
     }
 }
 
-/// Copies `from` to `to` without line buffering, so that a test's name appears when the test
-/// starts.
-fn copy_and_count(mut from: impl Read, to: &mut impl Write, report: &mut Report) -> io::Result<()> {
-    let mut counter = LineCounter::default();
-    let mut piece = [0; 8192];
-    loop {
-        match from.read(&mut piece) {
-            Ok(0) => break,
-            Ok(length) => {
-                counter.feed(&piece[..length]);
-                to.write_all(&piece[..length])?;
-                to.flush()?;
-            }
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
-        }
-    }
-    *report += counter.finish();
-    Ok(())
+/// Returns `true` if `line` is the summary of a test binary that ran tests, and all of them passed.
+pub(crate) fn reports_passed_tests(line: &str) -> bool {
+    let counts = line.strip_prefix("test result: ok. ");
+    counts.is_some_and(|counts| !counts.starts_with("0 "))
 }

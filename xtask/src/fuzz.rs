@@ -86,7 +86,7 @@ pub(crate) fn run_bounded(workspace: &Workspace, report: &mut Report) -> Result<
 }
 
 /// Returns the command that builds the fuzz targets.
-pub(crate) fn build(workspace: &Workspace) -> Result<Cargo, String> {
+fn build(workspace: &Workspace) -> Result<Cargo, String> {
     let build = [
         "build",
         "--profile",

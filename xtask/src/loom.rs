@@ -16,7 +16,7 @@ const PREEMPTIONS: u8 = 3;
 /// Cargo arguments that select all models, optimized and with assertions.
 const ALL: [&str; 4] = ["--profile", "lock-models", "--package", "rm-loom"];
 
-/// Cargo arguments that select the model of `cargo xtask test`.
+/// Cargo arguments that select the models of `cargo xtask test`.
 const SAMPLE: [&str; 2] = ["--package", "rm-loom-sample"];
 
 /// Options for `cargo xtask loom`.
@@ -74,25 +74,17 @@ pub(crate) fn run(
     options: &Options,
     report: &mut Report,
 ) -> Result<(), String> {
-    let cargo = interleavings(workspace, options);
-    if options.no_run {
-        cargo.run(report)
-    } else {
-        cargo.run_tests(report)
+    let mut which = Vec::from_iter(options.filter.as_deref());
+    which.extend(options.no_run.then_some("--no-run"));
+    let cargo = models(workspace, "loom", &ALL, &which)
+        .env("LOOM_MAX_PREEMPTIONS", options.bound.to_string());
+    match options.no_run {
+        true => cargo.run(report),
+        false => cargo.run_tests(report),
     }
 }
 
-/// Returns the command that runs the models through every interleaving.
-pub(crate) fn interleavings(workspace: &Workspace, options: &Options) -> Cargo {
-    let no_run = options.no_run.then_some("--no-run");
-    let which: Vec<&str> = no_run
-        .into_iter()
-        .chain(options.filter.as_deref())
-        .collect();
-    models(workspace, "loom", &ALL, &which).env("LOOM_MAX_PREEMPTIONS", options.bound.to_string())
-}
-
-/// Runs the model that `cargo xtask test` includes. It takes a second unoptimized, whereas an
+/// Runs the models that `cargo xtask test` includes. They take seconds unoptimized, whereas an
 /// optimized build takes minutes.
 pub(crate) fn run_sample(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
     models(workspace, "loom", &SAMPLE, &[])
@@ -106,7 +98,7 @@ pub(crate) fn runs(package: &str, name: &str) -> bool {
     SAMPLE.contains(&package) || (package, name) == ("rm-loom", "models")
 }
 
-/// Returns the command that builds the sample model without running it.
+/// Returns the command that builds the sample models without running them.
 pub(crate) fn build_sample(workspace: &Workspace) -> Cargo {
     models(workspace, "loom", &SAMPLE, &["--no-run"])
 }
@@ -116,19 +108,10 @@ pub(crate) fn run_random(
     options: &RandomOptions,
     report: &mut Report,
 ) -> Result<(), String> {
-    schedules(workspace, options).run_tests(report)
-}
-
-/// Returns the command that runs the models under random schedules.
-pub(crate) fn schedules(workspace: &Workspace, options: &RandomOptions) -> Cargo {
     let which: Vec<&str> = options.filter.as_deref().into_iter().collect();
     models(workspace, "shuttle", &ALL, &which)
         .env("RM_SHUTTLE_SCHEDULES", options.schedules.to_string())
-}
-
-/// Returns the command that builds the models for `engine` without running them.
-pub(crate) fn build(workspace: &Workspace, engine: &str) -> Cargo {
-    models(workspace, engine, &ALL, &["--no-run"])
+        .run_tests(report)
 }
 
 /// Runs clippy on the code that only the model checkers compile.
@@ -140,10 +123,8 @@ pub(crate) fn lint(workspace: &Workspace, report: &mut Report) -> Result<(), Str
     ]
     .concat();
     ["loom", "shuttle"].into_iter().try_for_each(|engine| {
-        // The directory of the models may be locked by a build in the background.
-        let folder = workspace.target(&format!("lint-{engine}"));
         Cargo::new(workspace, &args)
-            .flags(&format!("--cfg rm_{engine}"), &folder)
+            .flags(&format!("--cfg rm_{engine}"), &workspace.target(engine))
             .run(report)
     })
 }

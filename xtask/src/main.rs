@@ -1,29 +1,22 @@
 //! Development tasks, run as `cargo xtask TASK`.
 //!
-//! The tasks need only cargo. Each is a thin layer over cargo commands, which are printed before
-//! they run so that you can repeat them manually. There is one module per task. `workspace` locates
-//! directories, `cargo` runs commands, and `report` counts tests.
+//! Each task is a thin layer over cargo commands, which are printed before they run so that you can
+//! repeat them manually. There is one module per task.
 
-mod ahead;
 mod cargo;
 mod chaos;
 mod checks;
 mod explore;
 mod fuzz;
-mod load;
 mod loom;
 mod measure;
 mod miri;
 mod mutants;
 mod packages;
 mod pin_api;
-mod quick;
 mod release;
 mod report;
-mod stages;
 mod suite;
-mod test_index;
-mod test_programs;
 mod workspace;
 
 use std::process::ExitCode;
@@ -46,18 +39,9 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Task {
-    /// Check what changed since the last commit, in two minutes
-    ///
-    /// Checks formatting, runs clippy on everything that depends on the change, and runs the tests
-    /// of the changed packages and the unit tests of every library. If there are no uncommitted
-    /// changes, checks the branch's changes since it diverged from `main`.
-    ///
-    /// Skips the integration tests of dependent packages, doctests, models, the exploration, and
-    /// the long groups. Use `cargo xtask verify --all` and `cargo xtask long` for those.
-    Quick,
-    /// Test the libraries; needs only cargo, git and a C compiler
+    /// Test the lock, a custom type and loom models; needs only cargo, git and a C compiler
     Test(suite::Options),
-    /// Run the other checks that every change must pass
+    /// Run the other checks that every change must pass; needs cargo-nextest
     Verify {
         #[command(flatten)]
         options: suite::Options,
@@ -144,7 +128,6 @@ fn run(task: Task) -> Result<ExitCode, String> {
     let mut report = Report::default();
     match task {
         // These tasks report failures themselves, so that their summary is printed last.
-        Task::Quick => return quick::run(&workspace),
         Task::Test(options) => return suite::run(&workspace, &[Tier::Test], &options),
         Task::Verify { options, all } => {
             let tiers: &[Tier] = match all {

@@ -10,18 +10,15 @@
 //! apply or compile, and it has *survived* if its test passes. It is *untested* if its test does
 //! not pass without the patch. The run tries every mutant, and fails unless all are caught.
 
-mod lookup;
 mod patch;
 mod tree;
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 use std::time::Instant;
 
-use crate::cargo::Cargo;
-use crate::packages;
-use crate::workspace::Workspace;
+use crate::cargo::{Cargo, reports_passed_tests};
+use crate::workspace::{Workspace, git};
 use patch::{Patch, Test};
 use tree::Tree;
 
@@ -64,16 +61,9 @@ pub(crate) fn check(workspace: &Workspace, names: &[String]) -> Result<(), Strin
     require_tests(workspace, &patches)?;
     let mut stale = Vec::new();
     for patch in &patches {
-        let mut apply = Command::new("git");
-        apply
-            .current_dir(workspace.root())
-            .args(["apply", "--check"])
-            .arg(&patch.path)
-            .stdin(Stdio::null());
-        let status = apply
-            .status()
-            .map_err(|error| format!("cannot start git: {error}"))?;
-        if !status.success() {
+        let path = patch.path.to_string_lossy();
+        if let Err(reason) = git(workspace.root(), &["apply", "--check", &path]) {
+            eprintln!("{reason}");
             stale.push(patch.name.as_str());
         }
     }
@@ -138,18 +128,19 @@ pub(crate) fn run(workspace: &Workspace, names: &[String]) -> Result<(), String>
     }
 }
 
-/// Fails if a mutant names a test that does not exist.
+/// Fails if the filter of a mutant matches no function. Listing the tests would take many builds.
 fn require_tests(workspace: &Workspace, patches: &[Patch]) -> Result<(), String> {
-    let packages = packages::all(workspace)?;
-    let missing = patches.iter().filter_map(|patch| {
-        let error = lookup::check(&patch.header.caught_by, &packages).err()?;
-        Some(format!("\n  {}: {error}", patch.name))
-    });
-    let missing: String = missing.collect();
+    let search = ["grep", "--untracked", "-hF", "fn ", "--", "*.rs"];
+    let functions = git(workspace.root(), &search)?.join("\n");
+    let missing: Vec<&str> = patches
+        .iter()
+        .filter(|patch| !functions.contains(patch.header.caught_by.function()))
+        .map(|patch| patch.name.as_str())
+        .collect();
     if missing.is_empty() {
         Ok(())
     } else {
-        Err(format!("correct `caught-by` in these mutants:{missing}"))
+        Err(format!("correct `caught-by` in these mutants: {missing:?}"))
     }
 }
 
@@ -218,8 +209,9 @@ impl MutantWorkspace {
     fn passes_unpatched(&self, test: &Test, log: &Path) -> Result<bool, String> {
         self.tree.restore()?;
         println!("unpatched: cargo {}", test.run().join(" "));
-        let (success, report) = self.cargo(test.run()).logged(log)?;
-        Ok(success && report.tally.passed > 0)
+        let passes = self.cargo(test.run()).logged(log)?;
+        let output = fs::read_to_string(log).unwrap_or_default();
+        Ok(passes && output.lines().any(reports_passed_tests))
     }
 
     /// Returns the mutants whose test cannot judge them, because it does not pass without a patch.
@@ -242,11 +234,11 @@ impl MutantWorkspace {
         }
         let test = &patch.header.caught_by;
         // Build separately first, so that a later failure can only come from the test.
-        let (builds, _) = self.cargo(test.build()).logged(&log)?;
+        let builds = self.cargo(test.build()).logged(&log)?;
         if !builds {
             return Ok(Verdict::Stale);
         }
-        let (passes, _) = self.cargo(test.run()).logged(&log)?;
+        let passes = self.cargo(test.run()).logged(&log)?;
         Ok(if passes {
             Verdict::Survived
         } else {

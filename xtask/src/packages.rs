@@ -1,7 +1,6 @@
 //! Reads the workspace's packages from their manifests, and checks the packaged artifacts.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 
 use serde_json::Value;
 
@@ -14,23 +13,21 @@ use crate::workspace::Workspace;
 #[derive(Debug)]
 pub(crate) struct Package {
     pub(crate) name: String,
-    pub(crate) folder: PathBuf,
     pub(crate) features: BTreeSet<String>,
+    #[cfg(test)]
     pub(crate) targets: Vec<Target>,
 }
 
 /// A cargo build target.
+#[cfg(test)]
 #[derive(Debug)]
 pub(crate) struct Target {
     pub(crate) name: String,
     /// The kind of target, such as `lib`, `bin`, `test` or `example`.
     pub(crate) kind: String,
-    /// The target's root source file.
-    pub(crate) source: PathBuf,
     /// Whether a plain `cargo test` runs this target.
     pub(crate) is_tested: bool,
     /// Whether a plain `cargo test` runs this target's doctests.
-    #[cfg(test)]
     pub(crate) has_doctests: bool,
 }
 
@@ -125,25 +122,24 @@ pub(crate) fn check_chart(workspace: &Workspace, report: &mut Report) -> Result<
 
 impl Package {
     fn parse(package: &Value) -> Option<Self> {
-        let manifest = PathBuf::from(package["manifest_path"].as_str()?);
+        #[cfg(test)]
         let targets = package["targets"].as_array()?.iter().map(Target::parse);
         Some(Self {
             name: package["name"].as_str()?.to_owned(),
-            folder: manifest.parent()?.to_owned(),
             features: package["features"].as_object()?.keys().cloned().collect(),
+            #[cfg(test)]
             targets: targets.collect::<Option<_>>()?,
         })
     }
 }
 
+#[cfg(test)]
 impl Target {
     fn parse(target: &Value) -> Option<Self> {
         Some(Self {
             name: target["name"].as_str()?.to_owned(),
             kind: target["kind"][0].as_str()?.to_owned(),
-            source: target["src_path"].as_str()?.into(),
             is_tested: target["test"].as_bool()?,
-            #[cfg(test)]
             has_doctests: target["doctest"].as_bool()?,
         })
     }

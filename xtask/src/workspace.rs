@@ -2,6 +2,7 @@
 
 use std::env;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 /// The source tree that the task works on.
 #[derive(Debug)]
@@ -58,4 +59,16 @@ impl Workspace {
     pub(crate) fn target(&self, purpose: &str) -> PathBuf {
         self.target.join(purpose)
     }
+}
+
+/// Runs `git ARGS` in `root`, and returns the lines of its output.
+pub(crate) fn git(root: &Path, args: &[&str]) -> Result<Vec<String>, String> {
+    let output = Command::new("git").current_dir(root).args(args).output();
+    let output = output.map_err(|error| format!("cannot start git: {error}"))?;
+    if !output.status.success() {
+        let reason = String::from_utf8_lossy(&output.stderr);
+        return Err(format!("git {}: {}", args.join(" "), reason.trim_end()));
+    }
+    let text = String::from_utf8_lossy(&output.stdout);
+    Ok(text.lines().map(str::to_owned).collect())
 }

@@ -30,9 +30,12 @@ pub fn program(name: &str) -> PathBuf {
 
 /// Builds the C library of `package`, and returns the path of its file `name`.
 ///
-/// No test can depend on a C library, so cargo does not keep it up to date by itself.
+/// No test can depend on a C library, so cargo does not keep it up to date by itself. With
+/// nextest, each test would repeat the build, so `cargo xtask` builds the libraries in advance.
 pub fn library(package: &str, name: &str) -> PathBuf {
-    build(name, &["--lib"], package);
+    if std::env::var_os("C_LIBRARIES_ARE_BUILT").is_none() {
+        build(name, &["--lib"], package);
+    }
     artifact(name)
 }
 

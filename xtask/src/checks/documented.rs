@@ -10,7 +10,7 @@ use clap::CommandFactory as _;
 use clap::error::ErrorKind;
 use rm_test_support::built;
 
-use super::links::{TEST_LISTS, manual_pages};
+use super::pages::{TEST_LISTS, manual_pages};
 use crate::Cli;
 use crate::packages::{self, Package};
 use crate::workspace::Workspace;

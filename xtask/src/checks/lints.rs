@@ -5,7 +5,7 @@ use std::fs;
 use crate::cargo::Cargo;
 use crate::packages;
 use crate::report::Report;
-use crate::workspace::Workspace;
+use crate::workspace::{Workspace, git};
 
 /// Every package, including the clients of other lock services. A single clippy run checks each
 /// dependency only once.
@@ -21,7 +21,7 @@ const DEMO: &str = "cargo run --profile demo";
 const NO_CARGO_DENY: &str = "as cargo-deny is missing (cargo install --locked cargo-deny)";
 
 /// Cargo arguments that enable the binaries that no test uses.
-pub(crate) const ALL_PROGRAMS: [&str; 2] = [
+const ALL_PROGRAMS: [&str; 2] = [
     "--features",
     "rm-bench/network,rm-bench/simulation,rm-tests/simulation",
 ];
@@ -32,6 +32,24 @@ pub(crate) fn fmt(workspace: &Workspace, report: &mut Report) -> Result<(), Stri
             .missing_tool("formatting, as rustfmt is missing (rustup component add rustfmt)");
     }
     Cargo::new(workspace, ["fmt", "--all", "--", "--check"]).run(report)
+}
+
+/// Runs the spell checker `typos`.
+pub(crate) fn spelling(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
+    if !Cargo::installed(workspace, "typos", ["--version"]).succeeds() {
+        return report.missing_tool("spelling, as typos is missing (cargo install typos-cli)");
+    }
+    Cargo::installed(workspace, "typos", ["--format", "brief"]).run(report)
+}
+
+/// Checks the relative links, anchors and images of all Markdown files.
+pub(crate) fn links(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
+    if !Cargo::installed(workspace, "lychee", ["--version"]).succeeds() {
+        return report.missing_tool("links, as lychee is missing (cargo install lychee)");
+    }
+    let pages = git(workspace.root(), &["ls-files", "*.md"])?;
+    let flags = ["--offline", "--include-fragments", "--no-progress"].map(String::from);
+    Cargo::installed(workspace, "lychee", flags.iter().chain(&pages)).run(report)
 }
 
 /// Runs clippy on the given packages and targets, treating warnings as errors.

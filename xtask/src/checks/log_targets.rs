@@ -4,8 +4,7 @@
 
 use std::fs;
 
-use crate::quick::git;
-use crate::workspace::Workspace;
+use crate::workspace::{Workspace, git};
 
 /// The macros that emit an event.
 const MACROS: [&str; 6] = [

@@ -4,14 +4,13 @@ pub(crate) mod alone;
 #[cfg(test)]
 mod documented;
 pub(crate) mod layers;
-#[cfg(test)]
-mod links;
 pub(crate) mod lints;
 #[cfg(test)]
 mod log_targets;
+#[cfg(test)]
+mod pages;
 pub(crate) mod platforms;
 #[cfg(test)]
 mod promises;
 pub(crate) mod purity;
 pub(crate) mod sizes;
-pub(crate) mod wording;

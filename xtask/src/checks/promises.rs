@@ -2,7 +2,6 @@
 
 use std::fs;
 
-use crate::test_index::tests_in;
 use crate::workspace::Workspace;
 
 const HEADER_ROWS: [&str; 2] = ["| Promise | Tests |", "|---|---|"];
@@ -42,6 +41,29 @@ fn check_reference(reference: &str, read: impl Fn(&str) -> Option<String>) -> Re
     } else {
         Err(format!("{file} has no test {name}"))
     }
+}
+
+/// Returns the names of the test functions in one source file.
+///
+/// A test function follows `#[test]` or `#[tokio::test]`. The source must be formatted by rustfmt.
+fn tests_in(source: &str) -> Vec<String> {
+    let mut names = Vec::new();
+    let mut is_test = false;
+    for line in source.lines().map(str::trim_start) {
+        is_test |= line == "#[test]" || line.starts_with("#[tokio::test");
+        if is_test && let Some(name) = function_name(line) {
+            names.push(name.to_owned());
+            is_test = false;
+        }
+    }
+    names
+}
+
+/// Returns the name of the function whose definition starts on `line`.
+fn function_name(line: &str) -> Option<&str> {
+    let line = line.strip_prefix("pub ").unwrap_or(line);
+    let line = line.strip_prefix("async ").unwrap_or(line);
+    line.strip_prefix("fn ")?.split(['(', '<']).next()
 }
 
 #[test]

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 
-use crate::quick::git;
-use crate::workspace::Workspace;
+use crate::workspace::{Workspace, git};
 
 /// Maximum number of lines of code in a file that is not generated.
 const LINES_MAX: usize = 600;

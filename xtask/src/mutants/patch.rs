@@ -51,6 +51,15 @@ impl Test {
         })
     }
 
+    /// Returns the part of the filter that names a function. It is empty for a whole target.
+    pub(crate) fn function(&self) -> &str {
+        match &self.rest[..] {
+            [.., flag, _] if flag == "--test" => "",
+            [.., filter] if !filter.starts_with('-') => filter.rsplit("::").next().unwrap_or(""),
+            _ => "",
+        }
+    }
+
     /// Returns the arguments that run the test.
     pub(crate) fn run(&self) -> Vec<&str> {
         self.task
@@ -205,6 +214,7 @@ mod tests {
     fn header_fields_are_parsed() {
         let header = Header::parse(&format!("{HEADER}{DIFF}")).expect("the header is well-formed");
         assert_eq!(header.what, "credit is granted twice");
+        assert_eq!(header.caught_by.function(), "conserves");
         assert_eq!(header.rule, "each credit is in one place: always");
         assert_eq!(
             header.caught_by.run(),

@@ -4,8 +4,7 @@ use std::path::Path;
 
 use clap::ValueEnum;
 
-use crate::quick::git;
-use crate::workspace::Workspace;
+use crate::workspace::{Workspace, git};
 
 /// A group of `cargo xtask long`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
@@ -16,7 +15,7 @@ pub(crate) enum Group {
     Concurrency,
     /// Crashes, overload, long outages and fuzzing
     Load,
-    /// The Python package, and the Go, Java and Node clients
+    /// `libdlm`, the Python package, and the Go, Java and Node clients
     Languages,
     /// The Helm chart, the packages and the web page
     Deploy,
@@ -29,7 +28,14 @@ pub(crate) enum Group {
 }
 
 /// The files that decide how every group is built and run.
-const SHARED: [&str; 5] = ["Cargo.toml", "Cargo.lock", ".cargo", ".ci", "xtask/src"];
+const SHARED: [&str; 6] = [
+    "Cargo.toml",
+    "Cargo.lock",
+    ".cargo",
+    ".ci",
+    ".config",
+    "xtask/src",
+];
 
 /// The groups that a change can need, each with its files as git pathspecs.
 const AREAS: [(Group, &[&str]); 7] = [
@@ -43,12 +49,14 @@ const AREAS: [(Group, &[&str]); 7] = [
             "rm-core/src/session",
             "rm-core/src/testing",
             "rm-core/tests/verify",
+            "rm-dlm",
             "rm-net/examples",
             "rm-txn",
             "rm-types",
             "tests/integrations/examples",
             "tests/src/failover.rs",
             "tests/tests/applications",
+            "tests/tests/explore",
             "tests/tests/guide.rs",
             "tests/tests/models",
             "tests/tests/real_server.rs",
@@ -69,6 +77,7 @@ const AREAS: [(Group, &[&str]); 7] = [
         Group::Load,
         &[
             "fuzz",
+            "loom-tests/src/app",
             "rm-cli/src/rmctl/backup",
             "rm-cli/src/rmctl/txn",
             "rm-cli/tests",
@@ -76,12 +85,13 @@ const AREAS: [(Group, &[&str]); 7] = [
             "rm-core/src/session",
             "rm-core/tests/framework",
             "rm-net/node",
-            "rm-net/tests/stress",
+            "rm-net/tests",
             "rm-net/wire",
             "rm-txn/src",
             "tests/chaos",
             "tests/support",
             "tests/tests/crowds.rs",
+            "tests/tests/models",
         ],
     ),
     (
@@ -90,9 +100,13 @@ const AREAS: [(Group, &[&str]); 7] = [
             "clients",
             "docs/guides/http-locks.md",
             "docs/guides/python.md",
+            "rm-cli/*dlm*",
             "rm-cli/src/rmd/http/locks",
+            "rm-dlm",
+            "rm-libdlm",
             "rm-net/node/src/internal",
             "rm-python",
+            "tests/support",
         ],
     ),
     (
@@ -112,12 +126,16 @@ const AREAS: [(Group, &[&str]); 7] = [
         Group::Features,
         &[
             "*/Cargo.toml",
+            "README.md",
             "bench/peers",
             "docs/guides/observability.md",
             "rm-net/node/src/telemetry*",
             "rm-net/node/src/tower*",
+            "rm-net/proto",
+            "rm-net/wire/src/generated.rs",
             "rm-rwlock/src/fencing",
             "tests/integrations",
+            "xtask/proto",
         ],
     ),
     (

@@ -4,18 +4,20 @@
 //! step, and [`groups`] decides which long groups a change needs.
 
 mod groups;
+mod nextest;
 mod steps;
 pub(crate) mod targets;
 
 use std::process::ExitCode;
+use std::thread;
+use std::time::Instant;
 
 use clap::ValueEnum;
 
 pub(crate) use self::groups::Group;
 pub(crate) use self::steps::{Step, Tier};
-use crate::ahead::Ahead;
+use crate::loom;
 use crate::report::Report;
-use crate::stages::{OnFailure, Stages};
 use crate::workspace::Workspace;
 
 /// Options that select the steps to run. Each command accepts the steps of every tier.
@@ -71,54 +73,45 @@ pub(crate) fn run(
         return Err("no steps to run: --skip excludes every selected step".into());
     }
 
-    let mut report = Report::default();
+    let code = thread::scope(|scope| {
+        // Each of the two builds often uses only one CPU. The step `sample` reports any error.
+        if steps.starts_with(&[Step::Tests, Step::Sample]) {
+            scope.spawn(|| loom::build_sample(workspace).succeeds());
+        }
+        run_steps(workspace, &steps)
+    });
     if tiers == [Tier::Test] && options.only.is_empty() {
-        report.not_checked(
-            "rmd, rmctl, clusters, faults, large tests and API examples (cargo xtask verify)",
-        );
+        println!("`cargo xtask verify` checks the programs, clusters and the other types.");
     }
-
-    // With --only, the user waits for the output of those steps.
-    let background = if options.only.is_empty() {
-        &steps[..]
-    } else {
-        &[]
-    };
-    let lanes = start_background_jobs(workspace, background);
-
-    let mut stages = Stages::default();
-    for step in steps {
-        // Code that clippy rejects may not compile, and every later step would report that again.
-        let on_failure = match step {
-            Step::Clippy => OnFailure::Stop,
-            _ => OnFailure::Continue,
-        };
-        let lanes = &lanes;
-        stages.add(step.name(), on_failure, move |report| {
-            let name = step.name();
-            match lanes.iter().find_map(|lane| lane.outcome(&name)) {
-                Some(outcome) => outcome.tell(report),
-                None => step.run(workspace, report),
-            }
-        });
-    }
-    Ok(stages.run(report))
+    Ok(code)
 }
 
-/// Starts the builds and the CPU-bound tests of `steps`. There are two queues, because building one
-/// crate keeps only one CPU busy.
-fn start_background_jobs(workspace: &Workspace, steps: &[Step]) -> [Ahead; 2] {
-    let is_model = |step: &Step| matches!(step, Step::Sample | Step::Loom | Step::DeepLoom);
-    let (models, others): (Vec<Step>, Vec<Step>) = steps.iter().copied().partition(is_model);
-    [models, others].map(|steps| {
-        let builds = steps
-            .iter()
-            .filter_map(|step| step.background_build(workspace));
-        let tests = steps
-            .iter()
-            .filter_map(|step| step.background_tests(workspace));
-        Ahead::start(builds.chain(tests).collect(), workspace.target("ahead"))
-    })
+/// Runs all `steps`, also after a failure, and prints the result and the duration of each.
+fn run_steps(workspace: &Workspace, steps: &[Step]) -> ExitCode {
+    let mut code = ExitCode::SUCCESS;
+    let mut summary = String::new();
+    for step in steps {
+        let name = step.name();
+        eprintln!("\n== {name}");
+        let started = Instant::now();
+        let mut report = Report::default();
+        let result = step.run(workspace, &mut report);
+
+        let verdict = match result {
+            Ok(()) if report.is_complete() => "ok",
+            Ok(()) => "incomplete",
+            Err(_) => "FAILED",
+        };
+        let seconds = started.elapsed().as_secs();
+        eprintln!("== {name}: {verdict} after {seconds} s");
+        summary += &format!("{name:<16} {verdict:<10} {seconds:>5} s\n{report}");
+        if let Err(reason) = result {
+            summary += &format!("error: {reason}\n");
+            code = ExitCode::FAILURE;
+        }
+    }
+    print!("\n== summary\n{summary}");
+    code
 }
 
 fn list() {
@@ -156,15 +149,5 @@ mod tests {
         let tiers = [Tier::Test, Tier::Verify].into_iter().chain(groups);
         let steps: Vec<Step> = tiers.flat_map(|tier| select(&[tier], &[], &[])).collect();
         assert_eq!(steps, Step::value_variants());
-    }
-
-    #[test]
-    fn step_names_of_earlier_releases_are_accepted() {
-        let names = "fmt purity wording deps proto tests sample clippy faults chaos types mutants \
-                     alone targets doc integrations packages python clients chart explore \
-                     simulations loom shuttle fuzz instructions";
-        for name in names.split(' ') {
-            assert!(Step::from_str(name, false).is_ok(), "{name}");
-        }
     }
 }

@@ -4,9 +4,8 @@ use clap::ValueEnum;
 
 use super::groups::Group;
 use super::targets;
-use crate::ahead::Job;
 use crate::cargo::Cargo;
-use crate::checks::{alone, layers, lints, platforms, purity, sizes, wording};
+use crate::checks::{alone, layers, lints, platforms, purity, sizes};
 use crate::measure::bench;
 use crate::report::Report;
 use crate::workspace::Workspace;
@@ -23,39 +22,34 @@ pub(crate) enum Tier {
     Long(Group),
 }
 
-/// A step of the suite. The variants are in execution order. Within a tier, steps that mostly wait
-/// come early, so that they overlap with the [background builds](crate::ahead).
+/// A step of the suite. The variants are in execution order.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub(crate) enum Step {
+    /// The tests of the core, the read-write lock, a custom type and the README pass
+    Tests,
+    /// Loom models of exclusion, barrier pins, cancellation and recalls pass
+    Sample,
+
     /// The code is formatted
     Fmt,
     /// Dependencies, layers and file sizes follow the project's rules
     Purity,
-    /// The text has no retired words, and no spelling mistakes if typos is installed
+    /// The text has no spelling mistakes and no broken links; needs typos and lychee
     Wording,
-    /// The tests of the libraries, of application models and of the README pass
-    Tests,
-    /// A loom model of the read-write lock passes
-    Sample,
-
     /// Licenses, sources and versions of all dependencies follow deny.toml; needs cargo-deny
     Deps,
     /// Clippy reports no warnings for any target
     Clippy,
-    /// The README's first command compiles without warnings
-    Demo,
     /// The Python, Go, Java and JavaScript code and the workflows pass their linters
     Lints,
-    /// The tests of clients, servers, the programs and the manual pass
+    /// The tests of clients, servers, the programs, the other types and the manual pass
     Servers,
     /// Servers and clients survive restarts, partitions and invalid input
     Faults,
     /// Lock guarantees hold for a cluster of real processes under faults; needs etcd
     Chaos,
-    /// The large tests of the libraries and the examples of their API documentation pass
+    /// The slow tests that the step `tests` omits pass
     Libraries,
-    /// The generated wire types match the message schema
-    Proto,
     /// Every seeded mutant still applies and names an existing test
     Mutants,
     /// The exhaustive exploration of small clusters finds no violation
@@ -69,7 +63,7 @@ pub(crate) enum Step {
     Types,
     /// The models of the manual's complete programs find each seeded bug
     Applications,
-    /// The exploration and simulation of semaphores, ranges and IDs find no violation
+    /// The exploration and simulation of the other types and of random modes find no violation
     BuiltInTypes,
     /// The exhaustive exploration of object transactions finds no violation
     Transactions,
@@ -92,6 +86,8 @@ pub(crate) enum Step {
     /// Code that handles untrusted input survives its corpus and brief fuzzing; needs a C++ compiler
     Fuzz,
 
+    /// C programs and LVM work with libdlm
+    Libdlm,
     /// The Python package passes its tests, and installs with pip; needs Python 3.11
     Python,
     /// The Go, Java and Node clients work under faults; needs their toolchains and the step python
@@ -108,6 +104,10 @@ pub(crate) enum Step {
 
     /// Each library crate builds without warnings by itself, rm-net and rm-cli with each feature
     Alone,
+    /// The README's first command compiles without warnings
+    Demo,
+    /// The generated wire types match the message schema
+    Proto,
     /// The documentation builds without warnings
     Doc,
     /// The database, web framework and telemetry tests pass; needs PostgreSQL
@@ -163,16 +163,17 @@ impl Step {
 
     pub(super) const fn tier(self) -> Tier {
         match self {
-            Self::Fmt | Self::Purity | Self::Wording | Self::Tests | Self::Sample => Tier::Test,
-            Self::Deps
+            Self::Tests | Self::Sample => Tier::Test,
+            Self::Fmt
+            | Self::Purity
+            | Self::Wording
+            | Self::Deps
             | Self::Clippy
-            | Self::Demo
             | Self::Lints
             | Self::Servers
             | Self::Faults
             | Self::Chaos
             | Self::Libraries
-            | Self::Proto
             | Self::Mutants
             | Self::Explore
             | Self::Simulations
@@ -186,11 +187,13 @@ impl Step {
             Self::Crashes | Self::Stress | Self::StandaloneChaos | Self::Fuzz => {
                 Tier::Long(Group::Load)
             }
-            Self::Python | Self::Clients => Tier::Long(Group::Languages),
+            Self::Libdlm | Self::Python | Self::Clients => Tier::Long(Group::Languages),
             Self::Machines | Self::Chart | Self::Browser | Self::Packages => {
                 Tier::Long(Group::Deploy)
             }
-            Self::Alone | Self::Doc | Self::Integrations => Tier::Long(Group::Features),
+            Self::Alone | Self::Demo | Self::Proto | Self::Doc | Self::Integrations => {
+                Tier::Long(Group::Features)
+            }
             Self::Targets | Self::Wine | Self::Qemu | Self::Image => Tier::Long(Group::Platforms),
             Self::Advisories
             | Self::OldestRust
@@ -210,6 +213,11 @@ impl Step {
             | Self::Applications
             | Self::Libraries
             | Self::Proto
+            | Self::Explore
+            | Self::Simulations
+            | Self::BuiltInTypes
+            | Self::Transactions
+            | Self::Libdlm
             | Self::Crashes
             | Self::Stress
             | Self::Machines
@@ -221,7 +229,7 @@ impl Step {
                 .and(release::manifests::check(workspace))
                 .and(purity::run(workspace)),
             Self::Wording => {
-                wording::retired_words(workspace).and(wording::spelling(workspace, report))
+                lints::spelling(workspace, report).and(lints::links(workspace, report))
             }
             Self::Sample => loom::run_sample(workspace, report),
             Self::Deps => lints::dependencies(workspace, report),
@@ -235,17 +243,10 @@ impl Step {
             Self::Doc => Cargo::new(workspace, ["doc", "--workspace", "--no-deps"])
                 .env("RUSTDOCFLAGS", "-D warnings")
                 .run(report),
-            Self::Explore
-            | Self::BuiltInTypes
-            | Self::Transactions
-            | Self::Combinations
-            | Self::Simulations
-            | Self::Loom
-            | Self::Shuttle
-            | Self::DeepLoom => {
-                let search = self.search(workspace).expect("these steps are searches");
-                search.run_tests(report)
-            }
+            Self::Combinations => explore::combinations(workspace, report),
+            Self::Loom => loom::run(workspace, &loom::Options::SHALLOW, report),
+            Self::DeepLoom => loom::run(workspace, &loom::Options::DEEP, report),
+            Self::Shuttle => loom::run_random(workspace, &loom::RandomOptions::default(), report),
             Self::Instructions => bench::check_instructions(workspace, report),
             Self::StandaloneChaos => chaos::run_standalone(workspace, report),
             Self::Fuzz => {
@@ -267,40 +268,5 @@ impl Step {
             Self::Miri => miri::run_if_installed(workspace, report),
             Self::AllMutants => mutants::run(workspace, &[]),
         }
-    }
-
-    /// Returns the step's separate build, if the step has one.
-    pub(super) fn background_build(self, workspace: &Workspace) -> Option<Job> {
-        let build = match self {
-            Self::Sample => loom::build_sample(workspace),
-            Self::Explore => explore::build(workspace),
-            Self::Loom | Self::DeepLoom => loom::build(workspace, "loom"),
-            Self::Shuttle => loom::build(workspace, "shuttle"),
-            // If the build cannot be set up, the step itself reports the error.
-            Self::Fuzz => fuzz::build(workspace).ok()?,
-            _ => return None,
-        };
-        Some(Job::Build(build))
-    }
-
-    /// Returns the step's tests, if they can run in the background.
-    pub(super) fn background_tests(self, workspace: &Workspace) -> Option<Job> {
-        Some(Job::Tests(self.name(), self.search(workspace)?))
-    }
-
-    /// Returns the command of a step that searches a state space. The result of a search does not
-    /// depend on timing.
-    fn search(self, workspace: &Workspace) -> Option<Cargo> {
-        Some(match self {
-            Self::Explore => explore::searches(workspace),
-            Self::BuiltInTypes => explore::built_in_types(workspace),
-            Self::Transactions => explore::transactions(workspace),
-            Self::Combinations => explore::combinations(workspace),
-            Self::Simulations => explore::simulations(workspace),
-            Self::Loom => loom::interleavings(workspace, &loom::Options::SHALLOW),
-            Self::DeepLoom => loom::interleavings(workspace, &loom::Options::DEEP),
-            Self::Shuttle => loom::schedules(workspace, &loom::RandomOptions::default()),
-            _ => return None,
-        })
     }
 }

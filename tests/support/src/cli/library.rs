@@ -26,7 +26,10 @@ static INSTALLED: LazyLock<TempDir> = LazyLock::new(|| {
     for (file, package) in [("libdlm", "rm-libdlm"), ("libdlm_lt", "rm-libdlm/lt")] {
         let library = built::library(package, &format!("{file}.so"));
         let installed = folder.path().join(format!("{file}.so.3"));
-        fs::copy(library, installed).expect("copied");
+        // The folder outlives each test process, so avoid a copy.
+        if fs::hard_link(&library, &installed).is_err() {
+            fs::copy(library, installed).expect("copied");
+        }
     }
     folder
 });
