@@ -16,7 +16,7 @@ use rm_core::id::{
 };
 use rm_core::message::Message;
 use rm_core::owner::{Owner, Request, Settings};
-use rm_core::policy::{Decision, Decisions, Policy};
+use rm_core::policy::{Decisions, Policy};
 use rm_core::resource::ResourceType;
 use rm_core::testing::random::Random;
 use rm_core::time::Time;
@@ -93,12 +93,6 @@ impl Cost {
     #[must_use]
     pub fn mean_wait(&self) -> f64 {
         self.waited as f64 / (self.acquires * DELAY) as f64
-    }
-
-    /// Returns the fraction of acquires that were served from the cache.
-    #[must_use]
-    pub fn cached_part(&self) -> f64 {
-        self.cached as f64 / self.acquires as f64
     }
 }
 
@@ -502,31 +496,3 @@ const TOKEN: Token = Token {
     index: 0,
     generation: 0,
 };
-
-/// Returns the header of the results table.
-#[must_use]
-pub fn table_head() -> String {
-    format!(
-        "| {:<20} | {:<12} | {:>9} | {:>9} | {:>6} | {} |\n|---|---|--:|--:|--:|{}",
-        "workload",
-        "policy",
-        "messages",
-        "mean wait",
-        "cached",
-        Decision::ALL.map(Decision::name).join(" | "),
-        "--:|".repeat(Decision::ALL.len())
-    )
-}
-
-/// Formats one row of the results table.
-#[must_use]
-pub fn table_row(workload: &str, policy: &str, cost: &Cost) -> String {
-    let counts = Decision::ALL.map(|decision| cost.decisions.count(decision).to_string());
-    format!(
-        "| {workload:<20} | {policy:<12} | {:>9.4} | {:>9.4} | {:>5.1}% | {} |",
-        cost.messages_each(),
-        cost.mean_wait(),
-        100.0 * cost.cached_part(),
-        counts.join(" | ")
-    )
-}

@@ -1,8 +1,5 @@
 //! Compares the `Adaptive` policy with the fixed policies, on workloads that each favor a different
 //! fixed policy.
-//!
-//! `cargo run --release -p rm-bench --features simulation --bin rm-policies` prints the table
-//! behind these bounds.
 
 use rm_core::policy::{Decision, Policy};
 use rm_tests::workload::{Cost, DELAY, Workload, policies, run, workloads};
