@@ -366,13 +366,14 @@ impl Borrowing {
 
                 // A lease ends only at its deadline, which an ordinary renewal cannot move back.
                 let lease = upward.rules.lease().expect("the session is established");
-                if lease.deadline() < Some(deadline)
-                    && core::mem::take(&mut self.is_next_renewal_late)
-                {
+                let is_extension = lease.deadline() < Some(deadline);
+                if is_extension && core::mem::take(&mut self.is_next_renewal_late) {
                     upward.is_stalled = true;
                     *out.counts.faults.entry("late renewal").or_default() += 1;
                 }
-                if upward.is_stalled && lease.is_good(now) {
+
+                // A real driver ends an idle lease before it delivers the credit that follows.
+                if upward.is_stalled && is_extension && lease.is_good(now) {
                     return Ok(());
                 }
 
