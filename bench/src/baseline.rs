@@ -14,16 +14,7 @@ const ROUND_TRIPS: usize = 2_000;
 
 /// Returns the CPU time that this process has used.
 pub fn process_cpu_time() -> Duration {
-    cpu_time(ClockId::ProcessCPUTime)
-}
-
-/// Returns the CPU time that the calling thread has used.
-pub fn thread_cpu_time() -> Duration {
-    cpu_time(ClockId::ThreadCPUTime)
-}
-
-fn cpu_time(clock: ClockId) -> Duration {
-    Duration::try_from(clock_gettime(clock)).expect("CPU time is not negative")
+    Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).expect("CPU time is not negative")
 }
 
 /// Returns the one-minute load average.

@@ -1,39 +1,28 @@
-//! Compares our lock, when it is cached locally, with in-process locks. Also measures how costs
-//! grow with the load.
+//! Counts the instructions of our cached lock and of in-process locks, and checks their limits.
 //!
 //! ```text
-//! cargo xtask bench local           nanoseconds, and ratios
-//! cargo xtask bench instructions    machine instructions, under valgrind
-//! cargo xtask bench growth          with many tasks, sessions, locks and members
+//! cargo xtask bench instructions
 //! ```
 //!
-//! docs/reference/performance.md has the results. `subject` defines the locks and `workload`
-//! the operations. `times` and `instructions` are the two ways to measure them.
+//! docs/reference/performance.md has the results. `subject` defines the locks and `workload` the
+//! operations. `growth` checks how the counts grow with the load.
 
 mod growth;
 mod instructions;
 mod observer;
 mod subject;
-mod times;
 mod workload;
 
 use std::process::ExitCode;
 
-const USAGE: &str = "expected one of: local, instructions, growth, check-instructions";
+const USAGE: &str = "expected one of: instructions, check-instructions, check-growth";
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
     let result = match args[..] {
-        ["local"] => {
-            times::run();
-            Ok(())
-        }
         ["instructions"] => instructions::run(),
-        ["growth"] => {
-            growth::run();
-            Ok(())
-        }
+        ["check-growth"] => growth::check(),
         ["check-instructions"] => instructions::check().and_then(|()| growth::check()),
         [growth::GROW, row, size] => growth::grow(row, size),
         [instructions::REPEAT, subject, workload, count] => {

@@ -3,7 +3,6 @@
 //! Each operation acquires and releases the lock. The locks guard only `()`, so nothing but the
 //! lock is measured. The blocking locks show the extra cost of being async.
 
-use core::time::Duration;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -16,7 +15,7 @@ use rm_core::time::Time;
 use rm_rwlock::{RwCredit, RwLock, RwLockType};
 
 use crate::observer::Counts;
-use crate::workload::{Workload, repeat, spent};
+use crate::workload::{Workload, repeat};
 
 /// A lock under test.
 pub(crate) trait Subject: Sync {
@@ -68,9 +67,6 @@ pub(crate) trait Lock {
     /// Returns `true` if the lock supports `workload`.
     fn can(&self, workload: Workload) -> bool;
 
-    /// Returns the time that `threads` threads take to run `count` operations each.
-    fn spent(&self, workload: Workload, threads: usize, count: u64) -> Duration;
-
     /// Runs `count` operations on the current thread.
     fn repeat(&self, workload: Workload, count: u64);
 }
@@ -79,10 +75,6 @@ impl<S: Subject> Lock for S {
     fn can(&self, workload: Workload) -> bool {
         (S::UPGRADES || workload != Workload::Upgrade)
             && (S::CONTENDS || workload != Workload::Contended)
-    }
-
-    fn spent(&self, workload: Workload, threads: usize, count: u64) -> Duration {
-        spent(self, workload, threads, count)
     }
 
     fn repeat(&self, workload: Workload, count: u64) {

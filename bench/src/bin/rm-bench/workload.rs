@@ -1,11 +1,4 @@
-//! The lock workloads and their multi-threaded timing.
-//!
-//! Each thread polls its own loop with the same minimal executor, which parks while a future is
-//! pending. No runtime scheduler is measured, and all locks run under the same conditions.
-
-use core::time::Duration;
-use std::sync::Barrier;
-use std::time::Instant;
+//! The operations whose instructions are counted.
 
 use crate::subject::Subject;
 
@@ -80,35 +73,4 @@ async fn repeat_labeled<S: Subject>(lock: &S, count: u64) {
     for _ in 0..count {
         lock.read_labeled().await;
     }
-}
-
-/// Returns the time from the first thread's start until the last thread has finished `count`
-/// operations.
-pub(crate) fn spent<S: Subject>(
-    lock: &S,
-    workload: Workload,
-    threads: usize,
-    count: u64,
-) -> Duration {
-    let barrier = Barrier::new(threads);
-    let work = || {
-        barrier.wait();
-        let start = Instant::now();
-        pollster::block_on(repeat(lock, workload, count));
-        (start, Instant::now())
-    };
-    if threads == 1 {
-        let (start, end) = work();
-        return end - start;
-    }
-    std::thread::scope(|scope| {
-        let threads: Vec<_> = (0..threads).map(|_| scope.spawn(work)).collect();
-        let spans = threads
-            .into_iter()
-            .map(|thread| thread.join().expect("no panic"));
-        let (first, last) = spans
-            .reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)))
-            .expect("there are threads");
-        last - first
-    })
 }

@@ -16,6 +16,14 @@ use rm_rwlock::{RwCredit, RwLockType};
 
 /// Creates a root domain and its host.
 pub(super) fn root(name: &str) -> (Domain, Arc<FakeHost>) {
+    let role = Role::Root {
+        epoch: 1,
+        grace: false,
+    };
+    node(name, role)
+}
+
+pub(super) fn node(name: &str, role: Role) -> (Domain, Arc<FakeHost>) {
     let incarnation = incarnation(NodeId::of_name(name.as_bytes()).0);
     let settings = DomainSettings::new(
         name,
@@ -24,10 +32,6 @@ pub(super) fn root(name: &str) -> (Domain, Arc<FakeHost>) {
     let fake_host = Arc::new(FakeHost::default());
     fake_host.clock.advance(Duration::from_secs(1));
     let host: Arc<FakeHost> = Arc::clone(&fake_host);
-    let role = Role::Root {
-        epoch: 1,
-        grace: false,
-    };
     let domain = Domain::new(settings, role, host).with_type(RwLockType::default());
     (domain, fake_host)
 }

@@ -1,23 +1,9 @@
-//! Measures how cost scales with the number of waiters or lent locks. Each workload runs at sizes
-//! n, 2n and 4n, and the result is the exponent of n.
-//!
-//! ```text
-//! cargo xtask bench growth      measures CPU time at realistic sizes
-//! ```
-//!
-//! CI checks the exponents at smaller sizes with instruction counts, which do not depend on machine
-//! load (see [`check`]).
-//!
-//! The check allows an exponent of 1.2, or 0.2 for work that concerns a single session. CPU time
-//! grows slightly faster than the work once the data no longer fits in the CPU caches.
+//! Checks how instruction counts scale with the number of waiters, ranges or lent locks. Each
+//! workload runs at sizes n and 4n, and the result is the exponent of n.
 
+mod client;
 mod fake_host;
 mod row;
-
-use core::time::Duration;
-
-use rm_bench::baseline::thread_cpu_time;
-use rm_bench::table;
 
 use self::row::Row;
 use crate::instructions::Scale;
@@ -29,23 +15,7 @@ pub(crate) const GROW: &str = "grow";
 const COUNTED: &str = "*growth*measured*";
 
 /// Multiples of the base size.
-const SIZES: [usize; 3] = [1, 2, 4];
-
-/// Prints the table.
-pub(crate) fn run() {
-    table::print_header("| | n | 2n | 4n | n to the |");
-    for row in Row::ALL {
-        let costs = SIZES.map(|times| row.cost(times * row.size()));
-        let shown = costs.map(|cost| format!("{:.2} ms", cost.as_secs_f64() * 1e3));
-        println!(
-            "| {}, n = {} | {} | {:.2} |",
-            row.name(),
-            row.size(),
-            shown.join(" | "),
-            exponent(costs.map(|cost| cost.as_secs_f64()))
-        );
-    }
-}
+const SIZES: [usize; 2] = [1, 4];
 
 /// Checks that no cost grows faster than its limit.
 ///
@@ -58,7 +28,7 @@ pub(crate) fn check() -> Result<(), String> {
     for row in Row::ALL {
         let mut costs = [0.0; SIZES.len()];
         for (cost, times) in costs.iter_mut().zip(SIZES) {
-            let size = (times * row.size() / row.reduced()).to_string();
+            let size = (times * row.size()).to_string();
             let counts = scale.count(&[GROW, row.name(), &size], Some(COUNTED))?;
             *cost = counts.instructions as f64;
         }
@@ -68,7 +38,7 @@ pub(crate) fn check() -> Result<(), String> {
             row.name(),
             row.ceiling()
         );
-        if exponent > row.ceiling() {
+        if !exponent.is_finite() || exponent > row.ceiling() {
             too_fast.push(row.name());
         }
     }
@@ -90,21 +60,21 @@ pub(crate) fn grow(row: &str, size: &str) -> Result<(), String> {
     let found = Row::ALL.into_iter().find(|one| one.name() == row);
     let found = found.ok_or(format!("unknown row {row}"))?;
     let size = size.parse().map_err(|error| format!("{size}: {error}"))?;
-    found.cost(size);
+    found.run(size);
     Ok(())
 }
 
 /// Returns the growth exponent of a cost between sizes n and 4n.
-fn exponent([first, _, last]: [f64; SIZES.len()]) -> f64 {
+fn exponent([first, last]: [f64; SIZES.len()]) -> f64 {
     (last / first).log2() / 2.0
 }
 
-/// Runs `work` and returns the CPU time that this thread spent on it.
+/// Runs `work` in a function that matches [`COUNTED`].
 #[inline(never)]
-fn measured(work: impl FnOnce()) -> Duration {
-    let began = thread_cpu_time();
+fn measured(work: impl FnOnce()) {
     work();
-    thread_cpu_time().saturating_sub(began)
+    // Prevent a tail call, which would leave this function before the work.
+    core::hint::black_box(());
 }
 
 #[cfg(test)]
@@ -113,19 +83,15 @@ mod tests {
 
     #[test]
     fn exponent_matches_polynomial_degree() {
-        assert!((exponent([1.0, 2.0, 4.0]) - 1.0).abs() < 1e-9);
-        assert!((exponent([1.0, 4.0, 16.0]) - 2.0).abs() < 1e-9);
-        assert!(exponent([7.0, 7.0, 7.0]).abs() < 1e-9);
+        assert!((exponent([1.0, 4.0]) - 1.0).abs() < 1e-9);
+        assert!((exponent([1.0, 16.0]) - 2.0).abs() < 1e-9);
+        assert!(exponent([7.0, 7.0]).abs() < 1e-9);
     }
 
     #[test]
     fn every_row_runs() {
         for row in Row::ALL {
-            assert!(
-                row.cost(row.size() / 100) > Duration::ZERO,
-                "{}",
-                row.name()
-            );
+            row.run(row.size() / 10);
         }
     }
 }

@@ -13,10 +13,12 @@ use rm_core::runtime::{Domain, Host as _, block_on};
 use rm_core::session::packet::{Body, Item};
 use rm_core::time::Time;
 use rm_core::view::{Member, MemberState, RootId, View};
+use rm_dlm::manager::{Call, Flags, Join, Manager, Status};
 use rm_rwlock::{RwCredit, RwLock, RwLockType};
+use rm_types::byte_range::Mode;
 
 use super::fake_host::{catch_up, incarnation, pass, root, want};
-use super::measured;
+use super::{client, measured};
 
 /// Number of sessions over which the lent locks are spread.
 const SESSIONS: u64 = 100;
@@ -42,10 +44,20 @@ pub(super) enum Row {
     /// A member joins the cluster, takes over half of the locks, and reclaims them when the old
     /// leases expire.
     Member,
+    /// A client's readers and writers queue and cancel. They then queue again, and are served.
+    Queue,
+    /// A client borrows disjoint ranges, and releases them while a writer waits for all.
+    DisjointRanges,
+    /// The same with overlapping read ranges.
+    OverlappingRanges,
+    /// A client waits for many ranges of one lock.
+    WaitingRanges,
+    /// A process adopts orphaned six-mode locks.
+    Orphans,
 }
 
 impl Row {
-    pub(super) const ALL: [Self; 7] = [
+    pub(super) const ALL: [Self; 12] = [
         Self::Tasks,
         Self::TimeOuts,
         Self::Writers,
@@ -53,6 +65,11 @@ impl Row {
         Self::Upgraders,
         Self::Event,
         Self::Member,
+        Self::Queue,
+        Self::DisjointRanges,
+        Self::OverlappingRanges,
+        Self::WaitingRanges,
+        Self::Orphans,
     ];
 
     pub(super) const fn name(self) -> &'static str {
@@ -64,25 +81,21 @@ impl Row {
             Self::Upgraders => "sessions wait for an upgradable read: to serve all",
             Self::Event => "one session comes and goes, with n locks lent",
             Self::Member => "a member joins, with n locks lent",
+            Self::Queue => "a client's requests queue, cancel and are served",
+            Self::DisjointRanges => "a client holds disjoint ranges",
+            Self::OverlappingRanges => "a client holds overlapping ranges",
+            Self::WaitingRanges => "a client waits for distinct ranges",
+            Self::Orphans => "a process adopts orphaned locks",
         }
     }
 
     /// Returns the row's base size n.
     pub(super) const fn size(self) -> usize {
         match self {
-            Self::Tasks | Self::TimeOuts | Self::Upgraders => 8_000,
-            Self::Writers | Self::Readers => 2_000,
-            Self::Event => 100_000,
-            Self::Member => 20_000,
-        }
-    }
-
-    /// Returns the factor by which the size n is reduced when counting instructions, because
-    /// counting makes the workload fifty times slower.
-    pub(super) const fn reduced(self) -> usize {
-        match self {
-            Self::Event => 50,
-            _ => 8,
+            Self::Writers | Self::Readers | Self::WaitingRanges => 250,
+            Self::Event => 2_000,
+            Self::Member => 2_500,
+            _ => 1_000,
         }
     }
 
@@ -96,8 +109,8 @@ impl Row {
         }
     }
 
-    /// Runs the workload at size `count` and returns its CPU time.
-    pub(super) fn cost(self, count: usize) -> Duration {
+    /// Runs the workload at size `count`.
+    pub(super) fn run(self, count: usize) {
         match self {
             Self::Tasks => tasks(count),
             Self::TimeOuts => time_outs(count),
@@ -106,11 +119,16 @@ impl Row {
             Self::Upgraders => sessions(count, &RwCredit::UPGRADABLE),
             Self::Event => event(count),
             Self::Member => member(count),
+            Self::Queue => client::queue(count),
+            Self::DisjointRanges => client::held_ranges(count, Mode::Write),
+            Self::OverlappingRanges => client::held_ranges(count, Mode::Read),
+            Self::WaitingRanges => client::waiting_ranges(count),
+            Self::Orphans => orphans(count),
         }
     }
 }
 
-fn tasks(count: usize) -> Duration {
+fn tasks(count: usize) {
     let (domain, _) = root("root");
     let lock = RwLock::new(&domain, "hot");
     let mut cx = Context::from_waker(Waker::noop());
@@ -129,10 +147,10 @@ fn tasks(count: usize) -> Duration {
             };
             held = Some(guard);
         }
-    })
+    });
 }
 
-fn time_outs(count: usize) -> Duration {
+fn time_outs(count: usize) {
     let (domain, fake_host) = root("root");
     let lock = RwLock::new(&domain, "hot");
     let mut cx = Context::from_waker(Waker::noop());
@@ -144,18 +162,17 @@ fn time_outs(count: usize) -> Duration {
     for one in &mut waiting {
         assert!(one.as_mut().poll(&mut cx).is_pending());
     }
-    let spent = measured(|| pass(&domain, &fake_host, 2 * limit));
+    measured(|| pass(&domain, &fake_host, 2 * limit));
     assert!(
         waiting
             .iter_mut()
             .all(|one| one.as_mut().poll(&mut cx).is_ready())
     );
-    spent
 }
 
-/// Measures the time to serve `count` sessions that request a lock while another session holds it
+/// Serves `count` sessions that request a lock while another session holds it
 /// for writing. Each session returns its grant immediately, except for an upgradable read's shares.
-fn sessions(count: usize, level: &RwCredit) -> Duration {
+fn sessions(count: usize, level: &RwCredit) {
     let (domain, fake_host) = root("root");
     let deliver = |peer, item| domain.deliver(peer, item).expect("the message is valid");
     deliver(PeerId(1), want(1, 1, "hot", &RwLockType::default().write()));
@@ -190,10 +207,32 @@ fn sessions(count: usize, level: &RwCredit) -> Duration {
             }
             catch_up(&domain, &fake_host);
         }
-    })
+    });
 }
 
-fn event(count: usize) -> Duration {
+fn orphans(count: usize) {
+    let call = |index, flags| Call::lock(format!("lock/{index}"), rm_dlm::Mode::Ex).flags(flags);
+    let manager = Manager::new(rm_dlm::doc::domain(), |task| drop(tokio::spawn(task)));
+    let runtime = tokio::runtime::Builder::new_current_thread().build();
+    runtime.expect("a runtime").block_on(async {
+        let space = manager.join("volumes", Join::New).await.expect("joined");
+        let (former, successor) = (space.session(1), space.session(2));
+        for index in 0..count {
+            let id = former.lock(call(index, Flags::PERSISTENT)).expect("valid");
+            assert_eq!(former.outcome(id).await.status, Status::Granted);
+        }
+        drop(former);
+
+        // Start in the middle, so that a linear search from either end is slow.
+        measured(|| {
+            for index in (count / 2..count).chain(0..count / 2) {
+                successor.lock(call(index, Flags::ORPHAN)).expect("adopted");
+            }
+        });
+    });
+}
+
+fn event(count: usize) {
     let (domain, fake_host) = root("root");
     lend(&domain, count as u64);
     // Let the sweep compact the idle locks, as it does in a server.
@@ -206,7 +245,7 @@ fn event(count: usize) -> Duration {
         domain.on_debtor_unresponsive(untrusted);
         domain.on_debtor_heard(untrusted);
         domain.on_debtor_down(untrusted);
-    })
+    });
 }
 
 /// Lends read credit for `count` locks, spread over the sessions.
@@ -220,7 +259,7 @@ fn lend(domain: &Domain, count: u64) {
     }
 }
 
-fn member(count: usize) -> Duration {
+fn member(count: usize) {
     let ((there, fake_host), (joins, its_host)) = (root("there"), root("joins"));
     let members = [("there", 1), ("joins", 2)].map(|(name, reg)| Member {
         name: name.into(),
@@ -269,7 +308,7 @@ fn member(count: usize) -> Duration {
             talk(&mut lenders, ids, at);
             pass(&joins, &its_host, at.since(its_host.now()));
         }
-    })
+    });
 }
 
 /// Runs due timers and exchanges reports between the two members.
