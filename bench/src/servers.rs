@@ -16,7 +16,7 @@ pub const VICTIM: &str = "c";
 /// The names of the members.
 pub const NAMES: [&str; 3] = ["a", "b", VICTIM];
 /// The name of the cluster.
-pub const CLUSTER: &str = "bench";
+const CLUSTER: &str = "bench";
 /// The resource type ID of read-write locks.
 const RW: TypeId = TypeId(1);
 /// Timeout for cluster formation.
@@ -55,6 +55,11 @@ impl Servers {
     /// Returns the address of a member other than [`VICTIM`].
     pub fn address(&self) -> &str {
         &self.members[0].address
+    }
+
+    /// Returns the members, in the order of [`NAMES`].
+    pub fn members(&self) -> &[Listening] {
+        &self.members
     }
 
     /// Connects a client and waits until its view of the cluster contains all members.

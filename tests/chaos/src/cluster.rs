@@ -22,22 +22,22 @@ use crate::faults::{Fault, Kind};
 use crate::locks::watched_by;
 use crate::network::Network;
 use crate::participant::{Coordinator, Group, Layout, Participant};
-use crate::process::Process;
+use crate::process::{Process, this_program};
 use crate::starvation::{Sample, Sampler};
 
 mod hosts;
 
 /// Timeout for a process to become ready or to exit. It allows for a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(20);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 /// Extra time that a process gets to exit at the end of a restart fault.
 const EXIT_GRACE: Duration = Duration::from_secs(2);
 /// A substring of the line that `rmd` prints once it is listening, whether standalone or as a
 /// member.
-const RMD_READY: &str = "\"address\"";
+pub(crate) const RMD_READY: &str = "\"address\"";
 /// The exit code of a server that cannot use its data directory.
 const EXIT_DATA_DIR: i32 = 73;
 /// The cluster name.
-const CLUSTER: &str = "chaos";
+pub(crate) const CLUSTER: &str = "chaos";
 
 /// The settings with which the processes are started.
 #[derive(Clone, Debug)]
@@ -251,17 +251,13 @@ impl Cluster {
                 RMD_READY,
             ),
             Group::Agent => (self.settings.rmd.clone(), self.agent(), RMD_READY),
-            Group::Client => {
-                let this = std::env::current_exe();
-                let this = this.map_err(|error| format!("cannot find this program: {error}"))?;
-                (this, self.client(participant, run), "never")
-            }
+            Group::Client => (this_program()?, self.client(participant, run), "never"),
             Group::Etcd => {
                 let address = self.network.listen_address(participant)?;
                 let data = self.settings.dir.join("etcd");
                 (
                     etcd::program()?,
-                    etcd::arguments(&address, &data),
+                    etcd::arguments(&address, &data, &[etcd::NO_PEERS.into()], 0),
                     etcd::READY,
                 )
             }

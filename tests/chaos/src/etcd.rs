@@ -1,12 +1,15 @@
-//! The servers' coordinator: a real single-member `etcd` with its data on disk.
+//! The servers' coordinator: a real `etcd` with its data on disk.
 //!
-//! One member is enough, because the servers assume only that etcd is linearizable and may be
-//! unavailable. The etcd process is killed, paused and partitioned like any other.
+//! A random run needs only one member, because the servers assume only that etcd is linearizable
+//! and may be unavailable. The [trials](crate::trials) run three, because elections take time.
 
 use std::path::{Path, PathBuf};
 
 /// The text that etcd logs when it is ready.
 pub(crate) const READY: &str = "ready to serve";
+
+/// The peer address that etcd requires even if it has no peers.
+pub(crate) const NO_PEERS: &str = "127.0.0.1:0";
 
 /// Finds the etcd program through `RM_ETCD`, or otherwise on `PATH`.
 ///
@@ -25,18 +28,21 @@ pub(crate) fn program() -> Result<PathBuf, String> {
 }
 
 /// Returns the arguments for an etcd that listens on `address` and stores its data in `dir`.
-pub(crate) fn arguments(address: &str, dir: &Path) -> Vec<String> {
+/// Its own peer address is at `index` in `peers`.
+pub(crate) fn arguments(address: &str, dir: &Path, peers: &[String], index: usize) -> Vec<String> {
     let client = format!("http://{address}");
-    // etcd requires a peer address even if it has no peers.
-    let peer = "http://127.0.0.1:0";
+    let peer = &format!("http://{}", peers[index]);
+    let member = |(index, peer)| format!("etcd-{index}=http://{peer}");
+    let members: Vec<_> = peers.iter().enumerate().map(member).collect();
+
     let words = [
-        ("--name", "chaos"),
+        ("--name", &*format!("etcd-{index}")),
         ("--data-dir", &dir.display().to_string()),
         ("--listen-client-urls", &client),
         ("--advertise-client-urls", &client),
         ("--listen-peer-urls", peer),
         ("--initial-advertise-peer-urls", peer),
-        ("--initial-cluster", &format!("chaos={peer}")),
+        ("--initial-cluster", &members.join(",")),
         ("--log-outputs", "stdout"),
     ];
     let words = words.map(|(name, value)| [name.to_owned(), value.to_owned()]);

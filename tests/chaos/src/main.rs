@@ -22,6 +22,7 @@
 //! | `history`, `register_checks` | the invariants over all records and registers |
 //! | `notifications` | the rules for notifications and exit codes |
 //! | `survival`, `starvation` | the rule that a single fault costs no healthy holder its lock |
+//! | `trials` | `cargo xtask bench faults`, which times one fault in each new deployment |
 //! | `report` | the report |
 //!
 //! **A run** has a phase of single faults, a phase of overlapping faults, and a healed phase. The
@@ -72,6 +73,7 @@ mod schedule;
 mod single_faults;
 mod starvation;
 mod survival;
+mod trials;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -92,6 +94,14 @@ struct Cli {
 enum Part {
     /// Start servers and clients, inject faults, and check the results
     Run(run::RunArgs),
+    /// Measure the stall and the lost locks after each kind of single fault; needs root
+    Trials(trials::TrialArgs),
+    /// Measure one timing of one row
+    #[command(hide = true)]
+    Trial(trials::trial::Plan),
+    /// Hold locks until the process is killed
+    #[command(hide = true)]
+    Casualty { endpoints: String, count: usize },
     /// Check the records of an earlier run again
     Judge {
         /// The directory with the records
@@ -130,6 +140,11 @@ fn start(part: Part) -> Result<ExitCode, String> {
     };
     match part {
         Part::Run(args) => runtime()?.block_on(run::run(args)),
+        Part::Trials(args) => runtime()?.block_on(trials::run(&args)),
+        Part::Trial(plan) => runtime()?.block_on(trials::trial::run(plan)),
+        Part::Casualty { endpoints, count } => {
+            runtime()?.block_on(trials::casualty::hold(&endpoints, count))
+        }
         Part::Judge { dir } => run::check_records_again(&dir),
         Part::Client(args) => {
             runtime()?.block_on(client::run(args))?;

@@ -123,6 +123,11 @@ impl Process {
     }
 }
 
+/// Returns the path of the running program.
+pub(crate) fn this_program() -> Result<PathBuf, String> {
+    std::env::current_exe().map_err(|error| format!("cannot find this program: {error}"))
+}
+
 /// Compiles the C code `text` into the shared library `name` in `dir`, and returns its path.
 pub(crate) async fn compile_library(dir: &Path, name: &str, text: &str) -> Result<PathBuf, String> {
     let (source, library) = (

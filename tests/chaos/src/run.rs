@@ -27,6 +27,7 @@ use crate::heartbeat::Heartbeats;
 use crate::history::{self, Phases, Turn};
 use crate::network::{Network, NetworkChoice};
 use crate::participant::{Coordinator, Group, Layout};
+use crate::process::this_program;
 use crate::record::{self, now};
 use crate::register::Register;
 use crate::report::{Judgment, Report};
@@ -149,7 +150,7 @@ impl RunArgs {
 }
 
 /// The directory in which a run keeps its files.
-enum Keep {
+pub(crate) enum Keep {
     Given(PathBuf),
     Fresh(tempfile::TempDir),
 }
@@ -299,9 +300,8 @@ async fn watch(cluster: &mut Cluster, until: Instant) -> Result<(), String> {
 }
 
 /// Finds the program `name` in `dir`, or next to this program.
-fn program(dir: Option<&Path>, name: &str) -> Result<PathBuf, String> {
-    let this = std::env::current_exe();
-    let this = this.map_err(|error| format!("cannot find this program: {error}"))?;
+pub(crate) fn program(dir: Option<&Path>, name: &str) -> Result<PathBuf, String> {
+    let this = this_program()?;
     let path = dir.map_or_else(|| this.with_file_name(name), |dir| dir.join(name));
     if path.is_file() {
         return Ok(path);
@@ -403,7 +403,7 @@ pub(crate) fn check_records_again(dir: &Path) -> Result<ExitCode, String> {
 }
 
 impl Keep {
-    fn new(given: Option<&Path>) -> Result<Self, String> {
+    pub(crate) fn new(given: Option<&Path>) -> Result<Self, String> {
         match given {
             Some(dir) => {
                 let made = fs::create_dir_all(dir).and_then(|()| dir.canonicalize());
@@ -425,14 +425,14 @@ impl Keep {
         }
     }
 
-    fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         match self {
             Self::Given(dir) => dir,
             Self::Fresh(dir) => dir.path(),
         }
     }
 
-    fn stay(self) -> PathBuf {
+    pub(crate) fn stay(self) -> PathBuf {
         match self {
             Self::Given(dir) => dir,
             Self::Fresh(dir) => dir.keep(),

@@ -12,9 +12,7 @@ use crate::workspace::Workspace;
 /// A benchmark. The variants are in execution order.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub(crate) enum Part {
-    /// Latency of local locks compared with tokio, async-lock, parking_lot and std
-    Local,
-    /// Instruction counts of the same locks, independent of load; needs valgrind
+    /// Instruction counts of our lock and of in-process locks; needs valgrind
     Instructions,
     /// Sizes of locks, guards and futures, and their heap allocations
     Footprint,
@@ -22,8 +20,14 @@ pub(crate) enum Part {
     Network,
     /// Server CPU time per grant
     Grants,
-    /// Stalls and lost locks after each kind of single failure; needs etcd, root, ip and strace
+    /// Delays after the death of a member with many locks; needs etcd
     Failover,
+    /// Stalls and lost locks after each kind of single fault; needs etcd, root, ip and strace
+    Faults,
+    /// Delays during rolling restarts with many cached locks; needs etcd
+    Restarts,
+    /// Resident memory per lock of members and agents; needs etcd
+    Memory,
     /// Latency and lost locks of a light client while other clients are busy
     Neighbors,
     /// Locks through the HTTP API, compared with Redis; needs redis-server, and runs only if named
@@ -35,7 +39,6 @@ pub(crate) enum Part {
 impl Part {
     fn run(self, workspace: &Workspace, report: &mut Report) -> Result<(), String> {
         match self {
-            Self::Local => alone(workspace, "rm-bench", &["local"]),
             Self::Instructions if !answers("valgrind") => {
                 println!("not counted: {NO_VALGRIND}");
                 return Ok(());
@@ -44,11 +47,17 @@ impl Part {
             Self::Footprint => alone(workspace, "rm-footprint", &[]),
             Self::Network => build_with_rmd(workspace, "rm-network", &[]),
             Self::Grants => build_with_rmd(workspace, "rm-grants", &[]),
-            Self::Failover if !has_etcd() => {
-                println!("not measured: failover, as etcd is missing (on Debian: apt-get install etcd-server)");
+            Self::Failover | Self::Faults | Self::Restarts | Self::Memory if !has_etcd() => {
+                println!("not measured: {self:?}, as etcd is missing (on Debian: apt-get install etcd-server)");
                 return Ok(());
             }
-            Self::Failover => build_with_rmd(workspace, "rm-failover", &[]),
+            Self::Failover => build_with_rmd(workspace, "rm-failover", &["many-locks"]),
+            Self::Faults => {
+                let build = ["--release", "--package", "rm-chaos", "--package", "rm-cli"];
+                Cargo::program(workspace, &build, "rm-chaos", ["trials"])
+            }
+            Self::Restarts => build_with_rmd(workspace, "rm-failover", &["restarts"]),
+            Self::Memory => build_with_rmd(workspace, "rm-failover", &["memory"]),
             Self::Neighbors => build_with_rmd(workspace, "rm-neighbors", &[]),
             Self::Http => build_with_rmd(workspace, "rm-http", &[]),
             Self::Cache => build_with_rmd(workspace, "rm-cache", &[]),
@@ -60,14 +69,18 @@ impl Part {
 const NO_VALGRIND: &str =
     "instructions per operation, as valgrind is missing (on Debian: apt-get install valgrind)";
 
-/// Runs the given benchmarks. If none is given, runs all except those that need Redis.
+/// Runs the given benchmarks. If none is given, runs all except `Restarts`, which is slow, and
+/// those that need root or Redis.
 pub(crate) fn run(
     workspace: &Workspace,
     parts: &[Part],
     report: &mut Report,
 ) -> Result<(), String> {
     let is_asked = |part: &&Part| {
-        let is_left_out = matches!(part, Part::Http | Part::Cache);
+        let is_left_out = matches!(
+            part,
+            Part::Faults | Part::Restarts | Part::Http | Part::Cache
+        );
         parts.contains(part) || (parts.is_empty() && !is_left_out)
     };
     for part in Part::value_variants().iter().filter(is_asked) {

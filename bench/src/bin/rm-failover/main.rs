@@ -1,52 +1,38 @@
 //! Benchmarks failures of real servers.
 //!
 //! ```text
-//! cargo xtask bench failover                  builds this program, and runs many-locks and faults
-//! rm-failover faults restart crash-loop       runs only these rows
-//! rm-failover --programs DIR faults           measures the rmd and rmctl in DIR
-//! rm-failover restarts                        restarts each member under many cached locks
+//! cargo xtask bench failover restarts memory
 //! ```
 //!
 //! The modules of these commands describe their methods, and
 //! docs/reference/performance.md has the results. The client library is always the one that this
 //! program was built with.
 
-mod faults;
 mod many_locks;
+mod memory;
 mod probes;
 mod restarts;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 use rm_test_support::built::artifact;
-use tokio::runtime::Builder;
 
 /// Measure how failures affect the clients of a cluster.
 #[derive(Debug, Parser)]
 struct Options {
-    /// The directory with the rmd and rmctl to measure [default: the directory of this program]
+    /// The directory with the rmd to measure [default: the directory of this program]
     #[arg(long, global = true, value_name = "DIR")]
     programs: Option<PathBuf>,
-    #[command(flatten)]
-    faults: faults::FaultOptions,
-    #[command(flatten)]
-    many_locks: many_locks::ManyLocksOptions,
     #[command(subcommand)]
-    part: Option<Part>,
+    part: Part,
 }
 
 #[derive(Debug, Subcommand)]
 enum Part {
-    /// Measure the stall and the lost locks after each kind of single failure; needs root
-    Faults {
-        /// Measure only these rows
-        #[arg(value_parser = faults::row_parser(), value_name = "ROW")]
-        rows: Vec<&'static faults::Row>,
-    },
     /// Kill a member while a client holds many locks
-    ManyLocks,
+    ManyLocks(many_locks::ManyLocksOptions),
     /// Restart each member in turn while clients cache many locks
     Restarts {
         /// The number of cached locks
@@ -56,61 +42,28 @@ enum Part {
         #[arg(default_value_t = 3)]
         rounds: usize,
     },
-    /// Measure one timing of one row
-    #[command(hide = true)]
-    Trial {
-        #[arg(value_parser = faults::row_parser())]
-        row: &'static faults::Row,
-        number: usize,
+    /// Measure the memory of members and of an agent, before and during a rolling restart
+    Memory {
+        /// The number of held locks
+        #[arg(default_value_t = 200_000)]
+        locks: usize,
     },
-    /// Hold locks until standard input is closed
-    #[command(hide = true)]
-    Client { endpoints: String, count: usize },
 }
 
-fn main() -> ExitCode {
-    match start(&Options::parse()) {
+#[tokio::main]
+async fn main() -> ExitCode {
+    let options = Options::parse();
+    let rmd = options.programs.unwrap_or_else(|| artifact("")).join("rmd");
+    let result = match options.part {
+        Part::ManyLocks(options) => many_locks::run(&rmd, &options).await,
+        Part::Restarts { cached, rounds } => restarts::run(&rmd, cached, rounds).await,
+        Part::Memory { locks } => memory::run(&rmd, locks).await,
+    };
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(cause) => {
             eprintln!("error: {cause}");
             ExitCode::FAILURE
         }
-    }
-}
-
-fn start(options: &Options) -> Result<(), String> {
-    let programs = options.programs.clone().unwrap_or_else(|| artifact(""));
-    // A trial moves its thread to another network namespace, which only later threads inherit.
-    let mut runtime = match options.part {
-        Some(Part::Trial { .. }) => Builder::new_current_thread(),
-        _ => Builder::new_multi_thread(),
-    };
-    let runtime = runtime.enable_all().build();
-    let runtime = runtime.map_err(|error| format!("cannot start the runtime: {error}"))?;
-    runtime.block_on(run(&programs, options))
-}
-
-async fn run(programs: &Path, options: &Options) -> Result<(), String> {
-    let rmd = programs.join("rmd");
-    match &options.part {
-        None => {
-            many_locks::run(&rmd, &options.many_locks).await?;
-            println!();
-            if let Err(missing) = faults::check_namespaces().await {
-                println!("not measured: {missing}");
-                return Ok(());
-            }
-            faults::run(programs, &options.faults, &[]).await
-        }
-        Some(Part::Faults { rows }) => {
-            faults::check_namespaces().await?;
-            faults::run(programs, &options.faults, rows).await
-        }
-        Some(Part::ManyLocks) => many_locks::run(&rmd, &options.many_locks).await,
-        Some(Part::Restarts { cached, rounds }) => restarts::run(&rmd, *cached, *rounds).await,
-        Some(Part::Trial { row, number }) => {
-            faults::trial::run(programs, &options.faults, row, *number).await
-        }
-        Some(Part::Client { endpoints, count }) => faults::casualty::hold(endpoints, *count).await,
     }
 }

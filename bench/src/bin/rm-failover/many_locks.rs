@@ -24,11 +24,11 @@ const CALM: Duration = Duration::from_secs(8);
 /// The options of this benchmark.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ManyLocksOptions {
-    /// Numbers of locks in use for many-locks; one run for each
-    #[arg(long, global = true, value_delimiter = ',', default_values_t = [1_000, 10_000, 100_000])]
+    /// Numbers of locks in use; one run for each
+    #[arg(long, value_delimiter = ',', default_values_t = [1_000, 10_000, 100_000])]
     locks: Vec<usize>,
-    /// Client lease of many-locks in seconds. The member lease is 4/15 of this value
-    #[arg(long, global = true, default_value_t = 15)]
+    /// Client lease in seconds. The member lease is 4/15 of this value
+    #[arg(long, default_value_t = 15)]
     #[arg(value_parser = clap::value_parser!(u64).range(3..=3_600))]
     lease: u64,
 }

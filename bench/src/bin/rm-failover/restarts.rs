@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 
 use crate::many_locks::take;
 
-const LEASE: Duration = Duration::from_secs(15);
+pub(crate) const LEASE: Duration = Duration::from_secs(15);
 const HOLDERS: usize = 24;
 /// Enough for each holder to depend on every member.
 const LOCKS_PER_HOLDER: usize = 16;
@@ -77,7 +77,11 @@ async fn fill(caches: &[Client], locks: usize) -> Result<(), String> {
 }
 
 /// Restarts one member, and waits until each member has granted a lock in the resulting view.
-async fn restart(servers: &mut Servers, prober: &Client, step: usize) -> Result<(), String> {
+pub(crate) async fn restart(
+    servers: &mut Servers,
+    prober: &Client,
+    step: usize,
+) -> Result<(), String> {
     let before = prober.domain().view().ok_or("the prober has no view")?;
     servers.restart(step % NAMES.len()).await?;
 

@@ -19,10 +19,11 @@ use tokio::process::Command;
 use self::proxies::Proxies;
 use crate::faults::{Abilities, Fault, Kind};
 use crate::participant::{Group, Layout, Participant};
+use crate::process::this_program;
 
 /// The port of every server in a namespace, where each server has its own IP address.
-const SERVER_PORT: u16 = 7_600;
-const ETCD_PORT: u16 = 2_379;
+pub(crate) const SERVER_PORT: u16 = 7_600;
+pub(crate) const ETCD_PORT: u16 = 2_379;
 
 /// The requested network implementation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -93,6 +94,14 @@ impl Network {
         }
     }
 
+    /// Returns the namespaces, unless the network consists of proxies.
+    pub(crate) const fn namespaces(&self) -> Option<&Namespaces<Participant>> {
+        match &self.backend {
+            Backend::Namespaces(namespaces) => Some(namespaces),
+            Backend::Proxies(_) => None,
+        }
+    }
+
     /// Returns the kinds of fault that the network supports.
     pub(crate) const fn abilities(&self) -> Abilities {
         match &self.backend {
@@ -114,8 +123,7 @@ impl Network {
         participant: Participant,
         program: &Path,
     ) -> Result<Command, String> {
-        let this = std::env::current_exe();
-        let this = this.map_err(|error| format!("cannot find this program: {error}"))?;
+        let this = this_program()?;
         let mut command = match &self.backend {
             Backend::Namespaces(namespaces) => namespaces.enter(participant, &this),
             Backend::Proxies(_) => Command::new(this),

@@ -1,18 +1,24 @@
 //! The client that fails together with a server, or before it. Its locks are under `volumes/`.
 
+use std::process::ExitCode;
 use std::time::Duration;
 
-use rm_bench::servers::NAMES;
+use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::deployment::{Deployment, Host, connect};
-use super::{failed, lines_of, next_line, this_program};
-use crate::many_locks::take;
+use super::deployment::{CASUALTY, Deployment, MACHINES, connect};
+use super::failed;
+use crate::process::this_program;
 
 /// The time after which a client without credit has an idle lease.
 pub(super) const IDLE_AFTER: Duration = Duration::from_secs(40);
 /// The minimum time from the death of an idle client to the fault. It exceeds a lease.
 pub(super) const DEAD_FOR: Duration = Duration::from_secs(16);
+/// The time in which the client must take its locks, even in a debug build.
+const START_TIMEOUT: Duration = Duration::from_secs(300);
+/// Number of concurrent requests.
+const BATCH: usize = 64;
+const READY: &str = "held";
 const PREFIX: &str = "volumes";
 /// Maximum number of locks with which a failed client may delay no other lock at all.
 const FEW_MAX: usize = 24;
@@ -38,30 +44,26 @@ impl Casualty {
         victim: usize,
     ) -> Result<(), String> {
         let host = match self {
-            Self::Client(_) | Self::Agent(_) => Host::Machine(victim),
-            Self::Killed(_) | Self::Idle => Host::Casualty,
+            Self::Client(_) | Self::Agent(_) => MACHINES[victim],
+            Self::Killed(_) | Self::Idle => CASUALTY,
         };
         let mut endpoints = deployment.endpoints();
         if let Self::Agent(_) = self {
-            let agent;
-            (agent, endpoints) = deployment.start_agent(host, "casualty-agent").await?;
-            deployment.keep(host, agent);
+            endpoints = deployment.start_agent(host, "casualty-agent").await?;
         }
 
         let mut command = deployment.command(host, this_program()?, "casualty")?;
-        command.args(["client", &endpoints, &self.locks().to_string()]);
-        let mut client = command.spawn().map_err(failed("start a client"))?;
-        let holds = next_line(&mut lines_of(&mut client)).await;
-        holds.ok_or("a client did not get its locks; pass --logs to see the cause")?;
-        deployment.keep(host, client);
-        Ok(())
+        command.args(["casualty", &endpoints, &self.locks().to_string()]);
+        let client = deployment.spawn(host, "casualty", command, READY)?;
+        let ready = client.ready(START_TIMEOUT).await;
+        ready.map(drop).map_err(failed("start a client"))
     }
 
     /// Runs the part of the client's failure that must happen long before the fault.
     pub(super) async fn prepare(self, deployment: &mut Deployment) -> Result<(), String> {
         if self == Self::Idle {
             sleep(IDLE_AFTER).await;
-            deployment.power_off(Host::Casualty).await?;
+            deployment.power_off(CASUALTY).await?;
             sleep(DEAD_FOR).await;
         }
         Ok(())
@@ -84,11 +86,20 @@ impl Casualty {
     }
 }
 
-/// Runs the client's process: takes `count` locks, prints a line, and waits for the end of input.
-pub(crate) async fn hold(endpoints: &str, count: usize) -> Result<(), String> {
-    let client = connect(endpoints, "casualty", NAMES.len()).await?;
-    let _guards = take(&client, PREFIX, count).await?;
-    println!("held");
-    let input = tokio::task::spawn_blocking(|| std::io::stdin().lines().count());
-    input.await.map(drop).map_err(failed("read standard input"))
+/// Runs the client's process: takes `count` locks, prints a line, and waits to be killed.
+pub(crate) async fn hold(endpoints: &str, count: usize) -> Result<ExitCode, String> {
+    let client = connect(endpoints, "casualty", MACHINES.len()).await?;
+    let mut guards = Vec::new();
+    while guards.len() < count {
+        let requests = (guards.len()..count).take(BATCH).map(|number| {
+            let lock = client.rw_lock(format!("{PREFIX}/{number}"));
+            lock.read_owned().into_future()
+        });
+        for guard in JoinSet::from_iter(requests).join_all().await {
+            guards.push(guard.map_err(failed("take a lock"))?);
+        }
+    }
+
+    println!("{READY}");
+    std::future::pending().await
 }

@@ -6,13 +6,15 @@
 
 use std::time::Duration;
 
-use rm_bench::servers::names_of;
+use rm_core::id::ResourceKey;
+use rm_core::resource::ResourceType as _;
 use rm_net::Client;
+use rm_rwlock::RwLockType;
 use tokio::process::Command;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::deployment::{Deployment, Host, connect};
+use super::deployment::{Deployment, OBSERVER, connect};
 use super::{failed, lines_of, next_line};
 
 /// The interval between two sets of requests. The clients take turns, which keeps the load low.
@@ -35,9 +37,12 @@ impl FreeNames {
     pub(super) fn new(client: &Client, prefix: &'static str) -> Self {
         let view = client.domain().view().expect("the client has a view");
         let names = view.members().iter().map(|member| {
-            let member = String::from_utf8_lossy(&member.name);
-            let names = names_of(client, &member, prefix, FIRST_NUMBER..);
-            names.take(NAMES_PER_SERVER).collect()
+            let is_root = |name: &String| {
+                let key = ResourceKey::new(name.as_bytes()).expect("the name is short");
+                view.root(RwLockType::ID, &key) == Some(member)
+            };
+            let names = (FIRST_NUMBER..).map(|number| format!("{prefix}/{number}"));
+            names.filter(is_root).take(NAMES_PER_SERVER).collect()
         });
         Self(names.collect())
     }
@@ -75,10 +80,7 @@ impl Observers {
     ) -> Result<Self, String> {
         let members = deployment.server_count();
         let direct = connect(&deployment.endpoints(), "observer", members).await?;
-        let (agent, endpoint) = deployment
-            .start_agent(Host::Observer, "observer-agent")
-            .await?;
-        deployment.keep(Host::Observer, agent);
+        let endpoint = deployment.start_agent(OBSERVER, "observer-agent").await?;
         let behind_agent = connect(&endpoint, "observer", members).await?;
 
         let mut names = FreeNames::new(&direct, prefix);
@@ -97,7 +99,7 @@ impl Observers {
     /// Builds the `rmctl` command for [`measure`](Self::measure).
     pub(super) fn new_process(&mut self, deployment: &Deployment) -> Result<Command, String> {
         let (endpoints, names) = (deployment.endpoints(), self.names.next_set());
-        let mut command = deployment.rmctl_lock(Host::Observer, &endpoints, &names, "rmctl")?;
+        let mut command = deployment.rmctl_lock(OBSERVER, &endpoints, &names, "rmctl")?;
         command.arg("echo");
         Ok(command)
     }

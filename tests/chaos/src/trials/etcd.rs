@@ -2,17 +2,17 @@
 //!
 //! The program is `$RM_ETCD`, or `etcd` on the `PATH`. `etcdctl` must be in the same directory.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
-use rm_bench::servers::{CLUSTER, NAMES};
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::deployment::{Deployment, Host};
+use super::deployment::{Deployment, MACHINES, OBSERVER};
 use super::{Output, failed, lines_of, next_line};
+use crate::cluster::CLUSTER;
+use crate::etcd::{READY, arguments, program};
+use crate::network::ETCD_PORT;
 
-pub(super) const CLIENT_PORT: u16 = 2_379;
 const PEER_PORT: u16 = 2_380;
 /// A timeout that no operation should reach.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -22,35 +22,31 @@ const WRITE_PAUSE: Duration = Duration::from_millis(1_300);
 /// Starts the servers, and waits until they confirm a write.
 pub(super) async fn start(deployment: &mut Deployment) -> Result<(), String> {
     let peers = deployment.addresses(PEER_PORT);
-    let peers = NAMES.iter().zip(peers.split(','));
-    let peers: Vec<_> = peers
-        .map(|(name, peer)| format!("{name}=http://{peer}"))
-        .collect();
-    for (machine, name) in NAMES.into_iter().enumerate() {
-        let url = |port| format!("http://{}", deployment.address(machine, port));
-        let (host, label) = (Host::Machine(machine), format!("etcd-{name}"));
-        let mut command = deployment.command(host, program(), &label)?;
-        command.args(["--name", name, "--initial-cluster", &peers.join(",")]);
-        command.arg("--data-dir").arg(deployment.path(&label));
-        command.args(["--listen-client-urls", &url(CLIENT_PORT)]);
-        command.args(["--advertise-client-urls", &url(CLIENT_PORT)]);
-        command.args(["--listen-peer-urls", &url(PEER_PORT)]);
-        command.args(["--initial-advertise-peer-urls", &url(PEER_PORT)]);
-        let server = command.spawn().map_err(failed("start etcd"))?;
-        deployment.etcd_ids.extend(server.id());
-        deployment.keep(host, server);
+    let peers: Vec<_> = peers.split(',').map(String::from).collect();
+    for (machine, host) in MACHINES.into_iter().enumerate() {
+        let name = format!("etcd-{host}");
+        let address = deployment.address(machine, ETCD_PORT);
+        let mut command = deployment.command(host, program()?, &name)?;
+        command.args(arguments(
+            &address,
+            &deployment.path(&name),
+            &peers,
+            machine,
+        ));
+        let id = deployment.spawn(host, &name, command, READY)?.id();
+        deployment.etcd_ids.extend(id);
     }
     time_write(deployment).await.map(drop)
 }
 
 /// Makes the server on `machine` the leader.
 pub(super) async fn move_leader(deployment: &Deployment, machine: usize) -> Result<(), String> {
-    let endpoint = deployment.address(machine, CLIENT_PORT);
+    let endpoint = deployment.address(machine, ETCD_PORT);
     let status = ask(deployment, &endpoint, &["endpoint", "status"]).await?;
     // The columns are the endpoint, the member ID, and more.
     let id = status.split(", ").nth(1);
     let id = id.ok_or_else(|| format!("cannot find etcd's member ID in {status:?}"))?;
-    let all = deployment.addresses(CLIENT_PORT);
+    let all = deployment.addresses(ETCD_PORT);
     ask(deployment, &all, &["move-leader", id]).await.map(drop)
 }
 
@@ -58,7 +54,7 @@ pub(super) async fn move_leader(deployment: &Deployment, machine: usize) -> Resu
 pub(super) fn delay_syncs(deployment: &Deployment, delay: Duration) -> Result<Vec<Child>, String> {
     let inject = format!("inject=fsync,fdatasync:delay_enter={}", delay.as_micros());
     let attach = |id: &u32| {
-        let mut command = deployment.command(Host::Observer, "strace", "strace")?;
+        let mut command = deployment.command(OBSERVER, "strace", "strace")?;
         command.args(["-fqq", "-o", "/dev/null", "-p", &id.to_string()]);
         command.args(["-e", "trace=fsync,fdatasync", "-e", &inject]);
         command.spawn().map_err(failed("start strace"))
@@ -84,7 +80,7 @@ async fn time_write(deployment: &Deployment) -> Result<Duration, String> {
     let began = Instant::now();
     ask(
         deployment,
-        &deployment.address(0, CLIENT_PORT),
+        &deployment.address(0, ETCD_PORT),
         &["put", "/probe", "1"],
     )
     .await?;
@@ -100,8 +96,8 @@ pub(super) struct Heartbeats {
 
 impl Heartbeats {
     pub(super) fn watch(deployment: &Deployment, machine: usize) -> Result<Self, String> {
-        let records = format!("/rm/{CLUSTER}/members/{}/", NAMES[machine]);
-        let mut command = etcdctl(deployment, &deployment.address(machine, CLIENT_PORT))?;
+        let records = format!("/rm/{CLUSTER}/members/{}/", MACHINES[machine]);
+        let mut command = etcdctl(deployment, &deployment.address(machine, ETCD_PORT))?;
         let watch = command.args(["watch", "--prefix", &records]).spawn();
         let mut watch = watch.map_err(failed("start etcdctl"))?;
         let events = lines_of(&mut watch);
@@ -143,14 +139,10 @@ async fn ask(deployment: &Deployment, endpoints: &str, words: &[&str]) -> Result
 }
 
 fn etcdctl(deployment: &Deployment, endpoints: &str) -> Result<Command, String> {
-    let program = program().with_file_name("etcdctl");
-    let mut command = deployment.command(Host::Observer, program, "etcdctl")?;
+    let program = program()?.with_file_name("etcdctl");
+    let mut command = deployment.command(OBSERVER, program, "etcdctl")?;
     let limit = format!("{}s", TIMEOUT.as_secs());
     command.args(["--endpoints", endpoints]);
     command.args(["--dial-timeout", &limit, "--command-timeout", &limit]);
     Ok(command)
-}
-
-fn program() -> PathBuf {
-    std::env::var_os("RM_ETCD").map_or_else(|| "etcd".into(), PathBuf::from)
 }

@@ -6,19 +6,19 @@
 //!
 //! The process prints one line when its servers run, and then one with its [`Outcome`].
 
-use std::path::Path;
+use std::path::PathBuf;
+use std::process::ExitCode;
 use std::time::Duration;
 
-use rm_bench::servers::NAMES;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::casualty::Casualty;
-use super::deployment::{Deployment, Host};
+use super::deployment::{CASUALTY, Deployment, JOBS, MACHINES, cut_off};
 use super::etcd::{self, Heartbeats};
 use super::jobs::{self, Jobs};
-use super::rows::{EtcdRole, Fault, Row, Topology};
+use super::rows::{EtcdRole, Failure, Row, Topology, row_parser};
 use super::stall::{FreeNames, Observers};
-use super::{FaultOptions, unit};
+use crate::faults::Way;
 
 /// The times from a heartbeat to the fault. The first one delays the eviction most.
 const PHASES: [Duration; 3] = [
@@ -33,6 +33,8 @@ const LEADER_PHASES: [Duration; 3] = [
     Duration::from_millis(130),
     Duration::from_millis(250),
 ];
+/// The `RestartSec` of the packaged systemd unit.
+const RESTART_DELAY: Duration = Duration::from_millis(100);
 /// The interval between a member's heartbeats.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// How long to keep measuring after the fault. In this time, `rmctl` ends a job whose lease is no
@@ -79,43 +81,47 @@ impl Outcome {
 #[derive(Debug)]
 struct Trial {
     deployment: Deployment,
-    fault: Fault,
+    fault: Failure,
     number: usize,
     /// The index of the machine that fails.
     victim: usize,
     /// The time from a heartbeat to the fault.
     phase: Duration,
-    restart_delay: Duration,
 }
 
-/// Runs the trial with this `number`, and prints its details to standard error.
-pub(crate) async fn run(
-    programs: &Path,
-    options: &FaultOptions,
-    row: &Row,
+/// The arguments of a trial's process.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Plan {
+    #[arg(value_parser = row_parser())]
+    row: &'static Row,
     number: usize,
-) -> Result<(), String> {
+    programs: PathBuf,
+    logs: PathBuf,
+}
+
+/// Runs a trial, and prints its details to standard error.
+pub(crate) async fn run(plan: Plan) -> Result<ExitCode, String> {
+    let Plan { row, number, .. } = plan;
     let title = format!("{}-{number}", row.name);
-    let logs = options.logs.as_ref().map(|logs| logs.join(&title));
-    let victim = number % NAMES.len();
+    let logs = plan.logs.join(&title);
+    let victim = number % MACHINES.len();
     let (etcd_leader, phases) = match row.fault {
-        Fault::PowerLoss(EtcdRole::Leader) => (victim, LEADER_PHASES),
-        _ => ((victim + 1) % NAMES.len(), PHASES),
+        Failure::PowerLoss(EtcdRole::Leader) => (victim, LEADER_PHASES),
+        _ => ((victim + 1) % MACHINES.len(), PHASES),
     };
     let mut trial = Trial {
-        restart_delay: unit::restart_delay(&options.unit)?,
-        deployment: Deployment::start(programs, logs, row.servers, etcd_leader).await?,
+        deployment: Deployment::start(plan.programs, logs, row.servers, etcd_leader).await?,
         fault: row.fault,
         number,
         victim,
         // Three trials cover every machine and every phase, and nine cover every pair.
-        phase: phases[(number + number / NAMES.len()) % phases.len()],
+        phase: phases[(number + number / MACHINES.len()) % phases.len()],
     };
     let measured = trial.measure(row.casualty).await;
     let (outcome, details) = measured.map_err(|cause| format!("{title}: {cause}"))?;
     eprintln!("{title}: {details}");
     println!("{}", outcome.encode());
-    Ok(())
+    Ok(ExitCode::SUCCESS)
 }
 
 impl Trial {
@@ -170,10 +176,10 @@ impl Trial {
     }
 
     /// Starts the jobs, and waits until the fault is due. Also returns that time.
-    async fn await_fault_time(&self, mut names: FreeNames) -> Result<(Jobs, Instant), String> {
+    async fn await_fault_time(&mut self, mut names: FreeNames) -> Result<(Jobs, Instant), String> {
         if self.deployment.topology == Topology::TwoAddresses {
             let fault_time = Instant::now() + jobs::LEAD;
-            let jobs = Jobs::start(&self.deployment, &mut names, fault_time).await?;
+            let jobs = Jobs::start(&mut self.deployment, &mut names, fault_time).await?;
             sleep_until(fault_time).await;
             return Ok((jobs, fault_time));
         }
@@ -183,7 +189,7 @@ impl Trial {
         let intervals = jobs::LEAD.div_duration_f64(HEARTBEAT_INTERVAL).ceil();
         let predicted = first + HEARTBEAT_INTERVAL.mul_f64(intervals);
         let (jobs, heartbeat) = tokio::try_join!(
-            Jobs::start(&self.deployment, &mut names, predicted + self.phase),
+            Jobs::start(&mut self.deployment, &mut names, predicted + self.phase),
             heartbeats.first_after(predicted - HEARTBEAT_INTERVAL / 2),
         )?;
         sleep_until(heartbeat + self.phase).await;
@@ -193,12 +199,12 @@ impl Trial {
     /// Watches the heartbeats that determine the time of the fault, and returns the time of one.
     async fn watch_heartbeats(&self) -> Result<(Heartbeats, Instant), String> {
         let watch = async |distance: usize| {
-            let machine = (self.victim + distance) % NAMES.len();
+            let machine = (self.victim + distance) % MACHINES.len();
             let mut heartbeats = Heartbeats::watch(&self.deployment, machine)?;
             let first = heartbeats.first_after(Instant::now()).await?;
             Ok::<_, String>((heartbeats, first))
         };
-        if self.fault != Fault::PowerLoss(EtcdRole::Leader) {
+        if self.fault != Failure::PowerLoss(EtcdRole::Leader) {
             return watch(0).await;
         }
 
@@ -224,47 +230,48 @@ impl Trial {
     /// Injects the part of the fault that must precede the first request.
     async fn begin_fault(&mut self) -> Result<(), String> {
         let deployment = &mut self.deployment;
-        deployment.kill_processes(Host::Casualty);
+        deployment.kill_processes(CASUALTY);
         match self.fault {
-            Fault::PowerLoss(_) => deployment.power_off(Host::Machine(self.victim)).await,
-            Fault::Crash | Fault::Restart | Fault::CrashLoop => {
-                deployment.kill_server(self.victim).await
+            Failure::PowerLoss(_) => deployment.power_off(MACHINES[self.victim]).await,
+            Failure::Crash | Failure::Restart | Failure::CrashLoop => {
+                deployment.kill_server(self.victim).await;
+                Ok(())
             }
-            Fault::SlowSyncs(_) => Ok(()),
-            Fault::Outage => deployment.disconnect(Host::Jobs).await,
+            Failure::SlowSyncs(_) => Ok(()),
+            Failure::Outage => deployment.network.begin(&cut_off(JOBS, Way::Both)).await,
         }
     }
 
     /// Injects the rest of the fault, and describes the variant that this trial has used.
     async fn continue_fault(&mut self) -> Result<String, String> {
         let end = Instant::now() + self.fault.duration();
-        let member = format!("member {}", NAMES[self.victim]);
+        let member = format!("member {}", MACHINES[self.victim]);
         match self.fault {
-            Fault::PowerLoss(_) | Fault::Crash => Ok(member),
-            Fault::Restart => {
-                sleep(self.restart_delay).await;
+            Failure::PowerLoss(_) | Failure::Crash => Ok(member),
+            Failure::Restart => {
+                sleep(RESTART_DELAY).await;
                 self.deployment.start_server(self.victim)?;
                 Ok(member)
             }
-            Fault::CrashLoop => {
+            Failure::CrashLoop => {
                 let factor = LIFETIME_FACTORS[self.number % LIFETIME_FACTORS.len()];
                 let mut lifetimes = LIFETIMES_MS.iter().cycle();
                 while let Some(lifetime_ms) = lifetimes.next()
                     && Instant::now() < end
                 {
-                    sleep(self.restart_delay).await;
+                    sleep(RESTART_DELAY).await;
                     self.deployment.start_server(self.victim)?;
                     sleep_until(
                         end.min(Instant::now() + Duration::from_millis(lifetime_ms * factor)),
                     )
                     .await;
-                    self.deployment.kill_server(self.victim).await?;
+                    self.deployment.kill_server(self.victim).await;
                 }
                 Ok(format!(
                     "{member} with {factor} times the shortest lifetimes"
                 ))
             }
-            Fault::SlowSyncs(delay) => {
+            Failure::SlowSyncs(delay) => {
                 let _tracers = etcd::delay_syncs(&self.deployment, delay)?;
                 let slowest = etcd::slowest_write(&self.deployment, end).await?;
                 if slowest < delay {
@@ -276,13 +283,16 @@ impl Trial {
                 Ok(format!("writes of up to {slowest:.1?}"))
             }
             // A host learns of some outages through errors, and of others not at all.
-            Fault::Outage => {
+            Failure::Outage => {
                 let aborts = self.number.is_multiple_of(2);
                 if aborts {
-                    self.deployment.abort_connections(Host::Jobs).await?;
+                    self.deployment.abort_connections(JOBS).await?;
                 }
                 sleep_until(end).await;
-                self.deployment.reconnect(Host::Jobs).await?;
+                self.deployment
+                    .network
+                    .end(&cut_off(JOBS, Way::Both))
+                    .await?;
                 Ok(if aborts {
                     "connections aborted"
                 } else {
@@ -291,5 +301,16 @@ impl Trial {
                 .into())
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn restart_delay_is_that_of_the_packaged_unit() {
+        let unit = include_str!("../../../../packaging/systemd/rmd.service");
+        assert!(unit.contains(&format!("\nRestartSec={RESTART_DELAY:?}\n")));
     }
 }

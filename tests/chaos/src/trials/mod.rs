@@ -12,7 +12,6 @@
 //! | `casualty` | the client that fails, in the rows that have one |
 //! | `jobs` | the healthy holders |
 //! | `stall` | the requests for free locks |
-//! | `unit` | the restart delay of the systemd unit |
 
 pub(crate) mod casualty;
 mod deployment;
@@ -21,45 +20,46 @@ mod jobs;
 mod rows;
 mod stall;
 pub(crate) mod trial;
-mod unit;
 
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::process::{ExitCode, Stdio};
 use std::sync::Arc;
 
-use rm_bench::table;
-use rm_test_support::built::workspace_root;
 use rm_test_support::namespaces::Namespaces;
 use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 
-use self::rows::ROWS;
-pub(crate) use self::rows::{Row, row_parser};
+use self::rows::{ROWS, Row, row_parser};
 use self::trial::Outcome;
+use crate::process::this_program;
+use crate::run::{Keep, program};
 
 /// The default number of concurrent trials for each CPU. A trial of a debug build uses about a
 /// quarter of a CPU.
 const TRIALS_PER_CPU: u16 = 2;
 
-/// The options of this benchmark.
+/// The options of the trials.
 #[derive(Debug, clap::Args)]
-pub(crate) struct FaultOptions {
+pub(crate) struct TrialArgs {
     /// Maximum number of concurrent trials
-    #[arg(long, global = true, default_value_t = default_concurrency())]
+    #[arg(long, default_value_t = default_concurrency())]
     #[arg(value_parser = clap::value_parser!(u16).range(1..))]
     concurrency: u16,
     /// Number of timings for each row of faults, of which 9 differ [default: depends on the row]
-    #[arg(long, global = true, value_parser = clap::value_parser!(u16).range(1..))]
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
     trials: Option<u16>,
-    /// The systemd unit that sets the restart delay
-    #[arg(long, global = true, value_name = "FILE", default_value_os_t = packaged_unit())]
-    unit: PathBuf,
-    /// Keep the logs of each trial in this directory
-    #[arg(long, global = true, value_name = "DIR")]
-    logs: Option<PathBuf>,
+    /// Directory in which to keep the logs [default: a temporary directory, kept only on failure]
+    #[arg(long)]
+    dir: Option<PathBuf>,
+    /// The directory with the rmd and rmctl to test [default: the directory of this program]
+    #[arg(long, value_name = "DIR")]
+    programs: Option<PathBuf>,
+    /// Measure only these rows
+    #[arg(value_parser = row_parser(), value_name = "ROW")]
+    rows: Vec<&'static Row>,
 }
 
 fn default_concurrency() -> u16 {
@@ -67,40 +67,23 @@ fn default_concurrency() -> u16 {
     u16::try_from(cpus).map_or(u16::MAX, |cpus| cpus.saturating_mul(TRIALS_PER_CPU))
 }
 
-fn packaged_unit() -> PathBuf {
-    workspace_root().join("packaging/systemd/rmd.service")
-}
-
-/// Fails if this process cannot create network namespaces.
-pub(crate) async fn check_namespaces() -> Result<(), String> {
+/// Measures the selected rows, or all rows if none is selected, and prints the table.
+pub(crate) async fn run(options: &TrialArgs) -> Result<ExitCode, String> {
+    // Report a missing requirement once, instead of once for each trial.
+    program(options.programs.as_deref(), "rmctl")?;
+    let programs = program(options.programs.as_deref(), "rmd")?.with_file_name("");
     let created = Namespaces::new(["check"]).await.map(drop);
-    created.map_err(|cause| format!("the table of failures needs root and iproute2: {cause}"))
-}
+    created.map_err(|cause| format!("the trials need root and iproute2: {cause}"))?;
 
-/// Measures the `selected` rows, or all rows if none is selected, and prints the table.
-pub(crate) async fn run(
-    programs: &Path,
-    options: &FaultOptions,
-    selected: &[&Row],
-) -> Result<(), String> {
-    for program in ["rmd", "rmctl"].map(|name| programs.join(name)) {
-        if !program.is_file() {
-            let program = program.display();
-            return Err(format!(
-                "{program} does not exist; build it, or pass --programs"
-            ));
-        }
-    }
-    let restart_delay = unit::restart_delay(&options.unit)?;
-
-    let is_selected = |row: &&Row| selected.is_empty() || selected.contains(row);
+    let logs = Keep::new(options.dir.as_deref())?;
+    let is_selected = |row: &&Row| options.rows.is_empty() || options.rows.contains(row);
     let rows: Vec<&Row> = ROWS.iter().filter(is_selected).collect();
-    let results = run_trials(programs, options, &rows).await?;
+    let results = run_trials(&programs, logs.path(), options, &rows).await?;
 
-    println!("The restart delay is {restart_delay:?}.\n");
-    table::print_header(
+    println!(
         "| Row | Failure | Trials | Stall | Direct jobs ended | Ended behind agents | Target |",
     );
+    println!("|---|---|---|---|---|---|---|");
     let mut problems = Vec::new();
     for row in rows {
         let mut outcomes = Vec::new();
@@ -116,15 +99,17 @@ pub(crate) async fn run(
         }
     }
     if problems.is_empty() {
-        return Ok(());
+        return Ok(ExitCode::SUCCESS);
     }
+    println!("logs: {}", logs.stay().display());
     problems.dedup();
     Err(problems.join("; "))
 }
 
 async fn run_trials(
     programs: &Path,
-    options: &FaultOptions,
+    logs: &Path,
+    options: &TrialArgs,
     rows: &[&'static Row],
 ) -> Result<Vec<(&'static Row, Result<Outcome, String>)>, String> {
     // Starting the long trials first keeps all slots in use until the end.
@@ -147,12 +132,9 @@ async fn run_trials(
             let setup = setup.expect("the semaphore is never closed");
 
             let mut command = Command::new(this_program()?);
+            command.arg("tied").arg(this_program()?);
             command.args(["trial", row.name, &number.to_string()]);
-            command.arg("--programs").arg(programs);
-            command.arg("--unit").arg(&options.unit);
-            if let Some(logs) = &options.logs {
-                command.arg("--logs").arg(logs);
-            }
+            command.args([programs, logs]);
             trials.spawn(async move {
                 let outcome = await_outcome(command, setup).await;
                 drop(slots);
@@ -202,11 +184,7 @@ fn format_row(row: &Row, outcomes: &[Outcome]) -> String {
         ended(|outcome| outcome.ended_behind_agents),
         row.target.to_owned(),
     ];
-    table::row(row.name, cells)
-}
-
-fn this_program() -> Result<PathBuf, String> {
-    std::env::current_exe().map_err(failed("find this program"))
+    format!("| {} | {} |", row.name, cells.join(" | "))
 }
 
 /// The lines that a process writes to its standard output.

@@ -9,7 +9,7 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::process::Child;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::deployment::{Deployment, Host};
+use super::deployment::{Deployment, JOBS};
 use super::stall::FreeNames;
 use super::{Output, failed, lines_of, next_line};
 
@@ -25,12 +25,11 @@ pub(super) const LEAD: Duration = Duration::from_millis(3_750);
 /// The time after which a command that does not answer counts as ended.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The jobs of a trial, and their agents. All are killed on drop.
+/// The jobs of a trial, which are killed on drop.
 #[derive(Debug, Default)]
 pub(super) struct Jobs {
     direct: Vec<Job>,
     behind_agents: Vec<Job>,
-    agents: Vec<Child>,
 }
 
 #[derive(Debug)]
@@ -42,7 +41,7 @@ struct Job {
 impl Jobs {
     /// Starts the jobs for a fault at `fault_time`, and waits until all hold their locks.
     pub(super) async fn start(
-        deployment: &Deployment,
+        deployment: &mut Deployment,
         names: &mut FreeNames,
         fault_time: Instant,
     ) -> Result<Self, String> {
@@ -54,14 +53,13 @@ impl Jobs {
             jobs.direct.push(job);
 
             let name = format!("agent-{number}");
-            let (agent, endpoint) = deployment.start_agent(Host::Jobs, &name).await?;
-            jobs.agents.push(agent);
+            let endpoint = deployment.start_agent(JOBS, &name).await?;
             let job = Job::start(deployment, &endpoint, names, &format!("{name}-job"))?;
             jobs.behind_agents.push(job);
         }
 
         if jobs.count_ended().await != (0, 0) {
-            return Err("a job did not start; pass --logs to see the cause".into());
+            return Err("a job did not start; see its log".into());
         }
         Ok(jobs)
     }
@@ -86,7 +84,7 @@ impl Job {
         names: &mut FreeNames,
         log: &str,
     ) -> Result<Self, String> {
-        let mut command = deployment.rmctl_lock(Host::Jobs, endpoints, &names.next_set(), log)?;
+        let mut command = deployment.rmctl_lock(JOBS, endpoints, &names.next_set(), log)?;
         let mut rmctl = command.arg("cat").spawn().map_err(failed("start rmctl"))?;
         let output = lines_of(&mut rmctl);
         Ok(Self { rmctl, output })

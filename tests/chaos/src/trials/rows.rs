@@ -1,4 +1,4 @@
-//! The failures that the benchmark measures, and their targets.
+//! The failures that the trials inject, and their targets.
 
 use std::time::Duration;
 
@@ -14,14 +14,14 @@ pub(crate) struct Row {
     pub(super) target: &'static str,
     /// The default number of timings.
     pub(super) trials: u16,
-    pub(super) fault: Fault,
+    pub(super) fault: Failure,
     pub(super) casualty: Option<Casualty>,
     pub(super) servers: Topology,
 }
 
 /// The fault that a trial injects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fault {
+pub(super) enum Failure {
     /// A machine stops sending packets, and its processes end. Its etcd has the given role.
     PowerLoss(EtcdRole),
     /// A member is killed and stays down.
@@ -67,7 +67,7 @@ const MACHINE: Row = Row {
     failure: "A machine dies without a client",
     target: "Control",
     trials: 3,
-    fault: Fault::PowerLoss(EtcdRole::Follower),
+    fault: Failure::PowerLoss(EtcdRole::Follower),
     casualty: None,
     servers: Topology::Cluster,
 };
@@ -77,7 +77,7 @@ const RESTART: Row = Row {
     name: "restart",
     failure: "`rmd` crashes, and systemd restarts it",
     target: "1 s",
-    fault: Fault::Restart,
+    fault: Failure::Restart,
     ..MACHINE
 };
 
@@ -112,7 +112,7 @@ pub(super) static ROWS: [Row; 15] = [
         failure: "A machine dies with etcd's leader",
         target: "6 s",
         trials: 9,
-        fault: Fault::PowerLoss(EtcdRole::Leader),
+        fault: Failure::PowerLoss(EtcdRole::Leader),
         ..MACHINE
     },
     RESTART,
@@ -143,7 +143,7 @@ pub(super) static ROWS: [Row; 15] = [
     Row {
         name: "member-down",
         failure: "A member crashes and stays down",
-        fault: Fault::Crash,
+        fault: Failure::Crash,
         ..MACHINE
     },
     Row {
@@ -151,7 +151,7 @@ pub(super) static ROWS: [Row; 15] = [
         failure: "A member is in a crash loop for 40 s",
         target: "As `member-down`",
         trials: 2,
-        fault: Fault::CrashLoop,
+        fault: Failure::CrashLoop,
         ..MACHINE
     },
     Row {
@@ -159,7 +159,7 @@ pub(super) static ROWS: [Row; 15] = [
         failure: "etcd's syncs take 0.5 s, and its writes up to about 3 s",
         target: "No job is ended",
         trials: 1,
-        fault: Fault::SlowSyncs(SYNC_MAX),
+        fault: Failure::SlowSyncs(SYNC_MAX),
         ..MACHINE
     },
     Row {
@@ -167,7 +167,7 @@ pub(super) static ROWS: [Row; 15] = [
         failure: "etcd's syncs take 1 s",
         target: "None without member promises",
         trials: 1,
-        fault: Fault::SlowSyncs(Duration::from_secs(1)),
+        fault: Failure::SlowSyncs(Duration::from_secs(1)),
         ..MACHINE
     },
     Row {
@@ -175,7 +175,7 @@ pub(super) static ROWS: [Row; 15] = [
         failure: "An agent of a cluster loses the network for 2 s",
         target: "No job is ended",
         trials: 2,
-        fault: Fault::Outage,
+        fault: Failure::Outage,
         ..MACHINE
     },
     Row {
@@ -183,7 +183,7 @@ pub(super) static ROWS: [Row; 15] = [
         failure: "An agent with two addresses of one server loses the network for 2 s",
         target: "No job is ended",
         trials: 2,
-        fault: Fault::Outage,
+        fault: Failure::Outage,
         casualty: None,
         servers: Topology::TwoAddresses,
     },
@@ -201,9 +201,9 @@ pub(crate) fn row_parser() -> impl TypedValueParser<Value = &'static Row> {
 }
 
 impl Row {
-    /// Returns `true` if the benchmark fails when this failure ends a healthy job.
+    /// Returns `true` if the run fails when this failure ends a healthy job.
     pub(super) fn must_keep_locks(&self) -> bool {
-        !matches!(self.fault, Fault::SlowSyncs(sync) if sync > SYNC_MAX)
+        !matches!(self.fault, Failure::SlowSyncs(sync) if sync > SYNC_MAX)
     }
 
     /// Returns `true` if a trial keeps the CPUs so busy that no other may run.
@@ -220,7 +220,7 @@ impl Row {
     }
 }
 
-impl Fault {
+impl Failure {
     /// Returns how long the fault keeps acting after it has begun.
     pub(super) const fn duration(self) -> Duration {
         match self {
