@@ -266,11 +266,6 @@ impl Server {
         address(self.port)
     }
 
-    /// Returns the node name of an `rmd` server.
-    pub(crate) fn name(&self) -> String {
-        name(self.port)
-    }
-
     /// Returns the server's memory use in bytes.
     pub(crate) fn memory(&self) -> Result<u64, String> {
         self.process.memory()
