@@ -134,7 +134,7 @@ impl Driver<'_> {
         let execution = self.execution;
         let mut background_steps = 0..SLICE;
         execution.settle();
-        while !execution.has_stopped() {
+        while !execution.has_stopped() && !std::thread::panicking() {
             let preempted = execution.take_preempted();
             execution.inject_faults();
             execution.delay_requests();
@@ -171,14 +171,9 @@ impl Driver<'_> {
             let mut same_node = tasks.iter().filter(|task| task.node == node);
             same_node.all(|task| task.pause() != Some(Pause::Exclusive))
         };
-        let can_run = |task: &TaskId| match tasks[task.index()].status {
-            TaskStatus::Ready(Pause::Exclusive) => true,
-            TaskStatus::Ready(_) => is_node_open(tasks[task.index()].node),
-            TaskStatus::Slow(_)
-            | TaskStatus::Blocked
-            | TaskStatus::Contending
-            | TaskStatus::Crashed
-            | TaskStatus::Done => false,
+        let can_run = |task: &TaskId| {
+            let task = &tasks[task.index()];
+            task.is_ready() && (task.pause() == Some(Pause::Exclusive) || is_node_open(task.node))
         };
 
         // The later of two unfinished polls must end first.
@@ -319,10 +314,8 @@ impl Driver<'_> {
 
     /// Ends the tasks that have stacks and have not crashed. Returns `false` if that is impossible.
     fn drop_tasks(&mut self) -> bool {
-        if self.execution.outcome() == Stop::BlocksInLoom {
-            return false;
-        }
-        loop {
+        // A panic persists here if a destructor has deadlocked during it.
+        while self.execution.outcome() != Stop::BlocksInLoom && !std::thread::panicking() {
             self.start_new_tasks();
             self.execution.settle();
             let has_stack = |&task: &TaskId| !self.execution.is_spawned(task);
@@ -331,8 +324,9 @@ impl Driver<'_> {
             };
             self.resume(task);
             if self.scheduler.can_resume(task) {
-                return false;
+                break;
             }
         }
+        false
     }
 }

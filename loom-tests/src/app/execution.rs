@@ -49,8 +49,8 @@ use rm_node::internal::client_in_model;
 use self::cycles::TimedOutRequest;
 use self::disruptions::Disruptions;
 use self::local::{Handover, LocalSteps, StretchStart};
+pub(super) use self::mutexes::LockCall;
 use self::mutexes::Mutexes;
-pub(super) use self::mutexes::{GuardKind, LockCall};
 use self::origins::Origins;
 use self::round_trip::Traffic;
 pub(super) use self::round_trip::{Leg, SentUpdate, Transit};
@@ -59,10 +59,10 @@ pub(super) use self::stalls::Activity;
 use self::task::Cancellation;
 pub(super) use self::task::{Lifetime, ModelTask, Pause, TaskFuture, TaskStatus};
 use self::turns::{Turn, TurnState};
+use super::blind_spot::BlindSpot;
 use super::choice::Chooser;
 use super::clock::{Clock, WakeFlag};
 use super::ids::{NodeId, TaskId};
-use super::report::BlindSpot;
 use super::trace::{CallSite, Site, StepTrace};
 use super::waits::Waits;
 use super::watchdog::Counters;
@@ -124,6 +124,11 @@ pub(super) struct Setup {
     pub(super) counters: Arc<Counters>,
     /// The handovers after which a task cannot be suspended.
     pub(super) locked_handovers: RefCell<BTreeSet<Handover>>,
+    pub(super) blind_spots: RefCell<BTreeSet<BlindSpot>>,
+    /// Whether a task has accessed [`Shared`](super::Shared) data.
+    pub(super) has_used_store: Cell<bool>,
+    /// The names of the spawned tasks that have continued after a release.
+    pub(super) spawned_releasers: RefCell<BTreeSet<String>>,
 }
 
 pub(super) struct Execution {
@@ -136,11 +141,6 @@ pub(super) struct Execution {
     /// A description of the first cycle of waits that a timeout ended.
     pub(super) wait_cycle: RefCell<Option<String>>,
     pub(super) trace: RefCell<StepTrace>,
-    pub(super) blind_spots: RefCell<BTreeSet<BlindSpot>>,
-    /// Whether a task has accessed [`Shared`](super::Shared) data.
-    pub(super) has_used_store: Cell<bool>,
-    /// The names of the spawned tasks that have continued after a release.
-    pub(super) spawned_releasers: RefCell<BTreeSet<String>>,
     pub(super) local: LocalSteps,
     mutexes: Mutexes,
     scheduler: Rc<dyn Scheduler>,
@@ -220,9 +220,6 @@ impl Execution {
             steps: Cell::new(0),
             wait_cycle: RefCell::default(),
             trace: RefCell::default(),
-            blind_spots: RefCell::default(),
-            has_used_store: Cell::new(false),
-            spawned_releasers: RefCell::default(),
             local: LocalSteps::default(),
             mutexes: Mutexes::default(),
             scheduler,
@@ -360,7 +357,7 @@ impl Execution {
 
     pub(super) fn note_blind_spot(&self, blind_spot: BlindSpot) {
         if !self.has_stopped() {
-            self.blind_spots.borrow_mut().insert(blind_spot);
+            self.setup.blind_spots.borrow_mut().insert(blind_spot);
         }
     }
 
@@ -557,7 +554,11 @@ impl Execution {
         });
 
         self.switch(task);
-        self.deployment.borrow().tick();
+
+        // A waker can help this task during the delivery of a message.
+        if let Ok(deployment) = self.deployment.try_borrow() {
+            deployment.tick();
+        }
     }
 
     fn count_step(&self) {
@@ -619,10 +620,11 @@ impl Execution {
 
     /// Returns the running task, unless it is unwinding. No other task can run during a panic.
     pub(super) fn current_task(&self) -> Option<TaskId> {
-        if std::thread::panicking() {
-            return None;
-        }
+        (!std::thread::panicking()).then(|| self.calling_task())?
+    }
 
+    /// Returns the running task, even if it is unwinding.
+    fn calling_task(&self) -> Option<TaskId> {
         self.current_spawned_task()
             .or_else(|| self.scheduler.current())
     }

@@ -25,6 +25,7 @@ use rm_core::testing::panic_text;
 use rm_core::testing::quiet::take_panic_text;
 
 use super::ModelStrategy;
+use super::blind_spot;
 use super::choice::Chooser;
 use super::clock::Clock;
 use super::coroutines::{Coroutine, Coroutines};
@@ -32,7 +33,6 @@ use super::execution::{
     Execution, Lifetime, ModelTask, STACK_WORDS, Scheduler, Setup, Stop, TaskStatus,
 };
 use super::ids::TaskId;
-use super::report::BlindSpot;
 
 /// Loom supports five threads, and the model itself uses two.
 const THREADS_MAX: usize = loom::MAX_THREADS - 2;
@@ -245,7 +245,7 @@ impl LoomThreads {
         let has_other_tasks = execution.clock.alive_tasks() > 0
             || execution.task_count() > self.threaded.borrow().len();
         if is_too_long || has_other_tasks {
-            execution.note_blind_spot(BlindSpot::BeyondLoom);
+            execution.note_blind_spot(blind_spot::BEYOND_LOOM);
             if execution.setup.model.strategy == ModelStrategy::Exhaust {
                 execution.stop(Stop::ExceedsLoom(TOO_LARGE));
             }

@@ -51,6 +51,7 @@
     path = "no_alarm.rs"
 )]
 mod alarm;
+mod blind_spot;
 mod choice;
 mod clock;
 mod coop;

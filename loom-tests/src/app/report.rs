@@ -2,6 +2,7 @@
 
 use core::fmt;
 
+use super::blind_spot::BlindSpot;
 use super::choice::FaultKind;
 
 /// The description of a search that found no failure.
@@ -21,117 +22,6 @@ pub struct Report {
     pub(super) spawned_releasers: Vec<String>,
     /// Whether the clock decided how many executions ran.
     pub(super) is_out_of_time: bool,
-}
-
-/// Something that the model's tasks did, and that the search could not examine.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum BlindSpot {
-    NoSharedData,
-    AbandonedUpdate,
-    SynchronousAccess,
-    BlockingClosure,
-    RetryLoop,
-    EndlessSpawnedTask,
-    UnfinishedRequest,
-    UnknownNode,
-    LongDisruption,
-    ShortDelay,
-    BeyondLoom,
-    LocalBudget,
-    LocalRandomness,
-    NoticedStep,
-    LockedHandover,
-    SpawnedAwait,
-    SpawnedRelease,
-    SpawnedStep,
-    CrashedHolder,
-    Unconstrained,
-    UnreadableBudget,
-}
-
-impl BlindSpot {
-    #[expect(clippy::too_many_lines, reason = "a table")]
-    const fn warning(self) -> &'static str {
-        match self {
-            Self::NoSharedData => {
-                "no task used `Shared` data, so the model cannot see a race on your store"
-            }
-            Self::AbandonedUpdate => {
-                "a future of `update_async` was dropped in flight, and its request could not arrive \
-                 late; use `send_update`"
-            }
-            Self::SynchronousAccess => {
-                "a task of `tokio::spawn` accessed `Shared` data without an `.await`, where it \
-                 cannot be preempted; use `read_async` and `send_update`"
-            }
-            Self::BlockingClosure => "the closures of `spawn_blocking` ran without being preempted",
-            Self::EndlessSpawnedTask => {
-                "a task of `tokio::spawn` was still working when an execution ended, so its later \
-                 steps did not run"
-            }
-            Self::UnfinishedRequest => {
-                "a task that need not end was still waiting for a lock when an execution ended; \
-                 unless it is a standby, it may be deadlocked"
-            }
-            Self::RetryLoop => {
-                "a task retried a lock without giving up, and a time limit on a clock of `std` \
-                 would not have expired; use `tokio::time::Instant` for such a limit"
-            }
-            Self::UnknownNode => {
-                "the node of a task of `tokio::spawn` is unknown, so the task may have survived a \
-                 crash; spawn it from a task of its node"
-            }
-            Self::LongDisruption => {
-                "a loop kept running during a slow task or an outage, and the search reached its \
-                 bound; it tried all orders only for the first 3 repetitions, and ran at most 64"
-            }
-            Self::BeyondLoom => "loom examined its types only in three tasks, and for 2,000 steps",
-            Self::LocalBudget => {
-                "the budget for local steps ran out, so some preemptions after a release or at \
-                 tokio's types were not tried; set a `time_limit`, or use fewer tasks"
-            }
-            Self::LocalRandomness => {
-                "the code made a random choice after a local step; add `biased;` to each `select!`"
-            }
-            Self::NoticedStep => {
-                "an execution failed, but perhaps only because the code noticed the forced yield or \
-                 pause of a local step; avoid `now_or_never` and `task_local!`, and make the \
-                 branches of `select!` and `timeout` cancel safe"
-            }
-            Self::LockedHandover => {
-                "a task could not be preempted after a release or a wakeup; unlock any mutex of \
-                 `std` or `RefCell` first, and run the model on Linux with glibc"
-            }
-            Self::SpawnedAwait => {
-                "a task of `tokio::spawn` awaited tokio's types, where only some orders can be \
-                 tried; also run its function with `Node::spawn`"
-            }
-            Self::SpawnedRelease => {
-                "a task of `tokio::spawn` continued after a release, where another task of its \
-                 node could have overtaken it; also run its function with `Node::spawn`"
-            }
-            Self::SpawnedStep => {
-                "a task of `tokio::spawn` used a mutex or an atomic, where it cannot be preempted; \
-                 also run its function with `Node::spawn`"
-            }
-            Self::CrashedHolder => {
-                "a crashed task held a mutex that other code needed, so that execution was \
-                 abandoned; keep data that outlives a node in `Shared`"
-            }
-            Self::UnreadableBudget => {
-                "this version of tokio hides its cooperative budget, so awaits of tokio's types \
-                 were not steps; update `rm-loom`, or use tokio 1.54"
-            }
-            Self::Unconstrained => {
-                "tasks had no cooperative budget, so their awaits of tokio's types were not steps; \
-                 use a plain `#[test]`, and avoid `unconstrained`"
-            }
-            Self::ShortDelay => {
-                "under loom, a task that is not at an `.await` can be slow for only one timer; use \
-                 `read_async` and `send_update`"
-            }
-        }
-    }
 }
 
 impl FaultKind {
@@ -221,7 +111,7 @@ impl fmt::Display for Report {
         }
 
         for blind_spot in &self.blind_spots {
-            write!(f, "\nwarning: {}", blind_spot.warning())?;
+            write!(f, "\nwarning: {blind_spot}")?;
         }
         if let Some(cycle) = &self.wait_cycle {
             write!(

@@ -28,10 +28,10 @@ use rm_core::testing::random::Random;
 use self::frontier::{Frontier, Tier};
 use self::local::LOCAL_PLANS;
 use self::runner::{Engine, Halt, LoomLimit, Runner};
+use super::blind_spot;
 use super::choice::{Budget, CLASS_FAULTS_MAX, Chooser, Plan};
 use super::execution::{Execution, Setup};
 use super::loom_threads::{self, CRASHES, RANDOM, TOO_LARGE};
-use super::report::BlindSpot;
 use super::watchdog::Watchdog;
 use super::{Coverage, Failure, Model, ModelStrategy, Report, World};
 
@@ -114,6 +114,9 @@ impl Search {
             scenario,
             counters: watchdog.counters.clone(),
             locked_handovers: RefCell::default(),
+            blind_spots: RefCell::default(),
+            has_used_store: false.into(),
+            spawned_releasers: RefCell::default(),
         });
         let seed = std::env::var_os("RM_SEED").map_or(0, |_| rm_core::testing::fresh_seed());
         Self {
@@ -206,8 +209,8 @@ impl Search {
             outcome => outcome?,
         }
 
-        if self.search_local_steps(frontier, LOCAL_PLANS, 1.0)? == Some(BlindSpot::LocalBudget) {
-            self.runner.note_blind_spot(BlindSpot::LocalBudget);
+        if self.search_local_steps(frontier, LOCAL_PLANS, 1.0)? == Some(blind_spot::LOCAL_BUDGET) {
+            self.runner.note_blind_spot(blind_spot::LOCAL_BUDGET);
         }
         Ok(Coverage::Sampled { reason })
     }
@@ -231,7 +234,8 @@ impl Search {
 
     /// Runs loom's search. A time limit extends it only if loom can cover the whole scenario.
     fn exhaust_loom(&mut self) -> Result<Option<&'static str>, Halt> {
-        let is_too_large = |runner: &Runner| runner.blind_spots().contains(&BlindSpot::BeyondLoom);
+        let is_too_large =
+            |runner: &Runner| runner.blind_spots().contains(&blind_spot::BEYOND_LOOM);
         let mut obstacle = self.exhaust(&mut Frontier::default(), PLANS)?;
         if obstacle == Some(TOO_MANY) && self.time_limit().is_some() && !is_too_large(&self.runner)
         {

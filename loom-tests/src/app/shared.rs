@@ -7,8 +7,8 @@ use core::task::{Context, Poll};
 use std::io;
 use std::sync::{Arc, Mutex, TryLockError};
 
+use super::blind_spot;
 use super::execution::{Execution, Leg, Pause, SentUpdate, Transit};
-use super::report::BlindSpot;
 use super::trace::CallSite;
 
 /// Maximum number of bytes of a value that a trace shows.
@@ -168,7 +168,7 @@ impl<T: Debug> Shared<T> {
             access,
             site,
             Some(|execution, access| {
-                execution.note_blind_spot(BlindSpot::AbandonedUpdate);
+                execution.note_blind_spot(blind_spot::ABANDONED_UPDATE);
                 access();
             }),
             Reliability::Reliable,
@@ -182,7 +182,7 @@ impl<T: Debug> Shared<T> {
                 .current_task()
                 .is_some_and(|task| execution.is_spawned(task))
             {
-                execution.note_blind_spot(BlindSpot::SynchronousAccess);
+                execution.note_blind_spot(blind_spot::SYNCHRONOUS_ACCESS);
             }
             execution.step(Pause::Open);
         }
@@ -213,7 +213,7 @@ impl<T: Debug> Shared<T> {
 
         if let Some(execution) = execution {
             if execution.current_task().is_some() {
-                execution.has_used_store.set(true);
+                execution.setup.has_used_store.set(true);
             }
             execution.record((verb, &self.0.name), action, Some(site));
         }

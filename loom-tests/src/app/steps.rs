@@ -24,7 +24,7 @@ use core::panic::Location;
 use std::sync;
 pub use std::sync::{Arc, LockResult, PoisonError, TryLockError, TryLockResult, Weak};
 
-use super::execution::{Execution, GuardKind, LockCall};
+use super::execution::{Execution, LockCall};
 
 /// Defines a wrapper of a type of `std`, with the methods that are not steps.
 macro_rules! wrapper {
@@ -89,7 +89,7 @@ pub mod atomic;
 
 /// Defines a guard, and the two methods that return it.
 macro_rules! guard {
-    ($Guard:ident, $Lock:ident, $lock:ident, $try_lock:ident, $kind:ident) => {
+    ($Guard:ident, $Lock:ident, $lock:ident, $try_lock:ident, is_shared: $is_shared:literal) => {
         #[doc = concat!("The guard of [`", stringify!($Lock), "::", stringify!($lock), "`].")]
         #[must_use = "dropping the guard unlocks the lock"]
         pub struct $Guard<'a, T: ?Sized> {
@@ -124,7 +124,7 @@ macro_rules! guard {
         impl<'a, T: ?Sized> $Guard<'a, T> {
             #[track_caller]
             fn begin(lock: &'a sync::$Lock<T>) -> Self {
-                let call = LockCall::begin(core::ptr::from_ref(lock).addr(), GuardKind::$kind);
+                let call = LockCall::begin(lock, $is_shared);
                 Self { lock, inner: None, call }
             }
 
@@ -168,9 +168,9 @@ macro_rules! guard {
 
 /// Defines a lock and its exclusive guard.
 macro_rules! lock {
-    ($Guard:ident, $Lock:ident, $lock:ident, $try_lock:ident, $kind:ident) => {
+    ($Guard:ident, $Lock:ident, $lock:ident, $try_lock:ident) => {
         wrapper!(sync::$Lock<T>, T, LockResult<T>, LockResult<&mut T>);
-        guard!($Guard, $Lock, $lock, $try_lock, $kind);
+        guard!($Guard, $Lock, $lock, $try_lock, is_shared: false);
 
         impl<T: ?Sized> $Lock<T> {
             method!(is_poisoned() -> bool);
@@ -185,9 +185,9 @@ macro_rules! lock {
     };
 }
 
-lock!(MutexGuard, Mutex, lock, try_lock, Mutex);
-lock!(RwLockWriteGuard, RwLock, write, try_write, RwLockWrite);
-guard!(RwLockReadGuard, RwLock, read, try_read, RwLockRead);
+lock!(MutexGuard, Mutex, lock, try_lock);
+lock!(RwLockWriteGuard, RwLock, write, try_write);
+guard!(RwLockReadGuard, RwLock, read, try_read, is_shared: true);
 
 /// Runs an operation that never waits, and lets other tasks run before and after it.
 #[track_caller]

@@ -1,6 +1,9 @@
 //! Waits, deadlocks and poisoning of the locks in `rm_loom::app::steps`.
 
+use std::future::poll_fn;
 use std::panic::catch_unwind;
+use std::pin::pin;
+use std::task::{Context, Wake, Waker};
 
 use rm_loom::app::steps::atomic::AtomicU8;
 use rm_loom::app::steps::atomic::Ordering::SeqCst;
@@ -244,6 +247,89 @@ fn failure_under_a_guard_does_not_abort_in_another_task() {
         drop(LockOnDrop(&section.mutex));
     });
     assert_fails("seen", scenario);
+}
+
+/// Locks the second mutex, and then the first one during a panic.
+fn lock_both_in_a_panic(mutexes: &[Mutex<()>; 2]) {
+    let _second = mutexes[1].lock();
+    let _ = catch_unwind(|| {
+        let _cleanup = LockOnDrop(&mutexes[0]);
+        std::panic::resume_unwind(Box::new("caught"));
+    });
+}
+
+#[test]
+fn deadlock_with_an_unwinding_task_is_found() {
+    for is_spawned in [false, true] {
+        let scenario = pair(async move |_, mutexes, index| match index {
+            0 => lock_both(&mutexes, 0),
+            _ if is_spawned => drop(tokio::spawn(async move { lock_both_in_a_panic(&mutexes) })),
+            _ => lock_both_in_a_panic(&mutexes),
+        });
+        assert_fails("deadlock", scenario);
+    }
+}
+
+/// Asserts that the scenario deadlocks, and that its thread then refuses a correct model.
+fn assert_never_unwinds(scenario: impl Fn(&World) + Send + 'static) {
+    let correct = pair::<()>(async |_, _, _| {});
+    let explore = move || {
+        [
+            Model::new().explore(scenario),
+            Model::new().explore(correct),
+        ]
+    };
+    let verdicts = std::thread::spawn(explore).join().unwrap();
+
+    let [first, second] = verdicts.map(Result::unwrap_err);
+    assert!(first.message.starts_with("deadlock: web"), "{first}");
+    assert!(second.message.contains("another thread"), "{second}");
+}
+
+#[test]
+fn unwinding_task_that_waits_for_itself_does_not_abort() {
+    assert_never_unwinds(pair::<Mutex<()>>(async |_, mutex, _| {
+        let _guard = mutex.lock();
+        let _cleanup = LockOnDrop(&mutex);
+        panic!("failed");
+    }));
+}
+
+#[test]
+fn unwinding_tasks_that_wait_for_each_other_do_not_abort() {
+    assert_never_unwinds(pair::<[Mutex<()>; 2]>(async |_, mutexes, index| {
+        let _first = mutexes[index].lock();
+        let _cleanup = LockOnDrop(&mutexes[1 - index]);
+        let _second = mutexes[1 - index].lock();
+    }));
+}
+
+#[test]
+fn waker_waits_for_a_preempted_holder() {
+    struct LockingWaker(Arc<Section>, Waker);
+
+    impl Wake for LockingWaker {
+        fn wake(self: Arc<Self>) {
+            self.0.run();
+            self.1.wake_by_ref();
+        }
+    }
+
+    Model::new().check(pair::<Section>(async |node, section, index| {
+        if index == 0 {
+            return section.run();
+        }
+
+        // The waker runs while the server's answer is delivered.
+        let mut request = pin!(async { drop(node.rw_lock("x").write().await) });
+        let poll = |cx: &mut Context<'_>| {
+            let waker = Arc::new(LockingWaker(Arc::clone(&section), cx.waker().clone()));
+            request
+                .as_mut()
+                .poll(&mut Context::from_waker(&waker.into()))
+        };
+        poll_fn(poll).await;
+    }));
 }
 
 fn poison_and_recover() {

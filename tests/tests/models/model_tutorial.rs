@@ -196,9 +196,8 @@ fn tutorials_show_the_code_as_it_is() {
 
 #[test]
 fn reference_lists_the_start_of_each_warning() {
-    let source = include_str!("../../../loom-tests/src/app/report.rs");
-    let (_, rest) = source.split_once("fn warning").unwrap();
-    let (table, _) = rest.split_once("impl FaultKind").unwrap();
+    let source = include_str!("../../../loom-tests/src/app/blind_spot.rs");
+    let table = source.replace("\\\n    ", "");
 
     let rows = include_str!("../../../docs/reference/models.md").lines();
     let cells: Vec<_> = rows.filter_map(|row| row.split('|').nth(1)).collect();

@@ -9,8 +9,8 @@ use core::task::{Context, Poll, Waker};
 
 use super::disruptions::{Disruption, RoundKind};
 use super::{Execution, ModelTask, Pause, TaskStatus};
+use crate::app::blind_spot;
 use crate::app::ids::{NodeId, TaskId};
-use crate::app::report::BlindSpot;
 
 pub(super) struct Delay {
     tasks: Vec<TaskId>,
@@ -60,7 +60,7 @@ impl Execution {
         }));
         self.start_round(RoundKind::New);
         if !exempt.is_empty() {
-            self.note_blind_spot(BlindSpot::ShortDelay);
+            self.note_blind_spot(blind_spot::SHORT_DELAY);
         }
     }
 

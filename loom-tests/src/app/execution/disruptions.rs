@@ -19,7 +19,7 @@ use super::delays::Delay;
 use super::faults::{DELAY_MAX, DELAY_TIMERS_MAX};
 use super::outages::Outage;
 use super::{Execution, Stop};
-use crate::app::report::BlindSpot;
+use crate::app::blind_spot;
 
 /// Number of equal rounds that the search explores fully.
 const REPEATS_MAX: usize = 3;
@@ -113,7 +113,7 @@ impl Execution {
 
         self.disruptions.borrow_mut().rounds.busy_steps += steps;
         if self.disruptions.borrow().rounds.busy_steps > BUSY_STEPS_MAX {
-            self.note_blind_spot(BlindSpot::LongDisruption);
+            self.note_blind_spot(blind_spot::LONG_DISRUPTION);
             self.end_disruptions();
         }
     }
@@ -123,7 +123,7 @@ impl Execution {
         let previous = self.end_round();
         let is_exhausted = self.disruptions.borrow().rounds.count >= ROUNDS_MAX;
         if is_exhausted {
-            self.note_blind_spot(BlindSpot::LongDisruption);
+            self.note_blind_spot(blind_spot::LONG_DISRUPTION);
         }
 
         // Shorter executions end the disruption before the routine rounds, and explore what
@@ -165,7 +165,7 @@ impl Execution {
             .borrow_mut()
             .alternatives
             .truncate(rounds.kept_alternatives);
-        self.note_blind_spot(BlindSpot::LongDisruption);
+        self.note_blind_spot(blind_spot::LONG_DISRUPTION);
         RoundKind::Routine
     }
 

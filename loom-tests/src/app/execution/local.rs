@@ -22,10 +22,10 @@ use tokio::task::coop::RestoreOnPending;
 
 use super::{Execution, Lifetime, ModelTask, Pause, Stop, TaskStatus};
 use crate::app::alarm::Alarm;
+use crate::app::blind_spot;
 use crate::app::choice::{Choice, LocalPoint, Opening};
 use crate::app::coop;
 use crate::app::ids::TaskId;
-use crate::app::report::BlindSpot;
 
 /// Maximum number of awaits in one execution at which the search tries a yield.
 const AWAITS_MAX: usize = 4_096;
@@ -153,7 +153,7 @@ impl Execution {
 
         let budget = coop::remaining();
         if budget.is_none() && coop::is_readable() && self.has_neighbor(task) {
-            self.note_blind_spot(BlindSpot::Unconstrained);
+            self.note_blind_spot(blind_spot::UNCONSTRAINED);
         }
         self.local.stretch.replace(Some(Stretch {
             task,
@@ -207,7 +207,7 @@ impl Execution {
     fn local_choices(&self, stretch: &Stretch, awaits: u8) -> Vec<Choice> {
         let task = stretch.task;
         if self.local.awaits.get() > AWAITS_MAX {
-            self.note_blind_spot(BlindSpot::LocalBudget);
+            self.note_blind_spot(blind_spot::LOCAL_BUDGET);
             return Vec::new();
         }
 
@@ -261,7 +261,7 @@ impl Execution {
 
     fn note_spawned_awaits(&self, task: TaskId, awaits: u8) {
         if awaits > 0 && self.has_neighbor(task) {
-            self.note_blind_spot(BlindSpot::SpawnedAwait);
+            self.note_blind_spot(blind_spot::SPAWNED_AWAIT);
         }
     }
 
@@ -352,7 +352,7 @@ impl Execution {
     fn abandon(&self, handovers: &[Handover]) {
         for &handover in handovers {
             self.setup.locked_handovers.borrow_mut().insert(handover);
-            self.note_blind_spot(BlindSpot::LockedHandover);
+            self.note_blind_spot(blind_spot::LOCKED_HANDOVER);
             self.stop(Stop::Redundant);
         }
     }

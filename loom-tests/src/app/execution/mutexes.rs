@@ -3,14 +3,17 @@
 //! A task can pause while it holds a guard, so a rival must wait without blocking the thread. A
 //! task with its own stack is suspended. Code that cannot be suspended, such as a spawned task or a
 //! destructor during a panic, *helps* instead: it runs the holder until the holder unlocks.
+//!
+//! A task also helps if its wait can never end. The last task that is helped then finds a holder
+//! that cannot run, and reports the deadlock. Suspended tasks therefore never form a cycle.
 
 use core::cell::{Cell, RefCell};
-use std::io::Write as _;
+use std::io::{Write as _, stderr};
 use std::thread::panicking;
 
 use super::{Execution, Pause, Stop, TaskStatus};
+use crate::app::blind_spot;
 use crate::app::ids::TaskId;
-use crate::app::report::BlindSpot;
 use crate::app::trace::CallSite;
 
 const MIXED: &str = "loom's threads cannot wait for a lock of `rm_loom::app::steps`";
@@ -25,7 +28,8 @@ pub(super) struct Mutexes {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Helper {
-    is_unwinding: bool,
+    /// Whether the thread's latest panic belongs to the helper, and not to the task.
+    owns_panic: bool,
 }
 
 /// A call that holds or awaits a lock.
@@ -35,50 +39,22 @@ pub(in crate::app) struct LockCall {
     task: Option<TaskId>,
     /// The identity of the lock, which cannot move while it is borrowed.
     address: usize,
-    kind: GuardKind,
+    is_shared: bool,
     site: CallSite,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::app) enum GuardKind {
-    Mutex,
-    RwLockRead,
-    RwLockWrite,
-}
-
 impl LockCall {
-    /// Takes the step before a lock is locked. Returns `None` outside a model.
+    /// Takes the step before `lock` is locked. Returns `None` outside a model.
     #[track_caller]
-    pub(in crate::app) fn begin(address: usize, kind: GuardKind) -> Option<Self> {
+    pub(in crate::app) fn begin<L: ?Sized>(lock: &L, is_shared: bool) -> Option<Self> {
         let execution = Execution::current()?;
         execution.memory_step();
-
-        // Unlike `current_task`, this also finds a task that unwinds.
-        let spawned = execution.current_spawned_task();
         Some(Self {
-            task: spawned.or_else(|| execution.scheduler.current()),
-            address,
-            kind,
+            task: execution.calling_task(),
+            address: core::ptr::from_ref(lock).addr(),
+            is_shared,
             site: core::panic::Location::caller(),
         })
-    }
-}
-
-impl Mutexes {
-    /// Returns the calls for which `call` must wait. As on Linux, a waiting writer blocks readers.
-    fn blockers_of(&self, call: LockCall) -> Vec<LockCall> {
-        let mut blockers = self.held.borrow().clone();
-        if call.kind == GuardKind::RwLockRead {
-            blockers.extend(self.awaited.borrow().iter());
-            blockers.retain(|other| other.kind == GuardKind::RwLockWrite);
-        }
-        blockers.retain(|other| other.address == call.address);
-        blockers
-    }
-
-    fn wait_of(&self, task: Option<TaskId>) -> Option<LockCall> {
-        let awaited = self.awaited.borrow();
-        awaited.iter().find(|call| call.task == task).copied()
     }
 }
 
@@ -89,7 +65,7 @@ impl Execution {
             return;
         }
         if self.current_spawned_task().is_some() {
-            self.note_blind_spot(BlindSpot::SpawnedStep);
+            self.note_blind_spot(blind_spot::SPAWNED_STEP);
         }
         self.step(Pause::Open);
     }
@@ -99,75 +75,96 @@ impl Execution {
         panicking() || self.local.is_in_access.get() || self.deployment.try_borrow_mut().is_err()
     }
 
-    /// Returns when `call` has no blockers. Unwinds after a deadlock.
+    /// Returns the calls for which `call` must wait. As on Linux, a waiting writer blocks readers.
+    fn blockers_of(&self, call: LockCall) -> Vec<LockCall> {
+        let mut blockers = self.mutexes.held.borrow().clone();
+        if call.is_shared {
+            blockers.extend(self.mutexes.awaited.borrow().iter());
+            blockers.retain(|other| !other.is_shared);
+        }
+        blockers.retain(|other| other.address == call.address);
+        blockers
+    }
+
+    /// Returns when `call` has no blockers. Ends the task after a deadlock.
     pub(in crate::app) fn wait_for_lock(&self, call: LockCall) {
-        if self.mutexes.blockers_of(call).is_empty() {
-            return;
-        }
-        self.record_lock("waits for", call, Some(call.site));
         self.mutexes.awaited.borrow_mut().push(call);
-
-        let can_wait = |task| !self.is_spawned(task) && !self.is_atomic() && !self.has_stopped();
-        while let Some(blocker) = self.find_runnable_blocker(&[call]).transpose() {
-            match (blocker, call.task) {
-                (Ok(_), Some(task)) if can_wait(task) => self.suspend(task, TaskStatus::Contending),
-                (Ok(holder), _) => self.help(holder),
-                (Err(stop), _) => self.end_hopeless_wait(call, stop),
-            }
-        }
-        remove(&self.mutexes.awaited, call);
-    }
-
-    /// Stops the execution, so that the holder can be dropped. Unwinds if that has not been enough.
-    fn end_hopeless_wait(&self, call: LockCall, stop: Stop) {
-        self.reopen_if_finished();
-        if !self.has_stopped() {
-            return self.stop(stop);
+        if !self.blockers_of(call).is_empty() {
+            self.record_lock("waits for", call);
         }
 
-        // A second panic aborts, which discards the output that the test harness has captured.
-        if self.is_unwinding() {
-            let _ = write!(std::io::stderr(), "{stop:?}\n{}", self.trace.borrow());
-        }
-        remove(&self.mutexes.awaited, call);
-        std::panic::resume_unwind(Box::new(()));
-    }
-
-    /// Returns a task that must run before the last of a chain of waits can end, or `None` if that
-    /// wait is over. Fails if the wait can never end.
-    fn find_runnable_blocker(&self, chain: &[LockCall]) -> Result<Option<TaskId>, Stop> {
-        let mut runnable = None;
-        for blocker in self.mutexes.blockers_of(chain[chain.len() - 1]) {
-            if chain.iter().any(|wait| wait.task == blocker.task) {
-                return Err(self.deadlock(chain, blocker, "already holds or awaits"));
-            }
-
-            let indirect = match self.mutexes.wait_of(blocker.task) {
-                Some(wait) => self.find_runnable_blocker(&[chain, &[wait]].concat())?,
-                None => None,
-            };
-            runnable = match blocker.task {
-                _ if indirect.is_some() => indirect,
-                _ if !self.scheduler.can_delay_polls() => return Err(Stop::ExceedsLoom(MIXED)),
-                Some(task) if self.can_help(task) => Some(task),
-                Some(task) if self.has_crashed(task) => {
-                    self.note_blind_spot(BlindSpot::CrashedHolder);
-                    return Err(Stop::Redundant);
+        let can_pause = || !self.is_atomic() && self.mutexes.helper.get().is_none();
+        while let Some(&blocker) = self.blockers_of(call).first() {
+            match (call.task, self.resumable_task(blocker)) {
+                (Some(task), _) if !self.is_spawned(task) && can_pause() && self.can_end(call) => {
+                    self.suspend(task, TaskStatus::Contending);
                 }
-                _ => return Err(self.deadlock(chain, blocker, "holds at an `.await` or forever")),
-            };
+                (_, Some(holder)) => self.help(holder),
+                (_, None) if self.outcome() == Stop::Finished => self.stop_for(call, blocker),
+                (_, None) => self.end_waiter(call),
+            }
         }
-        Ok(runnable)
+        remove(&self.mutexes.awaited, call);
     }
 
-    fn deadlock(&self, chain: &[LockCall], blocker: LockCall, cause: &str) -> Stop {
-        let name = |call: &LockCall| call.task.map_or("the test".into(), |id| self.task_name(id));
-        let describe = |call| format!("{} waits at {}", name(call), call.site);
-        let waits: Vec<_> = chain.iter().map(describe).collect();
-        let waits = waits.join(", because ");
-        let holder = name(&blocker);
-        let message = format!("deadlock: {waits} for a lock that {holder} {cause}");
-        Stop::Failed(message)
+    /// Returns `true` if the scheduler can run every task for which `call` waits, even indirectly.
+    fn can_end(&self, call: LockCall) -> bool {
+        let awaited = self.mutexes.awaited.borrow();
+        let can_unlock = |blocker: LockCall| {
+            let wait = awaited.iter().find(|wait| wait.task == blocker.task);
+            self.resumable_task(blocker).is_some() && wait.is_none_or(|&wait| self.can_end(wait))
+        };
+        !self.has_stopped() && self.blockers_of(call).into_iter().all(can_unlock)
+    }
+
+    /// Returns the task of `call` if it is paused within a poll, or if it can be dropped.
+    fn resumable_task(&self, call: LockCall) -> Option<TaskId> {
+        let task = call.task.filter(|&task| self.scheduler.can_resume(task))?;
+        let (status, is_in_poll) = self.with_task(task, |task| (task.status, task.is_in_poll));
+        let is_preempted = is_in_poll && status != TaskStatus::Crashed;
+        (status != TaskStatus::Done && (is_preempted || self.has_stopped())).then_some(task)
+    }
+
+    /// Stops the execution because `blocker` cannot unlock. Its task can then be dropped.
+    fn stop_for(&self, call: LockCall, blocker: LockCall) {
+        self.reopen_if_finished();
+        if !self.scheduler.can_delay_polls() {
+            return self.stop(Stop::ExceedsLoom(MIXED));
+        }
+        if blocker.task.is_some_and(|task| self.has_crashed(task)) {
+            self.note_blind_spot(blind_spot::CRASHED_HOLDER);
+            return self.stop(Stop::Redundant);
+        }
+
+        let awaited = self.mutexes.awaited.borrow();
+        let cause = match awaited.iter().any(|wait| wait.task == blocker.task) {
+            true => "already holds or awaits",
+            false => "holds at an `.await` or forever",
+        };
+        let name = |call: LockCall| call.task.map_or("the test".into(), |id| self.task_name(id));
+        let (waiter, site, holder) = (name(call), call.site, name(blocker));
+        self.fail(format!(
+            "deadlock: {waiter} waits at {site} for a lock that {holder} {cause}"
+        ));
+    }
+
+    /// Unwinds the running code, whose wait can never end.
+    fn end_waiter(&self, call: LockCall) -> ! {
+        remove(&self.mutexes.awaited, call);
+
+        // A second panic would abort the process, so a task with its own stack pauses forever.
+        // Other code prints the failure, because an abort discards the captured output.
+        if self.is_unwinding() {
+            let has_stack = |&task: &_| !self.is_spawned(task) && self.scheduler.can_delay_polls();
+            if let Some(task) = call.task.filter(has_stack) {
+                self.suspend(task, TaskStatus::Done);
+            }
+            let _ = write!(stderr(), "{:?}\n{}", self.outcome(), self.trace.borrow());
+        }
+
+        let helper = &self.mutexes.helper;
+        helper.set(helper.get().and(Some(Helper { owns_panic: false })));
+        std::panic::resume_unwind(Box::new(()));
     }
 
     /// Makes the tasks ready whose waits are over or can never end.
@@ -175,23 +172,17 @@ impl Execution {
         for &call in self.mutexes.awaited.borrow().iter() {
             if let Some(task) = call.task
                 && self.with_task(task, |task| task.status == TaskStatus::Contending)
-                && (self.has_stopped()
-                    || !matches!(self.find_runnable_blocker(&[call]), Ok(Some(_))))
+                && (self.blockers_of(call).is_empty() || !self.can_end(call))
             {
                 self.with_task(task, |task| task.status = TaskStatus::Ready(Pause::Open));
             }
         }
     }
 
-    fn can_help(&self, holder: TaskId) -> bool {
-        let is_preempted = self.with_task(holder, |task| task.is_in_poll && !task.has_ended());
-        (is_preempted || self.has_stopped()) && self.scheduler.can_resume(holder)
-    }
-
     /// Runs `holder` up to its next pause.
     fn help(&self, holder: TaskId) {
-        let is_unwinding = panicking();
-        let outer = self.mutexes.helper.replace(Some(Helper { is_unwinding }));
+        let owns_panic = panicking();
+        let outer = self.mutexes.helper.replace(Some(Helper { owns_panic }));
         self.with_task(holder, |task| task.status = TaskStatus::Ready(Pause::Open));
         self.scheduler.resume_nested(holder);
         self.mutexes.helper.set(outer);
@@ -199,10 +190,7 @@ impl Execution {
 
     /// Runs the preempted holders until they unlock, because another thread may need their locks.
     pub(super) fn help_all_holders(&self) {
-        let runnable = |call: &LockCall| match self.mutexes.wait_of(call.task) {
-            Some(wait) if !self.mutexes.blockers_of(wait).is_empty() => None,
-            Some(_) | None => call.task.filter(|&task| self.can_help(task)),
-        };
+        let runnable = |&call: &LockCall| self.resumable_task(call);
         let next = || self.mutexes.held.borrow().iter().find_map(runnable);
         while let Some(holder) = next() {
             match self.scheduler.current() {
@@ -214,7 +202,7 @@ impl Execution {
 
     pub(in crate::app) fn on_lock(&self, call: LockCall) {
         self.mutexes.held.borrow_mut().push(call);
-        self.record_lock("acquires", call, Some(call.site));
+        self.record_lock("acquires", call);
 
         // Without this step, `try_lock` would never find a short critical section busy.
         self.memory_step();
@@ -222,10 +210,8 @@ impl Execution {
 
     /// Ends a call, which has either dropped its guard or obtained none.
     pub(in crate::app) fn on_unlock(&self, call: LockCall) {
-        match remove(&self.mutexes.held, call) {
-            Some(_) => self.record_lock("releases", call, None),
-            None => self.record_lock("fails to acquire", call, Some(call.site)),
-        }
+        let hold = remove(&self.mutexes.held, call);
+        self.record_lock(hold.map_or("fails to acquire", |_| "releases"), call);
 
         // A helper must regain control, even where the task would take no step.
         match self.mutexes.helper.get().and(call.task) {
@@ -236,7 +222,7 @@ impl Execution {
 
     /// Returns `true` if the running task unwinds, as opposed to its helper.
     fn is_unwinding(&self) -> bool {
-        panicking() && self.mutexes.helper.get() != Some(Helper { is_unwinding: true })
+        panicking() && self.mutexes.helper.get() != Some(Helper { owns_panic: true })
     }
 
     /// Returns `true` after a failure, or if a panic only ends a task or belongs to its helper.
@@ -245,8 +231,8 @@ impl Execution {
             || panicking() && (self.has_stopped() || !self.is_unwinding())
     }
 
-    fn record_lock(&self, verb: &str, call: LockCall, site: Option<CallSite>) {
-        self.record(verb, format!("{verb} a `{:?}Guard`", call.kind), site);
+    fn record_lock(&self, verb: &str, call: LockCall) {
+        self.record(verb, format!("{verb} a guard of `steps`"), Some(call.site));
     }
 }
 

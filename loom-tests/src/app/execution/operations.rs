@@ -15,9 +15,9 @@ use super::disruptions::ROUNDS_MAX;
 use super::local::StretchStart;
 use super::task::Attempt;
 use super::{Execution, Pause, Stop};
+use crate::app::blind_spot;
 use crate::app::choice::Fault;
 use crate::app::ids::{NodeId, TaskId};
-use crate::app::report::BlindSpot;
 use crate::app::trace::CallSite;
 
 /// The start of the name of each process-local lock.
@@ -96,7 +96,7 @@ impl Execution {
 
         // Only a slow holder shows that a loop gives up without such a clock.
         if retries >= RETRIES_MAX || retries > 0 && !self.setup.model.has_slow_tasks() {
-            self.note_blind_spot(BlindSpot::RetryLoop);
+            self.note_blind_spot(blind_spot::RETRY_LOOP);
         }
     }
 

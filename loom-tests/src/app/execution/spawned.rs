@@ -13,8 +13,8 @@ use std::collections::BTreeMap;
 use rm_core::testing::quiet::take_panic_text;
 
 use super::{Execution, Lifetime};
+use crate::app::blind_spot;
 use crate::app::ids::{NodeId, TaskId};
-use crate::app::report::BlindSpot;
 
 const NESTED: &str = "`tokio::spawn` needs the thread that runs this async test; call the model \
     from a plain `#[test]`";
@@ -70,7 +70,7 @@ impl Execution {
     /// memory could have run there.
     pub(super) fn note_spawned_release(&self, task: TaskId) {
         let name = self.task_name(task).to_string();
-        self.spawned_releasers.borrow_mut().insert(name);
+        self.setup.spawned_releasers.borrow_mut().insert(name);
 
         let node = self.with_task(task, |task| task.node);
         let is_rival = |id: TaskId| {
@@ -78,11 +78,9 @@ impl Execution {
             let is_woken = other.is_blocked() && other.wake_flag.is_set();
             other.node == node && (other.is_ready() || is_woken || self.awaits_lock(id))
         };
-        if self
-            .task_ids()
-            .any(|id| id != task && !self.must_end(id) && is_rival(id))
-        {
-            self.note_blind_spot(BlindSpot::SpawnedRelease);
+        let mut others = self.task_ids().filter(|&id| id != task);
+        if others.any(|id| !self.must_end(id) && is_rival(id)) {
+            self.note_blind_spot(blind_spot::SPAWNED_RELEASE);
         }
     }
 
@@ -167,7 +165,7 @@ impl Execution {
     /// Blocks until the closures of `spawn_blocking` have ended, so that they take no time.
     pub(super) fn wait_for_blocking_closures(&self) {
         if self.clock.has_blocking_thread() {
-            self.note_blind_spot(BlindSpot::BlockingClosure);
+            self.note_blind_spot(blind_spot::BLOCKING_CLOSURE);
             self.help_all_holders();
             if !self.clock.wait_for_blocking_thread() {
                 self.fail(BLOCKING.into());

@@ -3,8 +3,8 @@
 use core::time::Duration;
 
 use super::{Execution, Lifetime, ModelTask, STEPS_MAX, Stop};
+use crate::app::blind_spot;
 use crate::app::ids::TaskId;
-use crate::app::report::BlindSpot;
 use crate::app::trace::Site;
 use crate::app::waits::{Evidence, TaskLock};
 
@@ -73,7 +73,7 @@ impl Execution {
     /// Ends an execution whose foreground tasks have ended, and records what it cuts short.
     pub(in crate::app) fn finish(&self, activity: Activity) {
         if activity == Activity::Ongoing && self.clock.alive_tasks() > 0 {
-            self.note_blind_spot(BlindSpot::EndlessSpawnedTask);
+            self.note_blind_spot(blind_spot::ENDLESS_SPAWNED_TASK);
             let action = "the tasks that are still running are dropped".into();
             self.trace
                 .borrow_mut()
@@ -83,7 +83,7 @@ impl Execution {
         let is_waiting =
             |task| self.with_task(task, |task| task.is_blocked()) && self.awaits_lock(task);
         if activity == Activity::Idle && self.task_ids().any(is_waiting) {
-            self.note_blind_spot(BlindSpot::UnfinishedRequest);
+            self.note_blind_spot(blind_spot::UNFINISHED_REQUEST);
         }
 
         // Dropping the tasks shows whether a task that waits for itself still has its guard.

@@ -6,8 +6,8 @@
 use core::task::{Context, Poll, Waker};
 
 use super::{Execution, Pause, TaskStatus};
+use crate::app::blind_spot;
 use crate::app::ids::TaskId;
-use crate::app::report::BlindSpot;
 
 /// The permission of one task to take a step.
 #[derive(Debug, Default)]
@@ -61,7 +61,7 @@ impl Execution {
 
         self.end_spawned_stretch(task);
         if self.setup.model.crashes_nodes && self.known_node(task).is_none() {
-            self.note_blind_spot(BlindSpot::UnknownNode);
+            self.note_blind_spot(blind_spot::UNKNOWN_NODE);
         }
 
         if !self.has_crashed(task) {

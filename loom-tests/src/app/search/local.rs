@@ -7,8 +7,8 @@
 use super::frontier::{Frontier, Tier};
 use super::runner::{Engine, Halt};
 use super::{RANDOM, REPEATED_POINTS_MAX, REPLAYS, Search};
+use crate::app::blind_spot::{self, BlindSpot};
 use crate::app::choice::{Chooser, Plan};
-use crate::app::report::BlindSpot;
 
 /// The default number of plans with local steps for each class of faults.
 pub(super) const LOCAL_PLANS: u64 = 500;
@@ -31,8 +31,8 @@ impl Search {
         frontier.tier = Tier::Local;
         let obstacle = self.run_plans(frontier, plans, share)?;
         let blind_spot = match frontier.is_exhausted() {
-            true => (obstacle == Some(RANDOM)).then_some(BlindSpot::LocalRandomness),
-            false => Some(BlindSpot::LocalBudget),
+            true => (obstacle == Some(RANDOM)).then_some(blind_spot::LOCAL_RANDOMNESS),
+            false => Some(blind_spot::LOCAL_BUDGET),
         };
         frontier.tier = Tier::Main;
         Ok(blind_spot)
@@ -67,7 +67,7 @@ impl Search {
             || (0..plan.0.len()).any(|index| plan.0[index].is_yield() && is_noticed(index))
             || is_short && (0..2 * REPLAYS).any(is_interrupted);
         if has_noticed {
-            self.runner.note_blind_spot(BlindSpot::NoticedStep);
+            self.runner.note_blind_spot(blind_spot::NOTICED_STEP);
         }
         has_noticed
     }

@@ -5,14 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Instant;
 
+use crate::app::blind_spot::{self, BlindSpot};
 use crate::app::choice::{Alternative, Chooser, FaultClass, Plan};
 use crate::app::coroutines::Coroutines;
 use crate::app::execution::{Execution, Setup, Stop};
-use crate::app::report::BlindSpot;
 use crate::app::{Coverage, Failure, Report, coop, loom_threads};
 
 /// Number of steps that cost as much as one more execution.
 const STEPS_PER_COST: usize = 64;
+
+const UNWINDING: &str =
+    "a destructor has deadlocked during a panic, so further models need another thread";
 
 /// The point at which loom's exploration of one plan is cut short.
 #[derive(Clone, Copy, Debug)]
@@ -79,9 +82,6 @@ struct SearchTotals {
     /// For each task, `None` if it has succeeded without a fault, and otherwise its first failure.
     errors: RefCell<BTreeMap<Rc<str>, Option<Failure>>>,
     wait_cycle: RefCell<Option<String>>,
-    blind_spots: RefCell<BTreeSet<BlindSpot>>,
-    spawned_releasers: RefCell<BTreeSet<String>>,
-    has_used_store: Cell<bool>,
     /// Whether a local step may have distorted the last execution.
     is_distorted: Cell<bool>,
 }
@@ -98,6 +98,7 @@ impl Runner {
 
     pub(super) fn restart(&mut self, engine: Engine) {
         (self.engine, self.totals) = (engine, Rc::default());
+        self.setup.blind_spots.take();
     }
 
     pub(super) fn executions(&self) -> u64 {
@@ -195,18 +196,18 @@ impl Runner {
     }
 
     pub(super) fn note_blind_spot(&self, blind_spot: BlindSpot) {
-        self.totals.blind_spots.borrow_mut().insert(blind_spot);
+        self.setup.blind_spots.borrow_mut().insert(blind_spot);
     }
 
     /// Returns the blind spots of all executions so far.
     pub(super) fn blind_spots(&self) -> Vec<BlindSpot> {
         // The other engines run only if the tasks have data in loom's types.
-        let has_no_data = !self.totals.has_used_store.get() && self.engine == Engine::Coroutines;
-        let no_data = has_no_data.then_some(BlindSpot::NoSharedData);
+        let has_no_data = !self.setup.has_used_store.get() && self.engine == Engine::Coroutines;
+        let no_data = has_no_data.then_some(blind_spot::NO_SHARED_DATA);
         no_data
             .into_iter()
-            .chain((!coop::is_readable()).then_some(BlindSpot::UnreadableBudget))
-            .chain(self.totals.blind_spots.borrow().iter().copied())
+            .chain((!coop::is_readable()).then_some(blind_spot::UNREADABLE_BUDGET))
+            .chain(self.setup.blind_spots.borrow().iter().copied())
             .collect()
     }
 
@@ -226,7 +227,7 @@ impl Runner {
             wait_cycle: self.totals.wait_cycle.take(),
             faults: self.setup.model.fault_kinds(),
             blind_spots: self.blind_spots(),
-            spawned_releasers: Vec::from_iter(self.totals.spawned_releasers.take()),
+            spawned_releasers: Vec::from_iter(self.setup.spawned_releasers.take()),
             is_out_of_time,
         })
     }
@@ -240,6 +241,15 @@ impl SearchTotals {
         let cost = 1 + execution.steps.get() / STEPS_PER_COST;
         self.cost.update(|total| total + cost as u64);
         self.is_distorted.set(execution.local.is_distorted.get());
+
+        // No step works during a panic, so the failure can be neither shortened nor repeated.
+        if std::thread::panicking() {
+            let message = match stop {
+                Stop::Failed(cause) => format!("{cause}; {UNWINDING}"),
+                _ => UNWINDING.into(),
+            };
+            return Err(Halt::Failed(Failure::new(message, trace()), None));
+        }
 
         let is_redundant = stop == Stop::Redundant;
         if !is_redundant {
@@ -268,13 +278,6 @@ impl SearchTotals {
             }
         }
 
-        self.blind_spots
-            .borrow_mut()
-            .append(&mut execution.blind_spots.take());
-        let releasers = execution.spawned_releasers.take();
-        self.spawned_releasers.borrow_mut().extend(releasers);
-        self.has_used_store
-            .update(|has_used| has_used || execution.has_used_store.get());
         if let Some(cycle) = execution.wait_cycle.take() {
             self.wait_cycle.borrow_mut().get_or_insert(cycle);
         }
