@@ -333,8 +333,18 @@ fn confirmed_credit_is_returned_if_orphaned_loan_was_lost() {
     let fx = hear(&mut owner, NEXT, claimed(5, OLD, NEW));
     assert_eq!(returned(&fx), [(NEW, 5)]);
     assert!(owner.borrowed().is_empty() && owner.is_idle());
-    let fx = hear(&mut owner, NEXT, grant(NEW, 1, 2));
-    assert_eq!(returned(&fx), [(NEW, 2)], "the loan ID is no longer valid");
+}
+
+#[test]
+fn grant_that_crosses_the_return_of_a_lost_loan_is_used() {
+    let mut owner = claiming();
+    owner.on_orphan_lost(NOW, LostReason::LeaseExpired, &mut Fx::new());
+    owner.acquire(NOW, request(2, 2), &mut Fx::new());
+    hear(&mut owner, NEXT, claimed(5, OLD, NEW));
+
+    hear(&mut owner, NEXT, grant(NEW, 2, 2));
+    assert_eq!(owner.borrowed(), &Units(2));
+    assert!(owner.hold(token(2)).is_some());
 }
 
 #[test]
