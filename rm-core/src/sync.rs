@@ -73,8 +73,8 @@ pub fn thread_number() -> usize {
     OWN.with(|own| *own)
 }
 
-/// Number of attempts to take a busy mutex without sleeping. They take some microseconds in total.
-const SPIN_ROUNDS: u32 = 10;
+/// Number of attempts to take a busy mutex without sleeping. They outlast most walks of a queue.
+const SPIN_ROUNDS: u32 = 18;
 
 /// A mutex that ignores poisoning. A panic while the mutex is held indicates a broken invariant,
 /// and the panic message already reports that. Other threads continue with the protected state as

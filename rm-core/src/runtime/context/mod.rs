@@ -20,6 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
 use rm_process::Process;
+use crossbeam_utils::CachePadded;
 use smallvec::{SmallVec, smallvec};
 
 use self::eviction::CacheBudget;
@@ -57,6 +58,8 @@ use super::settings::Role;
 const PLAIN_NOTES_MAX: usize = 32;
 
 /// The context that all resources of a domain share.
+///
+/// The fields that every waiting request writes have their own cache lines.
 pub(super) struct DomainContext {
     pub(super) host: Arc<dyn Host>,
     /// The process that created the domain.
@@ -86,8 +89,8 @@ pub(super) struct DomainContext {
     /// had expired.
     pub(super) has_suspended: AtomicBool,
     pub(super) ended: Arc<EndedSessions>,
-    pub(super) stamps: Mutex<HybridClock>,
-    pub(super) seq: AtomicU64,
+    pub(super) stamps: CachePadded<Mutex<HybridClock>>,
+    pub(super) seq: CachePadded<AtomicU64>,
     pub(super) is_shut: AtomicBool,
     pub(super) shut_down_types: ShutDownTypes,
     pub(super) exit_delay: ExitDelay,
@@ -96,7 +99,7 @@ pub(super) struct DomainContext {
     /// Counters for policy decisions and lost holds across all resources of the domain.
     pub(super) tally: DomainCounters,
     /// The descriptions shared by requests without a label, one per mode.
-    pub(super) plain_notes: Mutex<SmallVec<[Arc<Note>; 4]>>,
+    pub(super) plain_notes: CachePadded<Mutex<SmallVec<[Arc<Note>; 4]>>>,
     /// The resources with the most credit transfers.
     pub(super) hot_keys: HotKeys,
     /// The record of whether caching after a first use pays off.
