@@ -261,8 +261,11 @@ fn recently_started_server_does_not_report_lock_as_free() {
     assert!(stderr(&late).contains("just started"), "{}", stderr(&late));
     let why = ok(&daemon.run(&["why", "x"]));
     assert!(why.contains("no known holders"), "{why}");
-    let told = &objects(&daemon.run(&["--json", "why", "x"]))[0];
-    assert_eq!(count(&told["doubts"]), 1, "{told}");
+
+    // After a second, another doubt names the absent client.
+    let told = daemon.until_object(&["--json", "why", "x"], |told| count(&told["doubts"]) == 2);
+    let doubt = told["doubts"][0].to_string();
+    assert!(doubt.contains("just started"), "{told}");
     holder.signal(Signal::CONT);
 }
 

@@ -63,7 +63,7 @@ pub(crate) enum Step {
     Types,
     /// The models of the manual's complete programs find each seeded bug
     Applications,
-    /// The exploration and simulation of the other types and of random modes find no violation
+    /// The exploration and simulation of the other types and of random conversions find no violation
     BuiltInTypes,
     /// The exhaustive exploration of object transactions finds no violation
     Transactions,

@@ -88,6 +88,7 @@ const TESTS: &[(Step, Runner, Selection, &str)] = {
         (Step::Machines, Nextest("waiting"), SERVERS, "--test production"),
         (Step::Proto, Nextest("default"), PROTO, "--tests"),
         (Step::Browser, Nextest("default"), BROWSER, ""),
+        (Step::Browser, Cargo, BROWSER, "--doc"),
         (Step::Integrations, Nextest("default"), INTEGRATIONS, ""),
         (Step::Integrations, Cargo, INTEGRATIONS, "--doc"),
     ]
