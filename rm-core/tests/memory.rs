@@ -295,58 +295,48 @@ fn exchange([one, other]: &mut [Lender; 2], now: Time) {
     assert_eq!((send(one, other), send(other, one)), (None, None));
 }
 
-mod slow {
-    use super::*;
-
-    #[test]
-    fn a_resource_at_rest_is_small() {
-        let root = domain(ROOT);
-        let lent = bytes_each(&root, want);
-        let client = domain(Role::Debtor);
-        let lease = Arc::new(LeaseDeadline::until(Time::from_nanos(u64::MAX)));
-        client.on_creditor_up(PEER, lease);
-        let cached = bytes_each(&client, grant);
-        println!(
-            "bytes [recently used, at rest] of a resource at the root with one loan: {lent:?}"
-        );
-        println!("bytes [recently used, at rest] of a lock cached at a client: {cached:?}");
-        drop(client);
-        let keeper = domain(Role::Debtor);
-        let lease = Arc::new(LeaseDeadline::until(Time::from_nanos(u64::MAX)));
-        keeper.on_creditor_up(PEER, lease);
-        let kept = bytes_each_kept(&keeper, grant);
-        println!("bytes [recently used, at rest] of a lock with a live handle: {kept:?}");
-        let holder = domain(Role::Debtor);
-        holder.on_creditor_up(PEER, Arc::new(LeaseDeadline::until(Time::MAX)));
-        let held = bytes_each_held(&holder);
-        println!("bytes [granted, checked] of a held lock: {held:?}");
-        let passer = domain(Role::Debtor);
-        passer.on_creditor_up(PEER, Arc::new(LeaseDeadline::until(Time::MAX)));
-        let once = bytes_each_used_once(&passer);
-        println!("bytes of a lock immediately after a single use: {once}");
-        let agent = domain(Role::Debtor);
-        agent.on_creditor_up(PEER, Arc::new(LeaseDeadline::until(Time::MAX)));
-        let unknown = bytes_each(&agent, grant_with_unknown_value);
-        println!(
-            "bytes [recently used, at rest] of a cached lock with an unknown value: {unknown:?}"
-        );
-        let relay = domain(Role::Debtor);
-        relay.on_creditor_up(PEER, Arc::new(LeaseDeadline::until(Time::MAX)));
-        let left = bytes_each_left(&relay);
-        println!("bytes of a lock at a relay after its debtor has left: {left}");
-        let moved = bytes_each_moved();
-        println!(
-            "additional bytes [peak, afterward] of a lock that moves to a new member: {moved:?}"
-        );
-        assert!(unknown[1] <= cached[1], "{unknown:?}");
-        assert!(moved[0] <= 600 && moved[1] <= 80, "{moved:?}");
-        assert!(cached[0] <= 300, "{cached:?}");
-        assert!(left <= 200, "{left}");
-        assert!(once <= 250, "{once}");
-        assert!(held.iter().all(|&bytes| bytes <= 400), "{held:?}");
-        assert!(kept[1] <= 300, "{kept:?}");
-        // The limit includes about six bytes per lent lock for the index of each debtor's resources.
-        assert!(lent.iter().all(|&bytes| bytes <= 160), "{lent:?}");
-        assert!(cached[1] <= 200, "{cached:?}");
-    }
+#[test]
+fn a_resource_at_rest_is_small() {
+    let root = domain(ROOT);
+    let lent = bytes_each(&root, want);
+    let client = domain(Role::Debtor);
+    let lease = Arc::new(LeaseDeadline::until(Time::from_nanos(u64::MAX)));
+    client.on_creditor_up(PEER, lease);
+    let cached = bytes_each(&client, grant);
+    println!("bytes [recently used, at rest] of a resource at the root with one loan: {lent:?}");
+    println!("bytes [recently used, at rest] of a lock cached at a client: {cached:?}");
+    drop(client);
+    let keeper = domain(Role::Debtor);
+    let lease = Arc::new(LeaseDeadline::until(Time::from_nanos(u64::MAX)));
+    keeper.on_creditor_up(PEER, lease);
+    let kept = bytes_each_kept(&keeper, grant);
+    println!("bytes [recently used, at rest] of a lock with a live handle: {kept:?}");
+    let holder = domain(Role::Debtor);
+    holder.on_creditor_up(PEER, Arc::new(LeaseDeadline::until(Time::MAX)));
+    let held = bytes_each_held(&holder);
+    println!("bytes [granted, checked] of a held lock: {held:?}");
+    let passer = domain(Role::Debtor);
+    passer.on_creditor_up(PEER, Arc::new(LeaseDeadline::until(Time::MAX)));
+    let once = bytes_each_used_once(&passer);
+    println!("bytes of a lock immediately after a single use: {once}");
+    let agent = domain(Role::Debtor);
+    agent.on_creditor_up(PEER, Arc::new(LeaseDeadline::until(Time::MAX)));
+    let unknown = bytes_each(&agent, grant_with_unknown_value);
+    println!("bytes [recently used, at rest] of a cached lock with an unknown value: {unknown:?}");
+    let relay = domain(Role::Debtor);
+    relay.on_creditor_up(PEER, Arc::new(LeaseDeadline::until(Time::MAX)));
+    let left = bytes_each_left(&relay);
+    println!("bytes of a lock at a relay after its debtor has left: {left}");
+    let moved = bytes_each_moved();
+    println!("additional bytes [peak, afterward] of a lock that moves to a new member: {moved:?}");
+    assert!(unknown[1] <= cached[1], "{unknown:?}");
+    assert!(moved[0] <= 600 && moved[1] <= 80, "{moved:?}");
+    assert!(cached[0] <= 300, "{cached:?}");
+    assert!(left <= 200, "{left}");
+    assert!(once <= 250, "{once}");
+    assert!(held.iter().all(|&bytes| bytes <= 400), "{held:?}");
+    assert!(kept[1] <= 300, "{kept:?}");
+    // The limit includes about six bytes per lent lock for the index of each debtor's resources.
+    assert!(lent.iter().all(|&bytes| bytes <= 160), "{lent:?}");
+    assert!(cached[1] <= 200, "{cached:?}");
 }

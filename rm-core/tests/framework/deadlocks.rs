@@ -487,22 +487,18 @@ fn assert_cycle_is_found_during_flood(creditors: &[usize], flooders: std::ops::R
     assert!(is_victim(&mut ring[1].1));
 }
 
-mod slow {
-    use super::*;
+#[test]
+fn a_flood_of_probes_from_one_session_hides_no_deadlock() {
+    assert_cycle_is_found_during_flood(&[0, 0, 0], 3..4);
+}
 
-    #[test]
-    fn a_flood_of_probes_from_one_session_hides_no_deadlock() {
-        assert_cycle_is_found_during_flood(&[0, 0, 0], 3..4);
-    }
+#[test]
+fn a_flood_of_probes_from_many_sessions_hides_no_deadlock() {
+    assert_cycle_is_found_during_flood(&[0; 22], 3..23);
+}
 
-    #[test]
-    fn a_flood_of_probes_from_many_sessions_hides_no_deadlock() {
-        assert_cycle_is_found_during_flood(&[0; 22], 3..23);
-    }
-
-    #[test]
-    fn a_flood_of_probes_hides_no_deadlock_of_a_client_behind_the_same_relay() {
-        // Node 2 and the node that floods it with probes both borrow through node 3.
-        assert_cycle_is_found_during_flood(&[0, 3, 0, 3], 4..5);
-    }
+#[test]
+fn a_flood_of_probes_hides_no_deadlock_of_a_client_behind_the_same_relay() {
+    // Node 2 and the node that floods it with probes both borrow through node 3.
+    assert_cycle_is_found_during_flood(&[0, 3, 0, 3], 4..5);
 }

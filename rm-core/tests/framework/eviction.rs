@@ -166,6 +166,33 @@ fn idle_lock_with_a_live_handle_is_returned_and_stays_usable() {
 }
 
 #[test]
+fn cache_exceeds_its_entry_limit_only_slightly() {
+    let mut net = pair(|settings| settings.cached_max = 1000);
+    for number in 0..4_000 {
+        read(&mut net, &format!("name-{number}"));
+    }
+    let crowd = net.domain(1).totals().resources;
+    assert!(crowd <= 1100, "{crowd}");
+    sweeps(&mut net);
+    let totals = net.domain(1).totals();
+    assert!((900..=1000).contains(&totals.resources), "{totals:?}");
+    assert_eq!(totals.evictions + totals.resources, 4_000);
+    assert_eq!(net.domain(0).totals().loans, totals.resources);
+}
+
+#[test]
+fn cache_respects_its_memory_limit() {
+    let mut net = pair(|settings| settings.cached_bytes_max = 200_000);
+    for number in 0..5_000 {
+        read(&mut net, &format!("name-{number}"));
+    }
+    sweeps(&mut net);
+    let totals = net.domain(1).totals();
+    // Each resource takes 150 to 1,100 bytes.
+    assert!((180..=1400).contains(&totals.resources), "{totals:?}");
+}
+
+#[test]
 fn least_recently_used_resources_are_evicted_first() {
     let mut net = pair(|settings| {
         settings.cached_max = 512;
@@ -508,37 +535,6 @@ fn the_age_of_a_hold_that_was_compacted_again_counts_from_its_release() {
     drop(held);
     sweeps(&mut net);
     assert!(is_cached(&net, "x"));
-}
-
-mod slow {
-    use super::*;
-
-    #[test]
-    fn cache_exceeds_its_entry_limit_only_slightly() {
-        let mut net = pair(|settings| settings.cached_max = 1000);
-        for number in 0..4_000 {
-            read(&mut net, &format!("name-{number}"));
-        }
-        let crowd = net.domain(1).totals().resources;
-        assert!(crowd <= 1100, "{crowd}");
-        sweeps(&mut net);
-        let totals = net.domain(1).totals();
-        assert!((900..=1000).contains(&totals.resources), "{totals:?}");
-        assert_eq!(totals.evictions + totals.resources, 4_000);
-        assert_eq!(net.domain(0).totals().loans, totals.resources);
-    }
-
-    #[test]
-    fn cache_respects_its_memory_limit() {
-        let mut net = pair(|settings| settings.cached_bytes_max = 200_000);
-        for number in 0..5_000 {
-            read(&mut net, &format!("name-{number}"));
-        }
-        sweeps(&mut net);
-        let totals = net.domain(1).totals();
-        // Each resource takes 150 to 1,100 bytes.
-        assert!((180..=1400).contains(&totals.resources), "{totals:?}");
-    }
 }
 
 mod stress {

@@ -20,7 +20,7 @@ mod holds;
 mod long_queues;
 mod member_reports;
 mod orphans;
-mod relay_sim_slow;
+mod relay_sim;
 #[cfg(feature = "testing")]
 mod scripts;
 mod tree;

@@ -378,37 +378,33 @@ const STEPS: [&str; 28] = [
     "expect books {a}: cached read; {b}: lent all",
 ];
 
-mod slow {
-    use super::*;
-
-    #[test]
-    fn random_script_passes_or_fails_without_panicking() {
-        with_seeds(|random| {
-            let nodes = ["T", "A", "B", "C"];
-            let mut text = String::from("tree T; A, B < T; C < B\nR0 at T: read; R1 at C: read\n");
-            let mut requests = 2;
-            // Most random script steps cannot be executed, so keep a step only if the script still
-            // passes with it.
-            for _ in 0..random.index(30) {
-                let step = STEPS[random.index(STEPS.len())];
-                let step = step
-                    .replace("{n}", &format!("R{requests}"))
-                    .replace("{r}", &format!("R{}", random.index(requests)))
-                    .replace("{s}", &format!("R{}", random.index(requests)))
-                    .replace("{a}", nodes[random.index(4)])
-                    .replace("{b}", nodes[random.index(4)]);
-                let longer = format!("{text}{step}\n");
-                let script = lock().parse(&longer);
-                let Ok(script) = script.map_err(|mistake| {
-                    assert!(step.contains("books") || step.starts_with('T'), "{mistake}")
-                }) else {
-                    continue;
-                };
-                if script.run().is_ok() {
-                    requests += usize::from(step.contains(" at "));
-                    text = longer;
-                }
+#[test]
+fn random_script_passes_or_fails_without_panicking() {
+    with_seeds(|random| {
+        let nodes = ["T", "A", "B", "C"];
+        let mut text = String::from("tree T; A, B < T; C < B\nR0 at T: read; R1 at C: read\n");
+        let mut requests = 2;
+        // Most random script steps cannot be executed, so keep a step only if the script still
+        // passes with it.
+        for _ in 0..random.index(30) {
+            let step = STEPS[random.index(STEPS.len())];
+            let step = step
+                .replace("{n}", &format!("R{requests}"))
+                .replace("{r}", &format!("R{}", random.index(requests)))
+                .replace("{s}", &format!("R{}", random.index(requests)))
+                .replace("{a}", nodes[random.index(4)])
+                .replace("{b}", nodes[random.index(4)]);
+            let longer = format!("{text}{step}\n");
+            let script = lock().parse(&longer);
+            let Ok(script) = script.map_err(|mistake| {
+                assert!(step.contains("books") || step.starts_with('T'), "{mistake}")
+            }) else {
+                continue;
+            };
+            if script.run().is_ok() {
+                requests += usize::from(step.contains(" at "));
+                text = longer;
             }
-        });
-    }
+        }
+    });
 }

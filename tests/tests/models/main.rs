@@ -2,7 +2,6 @@
 
 mod model_basics;
 mod model_client;
-mod model_delays;
 mod model_faults;
 mod model_local;
 mod model_mutexes;
@@ -10,6 +9,7 @@ mod model_outages;
 mod model_published;
 mod model_races;
 mod model_search;
+mod model_slow;
 mod model_spawn;
 mod model_store;
 mod model_tokio;

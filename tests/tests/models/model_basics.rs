@@ -52,6 +52,21 @@ fn timeout_can_expire_while_the_holder_is_running() {
 }
 
 #[test]
+fn race_on_a_loom_atomic_under_a_read_lock_is_found() {
+    assert_fails("lost", |world| {
+        let count = Rc::new(AtomicU32::new(0));
+        for count in [Rc::clone(&count), Rc::clone(&count)] {
+            world.node("web").spawn(async move |node| {
+                let _reader = node.rw_lock("x").read_owned().await?;
+                count.store(count.load(Ordering::SeqCst) + 1, Ordering::SeqCst);
+                Ok(())
+            });
+        }
+        world.finally(move || assert_eq!(count.load(Ordering::SeqCst), 2, "lost"));
+    });
+}
+
+#[test]
 fn process_local_lock_serializes_three_tasks() {
     Model::new().preemptions(1).check(|world| {
         let count = Guarded::new(RwLock::default(), 0);
@@ -62,6 +77,20 @@ fn process_local_lock_serializes_three_tasks() {
             });
         }
         world.finally(move || assert_eq!(count.try_read_cached().as_deref(), Some(&3)));
+    });
+}
+
+#[test]
+fn polling_loop_that_sleeps_terminates() {
+    Model::new().check(|world| {
+        for name in ["a", "b"] {
+            world.node(name).spawn(async |node| {
+                while node.path_lock("x").try_write().await.is_err() {
+                    node.sleep(SECOND).await;
+                }
+                Ok(())
+            });
+        }
     });
 }
 
@@ -80,6 +109,13 @@ fn blocking_call_is_reported() {
         world
             .node("web")
             .spawn(async |node| Ok(node.rw_lock("x").read().blocking().map(drop)?));
+    });
+}
+
+#[test]
+fn task_limit_is_reported() {
+    assert_fails("at most 200 tasks", |world| {
+        (0..=TASKS_MAX).for_each(|_| world.node("web").spawn(async |_| Ok(())));
     });
 }
 
@@ -151,6 +187,57 @@ fn count_under_a_lock(world: &World) {
     world.finally(move || assert_eq!(count.load(Ordering::Relaxed), 2));
 }
 
+#[test]
+fn lock_orders_a_loom_atomic_while_a_spawned_task_exists() {
+    Model::new().faults(0).preemptions(1).check(|world| {
+        count_under_a_lock(world);
+        tokio::spawn(std::future::pending::<()>());
+    });
+}
+
+#[test]
+fn lock_orders_a_loom_atomic_between_slow_tasks() {
+    // In this schedule, the tasks are slow from the first sleep on.
+    Model::new().preemptions(1).replay("0e0").check(|world| {
+        for name in ["timer", "other"] {
+            world.node(name).spawn_background(async |_| {
+                loop {
+                    tokio::time::sleep(SECOND).await;
+                }
+            });
+        }
+        count_under_a_lock(world);
+    });
+}
+
+#[test]
+fn spawned_task_keeps_its_loom_atomic_until_it_is_dropped() {
+    struct Ticks(AtomicU32);
+
+    impl Drop for Ticks {
+        fn drop(&mut self) {
+            self.0.store(0, Ordering::Relaxed);
+        }
+    }
+
+    Model::new().faults(0).preemptions(1).check(|world| {
+        for seconds in [2, 3] {
+            world.node("web").spawn(async move |node| {
+                node.sleep(seconds * SECOND).await;
+                Ok(())
+            });
+        }
+        tokio::spawn(async {
+            let ticks = Ticks(AtomicU32::new(0));
+            for tick in 1.. {
+                ticks.0.store(tick, Ordering::Relaxed);
+                tokio::time::sleep(SECOND).await;
+                assert_eq!(ticks.0.load(Ordering::Relaxed), tick);
+            }
+        });
+    });
+}
+
 /// Counts under a write lock in a loom atomic, and returns the report.
 fn count_with_loom(tasks: u32, is_random: bool) -> Report {
     let report = Model::new().time_limit(SECOND / 2).verdict(move |world| {
@@ -203,97 +290,6 @@ fn contended_loom_mutex_in_four_tasks_names_its_replacement() {
     assert_fails("use `tokio::sync`", |world| {
         hold_loom_mutex_during_a_step(world, 4)
     });
-}
-
-mod slow {
-    use super::*;
-
-    #[test]
-    fn race_on_a_loom_atomic_under_a_read_lock_is_found() {
-        assert_fails("lost", |world| {
-            let count = Rc::new(AtomicU32::new(0));
-            for count in [Rc::clone(&count), Rc::clone(&count)] {
-                world.node("web").spawn(async move |node| {
-                    let _reader = node.rw_lock("x").read_owned().await?;
-                    count.store(count.load(Ordering::SeqCst) + 1, Ordering::SeqCst);
-                    Ok(())
-                });
-            }
-            world.finally(move || assert_eq!(count.load(Ordering::SeqCst), 2, "lost"));
-        });
-    }
-
-    #[test]
-    fn polling_loop_that_sleeps_terminates() {
-        Model::new().check(|world| {
-            for name in ["a", "b"] {
-                world.node(name).spawn(async |node| {
-                    while node.path_lock("x").try_write().await.is_err() {
-                        node.sleep(SECOND).await;
-                    }
-                    Ok(())
-                });
-            }
-        });
-    }
-
-    #[test]
-    fn task_limit_is_reported() {
-        assert_fails("at most 200 tasks", |world| {
-            (0..=TASKS_MAX).for_each(|_| world.node("web").spawn(async |_| Ok(())));
-        });
-    }
-
-    #[test]
-    fn lock_orders_a_loom_atomic_while_a_spawned_task_exists() {
-        Model::new().faults(0).preemptions(1).check(|world| {
-            count_under_a_lock(world);
-            tokio::spawn(std::future::pending::<()>());
-        });
-    }
-
-    #[test]
-    fn lock_orders_a_loom_atomic_between_slow_tasks() {
-        // In this schedule, the tasks are slow from the first sleep on.
-        Model::new().preemptions(1).replay("0e0").check(|world| {
-            for name in ["timer", "other"] {
-                world.node(name).spawn_background(async |_| {
-                    loop {
-                        tokio::time::sleep(SECOND).await;
-                    }
-                });
-            }
-            count_under_a_lock(world);
-        });
-    }
-
-    #[test]
-    fn spawned_task_keeps_its_loom_atomic_until_it_is_dropped() {
-        struct Ticks(AtomicU32);
-
-        impl Drop for Ticks {
-            fn drop(&mut self) {
-                self.0.store(0, Ordering::Relaxed);
-            }
-        }
-
-        Model::new().faults(0).preemptions(1).check(|world| {
-            for seconds in [2, 3] {
-                world.node("web").spawn(async move |node| {
-                    node.sleep(seconds * SECOND).await;
-                    Ok(())
-                });
-            }
-            tokio::spawn(async {
-                let ticks = Ticks(AtomicU32::new(0));
-                for tick in 1.. {
-                    ticks.0.store(tick, Ordering::Relaxed);
-                    tokio::time::sleep(SECOND).await;
-                    assert_eq!(ticks.0.load(Ordering::Relaxed), tick);
-                }
-            });
-        });
-    }
 }
 
 mod stress {

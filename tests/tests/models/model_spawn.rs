@@ -183,6 +183,31 @@ async fn spawn_within_an_async_test_names_the_remedy() {
     });
 }
 
+#[test]
+fn each_task_sees_its_own_task_local_value() {
+    tokio::task_local!(static TENANT: u8);
+
+    Model::new().preemptions(3).exhaustive().check(|world| {
+        let row = world.shared("row", 0);
+        for (tenant, name) in (0..).zip(["a", "a", "b"]) {
+            let row = row.clone();
+            world.node(name).spawn(async move |node| {
+                let handler = async {
+                    let guard = node.rw_lock("config").read_owned().await?;
+                    assert_eq!(TENANT.get(), tenant);
+                    if tenant == 0 {
+                        row.read_async(|_| assert_eq!(TENANT.get(), tenant)).await;
+                    }
+                    drop(guard);
+                    assert_eq!(TENANT.get(), tenant);
+                    Ok(())
+                };
+                TENANT.scope(tenant, handler).await
+            });
+        }
+    });
+}
+
 /// Starts a worker that logs each entry a second after it has received the entry.
 fn start_logger(_: &Client, logged: Shared<u32>) -> mpsc::UnboundedSender<()> {
     let (entries, mut received) = mpsc::unbounded_channel();
@@ -265,33 +290,4 @@ fn timer_of_a_task_that_only_changes_memory_fires_early() {
             Ok(())
         });
     });
-}
-
-mod slow {
-    use super::*;
-
-    #[test]
-    fn each_task_sees_its_own_task_local_value() {
-        tokio::task_local!(static TENANT: u8);
-
-        Model::new().preemptions(3).exhaustive().check(|world| {
-            let row = world.shared("row", 0);
-            for (tenant, name) in (0..).zip(["a", "a", "b"]) {
-                let row = row.clone();
-                world.node(name).spawn(async move |node| {
-                    let handler = async {
-                        let guard = node.rw_lock("config").read_owned().await?;
-                        assert_eq!(TENANT.get(), tenant);
-                        if tenant == 0 {
-                            row.read_async(|_| assert_eq!(TENANT.get(), tenant)).await;
-                        }
-                        drop(guard);
-                        assert_eq!(TENANT.get(), tenant);
-                        Ok(())
-                    };
-                    TENANT.scope(tenant, handler).await
-                });
-            }
-        });
-    }
 }

@@ -41,6 +41,19 @@ fn unfenced(tasks: usize) -> impl Fn(&World) + Copy {
     }
 }
 
+#[test]
+fn unfenced_write_is_found_and_replayed_with_the_default_budget() {
+    for tasks in [2, 8] {
+        let failure = Model::strict().verdict(unfenced(tasks)).unwrap_err();
+        assert!(failure.message.contains("lost"), "{failure}");
+        let replay = Model::strict().replay(failure.replay.as_deref().expect("a schedule"));
+        assert_eq!(
+            replay.explore(unfenced(tasks)).unwrap_err().message,
+            failure.message
+        );
+    }
+}
+
 /// Writes `true` with a timeout, and undoes the write after a timeout.
 fn undo_after_timeout(
     save: impl AsyncFn(&Shared<bool>, bool) + Copy + 'static,
@@ -311,21 +324,4 @@ fn rare_hidden_choice_is_not_called_exhaustive() {
         });
     });
     assert!(report.unwrap().to_string().contains("random choices, as"));
-}
-
-mod slow {
-    use super::*;
-
-    #[test]
-    fn unfenced_write_is_found_and_replayed_with_the_default_budget() {
-        for tasks in [2, 8] {
-            let failure = Model::strict().verdict(unfenced(tasks)).unwrap_err();
-            assert!(failure.message.contains("lost"), "{failure}");
-            let replay = Model::strict().replay(failure.replay.as_deref().expect("a schedule"));
-            assert_eq!(
-                replay.explore(unfenced(tasks)).unwrap_err().message,
-                failure.message
-            );
-        }
-    }
 }

@@ -48,7 +48,7 @@ pub(crate) enum Step {
     Faults,
     /// Lock guarantees hold for a cluster of real processes under faults; needs etcd
     Chaos,
-    /// The slow tests that the step `tests` omits pass
+    /// The models of applications, and the libraries' tests that the step `tests` omits, pass
     Libraries,
     /// Every seeded mutant still applies and names an existing test
     Mutants,

@@ -57,7 +57,8 @@ const TESTS: &[(Step, Runner, Selection, &str)] = {
     use Runner::{Cargo, Nextest};
     &[
         (Step::Tests, Cargo, LIBRARIES,
-            "-p rm-core --tests -- --include-ignored --skip slow:: --skip stress::"),
+            "-p rm-core --lib --test conformance --test rw_lock \
+             -- --include-ignored --skip slow:: --skip stress::"),
         (Step::Tests, Cargo, LIBRARIES, "--doc"),
         (Step::Libraries, Nextest("slow"), LIBRARIES, "-p rm-core --tests"),
         (Step::Servers, Nextest("servers"), SERVERS, "--tests"),

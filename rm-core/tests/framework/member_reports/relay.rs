@@ -123,25 +123,21 @@ impl World {
     }
 }
 
-mod slow {
-    use super::*;
+#[test]
+fn successors_withhold_every_lock_behind_an_unreachable_relay() {
+    let mut withheld = 0;
+    for seed in 0..40 {
+        println!("seed {seed}");
+        let mut world = World::new(seed);
+        (0..world.random.u32(20..400)).for_each(|_| world.step());
 
-    #[test]
-    fn successors_withhold_every_lock_behind_an_unreachable_relay() {
-        let mut withheld = 0;
-        for seed in 0..40 {
-            println!("seed {seed}");
-            let mut world = World::new(seed);
-            (0..world.random.u32(20..400)).for_each(|_| world.step());
-
-            let invoice = world.cluster.name_at(0, "billing/");
-            world.cluster.change_to(&[1, 2]);
-            assert!(world.cluster.is_free(&invoice));
-            for (key, _) in &world.held {
-                assert!(!world.cluster.is_free(key), "{key} has two holders");
-            }
-            withheld += world.held.len();
+        let invoice = world.cluster.name_at(0, "billing/");
+        world.cluster.change_to(&[1, 2]);
+        assert!(world.cluster.is_free(&invoice));
+        for (key, _) in &world.held {
+            assert!(!world.cluster.is_free(key), "{key} has two holders");
         }
-        assert!(withheld > 200, "{withheld}");
+        withheld += world.held.len();
     }
+    assert!(withheld > 200, "{withheld}");
 }
