@@ -1,12 +1,11 @@
 //! Runs cargo and the programs that it builds. Each command is printed first and runs in the
 //! workspace root.
 
-use std::collections::BTreeMap;
 use std::env;
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Write as _};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Instant;
 
@@ -60,17 +59,19 @@ impl Cargo {
         name: &str,
         args: impl IntoIterator<Item = A>,
     ) -> Result<Self, String> {
-        let programs = Self::new(workspace, [&["build"], selection].concat()).programs()?;
-        let program = programs.get(name);
-        let program =
-            program.ok_or_else(|| format!("cargo did not build a program named `{name}`"))?;
-        let line = program.display().to_string();
-        Ok(Self::started_in(
-            workspace.root(),
-            program.as_os_str(),
-            &line,
-            args,
-        ))
+        let build = ["build", "--message-format=json-render-diagnostics"];
+        let build = Self::new(workspace, [&build, selection].concat());
+        eprintln!("$ {}", build.line);
+
+        for line in build.output()?.lines() {
+            let message: Value = line.parse().unwrap_or_default();
+            if let Some(path) = message["executable"].as_str()
+                && message["target"]["name"] == name
+            {
+                return Ok(Self::installed(workspace, path, args));
+            }
+        }
+        Err(format!("cargo did not build a program named `{name}`"))
     }
 
     /// Creates a command that runs a script in the workspace.
@@ -129,14 +130,9 @@ impl Cargo {
     ) -> Self {
         // The environment selects the toolchain that started xtask, so select nightly by name
         // through rustup.
-        let mut cargo = Self::new(workspace, args);
-        let mut command = Command::new("rustup");
-        command.current_dir(workspace.root()).stdin(Stdio::null());
-        command.args(["run", "nightly", "cargo"]);
-        command.args(cargo.command.get_args());
-        cargo.line = format!("rustup run nightly {}", cargo.line);
-        cargo.command = command;
-        cargo
+        let nightly = ["run", "nightly", "cargo"].map(OsString::from);
+        let args = args.into_iter().map(|arg| arg.as_ref().to_owned());
+        Self::installed(workspace, "rustup", nightly.into_iter().chain(args))
     }
 
     /// Sets an environment variable for this command.
@@ -210,21 +206,6 @@ impl Cargo {
             Ok(status) => Err(format!("`{}` failed: {status}", self.line)),
             Err(error) => Err(format!("cannot wait for `{}`: {error}", self.line)),
         }
-    }
-
-    /// Runs a build command and returns the path of each program by name.
-    fn programs(mut self) -> Result<BTreeMap<String, PathBuf>, String> {
-        eprintln!("$ {}", self.line);
-        self.command.arg("--message-format=json-render-diagnostics");
-        let output = self.output()?;
-
-        let messages = output.lines().filter_map(|line| line.parse().ok());
-        let program = |message: Value| {
-            let path = message["executable"].as_str()?;
-            let name = message["target"]["name"].as_str()?;
-            Some((name.to_owned(), path.into()))
-        };
-        Ok(messages.filter_map(program).collect())
     }
 
     /// Runs the command and returns its standard output. Standard error goes to the terminal.

@@ -85,31 +85,20 @@ pub(crate) fn run_bounded(workspace: &Workspace, report: &mut Report) -> Result<
     report.missing_tool("fuzzing, as libFuzzer needs a C++ compiler (install g++)")
 }
 
-/// Returns the command that builds the fuzz targets.
-fn build(workspace: &Workspace) -> Result<Cargo, String> {
-    let build = [
-        "build",
-        "--profile",
-        "fuzz",
-        "--package",
-        "rm-fuzz",
-        "--features",
-        "libfuzzer",
-        "--target",
-        &host()?,
-    ];
-    Ok(Cargo::new(workspace, build).flags(FLAGS, &workspace.target("fuzz")))
-}
-
 pub(crate) fn run(
     workspace: &Workspace,
     options: &Options,
     report: &mut Report,
 ) -> Result<(), String> {
-    build(workspace)?.run(report)?;
+    // An explicit target keeps build scripts from being instrumented.
+    let host = Cargo::installed(workspace, "rustc", ["--print", "host-tuple"]).output()?;
+    let build = format!("build --profile fuzz -p rm-fuzz --features libfuzzer --target {host}");
     let folder = workspace.target("fuzz");
-    let host = host()?;
-    let programs = folder.join(&host).join("fuzz");
+    Cargo::new(workspace, build.split_whitespace())
+        .flags(FLAGS, &folder)
+        .run(report)?;
+
+    let programs = folder.join(host.trim()).join("fuzz");
     let all = TARGETS.map(str::to_owned);
     let targets = if options.targets.is_empty() {
         &all[..]
@@ -137,18 +126,6 @@ pub(crate) fn run(
 /// Returns the number of fuzzers to run concurrently, one per CPU.
 fn threads() -> usize {
     thread::available_parallelism().map_or(1, usize::from)
-}
-
-/// Returns the host target triple. Passing it explicitly keeps build scripts from being
-/// instrumented.
-fn host() -> Result<String, String> {
-    let rustc = std::env::var_os("RUSTC").unwrap_or_else(|| "rustc".into());
-    let output = Command::new(rustc).arg("-vV").output();
-    let output = output.map_err(|error| format!("cannot start rustc: {error}"))?;
-    let text = String::from_utf8_lossy(&output.stdout);
-    let host = text.lines().find_map(|line| line.strip_prefix("host: "));
-    host.map(str::to_owned)
-        .ok_or_else(|| "`rustc -vV` does not name the host".into())
 }
 
 fn fuzz(
