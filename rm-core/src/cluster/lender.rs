@@ -508,7 +508,7 @@ impl Lender {
     pub fn stores_loans(&self, now: Time) -> bool {
         let stored = self.copies.get(&None).into_iter().chain([&self.unserved]);
         let mut expiries = stored.flat_map(Copies::loans);
-        expiries.any(|until| now < until.max(self.renewals.floor.until))
+        expiries.any(|until| now < self.renewals.extended(until))
     }
 
     /// Returns how long loans unknown to this lender may remain valid. Zero means that the lender

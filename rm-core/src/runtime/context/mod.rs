@@ -19,8 +19,8 @@ use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
-use rm_process::Process;
 use crossbeam_utils::CachePadded;
+use rm_process::Process;
 use smallvec::{SmallVec, smallvec};
 
 use self::eviction::CacheBudget;
