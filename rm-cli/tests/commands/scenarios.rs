@@ -109,7 +109,13 @@ impl Server {
     /// Waits until `count` requests are waiting at the server.
     #[track_caller]
     fn until_waiting(&self, count: u64) {
-        wait_until("the requests wait", || self.node.totals().waiting == count);
+        // A process first prefetches with a `try` request, which keeps no place in the queue.
+        wait_until("the requests wait", || {
+            self.lock.with_owner(|owner| {
+                let is_settled = owner.waiting().all(|request| !request.try_only);
+                is_settled && owner.waiting().len() as u64 == count
+            })
+        });
     }
 
     /// Returns the sorted labels of the holders and of the waiters that `rmctl show` reports.

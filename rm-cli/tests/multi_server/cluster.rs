@@ -21,14 +21,14 @@ fn start_cluster(lease: &str) -> Option<DaemonCluster> {
 
 #[test]
 fn members_and_status_agree_across_servers_and_doctor_passes() {
-    let Some(cluster) = start_cluster("3s") else {
+    let Some(cluster) = start_cluster("15s") else {
         return;
     };
     for server in &cluster.servers {
         let view = until_members(server, 3);
         assert_eq!(
             (&view["role"], &view["lease_ms"]),
-            (&"member".into(), &3_000.into())
+            (&"member".into(), &15_000.into())
         );
         let names: Vec<_> = (0..3)
             .map(|index| view["members"][index]["name"].clone())
@@ -228,7 +228,7 @@ fn lock_and_why_report_suspended_servers_during_coordinator_outage() {
 
 #[test]
 fn ls_columns_align_across_servers() {
-    let Some(cluster) = start_cluster("3s") else {
+    let Some(cluster) = start_cluster("15s") else {
         return;
     };
     // Use enough locks that each server manages some of them.
@@ -246,7 +246,7 @@ fn ls_columns_align_across_servers() {
 
 #[test]
 fn ls_is_sorted_by_name_over_all_servers() {
-    let Some(cluster) = start_cluster("3s") else {
+    let Some(cluster) = start_cluster("15s") else {
         return;
     };
     // Use enough locks that each server manages some of them.
@@ -260,7 +260,7 @@ fn ls_is_sorted_by_name_over_all_servers() {
 
 #[test]
 fn release_reaches_the_root_from_any_server() {
-    let Some(cluster) = start_cluster("3s") else {
+    let Some(cluster) = start_cluster("15s") else {
         return;
     };
     for name in ["x", "y", "z"] {
@@ -283,7 +283,7 @@ fn release_reaches_the_root_from_any_server() {
 
 #[test]
 fn queries_about_a_lock_reach_its_root_from_any_server() {
-    let Some(cluster) = start_cluster("3s") else {
+    let Some(cluster) = start_cluster("15s") else {
         return;
     };
     // Use enough locks that each member manages some of them.
