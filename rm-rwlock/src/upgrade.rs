@@ -264,6 +264,7 @@ impl<R: ResourceRef<RwLockType>> Upgrade<R> {
 impl<R: ResourceRef<RwLockType>> Future for Upgrade<R> {
     type Output = Result<Guard<Write, R>, UpgradeError<R>>;
 
+    #[inline]
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let mut convert = match mem::replace(&mut self.state, UpgradeState::Done) {
             UpgradeState::Started(convert) => convert,

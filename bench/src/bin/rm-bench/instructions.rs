@@ -31,7 +31,7 @@ const WORKLOADS: [Workload; 6] = [
     Workload::Contended,
 ];
 
-/// Maximum cost of our operations. Each limit is 4% above the count with rustc 1.95 on x86-64,
+/// Maximum cost of our operations. Each limit is just above a count with rustc 1.95 on x86-64,
 /// tight enough to detect one extra copy of a request. Another compiler may need different limits.
 const CEILINGS: [(Workload, Cost); 6] = [
     (Workload::Read, Cost::new(152.0, 2.0)),
@@ -39,7 +39,7 @@ const CEILINGS: [(Workload, Cost); 6] = [
     (Workload::ReadByMutex, Cost::new(902.0, 4.0)),
     (Workload::Labeled, Cost::new(1_402.0, 6.0)),
     (Workload::Upgrade, Cost::new(1_574.0, 6.0)),
-    (Workload::Contended, Cost::new(10_816.0, 35.0)),
+    (Workload::Contended, Cost::new(9_360.0, 35.0)),
 ];
 
 /// Maximum instruction count of a conflict table's fast path, relative to the read-write lock's.
