@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use rm_rwlock::fencing::HighWaterMark;
-use rm_rwlock::fencing::sql::{POSTGRES, bind};
+use rm_rwlock::fencing::sql::{POSTGRES, bind, bind_for_load};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Error, IsolationLevel, Transaction};
 
@@ -112,6 +112,22 @@ async fn only_a_stale_token_is_rejected() {
         assert_eq!(database.write(token).await, is_admitted, "{token}");
     }
     assert_eq!(database.state().await, (NEW, Some(mark_of(NEW))));
+}
+
+#[tokio::test]
+async fn load_of_a_reader_rejects_only_earlier_writers() {
+    let Some(database) = Database::start().await else {
+        return;
+    };
+    assert!(database.write(OLD).await);
+
+    let mark = bind_for_load(OLD + 1).expect("the token fits");
+    let reader = database.connect().await;
+    let raised = reader.execute(POSTGRES.admit_write, &[&LOCK, &mark]).await;
+    assert_eq!(raised.expect("the mark is valid"), 1);
+
+    assert!(!database.write(OLD).await);
+    assert!(database.write(NEW).await);
 }
 
 #[tokio::test]
