@@ -21,7 +21,6 @@ use crate::server::{Data, Product, Server};
 use crate::setting::Link;
 use crate::workload::processes::Counter;
 use crate::workload::{CLIENTS, Round, Sample, Workload};
-use crate::zookeeper::ZooKeeper;
 
 /// Interval between measurements of the memory that a client retains. The measurement is repeated
 /// while the memory is still shrinking, because our client compacts idle locks gradually.
@@ -43,13 +42,11 @@ pub(crate) enum Recipe {
     EtcdExclusive,
     Redis,
     RedisExclusive,
-    ZooKeeper,
-    ZooKeeperInMemory,
     Postgres,
 }
 
 impl Recipe {
-    pub(crate) const ALL: [Self; 10] = [
+    pub(crate) const ALL: [Self; 8] = [
         Self::Ours,
         Self::OursWithoutThread,
         Self::Etcd,
@@ -57,8 +54,6 @@ impl Recipe {
         Self::EtcdExclusive,
         Self::Redis,
         Self::RedisExclusive,
-        Self::ZooKeeper,
-        Self::ZooKeeperInMemory,
         Self::Postgres,
     ];
 
@@ -67,7 +62,6 @@ impl Recipe {
             Self::Ours | Self::OursWithoutThread => Product::Rmd,
             Self::Etcd | Self::EtcdInMemory | Self::EtcdExclusive => Product::Etcd,
             Self::Redis | Self::RedisExclusive => Product::Redis,
-            Self::ZooKeeper | Self::ZooKeeperInMemory => Product::Zookeeper,
             Self::Postgres => Product::Postgres,
         }
     }
@@ -82,8 +76,6 @@ impl Recipe {
             Self::EtcdExclusive => "etcd mutex, in memory",
             Self::Redis => "Redis",
             Self::RedisExclusive => "Redis SET NX",
-            Self::ZooKeeper => "ZooKeeper",
-            Self::ZooKeeperInMemory => "ZooKeeper, in memory",
             Self::Postgres => "PostgreSQL",
         }
     }
@@ -91,13 +83,13 @@ impl Recipe {
     /// Returns where the recipe's server stores its files.
     const fn data(self) -> Data {
         match self {
-            Self::EtcdInMemory | Self::EtcdExclusive | Self::ZooKeeperInMemory => Data::Memory,
+            Self::EtcdInMemory | Self::EtcdExclusive => Data::Memory,
             Self::Ours
             | Self::OursWithoutThread
             | Self::Etcd
             | Self::Redis
-            | Self::RedisExclusive => Data::Disk,
-            Self::ZooKeeper | Self::Postgres => Data::Disk,
+            | Self::RedisExclusive
+            | Self::Postgres => Data::Disk,
         }
     }
 
@@ -108,8 +100,8 @@ impl Recipe {
             | Self::OursWithoutThread
             | Self::Etcd
             | Self::EtcdInMemory
-            | Self::Redis => Modes::ReadAndWrite,
-            Self::ZooKeeper | Self::ZooKeeperInMemory | Self::Postgres => Modes::ReadAndWrite,
+            | Self::Redis
+            | Self::Postgres => Modes::ReadAndWrite,
         }
     }
 
@@ -135,9 +127,6 @@ impl Recipe {
             Self::EtcdExclusive => connect(count, || EtcdExclusive::connect(address)).await,
             Self::Redis => connect(count, || Redis::connect(port)).await,
             Self::RedisExclusive => connect(count, || RedisExclusive::connect(port)).await,
-            Self::ZooKeeper | Self::ZooKeeperInMemory => {
-                connect(count, || ZooKeeper::connect(address)).await
-            }
             Self::Postgres => connect(count, || Postgres::connect(port)).await,
         }
     }

@@ -9,7 +9,7 @@
 //! ```
 //!
 //! docs/reference/performance.md has the results. The `peer` module defines the client interface,
-//! which `ours`, `etcd`, `redis`, `zookeeper` and `postgres` implement with one or two recipes
+//! which `ours`, `etcd`, `redis` and `postgres` implement with one or two recipes
 //! each. `workload` defines the workloads, and `exclusion` checks mutual exclusion. `server` starts
 //! the servers, `contest` combines these parts, and `results` prints the results. `setting` adds
 //! CPU load or network latency, and `ratios` summarizes several runs.
@@ -20,7 +20,7 @@
 //!
 //! # Requirements
 //!
-//! On Debian, run `apt-get install etcd-server redis-server zookeeper postgresql`. Each service is
+//! On Debian, run `apt-get install etcd-server redis-server postgresql`. Each service is
 //! optional. The benchmark needs Linux and `setpriv`, which makes the servers exit with it. If you
 //! are root, PostgreSQL runs as an unprivileged user. To measure the `rmd` of a release, set
 //! `RM_RMD` to its path.
@@ -29,8 +29,8 @@
 //!
 //! * Each client keeps its connections and its session open, with `TCP_NODELAY` if its library
 //!   allows that.
-//! * Each service gets a warm-up round, and an initial workload lets ZooKeeper's JIT compiler
-//!   finish. In the Zipf workload, rm warms up for ten rounds to fill its cache.
+//! * Each service gets a warm-up round. In the Zipf workload, rm warms up for ten rounds to fill its
+//!   cache.
 //! * `acquire p50` and `acquire p99` exclude the release, and have a resolution of 1%. For
 //!   alternating writers, only an acquire that changes the holder counts. A client sends its next
 //!   request when the previous one is complete, so a stall counts once.
@@ -63,7 +63,6 @@ mod setting;
 #[cfg(test)]
 mod tests;
 mod workload;
-mod zookeeper;
 
 use std::alloc::System;
 use std::path::PathBuf;
@@ -364,13 +363,9 @@ fn recipes(options: &Options) -> Vec<Recipe> {
     recipes
 }
 
-/// Runs a large number of lock operations once. ZooKeeper runs longer, so that its JVM finishes JIT
-/// compilation.
+/// Runs a large number of lock operations once.
 async fn warm_up(contestant: &Contestant, options: &Options) -> Result<(), String> {
-    let mut round = options.round(u64::MAX);
-    if contestant.recipe.product() == Product::Zookeeper {
-        round.duration *= options.rounds;
-    }
+    let round = options.round(u64::MAX);
     let warm = contestant.run(Workload::FirstUseMany, round).await;
     warm.map(drop).map_err(peer::failed("warm-up"))
 }

@@ -70,11 +70,6 @@ async fn redis_exclusive_lock_passes_all_workloads() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn zookeeper_rw_lock_passes_all_workloads() {
-    all_workloads(Recipe::ZooKeeperInMemory).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn postgres_advisory_locks_pass_all_workloads() {
     all_workloads(Recipe::Postgres).await;
 }

@@ -13,7 +13,7 @@ use crate::workspace::Workspace;
 /// Options for `cargo xtask peers`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
-    /// Compare with these peers only (comma-separated: etcd, redis, zookeeper, postgres)
+    /// Compare with these peers only (comma-separated: etcd, redis, postgres)
     #[arg(long, value_name = "PEERS")]
     only: Option<OsString>,
     /// Seconds that each peer runs each workload

@@ -12,7 +12,7 @@ pub(crate) fn simulation<'a>(package: &'a str, program: &'a str) -> Vec<&'a str>
     [&["run", "--release"], &selection[..], &features, &["--"]].concat()
 }
 
-/// Prints the scaling tables that appear in docs/reference/performance.md.
+/// Prints the message counts of simulated trees and fleets.
 pub(crate) fn run(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
     Cargo::new(workspace, simulation("rm-bench", "rm-scale")).run(report)
 }

@@ -69,7 +69,7 @@ const TESTS: &[(Step, Runner, Selection, &str)] = {
             "--cargo-profile explore --test coordination --test deadlock_sim --test failover \
              --test hostile_owner --test lease_sim --test policies --test root_moves \
              --test simulate"),
-        // These targets instantiate so many types that optimization costs more time than it saves.
+        // These targets instantiate many types, so optimization costs more time than it saves.
         (Step::Types, Nextest("default"), LIBRARIES, "-p rm-core --test guide --test verify"),
         (Step::Applications, Nextest("default"), MODELS, "--test applications"),
         (Step::Applications, Nextest("default"), LIBRARIES, "--test real_server"),

@@ -8,7 +8,6 @@ mod process;
 use std::env;
 use std::ffi::OsString;
 use std::fs;
-use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -38,8 +37,6 @@ pub(crate) enum Product {
     Etcd,
     /// Redisson-style scripts, and SET NX PX
     Redis,
-    /// Curator's read-write lock recipe
-    Zookeeper,
     /// Advisory locks
     Postgres,
 }
@@ -68,20 +65,13 @@ impl Product {
             Self::Rmd => "cargo build --release --package rm-cli --bin rmd",
             Self::Etcd => "apt-get install etcd-server, or set RM_ETCD to the path of the program",
             Self::Redis => "apt-get install redis-server",
-            Self::Zookeeper => {
-                "apt-get install zookeeper, or set RM_ZOOKEEPER_CLASSPATH to the class path \
-                 of another installation"
-            }
             Self::Postgres => "apt-get install postgresql",
         }
     }
 
     /// Returns `true` if the product is installed.
     pub(crate) fn is_installed(self) -> bool {
-        match self {
-            Self::Zookeeper => on_path("java").is_some() && class_path().is_some(),
-            _ => self.program().is_some(),
-        }
+        self.program().is_some()
     }
 
     fn program(self) -> Option<PathBuf> {
@@ -95,7 +85,6 @@ impl Product {
                 env::var_os("RM_ETCD").map_or_else(|| on_path("etcd"), |it| Some(it.into()))
             }
             Self::Redis => on_path("redis-server"),
-            Self::Zookeeper => on_path("java"),
             Self::Postgres => on_path("postgres").or_else(newest_postgres),
         }
     }
@@ -116,14 +105,6 @@ impl Product {
                 all.push(dir.into());
                 all
             }
-            Self::Zookeeper => {
-                // The same options as in ZooKeeper's start script.
-                let mut all = words(&["-Xmx1000m", "-cp"]);
-                all.push(class_path().unwrap_or_default());
-                all.push("org.apache.zookeeper.server.quorum.QuorumPeerMain".into());
-                all.push(path("zoo.cfg"));
-                all
-            }
             Self::Postgres => {
                 let mut all = words(&["-h", "127.0.0.1", "-p", &number]);
                 all.extend(words(&["-c", "unix_socket_directories=", "-D"]));
@@ -137,16 +118,8 @@ impl Product {
     }
 
     /// Creates the files that the server needs at startup.
-    fn prepare(self, dir: &Path, port: u16) -> Result<(), String> {
+    fn prepare(self, dir: &Path) -> Result<(), String> {
         match self {
-            Self::Zookeeper => {
-                let data = dir.join("data").display().to_string();
-                let text = format!(
-                    "tickTime=2000\ndataDir={data}\nclientPortAddress=127.0.0.1\nclientPort={port}\n\
-                     admin.enableServer=false\nmaxClientCnxns=0\n4lw.commands.whitelist=srvr\n"
-                );
-                fs::write(dir.join("zoo.cfg"), text).map_err(failed("zookeeper"))
-            }
             Self::Postgres => make_cluster(dir),
             Self::Rmd | Self::Etcd | Self::Redis => Ok(()),
         }
@@ -220,7 +193,7 @@ impl Server {
         let program = product.program();
         let program = program.ok_or_else(|| format!("not installed: {}", product.install()))?;
         let dir = data.directory()?;
-        product.prepare(dir.path(), port)?;
+        product.prepare(dir.path())?;
 
         let arguments = arguments(dir.path());
         let ending = product.ending();
@@ -278,26 +251,19 @@ impl Server {
 
     /// Returns the server's version number.
     pub(crate) fn version(&self) -> Result<String, String> {
-        let text = match self.product {
-            Product::Zookeeper => self.four_letter_command("srvr")?,
-            product => {
-                let program = product
-                    .program()
-                    .ok_or("the server program is no longer installed")?;
-                let output = Command::new(program).arg("--version").output();
-                let output = output.map_err(failed("cannot query the version"))?;
-                String::from_utf8_lossy(&output.stdout).into_owned()
-            }
-        };
+        let program = self.product.program();
+        let program = program.ok_or("the server program is no longer installed")?;
+        let output = Command::new(program).arg("--version").output();
+        let output = output.map_err(failed("cannot query the version"))?;
+
+        let text = String::from_utf8_lossy(&output.stdout);
         let line = text.lines().next().unwrap_or_default();
         let number = |word: &&str| {
             let word = word.trim_start_matches("v=");
             word.starts_with(|first: char| first.is_ascii_digit())
         };
         let word = line.split_whitespace().find(number).unwrap_or(line);
-        let word = word.trim_start_matches("v=").trim_end_matches(',');
-        // Strip the commit hash that ZooKeeper appends.
-        Ok(word.split('-').next().unwrap_or(word).to_owned())
+        Ok(word.trim_start_matches("v=").to_owned())
     }
 
     /// Describes the settings that affect the results.
@@ -312,26 +278,10 @@ impl Server {
             }
             Product::Etcd => format!("{place}; one member; every change synchronized before the answer; lease 60 s"),
             Product::Redis => format!("{place}; snapshots as by default; no append-only file, so nothing is synchronized"),
-            Product::Zookeeper => {
-                format!("{place}; one server; every change synchronized before the answer; heap at most 1,000 MB")
-            }
             Product::Postgres => {
                 "locks in shared memory: nothing is written; max_locks_per_transaction = 2048 (by default 64); TCP".into()
             }
         }
-    }
-
-    /// Sends a four-letter command to ZooKeeper and returns the response.
-    fn four_letter_command(&self, word: &str) -> Result<String, String> {
-        let mut stream = TcpStream::connect(self.address()).map_err(failed("zookeeper"))?;
-        stream
-            .write_all(word.as_bytes())
-            .map_err(failed("zookeeper"))?;
-        let mut answer = String::new();
-        stream
-            .read_to_string(&mut answer)
-            .map_err(failed("zookeeper"))?;
-        Ok(answer)
     }
 }
 
@@ -394,13 +344,6 @@ fn newest_postgres() -> Option<PathBuf> {
         program.is_file().then_some((number, program))
     });
     programs.max().map(|(_, program)| program)
-}
-
-/// Returns ZooKeeper's class path. The ZooKeeper jar references the other required jars.
-fn class_path() -> Option<OsString> {
-    let packaged = Path::new("/usr/share/java/zookeeper.jar");
-    let packaged = || packaged.is_file().then(|| packaged.into());
-    env::var_os("RM_ZOOKEEPER_CLASSPATH").or_else(packaged)
 }
 
 fn on_path(program: &str) -> Option<PathBuf> {
