@@ -58,6 +58,32 @@ fn cooperative_release_notifies_holder_and_frees_the_lock() {
 }
 
 #[test]
+fn release_revokes_a_path_with_redundant_slashes() {
+    let daemon = Daemon::start();
+    for path in ["/srv/data", "users/ann/", "a//b", "//"] {
+        let mut holder = daemon.hold(&["--type=path", path], "read line");
+        let output = daemon.run(&["release", "--force", "--reason=r", "--type=path", path]);
+        assert!(stdout(&output).contains("returned it"), "{output:?}");
+        assert_eq!(code(&output), Some(0));
+        assert_eq!(holder.end().code(), Some(113));
+    }
+}
+
+#[test]
+fn release_calls_a_path_free_only_if_no_lock_covers_it() {
+    let daemon = Daemon::start();
+    let _holder = daemon.hold(&["--type=path", "a/b"], "read line");
+    let release =
+        |lock: &[&str]| daemon.run(&[&["release", "--force", "--reason=r"], lock].concat());
+    for covered in [&["--type=path", "a/b/c"][..], &["/a/b"]] {
+        let output = release(covered);
+        assert_eq!(code(&output), Some(1), "{output:?}");
+        assert!(stderr(&output).contains("path lock 'a/b'"), "{output:?}");
+    }
+    assert_eq!(code(&release(&["--type=path", "a/c"])), Some(0));
+}
+
+#[test]
 fn paused_holder_blocks_cooperative_release_but_not_release_now() {
     let daemon = Daemon::start_with_lease("1m");
     let mut holder = daemon.hold(&["x"], TELL);

@@ -8,7 +8,7 @@ use rm_core::inspect::ResourceView;
 use rm_core::resource::ResourceType as _;
 use rm_types::PathType;
 
-use super::graph::{Graph, Possession};
+use super::graph::{Graph, GraphHolder, Possession};
 use crate::io::output::{Output, readable};
 use crate::remote::servers::Servers;
 
@@ -37,6 +37,16 @@ pub(crate) async fn covering(servers: &mut Servers, name: &ResourceKey) -> Vec<R
         }
     }
     found
+}
+
+/// Returns the nearest of the [`covering`] path locks that has a holder, and not only waiters.
+pub(crate) async fn held(servers: &mut Servers, name: &ResourceKey) -> Option<ResourceKey> {
+    let covers = |holder: &GraphHolder| {
+        holder.has != Possession::Cached && COVERING_MODES.contains(&holder.mode.as_str())
+    };
+    let mut graphs = covering(servers, name).await.into_iter().map(Graph::new);
+    let held = graphs.find(|graph| graph.holders.iter().any(covers));
+    held.map(|graph| graph.key)
 }
 
 /// Returns the sentence that explains why the path lock `covering` is reported for `name`.
