@@ -57,6 +57,12 @@ async fn list(
         }
         page = merge.next().await?;
     }
+
+    // A lock that moved between two pages may be on neither server's list.
+    if servers.is_stale().await? {
+        let error = "the list may be incomplete, because a server joined, left or restarted";
+        return Err(Failure::new(Exit::UNAVAILABLE, error).hint("run the command again"));
+    }
     Ok(Exit::OK)
 }
 

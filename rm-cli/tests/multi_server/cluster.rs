@@ -1,6 +1,7 @@
 //! Tests of the operator commands on a cluster of three servers with a real etcd.
 
-use std::process::Output;
+use std::io::Read as _;
+use std::process::{Output, Stdio};
 use std::time::{Duration, Instant};
 
 use rm_net::testing::Etcd;
@@ -101,6 +102,26 @@ fn failover_withholds_only_the_locks_of_a_killed_client_and_names_that_client() 
         shown.contains("(before the restart)") && shown.contains(&holder_name)
     };
     assert!(held.iter().any(names_the_holder));
+}
+
+#[test]
+fn ls_fails_if_a_member_joins_while_its_reader_pauses() {
+    let Some(mut cluster) = DaemonCluster::start(&["a"], &[]) else {
+        return;
+    };
+
+    // The list is larger than a pipe, so `ls` waits for its reader.
+    let names = Vec::from_iter((0..300).map(|number| format!("{number:0200}")));
+    let names = Vec::from_iter(names.iter().map(String::as_str));
+    let _holder = cluster.servers[0].hold(&names, "read line");
+    let mut listing = cluster.servers[0].rmctl(&["--json", "ls"]);
+    let mut listing = listing.stdout(Stdio::piped()).spawn().expect("started");
+    let pipe = listing.stdout.as_mut().expect("piped");
+    pipe.read_exact(&mut [0]).expect("the list has begun");
+
+    cluster.join("b");
+    cluster.until_formed();
+    assert_eq!(code(&listing.wait_with_output().expect("ended")), Some(75));
 }
 
 /// Waits until the doctor that `run` starts fails because the server at `address` is lost.
