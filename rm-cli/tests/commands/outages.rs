@@ -48,6 +48,28 @@ fn commands_wait_for_a_server_for_as_long_as_they_may() {
     }
 }
 
+#[cfg(feature = "objects")]
+#[tokio::test(flavor = "multi_thread")]
+async fn link_that_stalls_after_the_welcome_does_not_end_a_wait_for_objects() {
+    use rm_test_support::net::{Raw, welcome};
+
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await;
+    let listener = listener.expect("a free port");
+    let address = listener.local_addr().expect("bound").to_string();
+    tokio::spawn(async move {
+        let mut stalled = Vec::new();
+        while let Ok((stream, _)) = listener.accept().await {
+            let mut link = Raw::over(stream);
+            link.say(welcome(Duration::from_secs(60))).await;
+            stalled.push(link);
+        }
+    });
+
+    let started = Instant::now();
+    assert_eq!(start(&address, "txn get -w 8 n1:a").end().code(), Some(75));
+    assert!(started.elapsed() >= Duration::from_secs(8));
+}
+
 #[test]
 fn nonblock_with_a_wait_does_not_wait_for_a_holder() {
     let server = Daemon::start();

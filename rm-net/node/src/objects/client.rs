@@ -386,8 +386,8 @@ impl ObjectClient {
             Ok(Err(_)) => return Err(format!("the server at {address} closed the connection")),
             Err(_) => {
                 return Err(format!(
-                    "the server at {address} keeps no objects: it runs an older version or \
-                     was built without object support"
+                    "the server at {address} did not offer its objects in time: it is unresponsive, \
+                     runs an older version or was built without object support"
                 ));
             }
         };
