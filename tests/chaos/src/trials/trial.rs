@@ -2,7 +2,7 @@
 //!
 //! The trial's number selects the machine that fails, and the time from a member's heartbeat to
 //! the fault. The machine matters because members try their etcd addresses in order, and propose
-//! views in order. Within a trial, the [jobs](super::jobs) cover the phases of the lease renewals.
+//! views in order. Within a trial, the [jobs] cover the phases of the lease renewals.
 //!
 //! The process prints one line when its servers run, and then one with its [`Outcome`].
 
