@@ -4,12 +4,15 @@ use std::io::Read as _;
 use std::process::{Output, Stdio};
 use std::time::{Duration, Instant};
 
+use rm_core::id::TypeId;
+use rm_core::resource::ResourceType as _;
 use rm_net::testing::Etcd;
 use rm_test_support::cli::agent::Agent;
 use rm_test_support::cli::cluster::{DaemonCluster, start_member, until_members};
 use rm_test_support::cli::{Daemon, objects, rmctl};
 use rm_test_support::process::{Running, code, finish, stderr, stdout};
 use rm_test_support::wait::wait_until;
+use rm_types::PathType;
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -391,6 +394,22 @@ fn drain_does_not_report_a_silent_member_as_stopped() {
 
     let report = drain.lines.find("not_drained").expect("a timeout");
     assert!(!report.contains("gone"), "{report}");
+}
+
+#[test]
+fn path_is_not_reported_free_without_the_root_of_its_ancestor() {
+    let Some(pair) = Pair::start(LONG) else {
+        return;
+    };
+    let built_in = Vec::from_iter((1..=PathType::ID.0).map(TypeId));
+    let parent = pair.name_below("users", &[PathType::ID], "a", 0);
+    let path = pair.name_below(&parent, &built_in, "b", 0);
+    let _holder = pair.b.hold(&["--type=path", &parent], "read line");
+    pair.cut_off_a();
+
+    let release = ["release", "--force", "--reason=r", "--type=path", &path];
+    let outputs = [&release[..], &["wait", "-w3", &path]].map(|args| pair.b.run(args));
+    assert_eq!(outputs.each_ref().map(code), [Some(75); 2], "{outputs:?}");
 }
 
 #[test]

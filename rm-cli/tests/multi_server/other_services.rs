@@ -4,7 +4,7 @@
 
 use std::fs;
 
-use rm_core::id::ResourceKey;
+use rm_core::id::{ResourceKey, TypeId};
 use rm_core::inspect::{Answer, MembersView, NodeState, Query};
 use rm_net::Operator;
 use rm_net::testing::Etcd;
@@ -75,7 +75,7 @@ impl Pair {
         self.proxy.set(Cable::Good);
     }
 
-    fn cut_off_a(&self) {
+    pub(crate) fn cut_off_a(&self) {
         self.proxy.set(Cable::Cut);
         wait_until("the address of a is unreachable", || {
             let output = self
@@ -87,13 +87,25 @@ impl Pair {
 
     /// Returns the name of a lock whose root is `member`. Each `index` gives another lock.
     pub(crate) fn lock_of(&self, member: &str, index: usize) -> String {
+        self.name_below("lock", &[RW], member, index)
+    }
+
+    /// Returns a name below `parent` whose root is `member` for all `types`.
+    pub(crate) fn name_below(
+        &self,
+        parent: &str,
+        types: &[TypeId],
+        member: &str,
+        index: usize,
+    ) -> String {
         let state = state_of(&self.runtime, &self.b.address).expect("b answers");
         let view = state.view.expect("b has a view");
         let has_root = |name: &String| {
             let key = ResourceKey::new(name.as_bytes()).expect("a name");
-            (view.root(RW, &key)).is_some_and(|root| root.name == member.as_bytes())
+            let mut roots = types.iter().map(|&type_id| view.root(type_id, &key));
+            roots.all(|root| root.is_some_and(|root| root.name == member.as_bytes()))
         };
-        let names = (0..1_000).map(|number| format!("lock/{number}"));
+        let names = (0..100_000).map(|number| format!("{parent}/{number}"));
         names.filter(has_root).nth(index).expect("a lock")
     }
 

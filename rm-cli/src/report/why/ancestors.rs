@@ -9,8 +9,9 @@ use rm_core::resource::ResourceType as _;
 use rm_types::PathType;
 
 use super::graph::{Graph, GraphHolder, Possession};
+use crate::io::exit::{Exit, Failure};
 use crate::io::output::{Output, readable};
-use crate::remote::servers::Servers;
+use crate::remote::servers::{Servers, path_keys};
 
 /// The modes that cover all paths below a path.
 const COVERING_MODES: [&str; 2] = ["Read", "Write"];
@@ -18,12 +19,11 @@ const COVERING_MODES: [&str; 2] = ["Read", "Write"];
 /// Returns the path locks with another name that are known to cover `name`, nearest first.
 ///
 /// Most names are not paths, so an ancestor that cannot be inspected is ignored.
+/// [`Servers::doubts`] reports an ancestor whose server cannot tell.
 pub(crate) async fn covering(servers: &mut Servers, name: &ResourceKey) -> Vec<ResourceView> {
-    let steps = PathType::steps(name.as_bytes(), true).unwrap_or_default();
     let mut found = Vec::new();
-    for (height, (path, _)) in steps.iter().rev().enumerate() {
-        if let Ok(key) = ResourceKey::new(path)
-            && key != *name
+    for (height, key) in path_keys(name).enumerate() {
+        if key != *name
             && let Ok(Some(view)) = servers.show(PathType::ID, &key).await
         {
             let blocks = |mode: &str| height == 0 || COVERING_MODES.contains(&mode);
@@ -40,13 +40,27 @@ pub(crate) async fn covering(servers: &mut Servers, name: &ResourceKey) -> Vec<R
 }
 
 /// Returns the nearest of the [`covering`] path locks that has a holder, and not only waiters.
-pub(crate) async fn held(servers: &mut Servers, name: &ResourceKey) -> Option<ResourceKey> {
+/// Fails if none is known, but one may exist.
+pub(crate) async fn held(
+    servers: &mut Servers,
+    name: &ResourceKey,
+) -> Result<Option<ResourceKey>, Failure> {
+    let mut doubts = servers.doubts(&[PathType::ID], name).await?;
     let covers = |holder: &GraphHolder| {
         holder.has != Possession::Cached && COVERING_MODES.contains(&holder.mode.as_str())
     };
     let mut graphs = covering(servers, name).await.into_iter().map(Graph::new);
-    let held = graphs.find(|graph| graph.holders.iter().any(covers));
-    held.map(|graph| graph.key)
+    if let Some(graph) = graphs.find(|graph| graph.holders.iter().any(covers)) {
+        return Ok(Some(graph.key));
+    }
+
+    // A root may have failed during the queries.
+    doubts.extend(servers.doubts(&[PathType::ID], name).await?);
+    let Some(doubt) = doubts.first() else {
+        return Ok(None);
+    };
+    let error = format!("a lock on an ancestor may cover this path: {doubt}");
+    Err(Failure::new(Exit::UNAVAILABLE, error).hint("try again in a few seconds"))
 }
 
 /// Returns the sentence that explains why the path lock `covering` is reported for `name`.
