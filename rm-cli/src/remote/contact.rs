@@ -7,7 +7,7 @@ use std::time::Duration;
 use rm_core::command::{Action, Command, Outcome};
 use rm_core::inspect::{Answer, MembersView, NodeRole, Query};
 use rm_core::view::View;
-use rm_node::internal::TransportExt as _;
+use rm_node::internal::{OperatorExt as _, TransportExt as _};
 use rm_node::internal::{WarningKind, first_success, host_name};
 use rm_node::{Operator, Transport};
 
@@ -50,8 +50,9 @@ pub(crate) async fn open_first(addresses: &[String]) -> Result<(String, Operator
 }
 
 /// Returns the server's state and its view of its cluster. A relay belongs to no cluster.
+/// Only a caller that may inspect the server gets the coordinator's state.
 pub(crate) async fn members(operator: &mut Operator) -> Result<MembersView, Failure> {
-    match operator.ask(Query::Members).await? {
+    match operator.ask_about_locks(Query::Members).await? {
         Answer::Members(members) => Ok(without_creditors_view(*members)),
         _ => Err(not_understood()),
     }
@@ -136,9 +137,7 @@ pub(crate) async fn order(
                     .await
                     .map_err(|failure| {
                         let node = escape_text(&node);
-                        failure.hint(format!(
-                            "the command must be sent to {node} at {next}, which is not responding"
-                        ))
+                        failure.hint(format!("the command must be sent to {node} at {next}"))
                     })?;
             }
             Outcome::Refused { text } => {
@@ -172,7 +171,7 @@ pub(super) async fn open_member(address: &str, known: Option<&View>) -> Result<O
 /// Returns the view of the server's lock service, unless the server has none or does not show it to
 /// this caller.
 async fn view_of(operator: &mut Operator) -> Option<Arc<View>> {
-    match operator.ask(Query::Members).await {
+    match operator.ask_about_locks(Query::Members).await {
         Ok(Answer::Members(members)) => members.view,
         _ => None,
     }

@@ -4,6 +4,7 @@
 pub(crate) mod connect;
 pub(crate) mod contact;
 pub(crate) mod endpoints;
+pub(crate) mod keys;
 pub(crate) mod merge;
 pub(crate) mod old_servers;
 pub(crate) mod pages;

@@ -35,7 +35,7 @@ impl QueryTarget {
     async fn send(&mut self, query: Query) -> Result<Answer, InspectError> {
         match self {
             Self::Operators(operator) => {
-                let asked = operator.ask(query.clone()).await;
+                let asked = operator.ask_about_locks(query.clone()).await;
                 let Err(InspectError::Unavailable) = asked else {
                     return asked;
                 };
@@ -45,7 +45,7 @@ impl QueryTarget {
                     return asked;
                 };
                 **operator = again;
-                operator.ask(query).await
+                operator.ask_about_locks(query).await
             }
             #[cfg(feature = "http")]
             Self::Own(node) => Ok(node.inspect(query).await),

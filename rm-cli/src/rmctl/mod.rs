@@ -2,6 +2,8 @@
 
 use std::process::ExitCode;
 
+use rm_node::internal::TransportExt as _;
+
 use crate::args::{self, LockArgs, Rmctl, RmctlCommand};
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::Output;
@@ -85,7 +87,7 @@ fn run(args: Rmctl, output: Output) -> Result<Exit, Failure> {
         #[cfg(target_os = "linux")]
         RmctlCommand::Dlm(dlm) => dlm::run(dlm, output),
         RmctlCommand::Doctor(doctor) => block_on(doctor::run(endpoints, &doctor, output)),
-        RmctlCommand::Drain(drain) => block_on(drain::run(endpoints, &drain, output)),
+        RmctlCommand::Drain(drain) => block_on_polls(drain::run(endpoints, &drain, output)),
         RmctlCommand::DemoClient(client) => block_on_threads(demo::client::run(&client)),
         RmctlCommand::DemoServer(server) => block_on(demo::server::run(&server)),
         RmctlCommand::Hold(hold) => {
@@ -102,7 +104,7 @@ fn run(args: Rmctl, output: Output) -> Result<Exit, Failure> {
         #[cfg(feature = "tls")]
         RmctlCommand::Setup(args) => setup::run(&args, output),
         RmctlCommand::Show(show) => block_on(show::run(endpoints, &show, output)),
-        RmctlCommand::Top(top) => block_on(top::run(endpoints, top, output)),
+        RmctlCommand::Top(top) => block_on_polls(top::run(endpoints, top, output)),
         RmctlCommand::Tree(tree) => block_on(tree::run(endpoints, tree, output)),
         RmctlCommand::Backup(args) => block_on(backup::run(endpoints, &args, output)),
         #[cfg(feature = "objects")]
@@ -111,9 +113,17 @@ fn run(args: Rmctl, output: Output) -> Result<Exit, Failure> {
         RmctlCommand::Op(op) => op::run(endpoints, op, output),
         RmctlCommand::Txn(txn) => block_on(txn::run(endpoints, txn, output)),
         RmctlCommand::Types(args) => block_on(types::run(endpoints, &args, output)),
-        RmctlCommand::Wait(wait) => block_on(wait::run(endpoints, &wait, output)),
-        RmctlCommand::Watch(watch) => block_on(watch::run(endpoints, &watch, output)),
+        RmctlCommand::Wait(wait) => block_on_polls(wait::run(endpoints, &wait, output)),
+        RmctlCommand::Watch(watch) => block_on_polls(watch::run(endpoints, &watch, output)),
         RmctlCommand::Why(why) => block_on(why::run(endpoints, &why, output)),
         RmctlCommand::Status => block_on(status::run(endpoints, output)),
     }
+}
+
+/// Runs a command that polls the servers, and has no client to reload its TLS files.
+fn block_on_polls(command: impl Future<Output = Result<Exit, Failure>>) -> Result<Exit, Failure> {
+    block_on(async {
+        tokio::spawn(endpoints::transport().watch_certificates());
+        command.await
+    })
 }

@@ -26,6 +26,8 @@ pub(crate) struct ChangePoller<'a> {
     servers: Option<Servers>,
     /// Whether unreachable servers have already been reported. They are reported only once.
     is_told: bool,
+    /// The [refusal](Servers::refusal) during the last poll.
+    refusal: Option<Failure>,
 }
 
 impl<'a> ChangePoller<'a> {
@@ -42,6 +44,7 @@ impl<'a> ChangePoller<'a> {
             output,
             servers: None,
             is_told: false,
+            refusal: None,
         }
     }
 
@@ -71,6 +74,7 @@ impl<'a> ChangePoller<'a> {
                     self.output
                 };
                 let mut servers = Servers::open(self.endpoints, output).await?;
+                self.refusal = servers.refusal();
                 if let Some(expected) = &self.expected {
                     types::require_same(&mut servers, expected).await?;
                 }
@@ -83,6 +87,14 @@ impl<'a> ChangePoller<'a> {
             graphs.push(Graph::unreported(self.name, vec![doubt]));
         }
         Ok(graphs)
+    }
+
+    /// Fails if `graphs` show no use of the lock, and no later poll can prove that it is free.
+    pub(crate) fn require_access(&self, graphs: &[Graph]) -> Result<(), Failure> {
+        match &self.refusal {
+            Some(refusal) if graphs.iter().all(Graph::is_undecided) => Err(refusal.clone()),
+            _ => Ok(()),
+        }
     }
 
     /// Queries the servers, and keeps the connections if all servers responded. Returns `None` if
@@ -101,6 +113,10 @@ impl<'a> ChangePoller<'a> {
             Some((type_id, keys)) => {
                 for key in keys {
                     let seen = Observation::of_listed(&mut servers, *type_id, key).await?;
+                    // The other keys are ancestors, which the rule for a subtree does not cover.
+                    if seen.view.is_none() && keys.last() == Some(key) {
+                        servers.require_visible(Some(*type_id), key).await?;
+                    }
                     graphs.push(seen.graph);
                 }
             }

@@ -74,6 +74,7 @@ pub(crate) async fn run(
         let Some(taken) = taken.min_by_key(|graph| graph.is_undecided()) else {
             break;
         };
+        poller.require_access(&graphs)?;
         let left = limit.left();
         if left.is_some_and(|left| left.is_zero()) {
             let failure = not_free_error(taken, args);

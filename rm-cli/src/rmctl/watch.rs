@@ -94,6 +94,9 @@ pub(crate) async fn run(
             }
             return Ok(Exit::OK);
         }
+        if matches!(args.until, Some(Until::Free)) {
+            poller.require_access(&graphs)?;
+        }
         sleep(args.interval).await;
     }
 }

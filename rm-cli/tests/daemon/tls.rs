@@ -4,6 +4,7 @@ use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 
+use rm_test_support::cli::agent::Agent;
 use rm_test_support::cli::{Daemon, RMD, rmctl, rmd};
 use rm_test_support::pki::{CertificateAuthority, Good, Pki};
 use rm_test_support::process::{Running, code, finish, program, stderr, stdout};
@@ -61,6 +62,43 @@ fn commands_run_under_locks_over_tls() {
         let output = finish(secured(&pki, &daemon.address, args));
         assert_eq!(code(&output), Some(0), "{args:?}: {}", stderr(&output));
     }
+}
+
+/// Starts a server, and an agent that has the client's certificate.
+fn daemon_and_agent(pki: &Pki) -> (Daemon, Agent) {
+    let daemon = daemon(pki, &[]);
+    let files = [
+        ("ca", "ca.pem"),
+        ("cert", "client.pem"),
+        ("key", "client.key"),
+    ];
+    let flags = files.map(|(flag, file)| format!("--tls-{flag}={}", pki.path(file).display()));
+    let agent = Agent::with(&daemon, "15s", &flags.each_ref().map(String::as_str));
+    (daemon, agent)
+}
+
+#[test]
+fn wait_fails_if_the_server_behind_an_agent_refuses_the_caller() {
+    let pki = pki();
+    let (_daemon, agent) = daemon_and_agent(&pki);
+    for args in [&["wait", "x"][..], &["watch", "--until=free", "x"]] {
+        assert_eq!(code(&agent.run(args)), Some(76), "{args:?}");
+    }
+}
+
+#[test]
+fn watch_reloads_its_tls_files() {
+    let pki = pki();
+    let (daemon, agent) = daemon_and_agent(&pki);
+    let _holder = Running::start(secured(&pki, &daemon.address, &["lock", "x", "--", "cat"]));
+    pki.trust("own.pem", &[&CertificateAuthority::new("other")]);
+    let mut watch = secured(&pki, &agent.address, &["watch", "--until=held", "x"]);
+    watch.env("RM_TLS_CA", pki.path("own.pem"));
+    let mut watch = Running::start(watch);
+    watch.lines.find("incomplete").expect("a failed handshake");
+
+    std::fs::copy(pki.path("ca.pem"), pki.path("own.pem")).expect("copied");
+    assert!(watch.end().success());
 }
 
 #[test]

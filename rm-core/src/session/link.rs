@@ -418,6 +418,7 @@ macro_rules! driver_packet {
             | Body::CheckHold { .. }
             | Body::Inspected { .. }
             | Body::ListTypes { .. }
+            | Body::FindRoots { .. }
             | Body::Look(_)
             | Body::Types { .. }
             | Body::Report(_)

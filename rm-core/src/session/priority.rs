@@ -85,6 +85,7 @@ impl Body {
             | Self::Inspect { .. }
             | Self::Inspected { .. }
             | Self::ListTypes { .. }
+            | Self::FindRoots { .. }
             | Self::Look(_)
             | Self::Types { .. }
             | Self::RenewOrphans(_)

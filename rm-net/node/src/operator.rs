@@ -217,7 +217,14 @@ impl Operator {
     /// Fails if the access rules forbid the query, the connection is closed, or the server does not
     /// respond within 5 s.
     pub async fn ask(&mut self, query: Query) -> Result<Answer, InspectError> {
-        let question = |id| Body::Inspect { id, query };
+        self.answer_to(|id| Body::Inspect { id, query }).await
+    }
+
+    /// Sends the packet that `question` builds from an ID, and waits for its answer.
+    pub(crate) async fn answer_to(
+        &mut self,
+        question: impl FnOnce(u64) -> Body,
+    ) -> Result<Answer, InspectError> {
         self.request(question, |reply| match reply {
             ServerReply::Answer(id, answer) => Some((id, answer)),
             _ => None,

@@ -15,6 +15,10 @@ use rm_core::session::packet::Body;
 use super::limits::{self, COUNTERS_MAX, NAME_BYTES_MAX};
 use super::{WireError, generated as pb, members, message_in, message_out, top};
 
+const ROOTS_QUERY: pb::inspect::Query = pb::inspect::Query::Members(pb::MembersQuery {
+    accepts_partial: true,
+});
+
 pub(super) fn query_out(id: u64, query: &Query) -> Result<pb::Inspect, WireError> {
     use pb::inspect::Query as Out;
     let query = match query {
@@ -38,7 +42,7 @@ pub(super) fn query_out(id: u64, query: &Query) -> Result<pb::Inspect, WireError
             key: message_out::bytes(key.as_bytes()),
         })),
         Query::Status => Some(Out::Status(pb::StatusQuery {})),
-        Query::Members => Some(Out::Members(pb::MembersQuery {})),
+        Query::Members => Some(Out::Members(pb::MembersQuery::default())),
         Query::Health => Some(Out::Health(pb::HealthQuery {})),
         Query::Top { prefix, limit } => Some(Out::Top(top::query_out(prefix, *limit)?)),
         Query::Unknown => None,
@@ -58,10 +62,21 @@ pub(super) fn hold_query_out(id: u64, query: &HoldQuery) -> Result<pb::Inspect, 
     })
 }
 
+pub(super) const fn roots_query_out(id: u64) -> pb::Inspect {
+    pb::Inspect {
+        id,
+        hold: None,
+        query: Some(ROOTS_QUERY),
+    }
+}
+
 pub(super) fn inspect_in(question: pb::Inspect) -> Result<Body, WireError> {
     let id = question.id;
     if let Some(pb::inspect::Query::Types(_)) = question.query {
         return Ok(Body::ListTypes { id });
+    }
+    if question.query == Some(ROOTS_QUERY) {
+        return Ok(Body::FindRoots { id });
     }
     Ok(match (query_in(question.query)?, question.hold) {
         (Query::Show { type_id, key }, Some(token)) => {

@@ -11,7 +11,8 @@ use rm_types::PathType;
 use super::graph::{Graph, GraphHolder, Possession};
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{Output, readable};
-use crate::remote::servers::{Servers, path_keys};
+use crate::remote::keys::path_keys;
+use crate::remote::servers::Servers;
 
 /// The modes that cover all paths below a path.
 const COVERING_MODES: [&str; 2] = ["Read", "Write"];

@@ -76,6 +76,7 @@ impl Observation {
         }
 
         if found.is_empty() {
+            servers.require_visible(None, name).await?;
             found.push(Self::conclude(servers, &TYPES, name, None, doubts).await?);
         }
         Ok(found)

@@ -2,6 +2,7 @@
 //! untrusted text in logs and output.
 
 mod reports;
+mod scopes;
 
 use std::fs;
 

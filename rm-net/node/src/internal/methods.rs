@@ -10,6 +10,7 @@ use std::time::{Duration, SystemTime};
 use rm_core::inspect::{Answer, Query};
 use rm_core::modes::TypeDescription;
 use rm_core::session::LeaseTerms;
+use rm_core::session::packet::Body;
 use rm_core::view::RootId;
 use rm_core::wait_histogram::Waits;
 
@@ -223,11 +224,24 @@ pub trait OperatorExt {
         &mut self,
     ) -> impl Future<Output = Result<Option<Vec<TypeDescription>>, InspectError>> + Send;
 
+    /// Like [`Operator::ask`], but asks for the members with [`Body::FindRoots`].
+    fn ask_about_locks(
+        &mut self,
+        query: Query,
+    ) -> impl Future<Output = Result<Answer, InspectError>> + Send;
+
     /// Waits until the session ends. Returns `true` if the server has confirmed a complete drain.
     fn drain_confirmed(&mut self) -> impl Future<Output = bool> + Send;
 }
 
 impl OperatorExt for Operator {
+    async fn ask_about_locks(&mut self, query: Query) -> Result<Answer, InspectError> {
+        match query {
+            Query::Members => self.answer_to(|id| Body::FindRoots { id }).await,
+            query => self.ask(query).await,
+        }
+    }
+
     async fn drain_confirmed(&mut self) -> bool {
         Self::drain_confirmed(self).await
     }
@@ -256,9 +270,16 @@ pub trait TransportExt {
     /// Returns one route for each address of `endpoint`. A route consists of a description and a
     /// transport that dials only that address.
     fn routes_to(&self, endpoint: &str) -> impl Future<Output = Vec<(String, Transport)>> + Send;
+
+    /// Reloads the TLS files whenever they change. Completes only without TLS.
+    fn watch_certificates(&self) -> impl Future<Output = ()> + Send;
 }
 
 impl TransportExt for Transport {
+    async fn watch_certificates(&self) {
+        Self::watch_certificates(self).await;
+    }
+
     fn knows_callers(&self) -> bool {
         Self::knows_callers(self)
     }

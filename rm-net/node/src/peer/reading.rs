@@ -229,6 +229,7 @@ const fn is_out_of_band(body: &Body) -> bool {
             | Body::CheckHold { .. }
             | Body::Inspected { .. }
             | Body::ListTypes { .. }
+            | Body::FindRoots { .. }
             | Body::Look(_)
             | Body::Report(_)
             | Body::RenewOrphans(_)

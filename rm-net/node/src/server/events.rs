@@ -69,6 +69,7 @@ impl Handler for ServerHandler<'_> {
             Body::Command { id, command } => server.on_command(peer, id, command),
             Body::CheckHold { id, query } => server.on_hold_check(peer, id, query),
             Body::Inspect { id, query } => server.on_query(peer, id, query),
+            Body::FindRoots { id } => server.on_roots_query(peer, id),
             Body::Inspected { id, answer } => {
                 server.context.queries.on_answer(peer.id, id, answer);
             }

@@ -17,6 +17,7 @@ use rm_core::session::packet::Body;
 
 use self::via::Reporter;
 use super::Server;
+use super::access::CallerRole;
 use crate::context::BEFORE_RESTART;
 use crate::error::InspectError;
 use crate::peer::Peer;
@@ -36,23 +37,55 @@ const DEBTOR_QUERY_TIMEOUT: Duration = Duration::from_millis(400);
 pub(super) const LONG_QUERIES_MAX: usize = 2;
 
 impl Server {
-    /// Answers a query in a new task, so that the session keeps processing its other packets.
+    /// Answers a query, if the access rules allow it.
     pub(crate) fn on_query(self: &Arc<Self>, peer: &Arc<Peer>, id: u64, query: Query) {
+        let (server, asker) = (Arc::clone(self), Arc::clone(peer));
+        self.respond(peer, id, async move {
+            match server.check_query(&asker, &query) {
+                Ok(()) if is_long(&query) => server.answer_on_blocking_thread(&asker, query).await,
+                Ok(()) => server.answer(Some(&asker), query).await,
+                Err(why) => Answer::NotAllowed {
+                    text: why.to_string(),
+                },
+            }
+        });
+    }
+
+    /// Answers [`Body::FindRoots`].
+    pub(crate) fn on_roots_query(self: &Arc<Self>, peer: &Arc<Peer>, id: u64) {
+        let is_operator = matches!(self.role_of(&peer.identity), CallerRole::Operator);
+        if !is_operator || self.check_query(peer, &Query::Members).is_ok() {
+            return self.on_query(peer, id, Query::Members);
+        }
+
+        let (server, asker) = (Arc::clone(self), Arc::clone(peer));
+        self.respond(peer, id, async move {
+            let mut answer = server.answer(Some(&asker), Query::Members).await;
+            if let Answer::Members(members) = &mut answer {
+                // Errors and warnings can name other clients and etcd's addresses.
+                let hidden = std::mem::take(&mut members.coordinator);
+                members.coordinator.kind = hidden.kind;
+            }
+            answer
+        });
+    }
+
+    /// Sends `answer` from a new task, so that the session keeps processing its other packets.
+    fn respond(
+        &self,
+        peer: &Arc<Peer>,
+        id: u64,
+        answer: impl Future<Output = Answer> + Send + 'static,
+    ) {
         let Ok(permit) = Arc::clone(&peer.queries).try_acquire_owned() else {
             tracing::debug!(target: LOG_TARGET, peer = %peer.id, name = peer.name, "too many concurrent queries");
             return;
         };
 
-        let (server, peer) = (Arc::clone(self), Arc::clone(peer));
+        let peer = Arc::clone(peer);
         self.context.executor.spawn(async move {
             let _permit = permit;
-            let answer = match server.check_query(&peer, &query) {
-                Ok(()) if is_long(&query) => server.answer_on_blocking_thread(&peer, query).await,
-                Ok(()) => server.answer(Some(&peer), query).await,
-                Err(why) => Answer::NotAllowed {
-                    text: why.to_string(),
-                },
-            };
+            let answer = answer.await;
             peer.send_out_of_band(Body::Inspected { id, answer });
         });
     }

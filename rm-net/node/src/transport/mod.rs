@@ -271,6 +271,14 @@ impl Transport {
         let _ = (executor, ended);
     }
 
+    /// Reloads the TLS files whenever they change, for a process that has no node.
+    pub(crate) async fn watch_certificates(&self) {
+        #[cfg(feature = "tls")]
+        if let Some(tls) = &self.tls {
+            tls.clone().watch(CancellationToken::new()).await;
+        }
+    }
+
     /// Waits until the TLS files have been reloaded. Never completes without TLS.
     pub(crate) async fn certificates_reloaded(&self) {
         #[cfg(feature = "tls")]

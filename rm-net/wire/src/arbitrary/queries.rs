@@ -167,6 +167,7 @@ pub(super) fn about_types() -> impl Strategy<Value = Body> {
     });
     prop_oneof![
         any::<u64>().prop_map(|id| Body::ListTypes { id }),
+        any::<u64>().prop_map(|id| Body::FindRoots { id }),
         (any::<u64>(), vec(one, 0..3)).prop_map(|(id, types)| Body::Types { id, types }),
     ]
 }

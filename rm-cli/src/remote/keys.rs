@@ -1,0 +1,21 @@
+//! The keys under which the servers know a lock.
+
+use rm_core::id::{ResourceKey, TypeId};
+use rm_core::resource::ResourceType as _;
+use rm_types::PathType;
+
+/// Returns the key of the lock `name`, which differs from the name only for a path.
+pub(crate) fn resource_key(type_id: TypeId, name: &ResourceKey) -> ResourceKey {
+    match path_keys(name).next() {
+        Some(key) if type_id == PathType::ID => key,
+        _ => name.clone(),
+    }
+}
+
+/// Returns the keys of the path `name` and of its ancestors, nearest first. A key has no redundant
+/// slashes. An invalid path has no keys.
+pub(crate) fn path_keys(name: &ResourceKey) -> impl Iterator<Item = ResourceKey> {
+    let steps = PathType::steps(name.as_bytes(), true).unwrap_or_default();
+    let upward = steps.into_iter().rev();
+    upward.filter_map(|(path, _)| ResourceKey::new(&path).ok())
+}
