@@ -3,9 +3,8 @@
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Instant;
 
-use crate::peer::{Mode, Peer, failed};
+use crate::peer::{Peer, failed};
 use crate::workload::processes::{Writer, Writes};
 use crate::workload::{Round, Sample, Workload, first_use, hold};
 
@@ -26,9 +25,6 @@ pub(crate) trait Clients: fmt::Debug {
 
     /// Competes with another process for a write lock.
     fn write_in_turn(&self, writer: Writer) -> Turn<'_, Writes>;
-
-    /// Acquires and releases a write lock, and returns the time of the grant.
-    fn write_once(&self, name: String) -> Turn<'_, Instant>;
 }
 
 /// Calls `connect` for each of `count` clients.
@@ -59,14 +55,5 @@ impl<P: Peer> Clients for Vec<Arc<P>> {
     fn write_in_turn(&self, writer: Writer) -> Turn<'_, Writes> {
         let task = tokio::spawn(writer.run(Arc::clone(&self[0])));
         Box::pin(async { task.await.map_err(failed("the writer failed"))? })
-    }
-
-    fn write_once(&self, name: String) -> Turn<'_, Instant> {
-        Box::pin(async move {
-            let lock = self[0].lock(&name);
-            let guard = self[0].acquire(&lock, Mode::Write).await?;
-            let granted = Instant::now();
-            self[0].release(guard).await.map(|()| granted)
-        })
     }
 }

@@ -2,19 +2,17 @@
 //! server and clients.
 
 use std::mem;
-use std::net::Ipv4Addr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rm_bench::baseline::process_cpu_time;
-use rm_bench::delay::delayed;
 use serde::{Deserialize, Serialize};
 
 use crate::ALLOCATOR;
 use crate::clients::{Clients, connect};
 use crate::etcd::{Etcd, EtcdExclusive};
 use crate::helper::{Helper, Role};
-use crate::ours::{self, Ours};
-use crate::peer::{Modes, failed};
+use crate::ours::Ours;
+use crate::peer::Modes;
 use crate::postgres::Postgres;
 use crate::redis::{Redis, RedisExclusive};
 use crate::server::{Data, Product, Server};
@@ -27,16 +25,12 @@ use crate::workload::{CLIENTS, Round, Sample, Workload};
 const SETTLE: Duration = Duration::from_secs(2);
 /// Maximum number of times to repeat the measurement of a client's retained memory.
 const SETTLING: u32 = 20;
-/// The round-trip time of the link on which round trips are counted. It must exceed the total
-/// processing time of a connection and a grant.
-const SLOW_ROUND_TRIP: Duration = Duration::from_millis(100);
 
 /// A way to build a lock on one of the compared services. The variants are in the order of the
 /// result table's columns.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub(crate) enum Recipe {
     Ours,
-    OursWithoutThread,
     Etcd,
     EtcdInMemory,
     EtcdExclusive,
@@ -46,9 +40,8 @@ pub(crate) enum Recipe {
 }
 
 impl Recipe {
-    pub(crate) const ALL: [Self; 8] = [
+    pub(crate) const ALL: [Self; 7] = [
         Self::Ours,
-        Self::OursWithoutThread,
         Self::Etcd,
         Self::EtcdInMemory,
         Self::EtcdExclusive,
@@ -59,7 +52,7 @@ impl Recipe {
 
     pub(crate) const fn product(self) -> Product {
         match self {
-            Self::Ours | Self::OursWithoutThread => Product::Rmd,
+            Self::Ours => Product::Rmd,
             Self::Etcd | Self::EtcdInMemory | Self::EtcdExclusive => Product::Etcd,
             Self::Redis | Self::RedisExclusive => Product::Redis,
             Self::Postgres => Product::Postgres,
@@ -70,7 +63,6 @@ impl Recipe {
     pub(crate) const fn title(self) -> &'static str {
         match self {
             Self::Ours => "ours",
-            Self::OursWithoutThread => "ours, without thread",
             Self::Etcd => "etcd",
             Self::EtcdInMemory => "etcd, in memory",
             Self::EtcdExclusive => "etcd mutex, in memory",
@@ -84,36 +76,23 @@ impl Recipe {
     const fn data(self) -> Data {
         match self {
             Self::EtcdInMemory | Self::EtcdExclusive => Data::Memory,
-            Self::Ours
-            | Self::OursWithoutThread
-            | Self::Etcd
-            | Self::Redis
-            | Self::RedisExclusive
-            | Self::Postgres => Data::Disk,
+            Self::Ours | Self::Etcd | Self::Redis | Self::RedisExclusive | Self::Postgres => {
+                Data::Disk
+            }
         }
     }
 
     const fn modes(self) -> Modes {
         match self {
             Self::EtcdExclusive | Self::RedisExclusive => Modes::WriteOnly,
-            Self::Ours
-            | Self::OursWithoutThread
-            | Self::Etcd
-            | Self::EtcdInMemory
-            | Self::Redis
-            | Self::Postgres => Modes::ReadAndWrite,
+            Self::Ours | Self::Etcd | Self::EtcdInMemory | Self::Redis | Self::Postgres => {
+                Modes::ReadAndWrite
+            }
         }
     }
 
     /// Returns `true` if the recipe takes part in `workload`.
     pub(crate) fn supports(self, workload: Workload) -> bool {
-        if workload == Workload::FirstGrant {
-            // The other clients are not written to connect in as few round trips as possible.
-            return matches!(
-                self,
-                Self::Ours | Self::OursWithoutThread | Self::RedisExclusive
-            );
-        }
         workload.suits(self.modes())
     }
 
@@ -122,7 +101,6 @@ impl Recipe {
         let address = &format!("127.0.0.1:{port}");
         match self {
             Self::Ours => connect(count, || Ours::connect(address)).await,
-            Self::OursWithoutThread => connect(count, || Ours::without_thread(address)).await,
             Self::Etcd | Self::EtcdInMemory => connect(count, || Etcd::connect(address)).await,
             Self::EtcdExclusive => connect(count, || EtcdExclusive::connect(address)).await,
             Self::Redis => connect(count, || Redis::connect(port)).await,
@@ -191,9 +169,6 @@ impl Contestant {
         if workload == Workload::PingPongProcesses {
             return self.ping_pong_processes(round);
         }
-        if workload == Workload::FirstGrant {
-            return self.first_grant(round).await;
-        }
         // In this order, the cost of reading the server's time is not charged to the clients.
         let before = self.server.cpu_time() + process_cpu_time();
         let mut sample = self.clients.run(workload, round).await?;
@@ -213,39 +188,6 @@ impl Contestant {
         one.resume()?;
         other.resume()?;
         counter.sample(&[one.receive()?, other.receive()?])
-    }
-
-    /// Counts the round trips from a new client's TCP connection to its first grant.
-    async fn first_grant(&self, round: Round) -> Result<Sample, String> {
-        let server = (Ipv4Addr::LOCALHOST, self.server.port()).into();
-        let proxy =
-            delayed(server, SLOW_ROUND_TRIP / 2).map_err(failed("cannot start the proxy"))?;
-        let began = Instant::now();
-        let client = self.recipe.connect(proxy.port(), 1).await?;
-        let took = client.write_once(format!("grant-{}", round.number)).await? - began;
-        let count = |took: Duration| Some(took.div_duration_f64(SLOW_ROUND_TRIP) as u32);
-        let mut prefetch_round_trips = None;
-        if self.recipe.product() == Product::Rmd {
-            let name = format!("prefetch-{}", round.number);
-            let builder = || {
-                let builder = ours::builder(&proxy.to_string()).prefetch_write(&name);
-                if self.recipe == Recipe::Ours {
-                    builder
-                } else {
-                    builder.without_thread()
-                }
-            };
-            let began = Instant::now();
-            let client = connect(1, || Ours::of(builder())).await?;
-            prefetch_round_trips = count(client.write_once(name).await? - began);
-        }
-        Ok(Sample {
-            nanos: took.as_nanos() as f64,
-            operations: 1,
-            round_trips: count(took),
-            prefetch_round_trips,
-            ..Sample::default()
-        })
     }
 
     /// Acquires `locks` locks and measures the memory that they use.

@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 
 use rm_bench::baseline::{self, CpuTimes};
 use rm_bench::stats::median_duration;
-use serde_json::{Value, json};
 
 use crate::peer::failed;
 
@@ -59,19 +58,6 @@ impl Machine {
         self.load.1 = load()?;
         self.steal = times()?.steal_since(self.began);
         Ok(())
-    }
-
-    pub(crate) fn json(&self) -> Value {
-        json!({
-            "processors": self.cpus,
-            "kernel": self.kernel,
-            "sync_ns": self.sync.as_nanos() as u64,
-            "echo_ns": self.echo.as_nanos() as u64,
-            "redis_ping_ns": self.ping.map(|ping| ping.as_nanos() as u64),
-            "load_before": self.load.0,
-            "load_after": self.load.1,
-            "steal_percent": self.steal,
-        })
     }
 }
 

@@ -38,8 +38,6 @@
 //! * For memory, one client of a new server holds 20,000 write locks (`--locks`). Server memory is
 //!   the growth in proportional set size, and client memory is the bytes allocated. Released locks
 //!   are measured a few seconds after the release.
-//! * The first grant goes through a proxy with a 100 ms round trip. The result is the number of
-//!   whole round trips, without the TCP handshake.
 //! * A `×` value is the other service's time divided by rm's. With `--runs`, every run has new
 //!   servers, and each ratio is rm's figure divided by the other service's.
 
@@ -105,7 +103,7 @@ struct Options {
     settings: Vec<Setting>,
     /// Run N times with new servers, and print one table of ratios to Redis and PostgreSQL
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=25))]
-    #[arg(conflicts_with_all = ["json", "locks"])]
+    #[arg(conflicts_with = "locks")]
     runs: Option<u32>,
     /// Write an SVG chart of the ratios to this file
     #[arg(long, value_name = "FILE", requires = "runs")]
@@ -121,7 +119,7 @@ struct Options {
     #[arg(long, default_value_t = 20_000, value_parser = clap::value_parser!(u32).range(..=150_000))]
     locks: u32,
     /// Measure three members with TLS, directly and through agents, three etcd servers and Redis
-    #[arg(long, conflicts_with_all = ["only", "workloads", "settings", "runs", "json"])]
+    #[arg(long, conflicts_with_all = ["only", "workloads", "settings", "runs"])]
     cluster: bool,
     /// Run as a helper process, with this role in JSON
     #[arg(long, hide = true)]
@@ -129,9 +127,6 @@ struct Options {
     /// Seed for the random workloads
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Print one JSON object for each setting
-    #[arg(long)]
-    json: bool,
 }
 
 impl Options {
@@ -324,18 +319,12 @@ async fn report(recipes: &[Recipe], setting: Setting, options: &Options) -> Resu
         }
     }
     machine.recheck()?;
-    if options.json {
-        let mut json = results.json(&machine.json());
-        json["setting"] = setting.title().into();
-        println!("{json}");
-    } else {
-        println!(
-            "{}: bare round trip {:.1?}",
-            setting.title(),
-            results.round_trip
-        );
-        println!("{machine}\n{}\n\n{}\n", results.entrants(), results.table());
-    }
+    println!(
+        "{}: bare round trip {:.1?}",
+        setting.title(),
+        results.round_trip
+    );
+    println!("{machine}\n{}\n\n{}\n", results.entrants(), results.table());
     Ok(())
 }
 
@@ -385,13 +374,7 @@ async fn rounds(
         samples: Vec::new(),
     };
     let mut all: Vec<Series> = suited.clone().map(new).collect();
-    // A count needs neither a warm-up nor repetition.
-    let numbers = if workload == Workload::FirstGrant {
-        1..=1
-    } else {
-        0..=options.rounds
-    };
-    for number in numbers {
+    for number in 0..=options.rounds {
         for (contestant, series) in suited.clone().zip(&mut all) {
             let mut round = options.round(number.into());
             if (number, workload, series.recipe.product()) == (0, Workload::Zipf, Product::Rmd) {

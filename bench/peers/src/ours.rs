@@ -29,11 +29,6 @@ impl Ours {
         Self::of(builder(address)).await
     }
 
-    /// Connects a client that runs on the caller's runtime, as the Redis and PostgreSQL clients do.
-    pub(crate) async fn without_thread(address: &str) -> Result<Self, String> {
-        Self::of(builder(address).without_thread()).await
-    }
-
     pub(crate) async fn of(builder: ClientBuilder) -> Result<Self, String> {
         let client = builder.await.map_err(failed("rmd"))?;
         Ok(Self { client })

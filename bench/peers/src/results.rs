@@ -1,11 +1,9 @@
-//! Benchmark results, formatted as a Markdown table or a JSON object.
+//! Benchmark results, formatted as a Markdown table.
 
 use std::time::Duration;
 
 use rm_bench::stats::median;
 use rm_bench::table::{header, row};
-use serde::Serialize;
-use serde_json::{Value, json};
 
 use crate::contest::{Footprint, Recipe};
 use crate::workload::{Latencies, Sample, Workload};
@@ -18,19 +16,15 @@ pub(crate) enum Measure {
     MedianLatency,
     TailLatency,
     CpuTime,
-    RoundTrips,
-    PrefetchRoundTrips,
 }
 
 impl Measure {
-    pub(crate) const ALL: [Self; 7] = [
+    pub(crate) const ALL: [Self; 5] = [
         Self::Time,
         Self::TimePerAcquire,
         Self::MedianLatency,
         Self::TailLatency,
         Self::CpuTime,
-        Self::RoundTrips,
-        Self::PrefetchRoundTrips,
     ];
 
     pub(crate) const fn title(self) -> &'static str {
@@ -40,16 +34,6 @@ impl Measure {
             Self::MedianLatency => "acquire p50",
             Self::TailLatency => "acquire p99",
             Self::CpuTime => "CPU time",
-            Self::RoundTrips => "round trips",
-            Self::PrefetchRoundTrips => "round trips with prefetch",
-        }
-    }
-
-    pub(crate) fn format(self, figure: f64) -> String {
-        if matches!(self, Self::RoundTrips | Self::PrefetchRoundTrips) {
-            figure.to_string()
-        } else {
-            time(figure)
         }
     }
 }
@@ -63,7 +47,7 @@ pub(crate) struct Series {
 }
 
 /// A server that was benchmarked.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug)]
 pub(crate) struct Entry {
     pub(crate) name: &'static str,
     pub(crate) version: String,
@@ -132,17 +116,6 @@ impl Series {
         all.percentile(percent)
     }
 
-    fn round_trips(&self) -> Option<u32> {
-        self.samples.iter().filter_map(|it| it.round_trips).min()
-    }
-
-    fn prefetch_round_trips(&self) -> Option<u32> {
-        self.samples
-            .iter()
-            .filter_map(|it| it.prefetch_round_trips)
-            .min()
-    }
-
     /// Formats the table cell, without the ratio to our own result.
     fn cell(&self) -> String {
         let median = time(self.median());
@@ -169,7 +142,7 @@ impl Results {
     ) -> Option<f64> {
         let series = self.of(recipe, workload)?;
         match measure {
-            Measure::Time => (workload != Workload::FirstGrant).then(|| series.median()),
+            Measure::Time => Some(series.median()),
             Measure::TimePerAcquire => {
                 (workload == Workload::PingPongProcesses).then(|| series.nanos_per_acquire())
             }
@@ -178,11 +151,6 @@ impl Results {
             Measure::CpuTime => series
                 .cpu_nanos()
                 .filter(|_| workload == Workload::FirstUse),
-            Measure::RoundTrips => series.round_trips().map(f64::from),
-            Measure::PrefetchRoundTrips => series
-                .prefetch_round_trips()
-                .or_else(|| series.round_trips())
-                .map(f64::from),
         }
     }
 
@@ -190,13 +158,6 @@ impl Results {
         let mut all: Vec<Workload> = self.series.iter().map(|series| series.workload).collect();
         all.dedup();
         all
-    }
-
-    /// Returns the median time of `series` divided by that of our lock. A ratio above 1 means that
-    /// our lock is faster.
-    fn ratio(&self, series: &Series) -> Option<f64> {
-        let ours = self.of(Recipe::Ours, series.workload)?;
-        Some(series.median() / ours.median())
     }
 
     /// Formats the results as a Markdown table.
@@ -225,7 +186,7 @@ impl Results {
             let text = if measure == Measure::Time {
                 self.of(recipe, workload)?.cell()
             } else {
-                measure.format(figure)
+                time(figure)
             };
             Some(with_ratio(text, recipe, Some(figure / ours)))
         };
@@ -261,45 +222,6 @@ impl Results {
     pub(crate) fn entrants(&self) -> String {
         let line = |entry: &Entry| format!("{} {}: {}", entry.name, entry.version, entry.settings);
         self.entries.iter().map(line).collect::<Vec<_>>().join("\n")
-    }
-
-    /// Returns the table's data and the per-round results as JSON.
-    pub(crate) fn json(&self, machine: &Value) -> Value {
-        let series = self.series.iter().map(|series| {
-            let rounds: Vec<f64> = series.samples.iter().map(|sample| sample.nanos).collect();
-            let operations: u64 = series.samples.iter().map(|sample| sample.operations).sum();
-            json!({
-                "peer": series.recipe.title(),
-                "workload": series.workload.title(),
-                "median_ns": series.median(),
-                "ratio": self.ratio(series),
-                "acquire_p50_ns": series.latency(50),
-                "acquire_p99_ns": series.latency(99),
-                "round_trips": series.round_trips(),
-                "prefetch_round_trips": series.prefetch_round_trips(),
-                "rounds_ns": rounds,
-                "operations": operations,
-                "processor_ns": series.cpu_nanos(),
-                "longest_wait_ns": series.longest(),
-                "starved": series.starved(),
-            })
-        });
-        let memory = self.footprints.iter().map(|(recipe, footprint)| {
-            json!({
-                "peer": recipe.title(),
-                "locks": footprint.locks,
-                "server_bytes": footprint.server,
-                "client_bytes": footprint.client,
-                "client_bytes_given_back": footprint.kept,
-            })
-        });
-        json!({
-            "machine": machine,
-            "round_trip_ns": self.round_trip.as_nanos() as u64,
-            "peers": self.entries,
-            "figures": series.collect::<Vec<_>>(),
-            "memory": memory.collect::<Vec<_>>(),
-        })
     }
 }
 
@@ -425,15 +347,6 @@ mod tests {
         let table = results.table();
         assert!(table.contains("| 200 B | 100 B (×0.50) | – |"), "{table}");
         assert!(table.contains("| 100 B | 400 B (×4.00) | – |"), "{table}");
-    }
-
-    #[test]
-    fn json_includes_every_round() {
-        let rounds = [90.0, 100.0, 110.0];
-        let results = results(vec![series(Recipe::Ours, Workload::ReadAgain, &rounds)]);
-        let figures = &results.json(&Value::Null)["figures"][0];
-        assert_eq!(figures["rounds_ns"], json!(rounds));
-        assert_eq!(figures["median_ns"], json!(100.0));
     }
 
     #[test]

@@ -90,7 +90,7 @@ async fn our_lock_passes_all_workloads() {
         clients.push(Arc::new(Ours::connect(&address).await.expect("connected")));
     }
     for &workload in Workload::value_variants() {
-        if matches!(workload, Workload::PingPongProcesses | Workload::FirstGrant) {
+        if workload == Workload::PingPongProcesses {
             continue;
         }
         let sample = workload.run(&clients, ROUND).await;

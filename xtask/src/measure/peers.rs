@@ -19,9 +19,6 @@ pub(crate) struct Options {
     /// Seconds that each peer runs each workload
     #[arg(long, value_name = "N")]
     seconds: Option<OsString>,
-    /// Print one JSON object instead of the table
-    #[arg(long)]
-    json: bool,
     /// Extra arguments for `rm-peers`, such as --workloads, --rounds or --locks
     #[arg(
         trailing_var_arg = true,
@@ -43,7 +40,6 @@ pub(crate) fn run(
     if let Some(seconds) = &options.seconds {
         args.extend(["--seconds".into(), seconds.clone()]);
     }
-    args.extend(options.json.then(|| "--json".into()));
     args.extend(options.more.iter().cloned());
 
     let packages = ["--package", "rm-peers", "--package", "rm-cli"];

@@ -110,7 +110,6 @@ const fn describe(workload: Workload) -> (&'static str, &'static str) {
             "A lock that another client used last",
             "The other client has already released it",
         ),
-        Workload::FirstGrant => ("A new client's first lock", "The client connects first"),
     }
 }
 

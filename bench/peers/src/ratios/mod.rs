@@ -13,13 +13,12 @@ use crate::setting::Setting;
 use crate::workload::Workload;
 
 /// The workloads of a summary unless others are selected. All need messages to the server.
-pub(crate) const WORKLOADS: [Workload; 6] = [
+pub(crate) const WORKLOADS: [Workload; 5] = [
     Workload::Zipf,
     Workload::PingPong,
     Workload::PingPongProcesses,
     Workload::FirstUse,
     Workload::Elsewhere,
-    Workload::FirstGrant,
 ];
 
 /// Returns the recipes with which a workload is compared. In each run, the lowest figure counts.
@@ -28,8 +27,7 @@ pub(crate) const fn rivals(workload: Workload) -> &'static [Recipe] {
         Workload::WriteAgain
         | Workload::FirstUse
         | Workload::FirstUseMany
-        | Workload::Elsewhere
-        | Workload::FirstGrant => &[Recipe::RedisExclusive],
+        | Workload::Elsewhere => &[Recipe::RedisExclusive],
         Workload::PingPong | Workload::PingPongProcesses => &[Recipe::Postgres],
         Workload::ReadAgain | Workload::Zipf | Workload::Hot | Workload::Starve => {
             &[Recipe::Redis, Recipe::Postgres]
@@ -81,7 +79,7 @@ impl Summary {
         } in self.rows()
         {
             let cells = cells.iter().map(|cell| {
-                let [ours, theirs] = [cell.ours, cell.theirs].map(|it| measure.format(it));
+                let [ours, theirs] = [cell.ours, cell.theirs].map(time);
                 format!("{}<br>{ours} / {theirs}", cell.ratio.format(ratio))
             });
             let titles = [workload.title(), measure.title(), &rival];

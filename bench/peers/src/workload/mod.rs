@@ -65,8 +65,6 @@ pub(crate) enum Workload {
     FirstUseMany,
     /// One client sequentially acquires write locks last used by another client
     Elsewhere,
-    /// The round trips that a new client needs for its first grant
-    FirstGrant,
 }
 
 /// The result of one round of a workload.
@@ -78,10 +76,6 @@ pub(crate) struct Sample {
     /// Combined server and client CPU time for the round, if it was measured.
     pub(crate) cpu_time: Option<Duration>,
     pub(crate) latencies: Latencies,
-    /// The result of [`Workload::FirstGrant`].
-    pub(crate) round_trips: Option<u32>,
-    /// The same for a client that requests the lock while it connects, if it has that option.
-    pub(crate) prefetch_round_trips: Option<u32>,
     /// The individual wait times, if the workload records them.
     pub(crate) waits: Vec<Duration>,
     /// Number of waits that exceeded the starvation timeout.
@@ -113,7 +107,6 @@ impl Workload {
             Self::Hot => "one hot lock, 8 clients, 90/10",
             Self::PingPong => "two writers in turn, each change",
             Self::PingPongProcesses => "two processes in turn, each change",
-            Self::FirstGrant => "first grant of a new client",
             Self::Starve => "a writer's wait under 8 readers",
             Self::FirstUse => "first use, one by one",
             Self::FirstUseMany => "first use, 64 at a time",
@@ -161,9 +154,7 @@ impl Workload {
             Self::FirstUse => first_use(&clients[..1], 1, round).await,
             Self::FirstUseMany => first_use(&clients[..1], 64, round).await,
             Self::Elsewhere => fresh::elsewhere(&clients[0], &clients[1], round).await,
-            Self::PingPongProcesses | Self::FirstGrant => {
-                Err("the workload needs new clients".into())
-            }
+            Self::PingPongProcesses => Err("the workload needs new clients".into()),
         }
     }
 }
