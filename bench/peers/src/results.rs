@@ -285,12 +285,12 @@ mod tests {
     #[test]
     fn table_shows_median_round_and_ratio_to_ours() {
         let table = results(vec![
-            series(Recipe::Ours, Workload::ReadAgain, &[90.0, 100.0, 7e6]),
-            series(Recipe::Redis, Workload::ReadAgain, &[9e9, 150e3, 1.0]),
+            series(Recipe::Ours, Workload::Hot, &[90.0, 100.0, 7e6]),
+            series(Recipe::Redis, Workload::Hot, &[9e9, 150e3, 1.0]),
         ])
         .table();
         let line = table.lines().nth(2).expect("a workload");
-        let title = Workload::ReadAgain.title();
+        let title = Workload::Hot.title();
         assert_eq!(line, format!("| {title} | 100 ns | 150 µs (×1,500) | – |"));
     }
 

@@ -79,8 +79,6 @@ pub(super) fn draw(settings: &[Setting], rows: &[Row]) -> String {
 /// Returns a name and a description of `workload` for a reader who does not know the benchmark.
 const fn describe(workload: Workload) -> (&'static str, &'static str) {
     match workload {
-        Workload::WriteAgain => ("The same write lock again", "One client, one lock"),
-        Workload::ReadAgain => ("The same read lock again", "One client, one lock"),
         Workload::Zipf => (
             "Mostly reads",
             "4 clients, 1,000 locks, 95% reads, 5% writes",

@@ -24,14 +24,11 @@ pub(crate) const WORKLOADS: [Workload; 5] = [
 /// Returns the recipes with which a workload is compared. In each run, the lowest figure counts.
 pub(crate) const fn rivals(workload: Workload) -> &'static [Recipe] {
     match workload {
-        Workload::WriteAgain
-        | Workload::FirstUse
-        | Workload::FirstUseMany
-        | Workload::Elsewhere => &[Recipe::RedisExclusive],
-        Workload::PingPong | Workload::PingPongProcesses => &[Recipe::Postgres],
-        Workload::ReadAgain | Workload::Zipf | Workload::Hot | Workload::Starve => {
-            &[Recipe::Redis, Recipe::Postgres]
+        Workload::FirstUse | Workload::FirstUseMany | Workload::Elsewhere => {
+            &[Recipe::RedisExclusive]
         }
+        Workload::PingPong | Workload::PingPongProcesses => &[Recipe::Postgres],
+        Workload::Zipf | Workload::Hot | Workload::Starve => &[Recipe::Redis, Recipe::Postgres],
     }
 }
 

@@ -4,10 +4,8 @@
 //! its own session and, unless noted, one task. The results are the time for one acquire and
 //! release, with an empty critical section, and the distribution of the acquire latency.
 //!
-//! For a single client on a single lock, the run is divided into time slices of 0.2 ms or one
-//! operation. The result is their median, because most slices are unaffected by background load.
-//! Other workloads report the mean. They mix local operations with ones that involve other nodes,
-//! and a median would reflect only one kind.
+//! The time is a mean. Local operations mix with ones that involve other nodes, and a median would
+//! reflect only one kind.
 //!
 //! After each iteration, a task yields if its cooperative scheduling budget is exhausted, as it
 //! would in a real program. Otherwise a loop of local acquires would monopolize its thread.
@@ -25,7 +23,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
-use rm_bench::stats::median;
 use tokio::sync::Barrier;
 use tokio::task::JoinSet;
 use tokio::task::coop::consume_budget;
@@ -45,10 +42,6 @@ pub(crate) const CLIENTS: usize = 9;
 /// A benchmark workload. The variants are in the order of the result table's rows.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub(crate) enum Workload {
-    /// One client repeatedly acquires the same write lock
-    WriteAgain,
-    /// One client repeatedly acquires the same read lock
-    ReadAgain,
     /// Four clients, 1,000 Zipf-distributed locks (exponent 0.99), 95% reads
     Zipf,
     /// Eight clients, one lock, 90% reads
@@ -101,8 +94,6 @@ impl Workload {
     /// Returns the title of the workload's table row.
     pub(crate) const fn title(self) -> &'static str {
         match self {
-            Self::WriteAgain => "the same write lock again",
-            Self::ReadAgain => "the same read lock again",
             Self::Zipf => "Zipf over 1,000 locks, 4 clients, 95/5",
             Self::Hot => "one hot lock, 8 clients, 90/10",
             Self::PingPong => "two writers in turn, each change",
@@ -116,11 +107,7 @@ impl Workload {
 
     /// Returns `true` if a lock that supports `modes` can run this workload.
     pub(crate) fn suits(self, modes: Modes) -> bool {
-        modes == Modes::ReadAndWrite
-            || !matches!(
-                self,
-                Self::ReadAgain | Self::Zipf | Self::Hot | Self::Starve
-            )
+        modes == Modes::ReadAndWrite || !matches!(self, Self::Zipf | Self::Hot | Self::Starve)
     }
 
     /// Runs one round of the workload on connected clients.
@@ -145,8 +132,6 @@ impl Workload {
             writes: 10,
         };
         match self {
-            Self::WriteAgain => again(&clients[0], "write", Mode::Write, round).await,
-            Self::ReadAgain => again(&clients[0], "read", Mode::Read, round).await,
             Self::Zipf => crowd(&clients[..4], "zipf", |seed| zipf.draw(seed), round).await,
             Self::Hot => crowd(&clients[..8], "hot", |seed| hot.draw(seed), round).await,
             Self::PingPong => ping_pong(&clients[..2], round).await,
@@ -180,27 +165,6 @@ impl Stage {
     }
 }
 
-/// Runs one client that repeatedly acquires one lock in one mode. Latencies are not recorded,
-/// because reading the clock takes about as long as acquiring a cached lock.
-async fn again<P: Peer>(
-    client: &Arc<P>,
-    name: &str,
-    mode: Mode,
-    round: Round,
-) -> Result<Sample, String> {
-    let stage = Arc::new(Stage::new(1, 1, round.duration));
-    let picks = vec![Pick { lock: 0, mode }];
-    let visit = visit::<P, false>(Arc::clone(client), vec![client.lock(name)], picks, stage);
-    let (lap, _) = tokio::spawn(visit)
-        .await
-        .map_err(|error| error.to_string())??;
-    Ok(Sample {
-        nanos: median(lap.slices),
-        operations: lap.turns,
-        ..Sample::default()
-    })
-}
-
 /// Runs clients that each acquire a random sequence of locks until the round ends.
 async fn crowd<P: Peer>(
     clients: &[Arc<P>],
@@ -218,18 +182,13 @@ async fn crowd<P: Peer>(
     for (client, picks) in clients.iter().zip(picks) {
         let names = (0..locks).map(|lock| client.lock(&format!("{kind}-{lock}")));
         let names = names.collect();
-        tasks.spawn(visit::<P, true>(
-            Arc::clone(client),
-            names,
-            picks,
-            Arc::clone(&stage),
-        ));
+        tasks.spawn(visit(Arc::clone(client), names, picks, Arc::clone(&stage)));
     }
     average(tasks).await
 }
 
-/// Runs one client's sequence, and records the latencies if `TIMED` is `true`.
-async fn visit<P: Peer, const TIMED: bool>(
+/// Runs one client's sequence, and records the latencies.
+async fn visit<P: Peer>(
     client: Arc<P>,
     locks: Vec<P::Lock>,
     picks: Vec<Pick>,
@@ -239,11 +198,9 @@ async fn visit<P: Peer, const TIMED: bool>(
     stage.start.wait().await;
     let mut timer = LoopTimer::new(stage.duration);
     for &Pick { lock, mode } in picks.iter().cycle() {
-        let asked = TIMED.then(Instant::now);
+        let asked = Instant::now();
         let guard = client.acquire(&locks[lock], mode).await?;
-        if let Some(asked) = asked {
-            latencies.record(asked.elapsed());
-        }
+        latencies.record(asked.elapsed());
         stage.checker.enter(lock, mode)?;
         stage.checker.leave(lock, mode);
         client.release(guard).await?;

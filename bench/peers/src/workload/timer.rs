@@ -1,14 +1,11 @@
 //! A loop timer that avoids reading the clock on every iteration.
 
-use std::mem;
 use std::time::{Duration, Instant};
 
 /// Target interval between clock reads.
 const APART: Duration = Duration::from_micros(200);
 /// Maximum number of iterations between clock reads.
 const TURNS_MAX: u64 = 1_024;
-/// Maximum number of time slices to record. Later slices are discarded.
-const SLICES_MAX: usize = 1 << 16;
 
 /// A timer that counts the iterations of a loop and decides when the loop ends.
 #[derive(Debug)]
@@ -19,7 +16,6 @@ pub(super) struct LoopTimer {
     done: u64,
     next_check: u64,
     between: u64,
-    slices: Vec<f64>,
 }
 
 /// The measurements of a finished loop.
@@ -27,8 +23,6 @@ pub(super) struct LoopTimer {
 pub(super) struct Lap {
     pub(super) turns: u64,
     pub(super) took: Duration,
-    /// Nanoseconds per iteration in each interval between clock reads.
-    pub(super) slices: Vec<f64>,
 }
 
 impl LoopTimer {
@@ -41,7 +35,6 @@ impl LoopTimer {
             done: 0,
             next_check: 1,
             between: 1,
-            slices: Vec::new(),
         }
     }
 
@@ -52,10 +45,6 @@ impl LoopTimer {
             return None;
         }
         let now = Instant::now();
-        if self.slices.len() < SLICES_MAX {
-            let slice = (now - self.checked_at).as_nanos() as f64;
-            self.slices.push(slice / self.between as f64);
-        }
         self.between = if now - self.checked_at < APART {
             (self.between * 2).min(TURNS_MAX)
         } else {
@@ -64,10 +53,9 @@ impl LoopTimer {
         self.checked_at = now;
         self.next_check = self.done + self.between;
         let took = now - self.began;
-        (took >= self.duration).then(|| Lap {
+        (took >= self.duration).then_some(Lap {
             turns: self.done,
             took,
-            slices: mem::take(&mut self.slices),
         })
     }
 }
@@ -89,19 +77,6 @@ mod tests {
         };
         assert_eq!(lap.turns, turns);
         assert!(lap.took >= duration);
-    }
-
-    #[test]
-    fn slices_cover_the_whole_loop() {
-        let mut timer = LoopTimer::new(Duration::from_millis(5));
-        let lap = loop {
-            if let Some(lap) = timer.turned() {
-                break lap;
-            }
-        };
-        let longest = lap.slices.iter().copied().fold(0.0, f64::max);
-        let average = lap.took.as_nanos() as f64 / lap.turns as f64;
-        assert!(longest >= average, "{longest} < {average}");
     }
 
     #[test]
