@@ -2,7 +2,7 @@
 
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::resource::ResourceType as _;
-use rm_types::PathType;
+use rm_types::{PathType, SemaphoreType};
 
 /// Returns the key of the lock `name`, which differs from the name only for a path.
 pub(crate) fn resource_key(type_id: TypeId, name: &ResourceKey) -> ResourceKey {
@@ -10,6 +10,14 @@ pub(crate) fn resource_key(type_id: TypeId, name: &ResourceKey) -> ResourceKey {
         Some(key) if type_id == PathType::ID => key,
         _ => name.clone(),
     }
+}
+
+/// Returns the prefix of a semaphore's keys, if `name` lacks the `#UNITS` that completes a key.
+pub(crate) fn semaphore_prefix(type_id: TypeId, name: &ResourceKey) -> Option<ResourceKey> {
+    if type_id != SemaphoreType::ID || name.as_bytes().contains(&b'#') {
+        return None;
+    }
+    ResourceKey::new(&[name.as_bytes(), b"#"].concat()).ok()
 }
 
 /// Returns the keys of the path `name` and of its ancestors, nearest first. A key has no redundant

@@ -1,11 +1,12 @@
 //! `rmctl show`: lists the holders, caching nodes and waiting requests of one lock.
 
 use super::doctor::services;
-use crate::args::ShowArgs;
+use crate::args::{ShowArgs, parse_type};
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{Output, escape_text, readable};
 use crate::remote::servers::Servers;
 use crate::remote::similar_names::notice_similar;
+use crate::remote::types;
 use crate::report::resource::{ShowLine, describe, unknown};
 use crate::report::why::evidence::Observation;
 use crate::report::why::graph::Graph;
@@ -17,7 +18,7 @@ pub(crate) async fn run(
     output: Output,
 ) -> Result<Exit, Failure> {
     let mut servers = Servers::open(endpoints, output).await?;
-    let found = observe(&mut servers, args, output).await;
+    let found = observe(endpoints, &mut servers, args, output).await;
     servers.warn_of_caveats(output).await;
     servers.close().await;
 
@@ -63,6 +64,7 @@ pub(crate) async fn run(
 
 /// Queries the lock. Fails if it seems free, but the query may have missed its server.
 async fn observe(
+    endpoints: &[String],
     servers: &mut Servers,
     args: &ShowArgs,
     output: Output,
@@ -71,6 +73,17 @@ async fn observe(
         let error = format!("the holders are unknown, because {cause}: try again");
         Err(Failure::new(Exit::UNAVAILABLE, error))
     };
+
+    if let Some(wanted) = &args.resource_type {
+        let type_id = match parse_type(wanted) {
+            Ok(type_id) => Some(type_id),
+            Err(_) => types::find(endpoints, wanted)
+                .await
+                .ok()
+                .map(|found| found.id),
+        };
+        servers.require_visible(type_id, &args.name).await?;
+    }
 
     let found = Observation::of_name(servers, &args.name).await?;
     if !found.iter().any(|seen| seen.graph.is_held()) && servers.is_stale().await? {

@@ -22,6 +22,7 @@ use super::poller::ChangePoller;
 use crate::args::{WaitArgs, parse_type};
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{Output, duration, hex, millis, readable};
+use crate::remote::servers::require_searchable;
 use crate::remote::types;
 use crate::remote::wait_limit::CommandWait;
 use crate::report::why::graph::Graph;
@@ -121,6 +122,8 @@ async fn select(
     // A semaphore's resource is `NAME#UNITS`, which only the search of all types finds by its name.
     let is_semaphore = mode.is_none() && parse_type(kind) == Ok(SemaphoreType::ID);
     if is_semaphore && !args.name.as_bytes().contains(&b'#') {
+        let check = || require_searchable(endpoints, SemaphoreType::ID, &args.name);
+        limit.retry(check).await?;
         return Ok(None);
     }
 

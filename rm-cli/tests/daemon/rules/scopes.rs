@@ -24,6 +24,19 @@ fn hidden_lock_is_not_called_free() {
 }
 
 #[test]
+fn selected_type_must_be_visible() {
+    let rules = "[[allow]]\nwho = ['*']\nwhat = ['operate']\n\
+        [[allow]]\nwho = ['*']\nwhat = ['inspect']\nnames = ['pool#']\n";
+    let (_dir, path) = file(&format!("{rules}{RULES}types = ['path']"));
+    let daemon = Daemon::start_with(&["--rules", &path]);
+    for command in ["wait", "show", "release --force --reason=r"] {
+        let command = Vec::from_iter(command.split(' ').chain(["--type=semaphore"]));
+        let exit = |name| code(&daemon.run(&[&command[..], &[name]].concat()));
+        assert_eq!((exit("own/1"), exit("pool")), (Some(77), Some(0)));
+    }
+}
+
+#[test]
 fn locks_of_every_member_are_found_through_a_relay() {
     let Some(etcd) = rm_net::testing::Etcd::start() else {
         return;
