@@ -67,6 +67,10 @@ async fn serve(mut raw: Raw, script: ServerScript) {
                 };
                 Body::Inspected { id, answer }
             }
+            (Body::FindRoots { id }, _) => {
+                let answer = Answer::Members(Box::default());
+                Body::Inspected { id, answer }
+            }
             (Body::Bye { .. }, _) => return,
             _ => continue,
         };
