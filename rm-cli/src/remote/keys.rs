@@ -1,8 +1,23 @@
-//! The keys under which the servers know a lock.
+//! The types and keys under which the servers know a lock.
 
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::resource::ResourceType as _;
-use rm_types::{PathType, SemaphoreType};
+use rm_dlm::{CounterType, DlmType};
+use rm_rwlock::RwLockType;
+use rm_types::{ByteRangeType, IdRangeType, PathType, SemaphoreType, SequenceType};
+
+/// The resource types built into every server. A name that no server reports could have any of
+/// these types.
+pub(crate) const TYPES: [TypeId; 8] = [
+    RwLockType::ID,
+    SemaphoreType::ID,
+    ByteRangeType::ID,
+    IdRangeType::ID,
+    SequenceType::ID,
+    DlmType::ID,
+    CounterType::ID,
+    PathType::ID,
+];
 
 /// Returns the key of the lock `name`, which differs from the name only for a path.
 pub(crate) fn resource_key(type_id: TypeId, name: &ResourceKey) -> ResourceKey {

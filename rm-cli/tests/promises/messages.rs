@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use rm_core::inspect::{Answer, MembersView, Query, StatusView};
 use rm_core::message::{Message, Refusal};
+use rm_core::resource::ResourceType as _;
 use rm_core::session::packet::{Body, Item};
 use rm_test_support::cli::rmctl;
 use rm_test_support::net::{Raw, welcome};
 use rm_test_support::process::{code, finish, stderr};
 use rm_test_support::wait::wait_until;
+use rm_types::SemaphoreType;
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 
@@ -21,6 +23,8 @@ enum ServerScript {
     Refuse(&'static str),
     /// Answers queries, but never confirms a lease.
     WithholdLease,
+    /// Is too old to list its types, and lets the caller inspect only semaphores.
+    ShowSemaphores,
 }
 
 fn refusal(item: Item) -> Option<Item> {
@@ -63,12 +67,24 @@ async fn serve(mut raw: Raw, script: ServerScript) {
                         counters: vec![(counter.into(), 0)],
                         ..StatusView::default()
                     }),
+                    (Query::List { .. }, ServerScript::ShowSemaphores) => Answer::List {
+                        resources: Vec::new(),
+                        more: false,
+                    },
+                    (Query::Show { type_id, .. }, ServerScript::ShowSemaphores) => match type_id {
+                        SemaphoreType::ID => Answer::Show(None),
+                        _ => Answer::NotAllowed { text: "no".into() },
+                    },
                     _ => Answer::Members(Box::<MembersView>::default()),
                 };
                 Body::Inspected { id, answer }
             }
             (Body::FindRoots { id }, _) => {
                 let answer = Answer::Members(Box::default());
+                Body::Inspected { id, answer }
+            }
+            (Body::ListTypes { id }, ServerScript::ShowSemaphores) => {
+                let answer = Answer::Unknown;
                 Body::Inspected { id, answer }
             }
             (Body::Bye { .. }, _) => return,
@@ -113,6 +129,12 @@ fn a_server_that_ignores_the_requested_lease_is_reported_as_too_old() {
     let args = ["lock", "--lease", "2s", "x", "--", "true"];
     let (_, text) = run_against(ServerScript::Refuse("grants"), &args);
     assert!(text.contains("too old for --lease"), "{text}");
+}
+
+#[test]
+fn an_old_server_that_hides_only_some_types_is_not_reported_as_refusing() {
+    let (exit, text) = run_against(ServerScript::ShowSemaphores, &["show", "pool"]);
+    assert_eq!(exit, Some(0), "{text}");
 }
 
 #[test]

@@ -8,9 +8,10 @@ use rm_core::inspect::ResourceView;
 use rm_core::resource::ResourceType as _;
 use rm_types::PathType;
 
+use super::ancestors;
 use super::graph::Graph;
-use super::{TYPES, ancestors};
 use crate::io::exit::{Exit, Failure};
+use crate::remote::keys::TYPES;
 use crate::remote::servers::Servers;
 
 /// The answer of a resource's root.

@@ -1,10 +1,6 @@
 //! The wait-for graph of a lock, formatted as text or as a JSON [`WhyLine`].
 
 use rm_core::id::{ResourceKey, TypeId};
-use rm_core::resource::ResourceType as _;
-use rm_dlm::{CounterType, DlmType};
-use rm_rwlock::RwLockType;
-use rm_types::{ByteRangeType, IdRangeType, PathType, SemaphoreType, SequenceType};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -19,19 +15,6 @@ pub(crate) mod render;
 
 use self::graph::{Graph, GraphHolder, GraphWait, Possession};
 use self::paths::Path;
-
-/// The resource types built into every server. A name that no server reports could have any of
-/// these types.
-const TYPES: [TypeId; 8] = [
-    RwLockType::ID,
-    SemaphoreType::ID,
-    ByteRangeType::ID,
-    IdRangeType::ID,
-    SequenceType::ID,
-    DlmType::ID,
-    CounterType::ID,
-    PathType::ID,
-];
 
 /// One line of `why` output.
 #[derive(JsonSchema, Serialize)]
