@@ -2,7 +2,7 @@
 //! resources that are in use.
 
 use std::pin::pin;
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Waker};
 use std::time::Duration;
 
 use rm_core::id::PeerId;
@@ -11,7 +11,7 @@ use rm_core::resource::ResourceType as _;
 use rm_core::runtime::DomainSettings;
 use rm_rwlock::{RwCredit, RwLockType};
 
-use crate::net::{Net, key};
+use crate::net::{Net, key, now, write};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -24,30 +24,10 @@ fn pair(change: impl Fn(&mut DomainSettings)) -> Net {
     })
 }
 
-/// Runs an uncontended request to completion.
-fn now<F: Future>(net: &mut Net, future: F) -> F::Output {
-    let mut future = pin!(future);
-    let mut cx = Context::from_waker(Waker::noop());
-    loop {
-        if let Poll::Ready(output) = future.as_mut().poll(&mut cx) {
-            return output;
-        }
-        assert!(
-            net.deliver_one(),
-            "the request is pending, but no message is in flight"
-        );
-    }
-}
-
 /// Acquires the read lock `name` at the debtor, and immediately drops the guard and the handle.
 fn read(net: &mut Net, name: &str) {
     let lock = net.lock(1, name);
     drop(now(net, async { lock.read().await.expect("free") }));
-}
-
-fn write(net: &mut Net, node: usize, name: &str) -> u64 {
-    let lock = net.lock(node, name);
-    now(net, async { lock.write().await.expect("free").fence() })
 }
 
 fn is_cached(net: &Net, name: &str) -> bool {

@@ -11,9 +11,10 @@
 )]
 
 use std::collections::VecDeque;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::Wake;
+use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use rm_core::credit::Credit as _;
@@ -301,6 +302,26 @@ impl Net {
             );
         }
     }
+}
+
+/// Runs an uncontended request to completion.
+pub fn now<F: Future>(net: &mut Net, future: F) -> F::Output {
+    let mut future = pin!(future);
+    let mut cx = Context::from_waker(Waker::noop());
+    loop {
+        if let Poll::Ready(output) = future.as_mut().poll(&mut cx) {
+            return output;
+        }
+        assert!(
+            net.deliver_one(),
+            "the request is pending, but no message is in flight"
+        );
+    }
+}
+
+pub fn write(net: &mut Net, node: usize, name: &str) -> u64 {
+    let lock = net.lock(node, name);
+    now(net, async { lock.write().await.expect("free").fence() })
 }
 
 fn incarnation(node: usize) -> Incarnation {

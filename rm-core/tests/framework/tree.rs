@@ -23,7 +23,7 @@ use rm_core::session::packet::Item;
 use rm_core::time::Time;
 use rm_rwlock::{RwCredit, RwLock, RwLockType};
 
-use crate::net::{Net, Woken, key};
+use crate::net::{Net, Woken, key, now, write};
 
 /// A complete binary tree with four levels.
 const FOUR_LEVELS: [usize; 14] = [0, 0, 1, 1, 2, 2, 3, 3, 4, 4, 5, 5, 6, 6];
@@ -169,25 +169,6 @@ fn run(net: &mut Net, futures: Vec<Pin<Box<dyn Future<Output = ()>>>>, seed: u64
         }
     }
     net.settle();
-}
-
-fn now<F: Future>(net: &mut Net, future: F) -> F::Output {
-    let mut future = pin!(future);
-    let mut cx = Context::from_waker(Waker::noop());
-    loop {
-        if let Poll::Ready(output) = future.as_mut().poll(&mut cx) {
-            return output;
-        }
-        assert!(
-            net.deliver_one(),
-            "the request is pending, but no message is in flight"
-        );
-    }
-}
-
-fn write(net: &mut Net, node: usize, name: &str) -> u64 {
-    let lock = net.lock(node, name);
-    now(net, async { lock.write().await.expect("granted").fence() })
 }
 
 fn sweeps(net: &mut Net) {
