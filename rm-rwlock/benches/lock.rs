@@ -1,7 +1,7 @@
 //! Times an acquire and its release, for a client's cached lock and for tokio's lock.
 //!
 //! ```text
-//! cargo bench --package rm-rwlock
+//! cargo bench
 //! ```
 //!
 //! Cargo builds this target with the test hooks of `rm-core`, which applications do not have.
