@@ -33,6 +33,8 @@ fn run(builder: Builder, main: Pin<Box<dyn Future<Output = Outcome> + '_>>) -> O
 }
 
 fn start(mut builder: Builder) -> Result<Runtime, Failure> {
+    // `Signals` requires that only the main thread accepts signals.
+    builder.on_thread_start(rm_process::block_signals);
     let runtime = builder.enable_all().build();
     runtime.map_err(|error| Failure::system("cannot start the runtime", &error))
 }

@@ -44,8 +44,7 @@ pub(crate) async fn run(
         .await?;
     // From here on, this process may have the counter's credit, so a signal must not terminate it
     // abruptly.
-    let mut signals = Signals::listen(&ENDING)
-        .map_err(|error| Failure::system("cannot listen for signals", &error))?;
+    let mut signals = Signals::listen(&ENDING)?;
     let mut counter = client.counter(name).width(args.bits);
     if let Some(wait) = limit.for_request() {
         counter = counter.timeout(wait.max(WAIT_MIN));

@@ -64,9 +64,7 @@ pub(crate) async fn run(
     args: &HoldArgs,
     output: Output,
 ) -> Result<Exit, Failure> {
-    let signals = Signals::listen(&ENDING);
-    let mut signals =
-        signals.map_err(|error| Failure::system("cannot listen for signals", &error))?;
+    let mut signals = Signals::listen(&ENDING)?;
     let names = acquire::in_order(&args.names, |name| name.as_bytes())?;
     let limit = CommandWait::of(&args.wanted);
     let selection = tokio::select! {

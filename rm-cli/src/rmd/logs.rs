@@ -51,10 +51,10 @@ impl Logs {
         let classes = stderr().is_terminal() && env::var_os("NO_COLOR").is_none();
         available(1)
             .map_err(|error| Failure::system("cannot start a thread for the log", &error))?;
-        let (writer, guard) = NonBlockingBuilder::default()
+        let builder = NonBlockingBuilder::default()
             .buffered_lines_limit(LINES_MAX)
-            .thread_name("rmd-log")
-            .finish(stderr());
+            .thread_name("rmd-log");
+        let (writer, guard) = rm_process::with_signals_blocked(|| builder.finish(stderr()));
         #[cfg(feature = "http")]
         let dropped = writer.error_counter();
         let lines = tracing_subscriber::fmt::layer().with_writer(writer);

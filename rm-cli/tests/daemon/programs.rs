@@ -550,3 +550,16 @@ mod stress {
         assert_eq!(text.lines().count(), names.len());
     }
 }
+
+/// Another thread could take and lose a signal while the main thread installs the handler.
+#[test]
+#[cfg(target_os = "linux")]
+fn only_the_main_thread_accepts_signals() {
+    let daemon = Daemon::start();
+    rm_test_support::wait::wait_until("all other threads block signals", || {
+        let threads = std::fs::read_dir(format!("/proc/{}/task", daemon.child.id()));
+        let threads = threads.expect("rmd runs").flatten();
+        let states = threads.flat_map(|it| std::fs::read_to_string(it.path().join("status")));
+        states.filter(|it| it.contains("SigBlk:\t0000")).count() == 1
+    });
+}

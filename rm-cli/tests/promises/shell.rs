@@ -4,14 +4,13 @@ use std::fs;
 use std::net::TcpListener;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use rm_core::session::packet::{Body, RefuseCode};
 use rm_test_support::cli::agent::Agent;
 use rm_test_support::cli::{Daemon, RMCTL, rmctl};
 use rm_test_support::net::Raw;
-use rm_test_support::process::{Running, code, finish, stderr, stdout};
+use rm_test_support::process::{Running, code, finish, stderr, stdout, strace};
 use rm_test_support::wait::wait_until;
 use rustix::process::Signal;
 
@@ -222,7 +221,6 @@ fn the_command_inherits_a_file_lock_unless_close_is_given() {
 }
 
 #[test]
-#[allow(clippy::print_stderr, reason = "a skipped test says so")]
 fn a_file_on_nfs_is_refused() {
     // Simulate NFS: strace replaces the file system type that the kernel reports with
     // NFS_SUPER_MAGIC.
@@ -230,28 +228,35 @@ fn a_file_on_nfs_is_refused() {
         .to_ne_bytes()
         .map(|byte| format!("{byte:02x}"))
         .concat();
-    let on_nfs = |program: &str| {
-        let mut command = Command::new("strace");
-        command.args(["-f", "-o", "/dev/null", "-e", "trace=fstatfs", "-e"]);
-        command.args([&format!("inject=fstatfs:poke_exit=@arg2={magic}"), program]);
-        command
-    };
-    if !on_nfs("true")
-        .output()
-        .is_ok_and(|output| output.status.success())
-    {
-        eprintln!("skipped: this test needs strace 5.11 or later, and the right to use it");
-        return;
-    }
     let directory = tempfile::tempdir().expect("a directory");
     let lock = |flag| {
-        let mut command = on_nfs(&RMCTL);
-        command.args(["lock", "--file", flag, "lock", "--", "true"]);
+        let mut command = strace("fstatfs", &format!("poke_exit=@arg2={magic}"))?;
+        command.args([&RMCTL, "lock", "--file", flag, "lock", "--", "true"]);
         command.current_dir(&directory);
-        finish(command)
+        Some(finish(command))
     };
-    assert_eq!(code(&lock("--any-file-system")), Some(0));
-    let output = lock("-x");
+    let Some(output) = lock("-x") else { return };
     assert_eq!(code(&output), Some(64));
     assert!(stderr(&output).contains("network file system"));
+    assert!(lock("--any-file-system").is_some_and(|output| output.status.success()));
+}
+
+#[test]
+fn a_signal_that_arrives_while_handlers_change_prevents_the_command() {
+    let directory = tempfile::tempdir().expect("a directory");
+    for call in 1.. {
+        let Some(mut command) = strace("rt_sigaction", &format!("signal=TERM:when={call}")) else {
+            return;
+        };
+        command.args([&RMCTL, "lock", "--file", "-F", "lock", "--", "true"]);
+        command.current_dir(&directory);
+        let output = finish(command);
+
+        // The command runs only once `call` exceeds the number of calls that `rmctl` makes.
+        let is_signaled = stderr(&output).contains("--- SIGTERM");
+        assert_ne!(output.status.success(), is_signaled, "call {call}");
+        if !is_signaled {
+            return assert!(call > 1, "strace sent no signal");
+        }
+    }
 }

@@ -196,6 +196,24 @@ pub fn program(path: &str) -> Command {
     command
 }
 
+/// Returns an `strace` command that injects `fault` into the system calls `calls`, and prints the
+/// signals that arrive. If `strace` cannot run, reports the test as skipped and returns `None`.
+#[allow(clippy::print_stderr, reason = "a skipped test says so")]
+pub fn strace(calls: &str, fault: &str) -> Option<Command> {
+    let [mut probe, command] = [(); 2].map(|()| {
+        let mut command = Command::new("strace");
+        command.args(["-f", "-qq", "--status=none", &format!("--trace={calls}")]);
+        command.arg(format!("--inject={calls}:{fault}"));
+        command
+    });
+    let output = probe.arg("true").output();
+    if !output.is_ok_and(|output| output.status.success()) {
+        eprintln!("skipped: this test needs strace 5.11 or later, and the right to use it");
+        return None;
+    }
+    Some(command)
+}
+
 /// Runs `command` to completion. Kills it and panics if it runs longer than [`TIMEOUT`].
 pub fn finish(mut command: Command) -> Output {
     command.stdin(Stdio::null());

@@ -54,8 +54,7 @@ pub(crate) async fn run(
         let failure = Failure::new(Exit::USAGE, format_args!("{name} already exists"));
         return Err(failure.hint("choose another name, or add --force to replace a regular file"));
     }
-    let mut signals = Signals::listen(&ENDING)
-        .map_err(|error| Failure::system("cannot listen for signals", &error))?;
+    let mut signals = Signals::listen(&ENDING)?;
     let dir = args.file.parent().filter(|dir| *dir != Path::new(""));
     let dir = dir.unwrap_or(Path::new("."));
     let mut builder = tempfile::Builder::new();

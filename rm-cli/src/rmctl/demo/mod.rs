@@ -60,9 +60,7 @@ struct ServerReady {
 }
 
 pub(crate) async fn run(args: &DemoArgs, output: Output) -> Result<Exit, Failure> {
-    let signals = Signals::listen(&ENDING);
-    let mut signals =
-        signals.map_err(|error| Failure::system("cannot listen for signals", &error))?;
+    let mut signals = Signals::listen(&ENDING)?;
     let dir = tempfile::Builder::new().prefix("rmctl-demo-").tempdir();
     let dir = dir.map_err(|error| {
         Failure::system("cannot create a temporary directory", &error)

@@ -61,9 +61,7 @@ impl Drop for TerminalGuard {
 }
 
 pub(super) async fn run(sampler: Sampler, duration: Duration) -> Result<Exit, Failure> {
-    let signals = Signals::listen(&ENDING);
-    let mut signals =
-        signals.map_err(|error| Failure::system("cannot listen for signals", &error))?;
+    let mut signals = Signals::listen(&ENDING)?;
     let filter = String::from_utf8_lossy(&sampler.prefix).into_owned();
     let mut screen = Screen::new(sampler.sort, &filter);
     let (orders, ordered) = mpsc::channel(QUEUE_MAX);

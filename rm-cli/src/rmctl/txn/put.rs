@@ -251,8 +251,7 @@ async fn interruptible<T>(
     coordinator: &str,
     id: TransactionId,
 ) -> Result<T, Failure> {
-    let mut signals = Signals::listen(&ENDING)
-        .map_err(|error| Failure::system("cannot listen for signals", &error))?;
+    let mut signals = Signals::listen(&ENDING)?;
     let mut commit = pin!(commit);
     let signal = tokio::select! {
         biased;

@@ -2,12 +2,12 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::process::Output;
 
 use rm_test_support::cli::schema::{check, schemas};
 use rm_test_support::cli::{RMCTL, objects, rmctl};
 use rm_test_support::net::connect;
-use rm_test_support::process::{TIMEOUT, code, stderr, stdout};
+use rm_test_support::process::{TIMEOUT, code, stderr, stdout, strace};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
@@ -208,21 +208,15 @@ fn a_restore_refuses_the_directory_of_another_server() {
 
 #[test]
 fn an_interrupted_restore_keeps_the_previous_database_with_its_log() {
-    let strace = || {
-        let mut command = Command::new("strace");
-        command.args(["-f", "-o", "/dev/null", "-e", "trace=/^rename"]);
-        command.args(["-e", "inject=/^rename:error=EIO:when=2"]);
-        command
+    let Some(mut command) = strace("/^rename", "error=EIO:when=2") else {
+        return;
     };
-    if !(strace().arg("true").output()).is_ok_and(|it| it.status.success()) {
-        return eprintln!("skipped: this test needs strace, and the right to use it");
-    }
     let mut servers = Servers::absent(2);
     servers.start_again(0);
     let file = servers.back_up("backup", &["--servers", "n0"]);
     servers.put(&["n0:a=newer"]);
     servers.all[0] = None;
-    let (mut command, dir) = (strace(), servers.data(0));
+    let dir = servers.data(0);
     command.args([
         RMCTL.as_str(),
         "restore",

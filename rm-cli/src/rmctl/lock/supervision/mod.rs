@@ -36,7 +36,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nix::sys::signal::{SigHandler, SigSet, Signal as NixSignal, raise};
+use nix::sys::signal::{SigSet, Signal as NixSignal, raise};
 use nix::unistd::{ForkResult, fork, getpgrp, getppid};
 use rustix::process::{Pid, Signal, getpid};
 use tokio::sync::Notify;
@@ -49,7 +49,7 @@ use self::process_table::{is_shell, is_stopped};
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::Output;
 use crate::io::runtime::{block_on, one_thread_with};
-use crate::io::signals::Signals;
+use crate::io::signals::{Signals, restore_default};
 
 pub(crate) mod child;
 mod daemons;
@@ -93,11 +93,6 @@ fn blocked_signals() -> SigSet {
     handled.chain([NixSignal::SIGTTOU]).collect()
 }
 
-pub(super) fn listen(wanted: &[Signal]) -> Result<Signals, Failure> {
-    let signals = Signals::listen(wanted);
-    signals.map_err(|error| Failure::system("cannot listen for signals", &error))
-}
-
 /// Returns `true` for the signals with which a user or a supervisor stops `rmctl`.
 pub(super) fn is_stop_request(signal: Signal) -> bool {
     [Signal::INT, Signal::TERM, Signal::QUIT].contains(&signal)
@@ -114,7 +109,7 @@ pub(crate) fn run(
 }
 
 /// Like [`run`], but also calls `lead` in the front.
-#[expect(unsafe_code, reason = "`fork` and `signal` are system calls")]
+#[expect(unsafe_code, reason = "`fork` is a system call")]
 pub(super) fn run_in_both(
     lead: impl AsyncFnOnce(Front) -> Result<Exit, Failure>,
     keep: impl AsyncFnOnce(&mut Keeper) -> Result<Exit, Failure>,
@@ -124,9 +119,7 @@ pub(super) fn run_in_both(
     blocked.map_err(|error| refused(error.into()))?;
 
     // If the caller ignores SIGCHLD, the kernel would discard the keeper's exit status.
-    // SAFETY: The call installs no handler.
-    let reset = unsafe { nix::sys::signal::signal(NixSignal::SIGCHLD, SigHandler::SigDfl) };
-    reset.map_err(|error| refused(error.into()))?;
+    restore_default(Signal::CHILD);
 
     let (front_link, keeper_link) = Link::pair(adopt_orphans()).map_err(refused)?;
     let inherited_children = work::own_children().unwrap_or_default();
@@ -141,7 +134,7 @@ pub(super) fn run_in_both(
             drop(keeper_link);
             front_link.resume_when_closed();
             run_interruptible(async {
-                let signals = listen(&handled_signals())?;
+                let signals = Signals::listen(&handled_signals())?;
                 lead(Front::new(keeper, front_link, inherited_children, signals)).await
             })
         }
@@ -157,7 +150,7 @@ pub(super) fn run_in_both(
                 }
             });
             runtime?.block_on(async {
-                let signals = listen(&handled_signals())?;
+                let signals = Signals::listen(&handled_signals())?;
                 let keeper = Keeper::new(front, job, keeper_link, signals, front_stop);
                 let mut keeper = keeper.map_err(refused)?;
 
@@ -173,12 +166,11 @@ pub(super) fn run_in_both(
 ///
 /// Bash continues its script after Ctrl-C unless its child has died of that signal. Other callers
 /// get the documented exit code.
-#[expect(unsafe_code, reason = "`signal` is a system call")]
 pub(super) fn run_interruptible(
     task: impl Future<Output = Result<Exit, Failure>>,
 ) -> Result<Exit, Failure> {
     block_on(async {
-        let mut interrupts = listen(&[Signal::INT])?;
+        let mut interrupts = Signals::listen(&[Signal::INT])?;
         let exit = task.await?;
 
         if exit == Exit::signaled(Signal::INT.as_raw())
@@ -186,8 +178,7 @@ pub(super) fn run_interruptible(
             && is_shell(getppid().as_raw()) != Some(false)
             && timeout(SIGNAL_WAIT, interrupts.next()).await.is_ok()
         {
-            // SAFETY: The call installs no handler.
-            let _ = unsafe { nix::sys::signal::signal(NixSignal::SIGINT, SigHandler::SigDfl) };
+            restore_default(Signal::INT);
             let _ = raise(NixSignal::SIGINT);
         }
         Ok(exit)
