@@ -426,10 +426,7 @@ fn graceful_shutdown_wakes_its_caller_after_the_last_release() {
 #[test]
 fn graceful_shutdown_that_times_out_reports_blockers_and_continues() {
     let (domain, fake_host) = domain(Role::Debtor, |_| {});
-    domain.on_creditor_up(
-        CREDITOR,
-        Arc::new(LeaseDeadline::until(Time::from_nanos(u64::MAX))),
-    );
+    domain.on_creditor_up(CREDITOR, Arc::new(LeaseDeadline::until(Time::MAX)));
     domain
         .deliver(CREDITOR, grant("x", RwCredit::READ))
         .expect("no protocol violation");
@@ -456,10 +453,7 @@ fn graceful_shutdown_that_times_out_reports_blockers_and_continues() {
 #[test]
 fn graceful_shutdown_continues_after_its_future_is_dropped() {
     let (domain, fake_host) = domain(Role::Debtor, |_| {});
-    domain.on_creditor_up(
-        CREDITOR,
-        Arc::new(LeaseDeadline::until(Time::from_nanos(u64::MAX))),
-    );
+    domain.on_creditor_up(CREDITOR, Arc::new(LeaseDeadline::until(Time::MAX)));
     domain
         .deliver(CREDITOR, grant("x", RwCredit::READ))
         .expect("no protocol violation");
@@ -516,10 +510,7 @@ fn immediate_shutdown_completes_a_graceful_shutdown() {
 fn graceful_shutdown_returns_many_resources_in_batches() {
     const MANY: usize = 20_000;
     let (domain, fake_host) = domain(Role::Debtor, |_| {});
-    domain.on_creditor_up(
-        CREDITOR,
-        Arc::new(LeaseDeadline::until(Time::from_nanos(u64::MAX))),
-    );
+    domain.on_creditor_up(CREDITOR, Arc::new(LeaseDeadline::until(Time::MAX)));
     for number in 0..MANY {
         domain
             .deliver(CREDITOR, grant(&number.to_string(), RwCredit::READ))

@@ -20,7 +20,8 @@ use rm_test_support::net::{
     defaults, hello, item, now, until, within,
 };
 use rm_test_support::proxy::{Cable, Proxy};
-use tokio::task::JoinHandle;
+
+use crate::failover::{granted, next, write};
 
 /// A short lease that is still long enough for a busy machine.
 const LEASE: Duration = Duration::from_secs(2);
@@ -60,15 +61,6 @@ async fn watch(guard: &OwnedWriteGuard) -> Loss {
     loss
 }
 
-/// Requests a write lock immediately. The task returns the guard and the time of the grant.
-fn next(client: &Client) -> JoinHandle<(OwnedWriteGuard, Time)> {
-    let request = client.rw_lock("x").write_owned().into_future();
-    tokio::spawn(async move {
-        let guard = request.await.expect("the lock is eventually granted");
-        (guard, now())
-    })
-}
-
 /// Disrupts a holder's link while a client with a working link waits for the lock.
 async fn a_holder_is_cut_off(cable: Cable) {
     tokio::join!(cut_off(cable, defaults), cut_off(cable, background_reads));
@@ -82,7 +74,7 @@ async fn cut_off(cable: Cable, read_path: fn(ClientBuilder) -> ClientBuilder) {
         cluster.client("b").await,
     );
     let guard = a.rw_lock("x").write_owned().await.expect("free");
-    let waiting = next(&b);
+    let waiting = next(&b, "x");
     cluster
         .until("the other client waits", |server| {
             server.totals().waiting == 1
@@ -96,16 +88,14 @@ async fn cut_off(cable: Cable, read_path: fn(ClientBuilder) -> ClientBuilder) {
     // The lease is renewed after each quarter of its duration, so at least three quarters remain
     // when the link is cut. Assert only half, to allow for a busy machine.
     assert!(loss.deadline >= cut.after(LEASE / 2));
-    let (theirs, granted) = within("the waiter gets the lock", waiting)
-        .await
-        .expect("no panic");
-    assert!(loss.last_valid < granted, "two clients held the lock");
+    let (theirs, granted_at) = granted(waiting).await;
+    assert!(loss.last_valid < granted_at, "two clients held the lock");
     if cable != Cable::Deaf {
         // The holder could not report the loss, so the server waited a full lease period from the
         // time it received the last renewal. The holder measured its own lease from an earlier
         // time, when it sent that renewal.
         let since_sent = LeaseTerms::wait(LEASE) - LeaseTerms::local_validity(LEASE);
-        assert!(granted >= loss.deadline.after(since_sent));
+        assert!(granted_at >= loss.deadline.after(since_sent));
     }
     assert!(theirs.fence() > guard.fence());
     drop(theirs);
@@ -189,7 +179,7 @@ async fn a_request_that_waits_survives_a_new_connection() {
         connect(&proxy.endpoint, "b").await,
     );
     let guard = a.rw_lock("x").write_owned().await.expect("free");
-    let waiting = next(&b);
+    let waiting = next(&b, "x");
     let waits = |server: &Node| server.totals().waiting == 1;
     cluster.until("the request waits", waits).await;
     proxy.set(Cable::Cut);
@@ -199,9 +189,7 @@ async fn a_request_that_waits_survives_a_new_connection() {
     cluster.until("the request waits again", waits).await;
     assert!(!waiting.is_finished());
     drop(guard);
-    let (theirs, _) = within("the lock is granted", waiting)
-        .await
-        .expect("no panic");
+    let (theirs, _) = granted(waiting).await;
     assert!(theirs.is_valid());
 }
 
@@ -264,12 +252,8 @@ async fn after_a_clean_stop_the_next_server_does_not_wait() {
     let next = next.data_dir(cluster.dir.path()).start().await;
     let next = next.expect("started");
     assert_eq!(next.status().grace, Duration::ZERO);
-    let lock = next.rw_lock("x");
-    let write = within(
-        "the lock is granted immediately",
-        lock.write().into_future(),
-    );
-    assert!(write.await.is_ok());
+    let write = next.rw_lock("x").write_owned().into_future();
+    assert!(within("the lock is granted", write).await.is_ok());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -312,13 +296,14 @@ async fn holder_paused_beyond_its_lease_resumes_without_the_lock() {
     let fence: u64 = holder.heard("held").await;
     holder.signal(rustix::process::Signal::STOP);
     let client = cluster.client("b").await;
-    let (guard, granted) = within("the waiter gets the lock", next(&client))
-        .await
-        .expect("no panic");
+    let (guard, granted_at) = granted(next(&client, "x")).await;
     assert!(guard.fence() > fence);
     holder.signal(rustix::process::Signal::CONT);
     let last_valid: u64 = holder.heard("lost").await;
-    assert!(last_valid < granted.as_nanos(), "two clients held the lock");
+    assert!(
+        last_valid < granted_at.as_nanos(),
+        "two clients held the lock"
+    );
     assert!(guard.is_valid());
 }
 
@@ -328,15 +313,13 @@ async fn lock_of_killed_holder_is_free_after_its_lease() {
     let mut holder = Process::holder(&cluster.endpoint);
     let fence: u64 = holder.heard("held").await;
     let client = cluster.client("b").await;
-    let waiting = next(&client);
+    let waiting = next(&client, "x");
     let killed = now();
     holder.signal(rustix::process::Signal::KILL);
-    let (guard, granted) = within("the waiter gets the lock", waiting)
-        .await
-        .expect("no panic");
+    let (guard, granted_at) = granted(waiting).await;
     assert!(guard.fence() > fence);
     assert!(
-        granted >= killed.after(LEASE / 2),
+        granted_at >= killed.after(LEASE / 2),
         "granted while most of the holder's lease was left"
     );
 }
@@ -355,12 +338,10 @@ async fn server_restarted_after_a_crash_waits_for_earlier_leases() {
     let endpoint: String = second.heard("listens").await;
     let grace: u64 = second.heard("grace").await;
     assert!(grace > 0 && u128::from(grace) <= LeaseTerms::wait(LEASE).as_millis());
-    let waiting = next(&connect(&endpoint, "b").await);
+    let waiting = next(&connect(&endpoint, "b").await, "x");
     let loss = watch(&guard).await;
-    let (theirs, granted) = within("the waiter gets the lock", waiting)
-        .await
-        .expect("no panic");
-    assert!(loss.last_valid < granted, "two clients held the lock");
+    let (theirs, granted_at) = granted(waiting).await;
+    assert!(loss.last_valid < granted_at, "two clients held the lock");
     assert!(theirs.fence() > guard.fence());
 }
 
@@ -403,14 +384,10 @@ async fn crashed_server_grants_again_once_all_borrowers_have_claimed() {
     proxy.lead_to(&endpoint);
     drop(within("the holder has claimed its credit", write).await);
     assert!(guard.is_valid());
-    let theirs = next(&other);
+    let theirs = next(&other, "x");
     until("the lock is recalled", || guard.is_wanted()).await;
     drop(guard);
-    drop(
-        within("the lock is handed over", theirs)
-            .await
-            .expect("no panic"),
-    );
+    drop(granted(theirs).await);
 }
 
 /// Connects as the node `name` and claims part of the credit of the lock `x`. Returns the reason if
@@ -477,11 +454,5 @@ async fn crashed_server_without_borrowers_grants_immediately() {
     first.ended().await;
     let mut second = Process::server(dir.path(), LONG);
     let endpoint: String = second.heard("listens").await;
-    let lock = connect(&endpoint, "c").await.rw_lock("x");
-    drop(
-        within("the lock is granted immediately", async {
-            lock.write().await
-        })
-        .await,
-    );
+    drop(write(&connect(&endpoint, "c").await, "x").await);
 }

@@ -39,8 +39,11 @@ const LEASE: Duration = Duration::from_secs(5);
 /// A lease that exceeds every timeout, so a request that succeeds did not wait for its expiry.
 const LONG: Duration = Duration::from_secs(75);
 
-/// Requests a write lock immediately. The task returns the guard and the time of the grant.
-fn next(client: &Client, name: &str) -> JoinHandle<(OwnedWriteGuard, Time)> {
+/// A task that returns the guard and the time of the grant.
+type PendingWrite = JoinHandle<(OwnedWriteGuard, Time)>;
+
+/// Requests a write lock immediately.
+pub(crate) fn next(client: &Client, name: &str) -> PendingWrite {
     let request = client.rw_lock(name).write_owned().into_future();
     tokio::spawn(async move {
         let guard = request.await.expect("the lock is eventually granted");
@@ -49,7 +52,7 @@ fn next(client: &Client, name: &str) -> JoinHandle<(OwnedWriteGuard, Time)> {
 }
 
 /// Acquires a write lock that must become available.
-async fn write(client: &Client, name: &str) -> OwnedWriteGuard {
+pub(crate) async fn write(client: &Client, name: &str) -> OwnedWriteGuard {
     let request = client.rw_lock(name).write_owned().into_future();
     within("the lock is granted", request)
         .await
@@ -57,7 +60,7 @@ async fn write(client: &Client, name: &str) -> OwnedWriteGuard {
 }
 
 /// Waits for a pending request, and returns its guard and the time of the grant.
-async fn granted(waiting: JoinHandle<(OwnedWriteGuard, Time)>) -> (OwnedWriteGuard, Time) {
+pub(crate) async fn granted(waiting: PendingWrite) -> (OwnedWriteGuard, Time) {
     within("the lock is granted", waiting)
         .await
         .expect("no panic")
@@ -65,10 +68,7 @@ async fn granted(waiting: JoinHandle<(OwnedWriteGuard, Time)>) -> (OwnedWriteGua
 
 /// Asserts that the waiting requests are granted in order, with fencing tokens that increase from
 /// `last`.
-async fn assert_granted_in_order(
-    mut last: u64,
-    waiting: impl IntoIterator<Item = JoinHandle<(OwnedWriteGuard, Time)>>,
-) {
+async fn assert_granted_in_order(mut last: u64, waiting: impl IntoIterator<Item = PendingWrite>) {
     for waiting in waiting {
         let (theirs, _) = granted(waiting).await;
         assert!(
