@@ -31,6 +31,11 @@ pub(crate) const SERVERS: Selection = Selection(
 pub(crate) const SEARCHES: Selection =
     Selection("-p rm-core -p rm-tests --no-default-features --features rm-core/testing");
 
+/// Two steps share this build, because `explore` and `simulate` each compile for minutes on one CPU.
+const SEARCH_TARGETS: &str = "--cargo-profile explore --test coordination --test deadlock_sim \
+    --test explore --test failover --test hostile_owner --test lease_sim --test policies \
+    --test root_moves --test simulate";
+
 const MODELS: Selection = Selection("-p rm-tests --cargo-profile models");
 
 const PROTO: Selection = Selection("-p rm-feature-floor -p rm-proto");
@@ -64,11 +69,8 @@ const TESTS: &[(Step, Runner, Selection, &str)] = {
         (Step::Servers, Nextest("servers"), SERVERS, "--tests"),
         (Step::Servers, Cargo, SERVERS, "-p rm-core --doc"),
         (Step::Faults, Nextest("waiting"), SERVERS, "--test network_faults --test promises"),
-        (Step::Explore, Nextest("searches"), SEARCHES, "--cargo-profile explore --test explore"),
-        (Step::Simulations, Nextest("searches"), SEARCHES,
-            "--cargo-profile explore --test coordination --test deadlock_sim --test failover \
-             --test hostile_owner --test lease_sim --test policies --test root_moves \
-             --test simulate"),
+        (Step::Explore, Nextest("searches"), SEARCHES, SEARCH_TARGETS),
+        (Step::Simulations, Nextest("simulations"), SEARCHES, SEARCH_TARGETS),
         // These targets instantiate many types, so optimization costs more time than it saves.
         (Step::Types, Nextest("default"), LIBRARIES, "-p rm-core --test guide --test verify"),
         (Step::Applications, Nextest("default"), MODELS, "--test applications"),
