@@ -12,7 +12,7 @@ use rm_core::message::{Claim, Message, Unclaimed};
 use rm_core::session::LeaseTerms;
 use rm_core::session::packet::Body;
 use rm_core::time::Time;
-use rm_net::{Client, ClientBuilder, Node};
+use rm_net::{ClientBuilder, Node};
 use rm_rwlock::{LostReason, OwnedWriteGuard};
 use rm_test_support::net::process::Process;
 use rm_test_support::net::{
