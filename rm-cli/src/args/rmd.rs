@@ -322,7 +322,7 @@ The server prints one line when it is ready.
 
 SIGTERM and SIGINT start a graceful shutdown. The server refuses new requests,
 recalls all credit and waits for holders for at most --drain-timeout. A second
-signal ends the wait. The server then prints any holders that blocked the
+signal ends the wait. After a timeout, the server prints what blocked the
 shutdown. If all credit was returned, the next start does not have to wait for
 leases to expire.
 

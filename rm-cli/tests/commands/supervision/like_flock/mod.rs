@@ -138,7 +138,7 @@ const ROWS: &[Row] = &[
              is 128 + n."),
     // The command does not hold the lock itself, so `rmctl` must outlive it.
     row(NO_TERMINAL, DIRECT, "$L sh job", &[READY, SignalLeader(Signal::TERM)], "done, signal 15")
-        .differs("done, got TERM, exit 143", "Signals to `rmctl` reach the command."),
+        .differs("done, got TERM, exit 143", "`rmctl` forwards HUP, INT, QUIT, TERM, USR1 and USR2."),
     // For the same reason, the command must not outlive `rmctl`.
     row(NO_TERMINAL, DIRECT, "$L sh job 0", &[READY, SignalLeader(Signal::KILL)], "done, signal 9")
         .differs("signal 9", "Killing `rmctl` kills the command."),
