@@ -559,7 +559,9 @@ fn only_the_main_thread_accepts_signals() {
     rm_test_support::wait::wait_until("all other threads block signals", || {
         let threads = std::fs::read_dir(format!("/proc/{}/task", daemon.child.id()));
         let threads = threads.expect("rmd runs").flatten();
-        let states = threads.flat_map(|it| std::fs::read_to_string(it.path().join("status")));
-        states.filter(|it| it.contains("SigBlk:\t0000")).count() == 1
+        let paths = threads.map(|thread| thread.path().join("status"));
+        let statuses = paths.flat_map(std::fs::read_to_string);
+        let unblocked = statuses.filter(|status| status.contains("SigBlk:\t0000"));
+        unblocked.count() == 1
     });
 }
