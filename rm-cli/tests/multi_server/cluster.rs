@@ -385,15 +385,17 @@ fn drain_does_not_report_a_silent_member_as_stopped() {
         return;
     };
 
-    // The handover cannot finish while either member is paused.
+    // The handover cannot finish while either member is paused. Even on a busy machine, `b` must be
+    // paused before the timeout stops it.
     pair.a.signal(Signal::STOP);
-    let drain = Running::start(pair.b.rmctl(&["--json", "drain", "b", "--timeout", "8s"]));
-    drain.lines.next().expect("the drain starts");
+    let mut drain = Running::start(pair.b.rmctl(&["--json", "drain", "b", "--timeout", "30s"]));
+    let mut events = drain.lines.next().expect("the drain starts");
     pair.b.signal(Signal::STOP);
     pair.a.signal(Signal::CONT);
 
-    let report = drain.lines.find("not_drained").expect("a timeout");
-    assert!(!report.contains("gone"), "{report}");
+    events.extend(std::iter::from_fn(|| drain.lines.next()));
+    assert!(events.contains("not_drained"), "{}: {events}", drain.end());
+    assert!(!events.contains("gone"), "{events}");
 }
 
 #[test]
