@@ -4,8 +4,10 @@ pub mod chain;
 pub mod exploration;
 pub mod failover;
 pub mod rings;
+pub mod sections;
 pub mod six_mode;
 pub mod star;
+pub mod trees;
 pub mod workload;
 
 /// The examples of the README.

@@ -25,7 +25,7 @@ pub(crate) fn run(
 ) -> Result<(), String> {
     let mut args = vec!["test", "--no-fail-fast", "--profile", "explore"];
     args.extend(SEARCHES.args(&["--package", "rm-types", "--package", "rm-txn"]));
-    args.extend(["--test", "explore"]);
+    args.extend(["--test", "explore", "--test", "random_conversions"]);
     args.extend(options.filter.as_deref());
     args.extend(["--", "--show-output"]);
 

@@ -15,8 +15,6 @@
 mod adaptive;
 mod conversions;
 mod deadlocks;
-mod random_conversions;
-mod random_modes;
 mod rw_lock;
 mod rw_variants;
 mod semaphore;
@@ -26,30 +24,4 @@ mod tables;
 mod values;
 mod verified;
 
-use rm_core::testing::explore::Tree;
-
-// Node indices in the trees.
-const ROOT: usize = 0;
-/// The relay in `tree()`. In a star, this index is the first leaf.
-const M: usize = 1;
-const L1: usize = 2;
-const L2: usize = 3;
-const L3: usize = 4;
-
-/// Returns a tree in which the root has one leaf and one relay, and the relay has two leaves.
-fn tree() -> Tree {
-    Tree::root()
-        .with("M", ROOT)
-        .with("L1", M)
-        .with("L2", M)
-        .with("L3", ROOT)
-}
-
-/// Returns a chain of two relays with two leaves at the end.
-fn deep_tree() -> Tree {
-    Tree::root()
-        .with("M", ROOT)
-        .with("N", 1)
-        .with("L1", 2)
-        .with("L2", 2)
-}
+use rm_tests::trees::{L1, L2, L3, M, ROOT, deep_tree, tree};

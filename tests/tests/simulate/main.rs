@@ -3,7 +3,6 @@
 //!
 //! `RM_SIM=long` runs a hundred times as many seeds. `RM_SEED=n` runs only that seed.
 
-mod broken;
 mod caching;
 mod fairness;
 mod histories;

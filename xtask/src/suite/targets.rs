@@ -76,7 +76,7 @@ const TESTS: &[(Step, Runner, Selection, &str)] = {
         (Step::Applications, Nextest("default"), MODELS, "--test applications"),
         (Step::Applications, Nextest("default"), LIBRARIES, "--test real_server"),
         (Step::BuiltInTypes, Nextest("other-searches"), SEARCHES,
-            "--cargo-profile explore --test explore"),
+            "--cargo-profile explore --test explore --test random_conversions"),
         (Step::BuiltInTypes, Nextest("default"), Selection("-p rm-types"),
             "--cargo-profile explore --test explore --test hostile_numbers --test simulate"),
         (Step::Transactions, Nextest("default"), Selection("-p rm-txn"),

@@ -2,6 +2,8 @@
 //! modes of the holders and which modes conflict. Some conversions wait their turn among new
 //! requests, and most belong to lock transactions.
 
+mod random_modes;
+
 use rm_core::error::Denied;
 use rm_core::message::BlockerKind;
 use rm_core::owner::Precedence;
@@ -12,8 +14,9 @@ use rm_core::testing::cluster::{Asked, Cluster};
 use rm_core::testing::explore::Tree;
 use rm_core::testing::random::Random;
 use rm_tests::exploration::is_long;
+use rm_tests::trees::{deep_tree, tree};
 
-use crate::random_modes::{self, Modes};
+use crate::random_modes::Modes;
 
 const HOLDERS_MAX: usize = 6;
 const WAITERS_MAX: usize = 2;
@@ -54,7 +57,7 @@ struct Holders<'a, T: ResourceType> {
 
 impl<'a, T: ResourceType> Holders<'a, T> {
     fn new(mut random: Random, modes: Modes<T>, tally: &'a mut Tally) -> Self {
-        let trees = [Tree::star(4), crate::tree(), crate::deep_tree()];
+        let trees = [Tree::star(4), tree(), deep_tree()];
         let tree = trees[random.index(trees.len())].clone();
         let policy = random.pick(&[Policy::Exact, Policy::Max, Policy::default()]);
         Self {

@@ -5,10 +5,9 @@ use rm_core::id::{ResourceKey, TypeId};
 use rm_core::modes::{DeclaredType, ModeDescription, ModeTable};
 use rm_core::resource::ResourceType;
 use rm_core::testing::random::Random;
+use rm_tests::sections::{PARTS, Sections};
 use rm_types::{ByteRangeType, Ids, RangeCredit};
 
-/// Number of independent parts of a resource.
-const PARTS: usize = 6;
 /// Number of separate ranges in each part of a large set. One part exceeds a short description.
 const RANGES_PER_PART: u64 = 70;
 
@@ -28,6 +27,15 @@ enum Use {
 }
 
 impl Use {
+    const MIXED: [Self; 6] = [
+        Self::None,
+        Self::None,
+        Self::None,
+        Self::Read,
+        Self::Read,
+        Self::Write,
+    ];
+
     const fn shares(self, all: u64) -> u64 {
         match self {
             Self::None => 0,
@@ -56,21 +64,6 @@ impl ResourceType for Rows {
     }
 }
 
-/// A document whose sections each have this number of shares.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Sections(pub(crate) u64);
-
-impl ResourceType for Sections {
-    type Credit = [Units; PARTS];
-    type Level = [Units; PARTS];
-    const ID: TypeId = TypeId(6_204);
-    const NAME: &'static str = "sections";
-
-    fn capital(&self, _: &ResourceKey) -> [Units; PARTS] {
-        [Units(self.0); PARTS]
-    }
-}
-
 pub(crate) fn table(random: &mut Random) -> Modes<DeclaredType> {
     let (count, density) = (2 + random.index(9), 10 + random.below(50));
     let cells: Vec<_> = (0..256).map(|_| random.below(100) < density).collect();
@@ -93,15 +86,7 @@ pub(crate) fn table(random: &mut Random) -> Modes<DeclaredType> {
 }
 
 pub(crate) fn byte_ranges(random: &mut Random) -> Modes<ByteRangeType> {
-    let choices = [
-        Use::None,
-        Use::None,
-        Use::None,
-        Use::Read,
-        Use::Read,
-        Use::Write,
-    ];
-    of_parts(random, ByteRangeType::default(), &choices, |uses| {
+    of_parts(random, ByteRangeType::default(), &Use::MIXED, |uses| {
         let range = |(part, used): (u64, Use)| {
             let shares = used.shares(rm_types::byte_range::SHARES);
             RangeCredit::new(part * 4_096..(part + 1) * 4_096, shares)
@@ -124,15 +109,7 @@ pub(crate) fn large_sets(random: &mut Random) -> Modes<Rows> {
 }
 
 pub(crate) fn shared_credit(random: &mut Random, shares: u64) -> Modes<Sections> {
-    let choices = [
-        Use::None,
-        Use::None,
-        Use::None,
-        Use::Read,
-        Use::Read,
-        Use::Write,
-    ];
-    of_parts(random, Sections(shares), &choices, |uses| {
+    of_parts(random, Sections(shares), &Use::MIXED, |uses| {
         uses.map(|used| Units(used.shares(shares)))
     })
 }

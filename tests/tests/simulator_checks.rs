@@ -1,5 +1,5 @@
 //! Tests that each of the simulator's checks detects the fault that it targets, using faulty
-//! resource types and sabotaged runs.
+//! resource types and sabotaged runs. Optimizing these types would take far longer than the tests.
 
 use std::time::Duration;
 
@@ -11,8 +11,7 @@ use rm_core::testing::faulty::{CONFLICT_IS_LOOSE, ELSEWHERE, JOIN_LOSES, SOUND, 
 use rm_core::testing::simulate::{Clients, DurationRange, Failure, Sabotage, Simulation, Tree};
 use rm_rwlock::{RwCredit, RwLockType};
 
-use super::MS;
-
+const MS: Duration = Duration::from_millis(1);
 const LOCK: RwLockType = RwLockType::with_shares(1 << 20);
 
 /// A fault in the resource type, which never advances the fencing counter. Its credit is sound.
@@ -195,7 +194,7 @@ fn a_failure_says_how_to_see_it_again() {
     let failure = run().expect_err("a grant is lost");
     let text = failure.to_string();
     assert!(
-        text.contains("RM_SEED=1 cargo test broken::a_failure_says_how"),
+        text.contains("RM_SEED=1 cargo test a_failure_says_how"),
         "{text}"
     );
     assert!(failure.trace.contains("receives from node") && failure.trace.contains("Grant"));
