@@ -38,10 +38,8 @@ async fn is_free(client: &Client, block: u64) -> bool {
 #[tokio::test]
 async fn one_of_many_ranges_is_recalled_without_the_others() {
     let cluster = Cluster::new(LEASE).await;
-    let (holder, other) = (
-        cluster.client("holder").await,
-        cluster.client("other").await,
-    );
+    let holder = cluster.client("holder").await;
+    let other = cluster.client("other").await;
     let mut guards = hold_many(&holder, &other).await;
     assert!(!is_free(&other, 1_000).await);
     drop(guards.remove(500));
@@ -53,10 +51,8 @@ async fn one_of_many_ranges_is_recalled_without_the_others() {
 #[tokio::test]
 async fn wide_reader_is_granted_after_the_last_overlapping_release() {
     let cluster = Cluster::new(LEASE).await;
-    let (holder, other) = (
-        cluster.client("holder").await,
-        cluster.client("other").await,
-    );
+    let holder = cluster.client("holder").await;
+    let other = cluster.client("other").await;
     let mut guards = hold_many(&holder, &other).await;
     let file = other.byte_range("file");
     let reader = tokio::spawn(async move { file.read_owned(BLOCK..).await });
@@ -75,10 +71,8 @@ async fn many_ranges_are_claimed_after_a_server_restart() {
         endpoint,
         dir,
     } = Cluster::new(LEASE).await;
-    let (holder, other) = (
-        connect(&endpoint, "holder").await,
-        connect(&endpoint, "other").await,
-    );
+    let holder = connect(&endpoint, "holder").await;
+    let other = connect(&endpoint, "other").await;
     let guards = hold_many(&holder, &other).await;
     server.stop().await;
     let server = Node::builder()
@@ -162,10 +156,8 @@ async fn deadlock_probes_skip_requests_for_other_ranges() {
 #[tokio::test]
 async fn cycle_through_a_partly_cached_request_is_detected() {
     let cluster = Cluster::new(LEASE).await;
-    let (a, b) = (
-        cluster.client_with("a", long_cache).await,
-        cluster.client_with("b", long_cache).await,
-    );
+    let a = cluster.client_with("a", long_cache).await;
+    let b = cluster.client_with("b", long_cache).await;
     let (ours, theirs) = (a.byte_range("file"), b.byte_range("file"));
     let transaction = a.lock_transaction();
     let held = ours

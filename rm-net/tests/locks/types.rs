@@ -98,10 +98,8 @@ async fn semaphores_with_different_unit_counts_are_independent() {
 async fn units_held_or_consumed_by_a_lost_client_are_reclaimed() {
     let cluster = Cluster::new(SHORT).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
-    let (a, b) = (
-        connect(&proxy.endpoint, "a").await,
-        cluster.client("b").await,
-    );
+    let a = connect(&proxy.endpoint, "a").await;
+    let b = cluster.client("b").await;
     let (slots_a, slots_b) = (a.semaphore("slots", 4), b.semaphore("slots", 4));
     let permit = slots_a.acquire(1).await.expect("granted");
     slots_a.consume(3).await.expect("granted");
@@ -209,10 +207,8 @@ async fn ids_are_unique_across_clients_and_server_restarts() {
 async fn disconnected_client_allocates_cached_ids_without_duplicates() {
     let cluster = Cluster::new(SHORT).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
-    let (a, b) = (
-        connect(&proxy.endpoint, "a").await,
-        cluster.client("b").await,
-    );
+    let a = connect(&proxy.endpoint, "a").await;
+    let b = cluster.client("b").await;
     let mut seen = Seen::default();
     // Client `a` is lent more IDs than it requests, because there is no contention.
     seen.take(&a, 3).await;
@@ -301,10 +297,8 @@ async fn concurrent_counter_increments_return_unique_values() {
 async fn counter_is_in_doubt_when_its_last_writer_is_lost() {
     let cluster = Cluster::new(SHORT).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
-    let (a, b) = (
-        connect_with(&proxy.endpoint, "a", long_cache).await,
-        cluster.client("b").await,
-    );
+    let a = connect_with(&proxy.endpoint, "a", long_cache).await;
+    let b = cluster.client("b").await;
     let (counter_a, counter_b) = (a.counter("commits"), b.counter("commits"));
     assert_eq!(counter_a.add(1).await.expect("granted"), 1);
     assert_eq!(counter_b.add(1).await.expect("granted"), 2);

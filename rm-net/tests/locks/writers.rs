@@ -47,10 +47,8 @@ async fn writer_on_the_fast_path_is_seen_by_clients_and_by_the_server() {
 #[tokio::test]
 async fn follower_behind_a_relay_sees_each_leader_behind_another() {
     let cluster = Cluster::new(LEASE).await;
-    let (near, far) = (
-        relay_of(&cluster, "near").await,
-        relay_of(&cluster, "far").await,
-    );
+    let near = relay_of(&cluster, "near").await;
+    let far = relay_of(&cluster, "far").await;
     let followed = connect(&near.1, "follower").await.rw_lock("x");
     let (lock, mut known) = (connect(&far.1, "leader").await.rw_lock("x"), None);
     for label in ["first", "second"] {

@@ -51,10 +51,8 @@ async fn unreachable_reader_blocks_no_reader_in_another_mode() {
 
     let cluster = Cluster::new(LEASE).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
-    let (gone, reader) = (
-        connect(&proxy.endpoint, "gone").await,
-        cluster.client("reader").await,
-    );
+    let gone = connect(&proxy.endpoint, "gone").await;
+    let reader = cluster.client("reader").await;
     for mode in [Cr, Pr] {
         drop(
             gone.dlm_lock(mode.name())

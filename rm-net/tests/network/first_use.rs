@@ -15,10 +15,8 @@ async fn use_lock(client: &Client, name: &str) {
 /// Returns a client that has used each of many locks `uses` times before another client took it.
 async fn after_handovers(uses: usize) -> (Cluster, Client) {
     let cluster = Cluster::new(Duration::from_secs(60)).await;
-    let (first, second) = (
-        cluster.client_with("first", long_cache).await,
-        cluster.client("second").await,
-    );
+    let first = cluster.client_with("first", long_cache).await;
+    let second = cluster.client("second").await;
     for name in (0..LOCKS).map(|number| format!("order/{number}")) {
         for _ in 0..uses {
             use_lock(&first, &name).await;
@@ -43,10 +41,8 @@ async fn credit_is_returned_without_a_recall_once_caching_has_proved_useless() {
 #[tokio::test]
 async fn cached_locks_that_nobody_needs_do_not_delay_that_decision() {
     let cluster = Cluster::new(Duration::from_secs(60)).await;
-    let (first, second) = (
-        cluster.client_with("first", long_cache).await,
-        cluster.client("second").await,
-    );
+    let first = cluster.client_with("first", long_cache).await;
+    let second = cluster.client("second").await;
     for number in 0..LOCKS {
         use_lock(&first, &format!("private/{number}")).await;
     }

@@ -61,10 +61,8 @@ async fn both_clients_are_warned_even_behind_a_relay() {
 #[tokio::test]
 async fn cached_units_cause_a_warning_only_once_they_are_held_again() {
     let cluster = Cluster::new(LEASE).await;
-    let (old, new) = (
-        cluster.client_with("old", long_cache).await,
-        cluster.client("new").await,
-    );
+    let old = cluster.client_with("old", long_cache).await;
+    let new = cluster.client("new").await;
     let (of_old, of_new) = (Warnings::of(&old), Warnings::of(&new));
     let slots = old.semaphore("slots", 2);
     drop(slots.acquire(2).await.expect("free"));

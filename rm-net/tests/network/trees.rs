@@ -249,10 +249,8 @@ async fn lost_client_below_relay_blocks_others_for_at_most_its_lease() {
     let cluster = Cluster::new(SHORT).await;
     let (relay, at) = relay("middle", &cluster.endpoint, SHORT).await;
     let proxy = Proxy::to(&at).await;
-    let (low, other) = (
-        connect(&proxy.endpoint, "low").await,
-        cluster.client("other").await,
-    );
+    let low = connect(&proxy.endpoint, "low").await;
+    let other = cluster.client("other").await;
     let guard = low.rw_lock("x").write_owned().await.expect("granted");
     proxy.set(Cable::Held);
     let lock = other.rw_lock("x");

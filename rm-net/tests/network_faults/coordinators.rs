@@ -350,10 +350,8 @@ async fn forgotten_connection_is_replaced_without_a_new_registration() {
 #[tokio::test]
 async fn node_fails_over_to_the_next_etcd_endpoint() {
     let Some(etcd) = Etcd::start() else { return };
-    let (one, other) = (
-        Proxy::to(&etcd.endpoint()).await,
-        Proxy::to(&etcd.endpoint()).await,
-    );
+    let one = Proxy::to(&etcd.endpoint()).await;
+    let other = Proxy::to(&etcd.endpoint()).await;
     let both = format!("{},{}", one.endpoint, other.endpoint);
     other.set(Cable::Cut);
     let mut a = Node::start(config(&both), "a");

@@ -69,10 +69,8 @@ async fn a_holder_is_cut_off(cable: Cable) {
 async fn cut_off(cable: Cable, read_path: fn(ClientBuilder) -> ClientBuilder) {
     let cluster = Cluster::new(LEASE).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
-    let (a, b) = (
-        connect_with(&proxy.endpoint, "a", read_path).await,
-        cluster.client("b").await,
-    );
+    let a = connect_with(&proxy.endpoint, "a", read_path).await;
+    let b = cluster.client("b").await;
     let guard = a.rw_lock("x").write_owned().await.expect("free");
     let waiting = next(&b, "x");
     cluster
@@ -174,10 +172,8 @@ async fn client_without_holds_reconnects_immediately() {
 async fn a_request_that_waits_survives_a_new_connection() {
     let cluster = Cluster::new(LONG).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
-    let (a, b) = (
-        cluster.client("a").await,
-        connect(&proxy.endpoint, "b").await,
-    );
+    let a = cluster.client("a").await;
+    let b = connect(&proxy.endpoint, "b").await;
     let guard = a.rw_lock("x").write_owned().await.expect("free");
     let waiting = next(&b, "x");
     let waits = |server: &Node| server.totals().waiting == 1;

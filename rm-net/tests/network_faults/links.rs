@@ -159,10 +159,8 @@ async fn connection_dropped_by_a_middlebox_is_replaced_before_the_lease_expires(
 async fn requests_and_releases_made_while_disconnected_are_sent_after_reconnect() {
     let cluster = Cluster::new(LONG).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
-    let (a, b) = (
-        connect(&proxy.endpoint, "a").await,
-        cluster.client("b").await,
-    );
+    let a = connect(&proxy.endpoint, "a").await;
+    let b = cluster.client("b").await;
     let guard = a.rw_lock("x").write_owned().await.expect("free");
     let theirs = tokio::spawn(b.rw_lock("x").write_owned().into_future());
     cluster
@@ -195,10 +193,8 @@ async fn requests_and_releases_made_while_disconnected_are_sent_after_reconnect(
 async fn stalled_holder_keeps_its_lock_despite_many_recalls() {
     let cluster = Cluster::with(LONG, |builder| builder.window_items(256)).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
-    let (a, b) = (
-        connect(&proxy.endpoint, "a").await,
-        cluster.client("b").await,
-    );
+    let a = connect(&proxy.endpoint, "a").await;
+    let b = cluster.client("b").await;
     let guard = a.rw_lock("x").write_owned().await.expect("free");
     proxy.set(Cable::Held);
     // Each request makes the server send the holder two updates to its recall, one when the request

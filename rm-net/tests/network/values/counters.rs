@@ -200,10 +200,8 @@ async fn a_start_that_fails_leaves_the_saved_counters_to_the_next() {
 #[tokio::test]
 async fn a_reader_borrows_nothing() {
     let cluster = Cluster::new(LONG).await;
-    let (writer, reader) = (
-        cluster.client_with("w", long_cache).await,
-        cluster.client_with("r", long_cache).await,
-    );
+    let writer = cluster.client_with("w", long_cache).await;
+    let reader = cluster.client_with("r", long_cache).await;
     writer.counter("orders").add(5).await.expect("granted");
     assert_eq!(reader.counter("orders").current().await.ok(), Some(5));
     assert_eq!(reader.counter("new").current().await.ok(), Some(0));

@@ -84,10 +84,8 @@ async fn value_outlives_a_closed_writer() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn value_outlives_a_dropped_writer() {
     let cluster = Cluster::new(LONG).await;
-    let (a, b) = (
-        cluster.client_with("a", long_cache).await,
-        cluster.client("b").await,
-    );
+    let a = cluster.client_with("a", long_cache).await;
+    let b = cluster.client("b").await;
     write(&a, b"v").await;
     drop(a);
     cluster
@@ -100,10 +98,8 @@ async fn value_outlives_a_dropped_writer() {
 async fn value_survives_a_brief_disconnect_before_it_is_returned() {
     let cluster = Cluster::new(LONG).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
-    let (a, b) = (
-        connect_with(&proxy.endpoint, "a", long_cache).await,
-        cluster.client("b").await,
-    );
+    let a = connect_with(&proxy.endpoint, "a", long_cache).await;
+    let b = cluster.client("b").await;
     write(&a, b"v").await;
     proxy.set(Cable::Cut);
     until("the client detects the disconnect", || !a.is_connected()).await;
@@ -117,10 +113,8 @@ async fn lease_expiry_makes_value_stale_only_if_it_was_not_returned() {
     for (is_returned, expected) in [(false, doubtful(b"")), (true, sure(b"v"))] {
         let cluster = Cluster::new(SHORT).await;
         let proxy = Proxy::to(&cluster.endpoint).await;
-        let (a, b) = (
-            connect_with(&proxy.endpoint, "a", long_cache).await,
-            cluster.client("b").await,
-        );
+        let a = connect_with(&proxy.endpoint, "a", long_cache).await;
+        let b = cluster.client("b").await;
         write(&a, b"v").await;
         if is_returned {
             let lock = a.rw_lock("x");
@@ -158,10 +152,8 @@ async fn closing_a_writer_that_holds_the_lock_makes_value_possibly_stale() {
 async fn expired_writer_makes_value_possibly_stale() {
     let cluster = Cluster::new(SHORT).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
-    let (a, b) = (
-        connect(&proxy.endpoint, "a").await,
-        cluster.client("b").await,
-    );
+    let a = connect(&proxy.endpoint, "a").await;
+    let b = cluster.client("b").await;
     write(&b, b"v").await;
     let guard = a.rw_lock("x").write_owned().await.expect("granted");
     proxy.set(Cable::Held);

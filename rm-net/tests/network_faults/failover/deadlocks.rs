@@ -15,10 +15,8 @@ async fn deadlock_across_two_members_is_detected_even_after_one_dies() {
         return;
     };
     let (x, y) = (trio.lock_of("a"), trio.lock_of("b"));
-    let (one, other) = (
-        trio.client("one", "a").await,
-        trio.client("other", "b").await,
-    );
+    let one = trio.client("one", "a").await;
+    let other = trio.client("other", "b").await;
     for round in 0..2 {
         let (t, u) = (one.lock_transaction(), other.lock_transaction());
         let held = one

@@ -25,10 +25,8 @@ async fn a_relay_that_is_cut_from_one_member_keeps_the_locks_of_the_others() {
         .await
         .expect("started");
     let endpoint = relay.local_addr().expect("it listens").to_string();
-    let (affected, other) = (
-        connect(&endpoint, "affected").await,
-        connect(&endpoint, "other").await,
-    );
+    let affected = connect(&endpoint, "affected").await;
+    let other = connect(&endpoint, "other").await;
     let of_a = trio.locks_of("a", 2);
     let doomed = write(&affected, &of_a[0]).await;
     drop(write(&other, &of_a[1]).await);

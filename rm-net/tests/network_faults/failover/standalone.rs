@@ -218,10 +218,8 @@ async fn client_reclaims_more_than_one_send_window_after_a_restart() {
 async fn dlm_m1_waiter_gets_lock_of_unresponsive_holder_after_the_lease() {
     let cluster = Cluster::new(LEASE).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
-    let (holder, other) = (
-        connect(&proxy.endpoint, "h").await,
-        cluster.client("o").await,
-    );
+    let holder = connect(&proxy.endpoint, "h").await;
+    let other = cluster.client("o").await;
     let guard = write(&holder, "x").await;
     let waiting = next(&other, "x");
     proxy.set(Cable::Held);
@@ -237,10 +235,8 @@ async fn dlm_m1_waiter_gets_lock_of_unresponsive_holder_after_the_lease() {
 async fn k22_undeliverable_recall_names_the_holder_and_ends_with_its_lease() {
     let cluster = Cluster::new(LEASE).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
-    let (holder, other) = (
-        connect(&proxy.endpoint, "holder").await,
-        cluster.client("o").await,
-    );
+    let holder = connect(&proxy.endpoint, "holder").await;
+    let other = cluster.client("o").await;
     let guard = write(&holder, "x").await;
     // Block messages from the server to the holder, but not in the other direction.
     proxy.set(Cable::Deaf);
@@ -262,10 +258,8 @@ async fn etcd_e20_waiter_is_not_granted_through_an_expired_session() {
     let cluster = Cluster::new(LEASE).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
     let holder = cluster.client("h").await;
-    let (victim, newcomer) = (
-        connect(&proxy.endpoint, "v").await,
-        cluster.client("n").await,
-    );
+    let victim = connect(&proxy.endpoint, "v").await;
+    let newcomer = cluster.client("n").await;
     let guard = write(&holder, "x").await;
     let lost = next(&victim, "x");
     cluster
@@ -331,10 +325,8 @@ async fn etcd_e6_waiter_behind_a_closed_client_still_waits_for_the_owner() {
 async fn curator_k30_reacquiring_after_session_loss_sends_a_new_request() {
     let cluster = Cluster::new(LEASE).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
-    let (holder, other) = (
-        connect(&proxy.endpoint, "h").await,
-        cluster.client("o").await,
-    );
+    let holder = connect(&proxy.endpoint, "h").await;
+    let other = cluster.client("o").await;
     let guard = write(&holder, "x").await;
     let lock = holder.rw_lock("x");
     proxy.set(Cable::Held);
@@ -355,10 +347,8 @@ async fn curator_k30_reacquiring_after_session_loss_sends_a_new_request() {
 async fn etcd_e21_late_release_of_a_lost_lock_does_not_affect_a_later_hold() {
     let cluster = Cluster::new(LEASE).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
-    let (holder, other) = (
-        connect(&proxy.endpoint, "h").await,
-        cluster.client("o").await,
-    );
+    let holder = connect(&proxy.endpoint, "h").await;
+    let other = cluster.client("o").await;
     let lost = write(&holder, "x").await;
     proxy.set(Cable::Held);
     within("the guard is lost", lost.lost()).await;
@@ -377,10 +367,8 @@ async fn etcd_e21_late_release_of_a_lost_lock_does_not_affect_a_later_hold() {
 async fn grant_lost_with_the_connection_is_resent_on_the_next() {
     let cluster = Cluster::new(LONG).await;
     let proxy = Proxy::to(&cluster.endpoint).await;
-    let (one, other) = (
-        connect(&proxy.endpoint, "h").await,
-        cluster.client("o").await,
-    );
+    let one = connect(&proxy.endpoint, "h").await;
+    let other = cluster.client("o").await;
     let guard = write(&other, "x").await;
     let waiting = next(&one, "x");
     cluster

@@ -97,10 +97,8 @@ async fn identity_without_a_rule_cannot_connect() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn new_rules_revoke_forbidden_loans_and_deny_forbidden_waiters() {
     let cluster = cluster(Rules::open()).await;
-    let (one, two) = (
-        cluster.client_with("one", long_cache).await,
-        cluster.client("two").await,
-    );
+    let one = cluster.client_with("one", long_cache).await;
+    let two = cluster.client("two").await;
     let reader = one.rw_lock("public/kept");
     drop(reader.write().await.expect("allowed"));
     let reading = reader.read().await.expect("allowed");
