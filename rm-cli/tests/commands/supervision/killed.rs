@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::os::unix::process::ExitStatusExt as _;
+use std::process::Command;
 
 use rm_test_support::cli::Daemon;
 use rm_test_support::cli::agent::Agent;
@@ -212,7 +213,13 @@ fn keeper_of_a_killed_rmctl_does_not_wait_for_a_dead_server() {
 fn command_does_not_inherit_the_proof() {
     let (server, _dir) = local_server();
     let open = stdout(&server.run(&["lock", "x", "--", "ls", "-l", "/proc/self/fd"]));
-    assert!(open.contains("pipe") && !open.contains("eventfd"), "{open}");
+    assert!(open.contains("pipe"), "{open}");
+
+    // A profiler may pass its own eventfd to every process.
+    let without_lock = Command::new("ls").args(["-l", "/proc/self/fd"]).output();
+    let inherited = stdout(&without_lock.expect("ls runs"));
+    let eventfds = |listing: &str| listing.matches("eventfd").count();
+    assert_eq!(eventfds(&open), eventfds(&inherited), "{open}");
 }
 
 #[test]
