@@ -6,8 +6,10 @@ import os
 import pickle
 import shutil
 import signal
-import subprocess
 import time
+from contextlib import closing, suppress
+from http import HTTPStatus
+from http.client import HTTPConnection
 from pathlib import Path
 
 import pytest
@@ -15,7 +17,7 @@ import trustme
 from tooz import coordination
 
 import rmlock
-from processes import DEADLINE, finish, free_port, is_granted, python, rmd, running
+from processes import DEADLINE, finish, free_port, is_granted, python, rmd, running, until
 
 
 @pytest.mark.parametrize("timeout", [0, 0.05])
@@ -138,17 +140,25 @@ def test_cached_lock_needs_no_server():
         assert is_granted(lock.write)
 
 
+def is_healthy(etcd):
+    with suppress(OSError), closing(HTTPConnection(etcd, timeout=DEADLINE)) as connection:
+        connection.request("GET", "/health")
+        return connection.getresponse().status == HTTPStatus.OK
+    return False
+
+
 @pytest.fixture
 def coordinator(folder):
     program = os.environ.get("RM_ETCD", "etcd")
     if not shutil.which(program) and "CI" not in os.environ:
         pytest.skip("etcd is not installed")
     endpoint = f"127.0.0.1:{free_port()}"
-    peer = f"http://127.0.0.1:{free_port()}"
+    peer = "http://127.0.0.1:0"
     flags = [f"--{kind}-client-urls=http://{endpoint}" for kind in ("listen", "advertise")]
     flags += [f"--{kind}-peer-urls={peer}" for kind in ("listen", "initial-advertise")]
     flags += [f"--initial-cluster=default={peer}", f"--data-dir={folder}/etcd"]
-    with running(program, *flags, stderr=subprocess.DEVNULL):
+    with running(program, *flags):
+        until(lambda: is_healthy(endpoint))
         yield f"--coordinator=etcd={endpoint}"
 
 
