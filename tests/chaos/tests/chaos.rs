@@ -1,10 +1,11 @@
 //! End-to-end tests of the chaos checker with two `rm-chaos` client processes. One is paused during
 //! a write until the other has written.
 //!
-//! Runs differ only in which write is paused. The record of a paused process cannot change, so it
-//! shows reliably whether the process was paused while holding a lock.
+//! Runs differ only in which write is paused. The register shows whether the pause came before that
+//! write. The client's record does not, because the client records a write only afterward.
 
-use std::fs;
+use std::fs::{self, File};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{ChildStdin, Command, Stdio};
 use std::time::Duration;
@@ -12,6 +13,7 @@ use std::time::Duration;
 use rm_net::Node;
 use rm_test_support::process::ChildGuard;
 use rm_test_support::wait::wait_until;
+use rustix::fs::{FlockOperation, flock};
 use rustix::process::Signal;
 
 /// The minimum lease duration.
@@ -59,18 +61,29 @@ impl Client {
         whole.lines().map(words).collect()
     }
 
-    /// Returns the volume lock under which the client is in the middle of a write: it has opened
-    /// the register file but not yet written to it. Volume locks are always contended, so the other
-    /// client will request this lock.
+    /// Returns the volume lock whose register the client has opened but not yet written to. Volume
+    /// locks are always contended, so the other client will request this lock.
+    ///
+    /// Returns `None` while a register is locked, because pausing its user would block every client.
     fn writes(&self) -> Option<String> {
-        let lines = self.lines();
-        let open = |line: &&Vec<String>| line[2] == "opened";
-        let turn = &lines.iter().rev().find(open)?[1];
-        let mut of_turn = lines.iter().filter(|line| line[1] == *turn);
-        let lock = of_turn.next()?[3].clone();
-        let last = of_turn.next_back()?;
-        let is_resumed = ["opened", "valid"].contains(&&*last[2]);
-        (is_resumed && lock.starts_with("volume")).then_some(lock)
+        let own_opening = format!(" opened {}/", self.record.file_stem()?.display());
+        let mut opened = None;
+        for entry in fs::read_dir(self.record.parent()?).expect("the directory exists") {
+            let path = entry.expect("the directory is readable").path();
+            let name = path.file_name()?.to_str()?;
+            let Some(lock) = name.strip_suffix(".register") else {
+                continue;
+            };
+
+            let register = File::open(&path).expect("the register exists");
+            flock(&register, FlockOperation::NonBlockingLockExclusive).ok()?;
+            let steps = io::read_to_string(&register).expect("the register is text");
+            let last_step = steps.lines().next_back().unwrap_or_default();
+            if lock.starts_with("volume") && last_step.contains(&own_opening) {
+                opened = Some(lock.to_owned());
+            }
+        }
+        opened
     }
 
     /// Pauses the client during a write and returns the lock's name.
@@ -78,7 +91,6 @@ impl Client {
         wait_until("the client is paused during a write", || {
             self.writes()?;
             self.child.signal(Signal::STOP);
-            wait_until_stopped(self.child.id());
             let writes = self.writes();
             if writes.is_none() {
                 self.child.signal(Signal::CONT);
@@ -92,15 +104,6 @@ impl Client {
         self.stdin = None;
         assert!(self.child.wait().expect("waited for").success());
     }
-}
-
-/// Waits for `SIGSTOP` to take effect, which happens asynchronously.
-fn wait_until_stopped(process: u32) {
-    wait_until("the process is stopped", || {
-        let stat = fs::read_to_string(format!("/proc/{process}/stat")).expect("the process exists");
-        let (_, rest) = stat.rsplit_once(") ").expect("a valid stat line");
-        rest.starts_with('T').then_some(())
-    });
 }
 
 /// Makes one client write with a stale fencing token. Returns that client's record, whether the
