@@ -7,7 +7,7 @@
 //! * Once the register has rejected a holder's token as stale, that holder is no longer valid.
 //! * After all faults have ended, every client reads and writes again, and no request waits longer
 //!   than [`WAIT_LEASES`] leases. Time during which an older request held the lock is normal
-//!   queuing and does not count.
+//!   queuing and does not count. Neither does the first hold after a failover, which may overtake.
 //!
 //! **Validity of a hold.** A hold is valid until its release if the guard was still valid then. If
 //! the lease expired, the hold is valid until the last deadline that the guard reported, because
@@ -15,7 +15,7 @@
 //! reason, or the process was killed, the hold is valid until the last successful validity check. A
 //! hold that was never observed to be valid is ignored.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,10 +26,12 @@ use rm_rwlock::{RwCredit, RwLockType};
 use crate::notifications::end_by_exit_code;
 use crate::record::{Event, Interface, Line, Mode, Nanos};
 
-/// Maximum wait after all faults have ended, in lease periods. Time during which older requests
-/// held the lock does not count. The limit allows one period for a partitioned holder, one for the
-/// grace period after a server failure, and the rest for a busy machine.
+/// Maximum wait after all faults have ended, in lease periods. The limit allows one period for a
+/// partitioned holder, one for the grace period after a server failure, and the rest for a busy
+/// machine.
 pub(crate) const WAIT_LEASES: u32 = 6;
+/// The position of the epoch in a fencing token.
+const EPOCH_SHIFT: u32 = 32;
 /// The loss reason that a guard reports when its lease expires.
 const LEASE_EXPIRED: &str = "LeaseExpired";
 /// The credit that a writer holds, which is all the credit of the lock.
@@ -122,6 +124,18 @@ impl Turn {
             Outcome::Granted(hold) => Some(hold),
             Outcome::Open | Outcome::Failed { .. } => None,
         }
+    }
+
+    /// Returns the latest time at which the record shows the lock as held. A holder that polls can
+    /// record a loss much later, and so can the shell of `rmctl lock`.
+    pub(crate) fn held_until(&self) -> Option<Nanos> {
+        let hold = self.hold()?;
+        let evidence = match self.interface {
+            Interface::Polling => hold.valid_until(),
+            Interface::RmctlLock => hold.finished.or(hold.running.last().copied()),
+            Interface::Lost | Interface::Wanted | Interface::RmctlHold => hold.ended(),
+        };
+        Some(evidence.unwrap_or(hold.granted))
     }
 
     /// Returns the client's name without the incarnation number.
@@ -396,7 +410,7 @@ fn judge_waits(turns: &[Turn], phases: Phases, lease: Duration, violations: &mut
         if Duration::from_nanos(waited) <= bound {
             continue;
         }
-        let idle = Duration::from_nanos(waited - held_by_older(turn, turns, waited));
+        let idle = Duration::from_nanos(waited - queuing_time(turn, turns, waited));
         if idle > bound {
             violations.push(format!(
                 "{} waited {idle:.1?} after the faults ended, excluding the holds of older requests",
@@ -406,23 +420,27 @@ fn judge_waits(turns: &[Turn], phases: Phases, lease: Duration, violations: &mut
     }
 }
 
-/// Returns how long older requests held the lock while `turn` was waiting.
-fn held_by_older(turn: &Turn, turns: &[Turn], waited: Nanos) -> Nanos {
-    let until = turn.asked + waited;
-    let older = turns
-        .iter()
-        .filter(|other| other.lock == turn.lock && other.asked < turn.asked);
-    let mut held: Vec<(Nanos, Nanos)> = older
-        .filter_map(|other| match other.hold()? {
-            Hold {
-                granted,
-                end: End::Released(end),
-                ..
-            } => Some(((*granted).max(turn.asked), (*end).min(until))),
-            _ => None,
-        })
-        .filter(|(from, to)| from < to)
+/// Returns how long requests that may precede `turn` held the lock while `turn` was waiting.
+fn queuing_time(turn: &Turn, turns: &[Turn], waited: Nanos) -> Nanos {
+    let same_lock = || turns.iter().filter(|other| other.lock == turn.lock);
+    let tokens: BTreeSet<u64> = same_lock()
+        .filter_map(|other| Some(other.hold()?.token))
         .collect();
+    let follows_failover = |token: u64| {
+        let previous = tokens.range(..token).next_back();
+        previous.is_some_and(|previous| previous >> EPOCH_SHIFT < token >> EPOCH_SHIFT)
+    };
+
+    let mut held = Vec::new();
+    for other in same_lock() {
+        if let (Some(hold), Some(end)) = (other.hold(), other.held_until())
+            && (other.asked < turn.asked || follows_failover(hold.token))
+        {
+            held.push((hold.granted, end.min(turn.asked + waited)));
+        }
+    }
+
+    // The holds of readers overlap, and each moment counts only once.
     held.sort_unstable();
     let mut total = 0;
     let mut counted = turn.asked;

@@ -19,7 +19,7 @@ use std::time::Duration;
 use crate::faults::{Fault, Kind};
 use crate::history::{End, Hold, Turn};
 use crate::participant::{Group, Layout, Participant};
-use crate::record::{Interface, Nanos};
+use crate::record::Nanos;
 use crate::report::Judgment;
 use crate::starvation::{self, Sample};
 
@@ -93,7 +93,7 @@ impl<'a> Survival<'a> {
                 let End::Lost { at, cause } = &hold.end else {
                     continue;
                 };
-                let from = earliest_loss(turn, hold).min(*at);
+                let from = turn.held_until().unwrap_or(*at).min(*at);
                 let circumstance = match self.situation(&faults, from, *at) {
                     Situation::Unprotected => continue,
                     _ if *at >= self.ended => continue,
@@ -261,17 +261,6 @@ impl Injected {
         let is_of_server = self.fault.participant.group() == Group::Server;
         is_this_one || (is_of_server && identity(self.fault) == identity(other.fault))
     }
-}
-
-/// Returns the earliest time at which a lost lock may have been lost. A holder that polls can
-/// record the loss much later, and so can the shell of `rmctl lock`.
-fn earliest_loss(turn: &Turn, hold: &Hold) -> Nanos {
-    let evidence = match turn.interface {
-        Interface::Polling => hold.valid_until(),
-        Interface::RmctlLock => hold.running.last().copied(),
-        Interface::Lost | Interface::Wanted | Interface::RmctlHold => hold.ended(),
-    };
-    evidence.unwrap_or(hold.granted)
 }
 
 fn nanos(duration: Duration) -> Nanos {

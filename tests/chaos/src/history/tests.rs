@@ -202,6 +202,35 @@ fn waiting_is_excused_only_by_holds_of_older_requests() {
 }
 
 #[test]
+fn waiting_is_excused_by_an_older_hold_that_is_never_released() {
+    let waits = ("a.1", "1100 1 asked x read\n1750 1 granted 4");
+    for end in [
+        "1200 1 granted 3\n1200 1 valid 100\n1900 1 lost LeaseExpired",
+        "1050 1 uses rmctl-lock\n1200 1 granted 3\n1300 1 running",
+    ] {
+        assert_good(&[waits, ("b.1", &format!("1050 1 asked x write\n{end}"))]);
+    }
+}
+
+#[test]
+fn only_the_first_hold_after_a_failover_may_overtake() {
+    let token = |counter: u64| rm_core::fence::epoch_start(1) + counter;
+    let write = |at: u64, token: u64| {
+        let released = at + 100;
+        format!("{at} 1 asked x write\n{at} 1 granted {token}\n{released} 1 released")
+    };
+    let (first, second) = (write(1200, token(1)), write(1400, token(3)));
+    let judge_wait = |until: u64| {
+        let waits = format!("1100 1 asked x read\n{until} 1 granted {}", token(4));
+        let holders = [("b.1", WRITER), ("c.1", &first), ("d.1", &second)];
+        judge_all(&[&holders[..], &[("a.1", &waits)]].concat())
+    };
+
+    assert_eq!(judge_wait(1800), Vec::<String>::new());
+    assert!(judge_wait(1801)[0].contains("waited 601.0ns"));
+}
+
+#[test]
 fn client_not_served_after_faults_end_is_detected() {
     let turns = recorded("a.1", WRITER);
     let clients = ["a".to_owned()];
