@@ -52,6 +52,9 @@ const CACHED: usize = 2_000;
 const RECONNECT: Duration = Duration::from_millis(50);
 /// Interval at which a careful holder checks that its guard is still valid.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// The amount by which workers and shells lower their scheduling priority.
+const LOAD_NICENESS: i32 = 10;
+
 /// The arguments of a client process.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct ClientArgs {
@@ -165,6 +168,13 @@ struct Worker {
 
 /// Runs a client process until it is stopped.
 pub(crate) async fn run(mut args: ClientArgs) -> Result<(), String> {
+    // Workers and shells use all the CPU time that they get. With equal shares, the servers would
+    // fall behind and keep failing over after the faults have ended. New threads inherit the value.
+    if args.role != Role::Listener {
+        let lowered = rustix::process::nice(LOAD_NICENESS);
+        lowered.map_err(|error| format!("cannot lower the priority: {error}"))?;
+    }
+
     let _proxies = args.apply_route().await;
     let path = record_path(&args);
     heartbeat::start(&path)?;
