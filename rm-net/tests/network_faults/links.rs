@@ -69,6 +69,24 @@ impl Usage {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_late_hello_costs_no_lock() {
+    let cluster = Cluster::with(LONG, |node| node.hello_timeout(Duration::from_secs(1))).await;
+    let proxy = Proxy::to(&cluster.endpoint).await;
+    let client = connect(&proxy.endpoint, "late").await;
+    let guard = client.rw_lock("x").write_owned().await.expect("free");
+
+    // The server gives up on the first attempts to resume the session.
+    proxy.set(Cable::Cut);
+    until("the client disconnects", || !client.is_connected()).await;
+    proxy.set(Cable::Mute);
+    until("the client retries", || proxy.connections() > 4).await;
+
+    proxy.set(Cable::Good);
+    until("the client reconnects", || client.is_connected()).await;
+    assert_eq!(guard.release().await, Ok(()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn link_failures_under_load_lose_no_lock_and_no_credit() {
     let cluster = Cluster::new(LONG).await;
     let mut clients = Vec::new();

@@ -111,7 +111,7 @@ mod before_hello {
             let whole = raw.packet(Body::Hello(hello(b"half")));
             raw.bytes(&whole[..whole.len() / 2]).await;
             let (code, text) = raw.refusal().await;
-            assert_eq!(code, RefuseCode::Protocol);
+            assert_eq!(code, RefuseCode::Limit);
             assert!(text.contains("timed out waiting for a hello"), "{text}");
         })
         .await;
