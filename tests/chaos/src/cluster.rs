@@ -50,8 +50,6 @@ pub(crate) struct Settings {
     pub(crate) lease: Duration,
     pub(crate) seed: u64,
     pub(crate) member_promises: bool,
-    /// Makes clients keep using lost locks, which the run must detect.
-    pub(crate) ignore_loss: bool,
 }
 
 /// All processes, and the network between them.
@@ -370,7 +368,6 @@ impl Cluster {
             layout,
             lease,
             seed,
-            ignore_loss,
             ..
         } = &self.settings;
         let clients = layout.of(Group::Client);
@@ -415,9 +412,6 @@ impl Cluster {
         }
         if participant.has_short_lease() {
             words.push("--short-lease".into());
-        }
-        if *ignore_loss {
-            words.push("--ignore-loss".into());
         }
         words
     }

@@ -80,9 +80,6 @@ pub(crate) struct RunArgs {
     /// The directory with the rmd and rmctl to test [default: the directory of this program]
     #[arg(long, value_name = "DIR")]
     programs: Option<PathBuf>,
-    /// Make clients keep using lost locks, which the checks must detect
-    #[arg(long, hide = true)]
-    ignore_loss: bool,
 }
 
 impl RunArgs {
@@ -179,7 +176,6 @@ pub(crate) async fn run(args: RunArgs) -> Result<ExitCode, String> {
         lease: args.lease(),
         seed,
         member_promises: args.member_promises,
-        ignore_loss: args.ignore_loss,
     };
     let done = tokio::select! {
         done = run_and_check(settings, network, &single, &schedule.faults, duration) => done,

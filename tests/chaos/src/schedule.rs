@@ -375,7 +375,7 @@ impl Display for Scenario {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
     use crate::single_faults::SingleFaults;
 
@@ -384,12 +384,12 @@ mod tests {
         any_link: true,
         slow: true,
     };
-    const CLUSTER: Layout = Layout {
+    pub(crate) const CLUSTER: Layout = Layout {
         servers: 3,
         clients: 10,
         coordinator: Coordinator::Etcd,
     };
-    const STANDALONE: Layout = Layout {
+    pub(crate) const STANDALONE: Layout = Layout {
         servers: 1,
         clients: 10,
         coordinator: Coordinator::Standalone,

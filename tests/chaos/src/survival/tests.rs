@@ -5,21 +5,11 @@ use std::ops::Range;
 use super::*;
 use crate::faults::{Abilities, Way};
 use crate::history;
-use crate::participant::Coordinator;
 use crate::participant::Participant::{Agent, Client, Etcd, Listener, Server};
+use crate::schedule::tests::{CLUSTER, STANDALONE};
 use crate::single_faults::SingleFaults;
 
 const TICK: Nanos = 1_000_000;
-const CLUSTER: Layout = Layout {
-    servers: 3,
-    clients: 10,
-    coordinator: Coordinator::Etcd,
-};
-const STANDALONE: Layout = Layout {
-    servers: 1,
-    clients: 10,
-    coordinator: Coordinator::Standalone,
-};
 const RUN: Survival<'_> = Survival {
     layout: CLUSTER,
     lease: Duration::from_secs(1),
