@@ -27,11 +27,7 @@ const HEATING: usize = 5;
 /// Returns a lock with an open fast path, and a checker for its critical sections.
 fn open() -> (FastPathState, FastPathWitness) {
     let fast_path = FastPathState::new();
-    drop(
-        fast_path
-            .take_cached(Read)
-            .expect("all credit should be cached"),
-    );
+    drop(hold_read(&fast_path));
     (fast_path, FastPathWitness::default())
 }
 
@@ -46,12 +42,14 @@ fn sharded() -> (FastPathState, FastPathWitness) {
 
 fn heat(fast_path: &FastPathState) {
     for _ in 0..HEATING {
-        drop(
-            fast_path
-                .take_cached(Read)
-                .expect("there should be no writer"),
-        );
+        drop(hold_read(fast_path));
     }
+}
+
+/// Takes a read lock whose credit must be cached.
+fn hold_read(fast_path: &FastPathState) -> <FastPathState as ModelLock>::Guard {
+    let guard = fast_path.take_cached(Read);
+    guard.expect("the credit is cached, and there is no writer")
 }
 
 /// Takes and releases a read lock if that requires no waiting.
@@ -129,11 +127,7 @@ fn last_reader_to_release_wakes_writer() {
         Bound::Given,
         || {
             let (fast_path, witness) = open();
-            let guards = [Read, Read].map(|mode| {
-                fast_path
-                    .take_cached(mode)
-                    .expect("there should be no writer")
-            });
+            let guards = [(); 2].map(|()| hold_read(&fast_path));
             let threads = guards.map(|guard| {
                 let witness = Arc::clone(&witness);
                 thread::spawn(move || {
@@ -155,9 +149,7 @@ fn reader_that_backs_off_wakes_writer() {
         Bound::Full,
         || {
             let (fast_path, witness) = open();
-            let guard = fast_path
-                .take_cached(Read)
-                .expect("there should be no writer");
+            let guard = hold_read(&fast_path);
             let (other, inside) = (fast_path.clone(), Arc::clone(&witness));
             let thread = thread::spawn(move || read(&other, &inside));
             let writing = fast_path.ask(Write).expect_waiting();
@@ -180,9 +172,7 @@ fn canceled_writer_reopens_fast_path() {
         Bound::Full,
         || {
             let (fast_path, witness) = open();
-            let guard = fast_path
-                .take_cached(Read)
-                .expect("there should be no writer");
+            let guard = hold_read(&fast_path);
             let writing = fast_path.ask(Write).expect_waiting();
             let (other, inside) = (fast_path.clone(), Arc::clone(&witness));
             let thread = thread::spawn(move || {
@@ -243,12 +233,8 @@ fn reader_releases_its_own_word_from_another_thread() {
         Bound::Full,
         || {
             let (fast_path, witness) = sharded();
-            let here = fast_path
-                .take_cached(Read)
-                .expect("there should be no writer");
-            let there = fast_path
-                .take_cached(Read)
-                .expect("there should be no writer");
+            let here = hold_read(&fast_path);
+            let there = hold_read(&fast_path);
             let inside = Arc::clone(&witness);
             let thread = thread::spawn(move || {
                 inside.visit(Read);
@@ -275,11 +261,9 @@ fn writer_waits_for_readers_of_all_words() {
             // The thread that triggered sharding uses its own atomic word.
             let there = join(thread::spawn(move || {
                 heat(&other);
-                other.take_cached(Read).expect("there should be no writer")
+                hold_read(&other)
             }));
-            let here = fast_path
-                .take_cached(Read)
-                .expect("there should be no writer");
+            let here = hold_read(&fast_path);
             let mut writing = fast_path.ask(Write).expect_waiting();
             let inside = Arc::clone(&witness);
             let thread = thread::spawn(move || {
@@ -312,9 +296,7 @@ fn shared_hold_ends_with_last_guard() {
         Bound::Full,
         || {
             let (fast_path, witness) = open();
-            let guard = fast_path
-                .take_cached(Read)
-                .expect("there should be no writer");
+            let guard = hold_read(&fast_path);
             let inside = Arc::clone(&witness);
             let thread = thread::spawn(move || {
                 let other = guard.share();
@@ -410,7 +392,7 @@ fn fast_path_hold_is_lost_with_its_lease() {
         || {
             let pair = borrowed();
             let fast_path = Local::on(pair.debtor.clone());
-            let guard = fast_path.take_cached(Read).expect("cached");
+            let guard = hold_read(&fast_path);
             let clock = pair.debtor.clone();
             let thread = thread::spawn(move || clock.set_clock(LEASE_END));
             let other = fast_path.take_cached(Read);
@@ -429,8 +411,8 @@ fn lost_hold_is_never_shared() {
     check("fast_path::lost_hold_is_never_shared", Bound::Full, || {
         let pair = borrowed();
         let fast_path = Local::on(pair.debtor.clone());
-        let lost = fast_path.take_cached(Read).expect("cached");
-        let also_lost = fast_path.take_cached(Read).expect("cached");
+        let lost = hold_read(&fast_path);
+        let also_lost = hold_read(&fast_path);
         pair.creditor_down();
         pair.root.domain().on_debtor_down(DEBTOR);
         let trust = Arc::new(LeaseDeadline::until(LEASE_END));
@@ -483,7 +465,7 @@ fn hold_is_invalid_after_loss_notification() {
         || {
             let pair = borrowed();
             let fast_path = Local::on(pair.debtor.clone());
-            let guard = Arc::new(fast_path.take_cached(Read).expect("cached"));
+            let guard = Arc::new(hold_read(&fast_path));
             let (ending, other) = (pair.clone(), Arc::clone(&guard));
             let thread = thread::spawn(move || {
                 ending.creditor_down();

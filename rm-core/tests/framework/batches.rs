@@ -131,6 +131,24 @@ fn lock(domain: &Domain, number: usize) -> Handle<RwLockType> {
     domain.resource(&key(number)).expect("room")
 }
 
+/// Builds the grant of one read share.
+fn read_grant(value: Option<Arc<Value>>) -> Message<Opaque> {
+    Message::Grant(Grant {
+        loan: LoanId {
+            epoch: 1,
+            counter: 1,
+        },
+        order: order(),
+        version: Version(1),
+        delta: Opaque::of(&READ),
+        steps: Steps::new(),
+        fence: 2,
+        limit: 100,
+        value,
+        classes: Classes::NONE,
+    })
+}
+
 /// Creates a client that caches many locks of one server, each with a value of `value_bytes` bytes.
 fn client(value_bytes: usize) -> (Domain, Arc<Narrow>) {
     client_with(
@@ -155,20 +173,7 @@ fn client_with(
         bytes: vec![7; value_bytes].into(),
     };
     for number in 0..locks {
-        let grant = Message::Grant(Grant {
-            loan: LoanId {
-                epoch: 1,
-                counter: 1,
-            },
-            order: order(),
-            version: Version(1),
-            delta: Opaque::of(&READ),
-            steps: Steps::new(),
-            fence: 2,
-            limit: 100,
-            value: (value_bytes > 0).then(|| Arc::new(value.clone())),
-            classes: Classes::NONE,
-        });
+        let grant = read_grant((value_bytes > 0).then(|| Arc::new(value.clone())));
         let delivered = client.deliver(FORMER, item(number, grant));
         delivered.expect("a correct creditor");
     }
@@ -455,20 +460,7 @@ fn idle_credit_is_returned_in_batches() {
     let (client, host) = domain(Role::Debtor);
     client.on_creditor_up(PRESENT, Arc::new(LeaseDeadline::until(Time::MAX)));
     for number in 0..LOCKS {
-        let grant = Message::Grant(Grant {
-            loan: LoanId {
-                epoch: 1,
-                counter: 1,
-            },
-            order: order(),
-            version: Version(1),
-            delta: Opaque::of(&READ),
-            steps: Steps::new(),
-            fence: 2,
-            limit: 100,
-            value: None,
-            classes: Classes::NONE,
-        });
+        let grant = read_grant(None);
         client
             .deliver(PRESENT, item(number, grant))
             .expect("a grant");

@@ -15,7 +15,7 @@ use rm_test_support::net::{TIMEOUT, assert_no_panics, connect_with, until, withi
 use rm_test_support::proxy::{Cable, Proxy};
 
 use super::trio::{NAMES, Trio, root_in};
-use super::{LEASE, LONG, assert_granted_in_order, granted, next, write};
+use super::{LEASE, LONG, assert_granted_in_order, granted, next, queue_writers, write};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn joining_member_takes_over_its_share_without_a_lease_wait() {
@@ -88,15 +88,7 @@ async fn dlm_k2_waiters_keep_their_order_when_the_root_is_drained() {
     let holder = trio.client("h", "a").await;
     let lock = trio.lock_of("c");
     let guard = write(&holder, &lock).await;
-    let mut waiting = Vec::new();
-    for (count, member) in (1..).zip(["a", "b", "a"]) {
-        let client = trio.client(&format!("w{count}"), member).await;
-        waiting.push(next(&client, &lock));
-        until("the request waits", || {
-            trio.counter("c", "waiting") == count
-        })
-        .await;
-    }
+    let waiting = queue_writers(&trio, &lock).await;
     assert!(trio.node("c").drain(TIMEOUT).await);
     let last = guard.fence();
     drop(guard);

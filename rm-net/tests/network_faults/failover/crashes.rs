@@ -6,7 +6,7 @@ use rm_test_support::net::{POLL_INTERVAL, assert_no_panics, connect, now, until,
 use rm_test_support::proxy::{Cable, Proxy};
 
 use super::trio::Trio;
-use super::{LEASE, assert_granted_in_order, granted, next, write};
+use super::{LEASE, assert_granted_in_order, granted, next, queue_writers, write};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn k14_a_client_keeps_its_locks_when_their_root_dies_and_the_next_token_is_larger() {
@@ -80,15 +80,7 @@ async fn dlm_k2_waiters_keep_their_order_when_the_root_dies() {
     let holder = trio.client("h", "a").await;
     let lock = trio.lock_of("c");
     let guard = write(&holder, &lock).await;
-    let mut waiting = Vec::new();
-    for (count, member) in (1..).zip(["a", "b", "a"]) {
-        let client = trio.client(&format!("w{count}"), member).await;
-        waiting.push(next(&client, &lock));
-        until("the request waits", || {
-            trio.counter("c", "waiting") == count
-        })
-        .await;
-    }
+    let waiting = queue_writers(&trio, &lock).await;
     trio.kill("c").await;
     trio.until_members().await;
     let root = trio.root_of(&lock);

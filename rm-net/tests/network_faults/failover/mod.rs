@@ -30,8 +30,10 @@ use std::time::Duration;
 use rm_core::time::Time;
 use rm_net::Client;
 use rm_rwlock::OwnedWriteGuard;
-use rm_test_support::net::{now, within};
+use rm_test_support::net::{now, until, within};
 use tokio::task::JoinHandle;
+
+use self::trio::Trio;
 
 /// A short lease that is still long enough for a busy machine. The membership lease is 4/15 of this
 /// duration.
@@ -64,6 +66,18 @@ pub(crate) async fn granted(waiting: PendingWrite) -> (OwnedWriteGuard, Time) {
     within("the lock is granted", waiting)
         .await
         .expect("no panic")
+}
+
+/// Queues three writers, one after another, for a held lock whose root is the member `c`.
+async fn queue_writers(trio: &Trio, lock: &str) -> Vec<PendingWrite> {
+    let mut waiting = Vec::new();
+    for (count, member) in (1..).zip(["a", "b", "a"]) {
+        let client = trio.client(&format!("w{count}"), member).await;
+        waiting.push(next(&client, lock));
+        let is_queued = || trio.counter("c", "waiting") == count;
+        until("the request waits", is_queued).await;
+    }
+    waiting
 }
 
 /// Asserts that the waiting requests are granted in order, with fencing tokens that increase from
