@@ -72,6 +72,20 @@ fn credit_is_returned_after_the_idle_time_and_not_before() {
 }
 
 #[test]
+fn credit_that_is_used_during_a_sweep_stays() {
+    let mut net = pair(|settings| settings.idle_time = Some(MINUTE));
+    let sweep_start = net.now();
+    net.advance(Duration::from_secs(1));
+    read(&mut net, "x");
+    sweeps(&mut net);
+
+    // A sweep reads the clock only at its start, so another thread can record a later use.
+    net.network.clock.set(sweep_start);
+    sweeps(&mut net);
+    assert!(is_cached(&net, "x"));
+}
+
+#[test]
 fn sweep_reports_whether_anything_was_used_since_the_last_sweep() {
     let mut net = pair(|_| {});
     for _ in 0..2 {

@@ -36,7 +36,7 @@ const FOREVER: Time = Time::MAX;
 #[derive(Debug)]
 pub struct Net {
     nodes: Vec<Node>,
-    network: Arc<FakeNetwork<usize>>,
+    pub network: Arc<FakeNetwork<usize>>,
     random: fastrand::Rng,
 }
 

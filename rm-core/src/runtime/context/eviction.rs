@@ -76,8 +76,11 @@ impl Tick {
         Self((now.as_nanos() >> Self::SHIFT) as u32)
     }
 
-    const fn since(self, earlier: Self) -> u32 {
-        self.0.wrapping_sub(earlier.0)
+    /// Returns the ticks since `earlier`, or zero if `earlier` is later. A sweep reads the clock
+    /// only at its start, so another thread can record a later use.
+    fn since(self, earlier: Self) -> u32 {
+        let signed_ticks = self.0.wrapping_sub(earlier.0).cast_signed();
+        u32::try_from(signed_ticks).unwrap_or(0)
     }
 }
 
