@@ -95,13 +95,7 @@ impl Leaf {
     }
 
     fn returned(&self, units: u64) -> [Message<Units>; 1] {
-        [Message::Return {
-            loan: self.loan,
-            delta: Units(units),
-            fence: self.owner.fence().now(),
-            value: None,
-            classes: Classes::NONE,
-        }]
+        [return_message(self.loan, units, self.owner.fence().now())]
     }
 
     /// Borrows and releases credit, and then recalls it before it is reused.
@@ -146,13 +140,7 @@ fn ask(top: &mut UnitsOwner, from: PeerId, number: u64, level: u64) -> Vec<Messa
 
 fn give_back(top: &mut UnitsOwner, from: PeerId, counter: u32, units: u64) -> Fx {
     let (loan, mut fx) = (LoanId { epoch: 1, counter }, Fx::new());
-    let message = Message::Return {
-        loan,
-        delta: Units(units),
-        fence: 0,
-        value: None,
-        classes: Classes::NONE,
-    };
+    let message = return_message(loan, units, 0);
     top.on_message(NOW, from, message, &mut fx)
         .expect("valid debtor message");
     fx
@@ -348,13 +336,7 @@ fn relay_forwards_credit_returned_by_its_last_debtor() {
         panic!("expected a grant from the relay");
     };
     assert_eq!(relay.release(3), [], "the debtor still has a loan");
-    let back = Message::Return {
-        loan,
-        delta: Units(1),
-        fence: 0,
-        value: None,
-        classes: Classes::NONE,
-    };
+    let back = return_message(loan, 1, 0);
     let owner = &mut relay.owner;
     owner
         .on_message(NOW, A, back, &mut relay.fx)

@@ -129,13 +129,7 @@ fn grant_for_orphaned_loan_is_returned_to_sender() {
         let fx = hear(&mut owner, from, grant(OLD, 1, 2));
         let back = Effect::Send {
             to: from,
-            message: Message::Return {
-                loan: OLD,
-                delta: Units(2),
-                fence: owner.fence().now(),
-                value: None,
-                classes: Classes::NONE,
-            },
+            message: return_message(OLD, 2, owner.fence().now()),
         };
         assert_eq!(fx.as_slice(), [back]);
         assert_eq!(owner.borrowed(), &Units(5));

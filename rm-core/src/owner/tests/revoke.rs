@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use super::units::*;
-use crate::credit::Classes;
 use crate::credit::Credit as _;
 use crate::effect::Effect;
 use crate::error::LostReason;
@@ -152,13 +151,7 @@ fn relay_forwards_revocation_and_returns_all_credit() {
     assert_eq!(relay.borrowed(), &Units(3));
     // Without the revocation, this local request would take the returned credit.
     relay.acquire(NOW, request(2, 3), &mut Fx::new());
-    let back = Message::Return {
-        loan: lent,
-        delta: Units(3),
-        fence: 0,
-        value: None,
-        classes: Classes::NONE,
-    };
+    let back = return_message(lent, 3, 0);
     let mut fx = Fx::new();
     relay
         .on_message(NOW, below, back, &mut fx)
@@ -181,13 +174,7 @@ fn hard_revocation_frees_credit_advances_tokens_and_ignores_late_return() {
         panic!("expected a revocation and a grant: {fx:?}")
     };
     assert!(*fence > limit);
-    let late = Message::Return {
-        loan: id,
-        delta: Units(5),
-        fence: 0,
-        value: None,
-        classes: Classes::NONE,
-    };
+    let late = return_message(id, 5, 0);
     top.on_message(NOW, DEBTOR, late, &mut Fx::new())
         .expect("a late message is not a violation");
     top.check();

@@ -58,13 +58,7 @@ fn recall(steps: impl IntoIterator<Item = Step<Units>>) -> Message<Units> {
 }
 
 fn returned(units: u64) -> Message<Units> {
-    Message::Return {
-        loan: LOAN,
-        delta: Units(units),
-        fence: 2,
-        value: None,
-        classes: Classes::NONE,
-    }
+    return_message(LOAN, units, 2)
 }
 
 fn denied(index: u32) -> Effect<UnitsType> {
@@ -88,13 +82,7 @@ fn recall_of_debtor(steps: impl IntoIterator<Item = Step<Units>>) -> Message<Uni
 }
 
 fn returned_by_debtor(units: u64) -> Message<Units> {
-    Message::Return {
-        loan: LENT,
-        delta: Units(units),
-        fence: 2,
-        value: None,
-        classes: Classes::NONE,
-    }
+    return_message(LENT, units, 2)
 }
 
 /// Returns the sent messages with their recipients.

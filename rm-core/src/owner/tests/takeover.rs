@@ -297,13 +297,7 @@ fn nothing_is_lent_under_an_id_that_the_debtor_rejects() {
     let fresh = owner.loan_id(OTHER).expect("lent");
     // The grants are in flight. The debtor returns them one by one and sends a new want.
     hear(&mut owner, OTHER, claim(0));
-    let back = || Message::Return {
-        loan: fresh,
-        delta: Units(2),
-        fence: 0,
-        value: None,
-        classes: Classes::NONE,
-    };
+    let back = || return_message(fresh, 2, 0);
     assert_eq!(granted(&hear(&mut owner, OTHER, want(3, 2))), []);
     assert_eq!(granted(&hear(&mut owner, OTHER, back())), []);
     assert_eq!(granted(&hear(&mut owner, OTHER, back())), [3]);
@@ -324,13 +318,7 @@ fn claim_from_before_the_roots_term_must_be_repeated() {
 fn late_return_with_claimed_loan_id_is_ignored() {
     let mut owner = successor(5);
     hear(&mut owner, DEBTOR, claim(3));
-    let late = Message::Return {
-        loan: OLD,
-        delta: Units(2),
-        fence: 0,
-        value: None,
-        classes: Classes::NONE,
-    };
+    let late = return_message(OLD, 2, 0);
     hear(&mut owner, DEBTOR, late);
     assert_eq!(owner.loan(DEBTOR), Some(&Units(3)));
 }
@@ -411,13 +399,7 @@ fn suspended_root_records_inputs_but_sends_nothing() {
     owner.suspend();
     assert!(hear(&mut owner, OTHER, want(2, 3)).is_empty());
     assert!(hear(&mut owner, DEBTOR, claim(3)).is_empty());
-    let back = Message::Return {
-        loan: id,
-        delta: Units(1),
-        fence: 0,
-        value: None,
-        classes: Classes::NONE,
-    };
+    let back = return_message(id, 1, 0);
     assert!(hear(&mut owner, OTHER, back).is_empty());
     assert_eq!(owner.loan(OTHER), Some(&Units(1)));
     assert!(hear(&mut owner, OTHER, Message::AskLimit { loan: id }).is_empty());

@@ -263,13 +263,7 @@ fn return_with_wrong_loan_id_is_ignored() {
         epoch: 1,
         counter: 9,
     };
-    let message = Message::Return {
-        loan,
-        delta: Units(1),
-        fence: 0,
-        value: None,
-        classes: Classes::NONE,
-    };
+    let message = return_message(loan, 1, 0);
     top.on_message(NOW, DEBTOR, message, &mut Fx::new())
         .expect("no violation");
     assert_eq!(top.lent(), &Units(1));
@@ -283,13 +277,7 @@ fn a_return_of_more_than_was_lent_is_a_violation_and_changes_nothing() {
         epoch: 1,
         counter: 1,
     };
-    let message = Message::Return {
-        loan,
-        delta: Units(2),
-        fence: 0,
-        value: None,
-        classes: Classes::NONE,
-    };
+    let message = return_message(loan, 2, 0);
     let violation = top.on_message(NOW, DEBTOR, message, &mut Fx::new());
     assert_eq!(violation, Err(PeerMisbehaved::ReturnAboveLoan));
     assert_eq!(top, before);
@@ -403,13 +391,7 @@ fn pending_limit_request_is_dropped_when_loan_ends() {
     assert!(asks(&hear(DEBTOR, Message::AskLimit { loan })));
     // The debtor returns its loan and waits for more credit than the relay has.
     hear(DEBTOR, want(2, ALL));
-    let back = Message::Return {
-        loan,
-        delta: Units(4),
-        fence: 2,
-        value: None,
-        classes: Classes::NONE,
-    };
+    let back = return_message(loan, 4, 2);
     hear(DEBTOR, back);
     let limit = Message::Limit {
         loan: own,

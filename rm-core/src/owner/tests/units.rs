@@ -115,6 +115,17 @@ pub(super) fn token(index: u32) -> Token {
     }
 }
 
+/// Returns a debtor's message that returns `units` of `loan`, without a value or a class.
+pub(super) fn return_message(loan: LoanId, units: u64, fence: u64) -> Message<Units> {
+    Message::Return {
+        loan,
+        delta: Units(units),
+        fence,
+        value: None,
+        classes: Classes::NONE,
+    }
+}
+
 pub(super) fn order(stamp: u64) -> Order {
     let incarnation = Incarnation {
         node: NodeId(0),

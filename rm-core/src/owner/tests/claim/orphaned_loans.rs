@@ -1,7 +1,6 @@
 //! Tests of how an owner uses a loan that no root has confirmed yet.
 
 use super::*;
-use crate::credit::Classes;
 
 #[test]
 fn orphaned_loan_serves_local_requests() {
@@ -115,13 +114,7 @@ fn relay_with_orphaned_loan_caches_returned_credit() {
     hear(&mut relay, below, want(7, 2));
     let lent = relay.loan_id(below).expect("the debtor has a loan");
     relay.on_root_moved(NOW, &mut Fx::new());
-    let back = Message::Return {
-        loan: lent,
-        delta: Units(2),
-        fence: 0,
-        value: None,
-        classes: Classes::NONE,
-    };
+    let back = return_message(lent, 2, 0);
     assert!(hear(&mut relay, below, back).is_empty());
     assert_eq!(relay.cached(), &Units(2));
 }
