@@ -227,19 +227,24 @@ fn watch_reports_each_change_and_honors_until() {
     let daemon = Daemon::start();
     let args = ["--json", "watch", "--interval", "50ms", "x"];
     let watch = Running::start(daemon.rmctl(&args));
-    let line = || -> Value {
-        let line = watch.lines.next().expect("a line");
-        serde_json::from_str(&line).expect("an object")
+    let mut previous = Value::Null;
+    let mut next_change = || {
+        let text = watch.lines.next().expect("a line");
+        let mut line: Value = serde_json::from_str(&text).expect("an object");
+        line["at_ms"] = Value::Null;
+        assert_ne!(line, previous, "nothing has changed");
+        previous = line.clone();
+        line
     };
-    assert_eq!(line()["state"], "free");
+    assert_eq!(next_change()["state"], "free");
+
+    // A poll can also find the holder's credit before the holder uses it.
     let mut holder = daemon.hold(&["--label", "job", "x"], "read line");
-    let held = line();
-    assert_eq!(
-        (&held["state"], &held["holders"][0]["label"]),
-        (&"held".into(), &"job".into())
-    );
+    let is_held = |line: Value| line["state"] == "held" && line["holders"][0]["label"] == "job";
+    while !is_held(next_change()) {}
+
     let _waits = asks(&daemon, &["x"]);
-    assert_eq!(line()["state"], "wanted");
+    assert_eq!(next_change()["state"], "wanted");
     let wanted = daemon.run(&["watch", "--until", "wanted", "x"]);
     assert!(
         ok(&wanted).contains("waits to write"),
@@ -247,7 +252,7 @@ fn watch_reports_each_change_and_honors_until() {
         stdout(&wanted)
     );
     holder.close_stdin();
-    while line()["state"] != "free" {}
+    while next_change()["state"] != "free" {}
 }
 
 #[test]
