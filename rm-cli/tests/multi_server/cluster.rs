@@ -73,7 +73,7 @@ fn members_and_status_agree_across_servers_and_doctor_passes() {
 
 #[test]
 fn failover_withholds_only_the_locks_of_a_killed_client_and_names_that_client() {
-    let Some(mut cluster) = start_cluster("15s") else {
+    let Some(mut cluster) = start_cluster("30s") else {
         return;
     };
     let names = |directory| (0..12).map(move |number| format!("{directory}/{number}"));
@@ -98,9 +98,14 @@ fn failover_withholds_only_the_locks_of_a_killed_client_and_names_that_client() 
         });
     }
 
+    // Each try request takes over a second, and all must end before the holder's lease.
+    let try_lock = |name| Running::start(survivor.rmctl(&["lock", "-n", name, "--", "true"]));
+    for mut request in Vec::from_iter(held_names.into_iter().map(try_lock)) {
+        assert!(!request.end().success(), "a held lock was granted");
+    }
+
     // Some of the held locks belonged to the dead member.
     let names_the_holder = |name: &String| {
-        survivor.run(&["lock", "-n", name, "--", "true"]);
         let shown = stdout(&survivor.run(&["--json", "show", name]));
         shown.contains("(before the restart)") && shown.contains(&holder_name)
     };
