@@ -371,10 +371,8 @@ async fn an_operation_with_a_journal_takes_as_many_entities_as_one_without() {
     let client = connect(&server.address, "client").await;
     let entities = (0..rm_rwlock::all::LOCKS_MAX).map(|index| format!("v{index}"));
     let all = entities.fold(request(&client), OperationRequest::exclusive);
-
-    // These calls take seconds of CPU time, so a busy machine can exceed the limit of `granted`.
-    let operation = all.await.expect("the operation begins");
+    let operation = granted(all).await;
     assert_eq!(listed(&server).len(), rm_rwlock::all::LOCKS_MAX);
-    operation.finish().await.expect("the operation finishes");
+    granted(operation.finish()).await;
     assert!(listed(&server).is_empty());
 }
