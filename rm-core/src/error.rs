@@ -106,6 +106,21 @@ impl LostReason {
         Self::ShutDown,
     ];
 
+    /// The reason in the `Revoke` message with which a relay reports that its claim was refused.
+    /// Released relays send this text, so it must not change.
+    pub(crate) const REFUSED_CLAIM: &str =
+        "the resource's new server had already reclaimed it, or has no record of it";
+
+    /// Returns the cause of a loss by a `Revoke` message that states `reason`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_revocation(reason: &str) -> Self {
+        match reason {
+            Self::REFUSED_CLAIM => Self::NotConfirmed,
+            _ => Self::Revoked,
+        }
+    }
+
     /// Returns the name that identifies this reason in metrics.
     #[must_use]
     pub const fn name(self) -> &'static str {

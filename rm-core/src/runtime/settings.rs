@@ -30,6 +30,9 @@ pub struct DomainSettings {
     pub policies: BTreeMap<TypeId, Policy>,
     /// Maximum number of resources per type that have state on this node. Requests for further
     /// resources are refused. Defaults to 4,194,304.
+    ///
+    /// Above three quarters of this limit or the next, the node recalls idle loans. Claims after a
+    /// failover may reach twice each limit.
     pub resources_max: usize,
     /// Maximum number of resources per type that one debtor's requests can create on this node. Its
     /// requests for further resources are refused.
@@ -48,7 +51,8 @@ pub struct DomainSettings {
     #[doc(hidden)]
     pub first_use_time: Option<Duration>,
     /// Maximum number of resources per type that a debtor caches. Beyond this limit, it returns the
-    /// credit of the least recently used resources. Defaults to 262,144.
+    /// credit of the least recently used resources. Defaults to 262,144. At most half of
+    /// `resources_max` applies.
     pub cached_max: usize,
     /// Maximum memory per type for a debtor's cached resources, in bytes. It is enforced like
     /// `cached_max`.

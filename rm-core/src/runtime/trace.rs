@@ -166,6 +166,16 @@ pub(super) fn on_repeated_credit(kind: &'static str) {
     );
 }
 
+/// Warns that `limit`, which is `value`, has refused a request. `peer` is absent for a local one.
+pub(super) fn on_limit(peer: Option<&str>, limit: &str, value: u64) {
+    shielded(|| {
+        tracing::warn!(
+            target: TARGET, peer,
+            "refused a request because the limit on {limit} ({value}) is reached"
+        );
+    });
+}
+
 /// Records that a request was denied because of a deadlock between lock transactions.
 pub(super) fn on_deadlock(kind: &'static str, victim: &Link, cycle: &Cycle) {
     let requester = RequesterFields::of(victim.note.as_deref());

@@ -17,6 +17,7 @@ mod domain;
 mod eviction;
 mod fast_path;
 mod holds;
+mod idle_recalls;
 mod long_queues;
 mod member_reports;
 mod orphans;

@@ -3,10 +3,11 @@
 //! This file defines [`DomainContext`]. The other files define state that spans resources:
 //! [`timers`], the [`eviction`] policy, lock transactions ([`transaction`], [`transaction_state`]),
 //! the reasons for forced releases ([`release_reasons`]), the progress of a graceful shutdown
-//! ([`shutdown_report`]), and the [`exit_delay`].
+//! ([`shutdown_report`]), the warnings about [`refusals`], and the [`exit_delay`].
 
 pub(super) mod eviction;
 pub(super) mod exit_delay;
+pub(super) mod refusals;
 pub(super) mod release_reasons;
 pub(super) mod reuse;
 pub(super) mod shutdown_report;
@@ -25,6 +26,7 @@ use smallvec::{SmallVec, smallvec};
 
 use self::eviction::CacheBudget;
 use self::exit_delay::ExitDelay;
+use self::refusals::NextWarnings;
 use self::release_reasons::Reasons;
 use self::shutdown_report::ShutDownTypes;
 use self::timers::Timers;
@@ -73,6 +75,7 @@ pub(super) struct DomainContext {
     pub(super) priority_max: Duration,
     pub(super) resources_max: usize,
     pub(super) debtor_resources_max: usize,
+    pub(super) next_warnings: NextWarnings,
     pub(super) budget: CacheBudget,
     /// Approximate number of resources that a job processes per batch.
     pub(super) batch: usize,

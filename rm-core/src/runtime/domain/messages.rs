@@ -1,7 +1,7 @@
 //! Routes each message from a peer to the table for its resource type.
 
 use super::Domain;
-use crate::error::PeerMisbehaved;
+use crate::error::{LostReason, PeerMisbehaved};
 use crate::id::PeerId;
 use crate::message::{Blockers, Message, Unclaimed};
 use crate::runtime::routing::mismatch;
@@ -43,7 +43,7 @@ impl Domain {
         let now = now.filter(|_| self.context().lends_forever());
 
         match &item.message {
-            Message::Revoke { reason, .. } => {
+            Message::Revoke { reason, .. } if **reason != *LostReason::REFUSED_CLAIM => {
                 // Record the reason first, so that a holder finds it as soon as its hold is lost.
                 self.context().reasons.note(item.type_id, &item.key, reason);
             }
@@ -93,5 +93,12 @@ impl Domain {
     #[doc(hidden)]
     pub fn refuse(&self, debtor: PeerId, item: Item) {
         self.context().turn_away(debtor, item, Blockers::new());
+    }
+
+    /// Logs that `limit`, which is `value`, has refused a request of `debtor`. Each limit is logged
+    /// at most every ten seconds.
+    #[doc(hidden)]
+    pub fn warn_of_limit(&self, debtor: PeerId, limit: &'static str, value: u64) {
+        self.context().warn_of_limit(Some(debtor), limit, value);
     }
 }

@@ -212,10 +212,12 @@ impl Domain {
             priority_max: settings.priority_max,
             resources_max: settings.resources_max,
             debtor_resources_max: settings.debtor_resources_max,
+            next_warnings: Default::default(),
             budget: CacheBudget {
                 idle_time: settings.idle_time,
                 first_use_time: settings.first_use_time,
-                resources: settings.cached_max as u64,
+                // A relay's own cache must not take the capacity that its debtors have freed.
+                resources: settings.cached_max.min(settings.resources_max.div_ceil(2)) as u64,
                 bytes: settings.cached_bytes_max as u64,
             },
             batch: settings.batch.max(1),

@@ -83,6 +83,11 @@ impl DebtorIndex {
         }
     }
 
+    /// Returns the entries, valid or not, of the resources that know a debtor.
+    pub(in crate::runtime) fn known(&self, debtor: PeerId) -> &[NameHash] {
+        self.known.get(&debtor).map_or(&[], |notes| &notes.0)
+    }
+
     /// Removes a debtor from the index. Returns the resources that may still refer to it.
     pub(in crate::runtime) fn remove(&mut self, debtor: PeerId) -> SmallVec<[NameHash; 5]> {
         self.waits.remove(&debtor);

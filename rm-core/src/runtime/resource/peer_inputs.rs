@@ -10,7 +10,7 @@ use crate::credit::Opaque;
 use crate::effect::{Effect, Effects};
 use crate::error::PeerMisbehaved;
 use crate::id::{Note, Order, PeerId};
-use crate::message::Message;
+use crate::message::{Message, Refusal};
 use crate::owner::Origin;
 use crate::resource::ResourceType;
 use crate::runtime::context::eviction::Tick;
@@ -79,9 +79,17 @@ impl<T: ResourceType> Resource<T> {
         }
 
         // Inspect the effects before `leave` drains them.
-        let waits = want_order.is_some_and(|order| !is_answered(&inner.fx, order));
+        let outcome = want_order.map(|order| outcome_of(&inner.fx, order));
+        let is_over_limit =
+            outcome == Some(WantOutcome::Refused) && inner.owner.has_most_wants(from);
         self.leave(transition);
-        result.map(|()| waits)
+
+        if is_over_limit {
+            let limit = "waiting requests of one session for one resource";
+            let value = self.context.owner_settings.wants_per_debtor_max as u64;
+            self.context.warn_of_limit(Some(from), limit, value);
+        }
+        result.map(|()| outcome == Some(WantOutcome::Waits))
     }
 
     /// Counts and traces `message` if it recalls credit. The resource must not be locked.
@@ -171,14 +179,27 @@ impl<T: ResourceType> ResourceState<T> {
     }
 }
 
-/// Returns `true` if `fx` contains a grant or denial for the debtor's request `asked`.
-fn is_answered<T: ResourceType>(fx: &Effects<T>, asked: Order) -> bool {
-    fx.as_slice().iter().any(|effect| match effect {
+/// The immediate outcome of a debtor's want.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum WantOutcome {
+    Waits,
+    /// The want was granted, or denied for another reason than `Refused`.
+    Answered,
+    Refused,
+}
+
+/// Returns the outcome that `fx` contains for the debtor's request `asked`.
+fn outcome_of<T: ResourceType>(fx: &Effects<T>, asked: Order) -> WantOutcome {
+    let answer = fx.as_slice().iter().find_map(|effect| match effect {
         Effect::Send { message, .. } => match message {
-            Message::Grant(grant) => grant.order == asked,
-            Message::Deny { order, .. } => *order == asked,
-            _ => false,
+            Message::Grant(grant) if grant.order == asked => Some(WantOutcome::Answered),
+            Message::Deny { order, why, .. } if *order == asked => Some(match why {
+                Refusal::Refused => WantOutcome::Refused,
+                _ => WantOutcome::Answered,
+            }),
+            _ => None,
         },
-        _ => false,
-    })
+        _ => None,
+    });
+    answer.unwrap_or(WantOutcome::Waits)
 }

@@ -189,6 +189,31 @@ impl<T: ResourceType> Resource<T> {
         }
     }
 
+    /// Asks `debtor` to return its loan if that loan is idle. Without `debtor`, the purpose is to
+    /// evict the resource, and the unique `number` selects the debtor. Returns `true` if a recall
+    /// was sent.
+    pub(in crate::runtime) fn recall_if_idle(&self, debtor: Option<PeerId>, number: u64) -> bool {
+        let any_debtor = |owner: &Owner<T>| {
+            let index = number.checked_rem(owner.loans().count() as u64)?;
+            let (peer, _) = owner.loans().nth(index as usize)?;
+            (!owner.is_kept_by_value()).then_some(peer)
+        };
+
+        // Another debtor's requests must not fill the send window of a slow debtor.
+        let context = &self.context;
+        let can_receive =
+            |&peer: &PeerId| !context.unresponsive.has(peer) && context.host.has_room(peer);
+
+        let mut is_sent = false;
+        self.input_unused(|inner, _| {
+            let peer = debtor.or_else(|| any_debtor(&inner.owner));
+            if let Some(peer) = peer.filter(can_receive) {
+                is_sent = inner.owner.recall_if_idle(peer, number, &mut inner.fx);
+            }
+        });
+        is_sent
+    }
+
     /// Queues the messages that return unused credit to the creditor. The caller flushes the send
     /// queue once for many resources.
     pub(in crate::runtime) fn return_unused(&self) {

@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 
 use smallvec::SmallVec;
 
+use super::capacity::Admission;
 use super::{NoResource, RETURNED_VALUE_BYTES_MAX, RETURNED_VALUE_WEIGHT, Table};
 use crate::credit::Opaque;
 use crate::error::PeerMisbehaved;
@@ -71,6 +72,7 @@ impl<T: ResourceType> AnyTable for Table<T> {
             {
                 resource.enforce();
             }
+            self.free_capacity(from, Admission::Created);
             return Ok(());
         }
         if self.take_last_return(now, from, &item) || self.answer_first_read(from, &item) {
@@ -78,7 +80,7 @@ impl<T: ResourceType> AnyTable for Table<T> {
         }
 
         let is_created = Cell::new(false);
-        match self.find_or_create(from, &item, &is_created) {
+        let admission = match self.find_or_create(from, &item, &is_created) {
             Ok(resource) => {
                 let is_claim = matches!(item.message, Message::Claim(_) | Message::Claimed(_));
                 let is_waiting =
@@ -99,9 +101,22 @@ impl<T: ResourceType> AnyTable for Table<T> {
                     // stay with that debtor, and a burst outpaces the sweeps.
                     self.compact_again(self.shard(&item.key), SmallVec::from([resource]));
                 }
+
+                match is_created.get() {
+                    true => Admission::Created,
+                    false => Admission::Existing,
+                }
             }
-            Err(NoResource::LimitReached) => self.refuse(from, item, Blockers::new()),
-            Err(NoResource::StaleMessage) => {}
+            Err(NoResource::LimitReached(limit)) => {
+                self.warn_of_limit(Some(from), limit);
+                self.refuse(from, item, Blockers::new());
+                Admission::Refused
+            }
+            Err(NoResource::StaleMessage) => return Ok(()),
+        };
+
+        if is_request {
+            self.free_capacity(from, admission);
         }
         Ok(())
     }

@@ -2,8 +2,8 @@
 //!
 //! This file defines [`Table`], which consists of [`shard`]s. A domain uses it through the
 //! type-[`erased`] interface, which [`inputs`] implements. [`reclaim`] evicts idle resources,
-//! [`leases`] handles the end of a session, [`quota`] limits each debtor, and [`pagination`] lists
-//! resources a page at a time.
+//! [`leases`] handles the end of a session, [`quota`] limits each debtor, [`capacity`] recalls
+//! idle loans near a limit, and [`pagination`] lists resources a page at a time.
 //!
 //! A resource is created when it is first used locally or requested by a peer. It is evicted when
 //! it is unused and none of its credit is outstanding. A root's fencing counter and the loan IDs
@@ -19,6 +19,7 @@
 //! the current session. A resource with a handle is live even if its
 //! [ledger](super::resource::compact) is compact.
 
+mod capacity;
 pub(super) mod erased;
 mod first_loan;
 mod inputs;
@@ -35,8 +36,9 @@ use std::sync::Arc;
 
 use crossbeam_utils::CachePadded;
 
+use self::capacity::{IdleRecalls, ResourceLimit};
 use self::pagination::ListCursors;
-use self::quota::Quota;
+use self::quota::ResourceQuota;
 use self::shard::{CompactResource, HighWaterMarks, Shard, ShardEntry};
 use super::context::DomainContext;
 use super::resource::Resource;
@@ -87,7 +89,8 @@ pub(super) struct Table<T: ResourceType> {
     /// Whether there are queued credit returns that may not have been flushed.
     pub(super) has_unflushed: AtomicBool,
     /// The number of resources created for each debtor.
-    quotas: Mutex<BTreeMap<PeerId, Quota>>,
+    quotas: Mutex<BTreeMap<PeerId, ResourceQuota>>,
+    idle_recalls: IdleRecalls,
     /// The incomplete messages. Present only if the credit consists of intervals.
     fragments: Option<Mutex<Reassembly>>,
     /// The cursors of paginated listings in progress.
@@ -98,7 +101,7 @@ pub(super) struct Table<T: ResourceType> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum NoResource {
     /// A resource limit has been reached.
-    LimitReached,
+    LimitReached(ResourceLimit),
     /// The message is stale or misrouted, so it must not create a resource.
     StaleMessage,
 }
@@ -112,6 +115,7 @@ impl<T: ResourceType> Table<T> {
         Self {
             usual_capital: resource_type.capital(&any_resource()),
             resource_type,
+            idle_recalls: IdleRecalls::new(&context),
             context,
             shards: shards.collect(),
             count: AtomicU64::new(0),
@@ -128,7 +132,11 @@ impl<T: ResourceType> Table<T> {
     /// has been reached.
     pub(super) fn resource(&self, key: &ResourceKey) -> Option<Arc<Resource<T>>> {
         let limit = self.context.resources_max as u64;
-        self.resource_within(key, limit, &[], || true).ok()
+        let resource = self.resource_within(key, limit, &[], || true).ok();
+        if resource.is_none() {
+            self.warn_of_limit(None, ResourceLimit::Table);
+        }
+        resource
     }
 
     /// Like `resource`, but ignores the resource limit, because existing loans must be recorded.
@@ -165,7 +173,7 @@ impl<T: ResourceType> Table<T> {
         }
         // Relaxed: slightly exceeding the limit is harmless.
         if self.count.load(Ordering::Relaxed) >= limit {
-            return Err(NoResource::LimitReached);
+            return Err(NoResource::LimitReached(ResourceLimit::Table));
         }
 
         self.count.fetch_add(1, Ordering::Relaxed);
@@ -458,11 +466,13 @@ impl<T: ResourceType> Table<T> {
         is_created: &Cell<bool>,
     ) -> Result<Arc<Resource<T>>, NoResource> {
         let is_from_debtor = matches!(item.message, Message::Want(_) | Message::Claim(_));
-        let quota = self.context.debtor_resources_max as u64;
         // This closure runs under a shard's lock, so it must not recount the debtor's resources.
-        let take_quota = || self.quotas.lock().entry(from).or_default().take(quota);
+        let take_quota = || {
+            let quota = self.value_for(ResourceLimit::Quota, item);
+            self.quotas.lock().entry(from).or_default().take(quota)
+        };
 
-        let limit = self.context.resources_max as u64;
+        let limit = self.value_for(ResourceLimit::Table, item);
         let debtors = if is_from_debtor { &[from][..] } else { &[] };
         let find = |is_over_quota: &Cell<bool>| {
             self.resource_within(&item.key, limit, debtors, || {
@@ -481,39 +491,16 @@ impl<T: ResourceType> Table<T> {
 
         // A quota counts only an upper bound, so the debtor may be below its limit after all.
         if !self.recount_quota(from) {
-            return Err(NoResource::LimitReached);
+            return Err(NoResource::LimitReached(ResourceLimit::Quota));
         }
 
         is_over_quota.set(false);
         let found = find(&is_over_quota);
         if is_over_quota.get() {
-            Err(NoResource::LimitReached)
+            Err(NoResource::LimitReached(ResourceLimit::Quota))
         } else {
             found
         }
-    }
-
-    /// Replaces the count in a debtor's quota with the exact number of its resources. Returns
-    /// `false` and changes nothing if the previous recount was too recent.
-    #[inline]
-    fn recount_quota(&self, debtor: PeerId) -> bool {
-        let now = self.context.host.now();
-        if !self.quotas.lock().entry(debtor).or_default().is_due(now) {
-            return false;
-        }
-
-        // Counting locks every shard, so it must not run under the quotas' leaf lock.
-        let count = self.count_resources_of(debtor);
-        let mut quotas = self.quotas.lock();
-        quotas.entry(debtor).or_default().recount(now, count);
-        true
-    }
-
-    /// Returns the number of resources for which a debtor has borrowed or requested credit.
-    fn count_resources_of(&self, debtor: PeerId) -> u64 {
-        let shards = self.shards.iter();
-        let counts = shards.map(|shard| shard.lock().count_of(debtor) as u64);
-        counts.sum()
     }
 
     /// Returns `true` if this node is responsible for lending the resource, as far as it knows. A

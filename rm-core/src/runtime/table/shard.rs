@@ -94,6 +94,14 @@ impl<T: ResourceType> ShardEntry<T> {
     }
 }
 
+/// A position in a table, for use with [`Shard::next_from`]. Insertions and removals can make a
+/// cursor skip or repeat entries.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Cursor {
+    pub(super) shard: usize,
+    pub(super) position: usize,
+}
+
 /// The highest fencing token and loan ID of a shard's evicted resources. These values must survive
 /// eviction.
 #[derive(Clone, Copy, Debug, Default)]
@@ -305,6 +313,32 @@ impl<T: ResourceType> Shard<T> {
     /// Returns the entry at `position`, if it still exists.
     pub(in crate::runtime) fn at(&mut self, position: usize) -> Option<&mut ShardEntry<T>> {
         self.entries.get_bucket_mut(position)
+    }
+
+    /// Returns the first entry at or after `position`, and moves `position` past it. With `debtor`,
+    /// positions refer to that debtor's index, whose entries may be stale.
+    pub(super) fn next_from(
+        &mut self,
+        position: &mut usize,
+        debtor: Option<PeerId>,
+    ) -> Option<&mut ShardEntry<T>> {
+        let entries = &self.entries;
+        let Some(debtor) = debtor else {
+            let is_occupied = |&bucket: &usize| entries.get_bucket(bucket).is_some();
+            let bucket = (*position..entries.num_buckets()).find(is_occupied)?;
+            *position = bucket + 1;
+            return self.at(bucket);
+        };
+
+        let mut names = self
+            .debtors
+            .known(debtor)
+            .iter()
+            .enumerate()
+            .skip(*position);
+        let (index, &name) = names.find(|(_, name)| named(entries, **name).next().is_some())?;
+        *position = index + 1;
+        self.named(name).next()
     }
 
     /// Removes the entry that [`next`](Self::next) returned last.

@@ -172,6 +172,7 @@ fn started<C: Credit>(
             | Step::Reduce { .. }
             | Step::Release
             | Step::ReturnSpare
+            | Step::RecallIfIdle { .. }
             | Step::WriteValue => {}
         }
     }

@@ -108,7 +108,7 @@ impl<T: ResourceType> Plan<T> {
     /// Returns a description of a request, such as `B's write`, followed by its number.
     pub(super) fn request_name(&self, order: Order) -> String {
         let Some(place) = self.requests.get(order.seq as usize) else {
-            return format!("an unknown request {order}");
+            return format!("an idle recall (#{})", order.seq);
         };
         let (ask, classes) = match &self.clients[place.client].steps[place.step] {
             Step::Acquire { ask, classes, .. } => (ask, *classes),
@@ -121,6 +121,7 @@ impl<T: ResourceType> Plan<T> {
             | Step::Reduce { .. }
             | Step::Release
             | Step::ReturnSpare
+            | Step::RecallIfIdle { .. }
             | Step::WriteValue => {
                 return format!("an unknown request {order}");
             }
@@ -217,6 +218,12 @@ impl<T: ResourceType> Plan<T> {
                     }
                     Step::Release => "releases".into(),
                     Step::ReturnSpare => "makes its node return unused credit".into(),
+                    Step::RecallIfIdle { debtor } => {
+                        format!(
+                            "recalls the loan of {} if it is idle",
+                            self.tree.name(*debtor)
+                        )
+                    }
                     Step::GracefulShutdown => "makes its node shut down".into(),
                     Step::WriteValue => "writes the value".into(),
                 };

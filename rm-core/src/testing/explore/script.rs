@@ -117,6 +117,9 @@ pub(super) enum Step<C> {
     },
     Release,
     ReturnSpare,
+    RecallIfIdle {
+        debtor: usize,
+    },
     GracefulShutdown,
     WriteValue,
 }
@@ -211,6 +214,14 @@ impl<C> Client<C> {
         self.then(Step::ReturnSpare)
     }
 
+    /// Appends a step in which the client's node asks the node `debtor` for its loan, unless that
+    /// loan is in use. A node does this near a limit on its resources.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn recall_if_idle(self, debtor: usize) -> Self {
+        self.then(Step::RecallIfIdle { debtor })
+    }
+
     /// Appends a step that starts a graceful shutdown of the client's node. The node stops granting
     /// requests and returns all its credit. Like a request, the shutdown has a position in the
     /// request order.
@@ -277,6 +288,7 @@ impl<C> Client<C> {
                 | Step::Convert { .. }
                 | Step::Reduce { .. }
                 | Step::ReturnSpare
+                | Step::RecallIfIdle { .. }
                 | Step::GracefulShutdown
                 | Step::WriteValue => {}
             }
@@ -316,6 +328,7 @@ impl<C> Client<C> {
             Step::Cancel
             | Step::Release
             | Step::ReturnSpare
+            | Step::RecallIfIdle { .. }
             | Step::GracefulShutdown
             | Step::WriteValue => None,
         })
@@ -338,7 +351,7 @@ impl<C> Client<C> {
                     return Some("acquires while it already has a hold");
                 }
                 Step::Acquire { .. } => holds = true,
-                Step::ReturnSpare | Step::GracefulShutdown => {}
+                Step::ReturnSpare | Step::RecallIfIdle { .. } | Step::GracefulShutdown => {}
                 _ if !holds => {
                     return Some(
                         "releases, converts, reduces or cancels without a hold or request",
@@ -375,6 +388,7 @@ pub(super) fn requests<C: Credit>(clients: &[Client<C>]) -> Vec<Place> {
                 | Step::Reduce { .. }
                 | Step::Release
                 | Step::ReturnSpare
+                | Step::RecallIfIdle { .. }
                 | Step::WriteValue => continue,
             };
             places.push(Place {

@@ -232,7 +232,7 @@ impl World {
             }
             (Step::Reduce { .. }, _) => self.end_hold(index, Phase::Holding),
             (Step::Release, _) => self.end_hold(index, Phase::Idle),
-            (Step::ReturnSpare | Step::GracefulShutdown, _) => {}
+            (Step::ReturnSpare | Step::RecallIfIdle { .. } | Step::GracefulShutdown, _) => {}
             (Step::WriteValue, _) => self.written = Some([index as u8, step as u8]),
         }
         let outcome = store.outcome(plan, self.owners[script.place], input)?;
@@ -294,6 +294,9 @@ impl World {
                     credit,
                 } => self.on_grant(plan, store, node, *token, (*credit, *fence))?,
                 OwnerOutput::Leaving => {}
+                OwnerOutput::Wanted { order, .. } if order.seq >= plan.requests.len() as u64 => {
+                    return Err(Fault("a holder is notified of an idle recall".into()));
+                }
                 OwnerOutput::Wanted { token, .. } => {
                     self.clients[token.index as usize].is_notified = true;
                 }
