@@ -52,6 +52,9 @@ impl Peer {
             (BYE_TIMEOUT, DISCONNECT_MAX)
         };
 
+        // No renewal follows, so fill the socket. The kernel keeps sending after a timeout.
+        self.write_last();
+
         let disconnecting = async {
             loop {
                 let backlog = self.backlog(connection);

@@ -28,6 +28,13 @@ const TLS_HANDSHAKE: &[u8] = &[22, 3];
 /// How long to keep a rejected connection open so that the peer can read the reason.
 const LINGER: Duration = Duration::from_millis(300);
 
+/// Maximum number of unsent bytes in a session's socket.
+///
+/// A renewal overtakes the session's send queue, but not the data in the socket. The kernel enlarges
+/// the send buffer while a link is fast. If the link then slows down, sending a full buffer can take
+/// longer than a lease. The limit excludes data in flight, so it does not slow a distant link.
+const UNSENT_BYTES_MAX: i32 = 16 << 10;
+
 /// A connection that is not attached to a session yet, with the data already read from it.
 pub(crate) struct PendingConnection {
     pub(crate) stream: Stream,
@@ -132,6 +139,33 @@ pub(crate) struct WriteBuffer {
     pub(crate) bytes: BytesMut,
     /// The epoch of the last cluster view that was sent over this connection.
     pub(crate) sent_epoch: u32,
+    pub(super) pacing: Pacing,
+}
+
+/// How a connection takes packets from its session's send queue.
+///
+/// A renewal cannot overtake a [`WriteBuffer`] either, and the kernel exceeds [`UNSENT_BYTES_MAX`]
+/// by a segment of up to 64 KiB. On a slow link, each of them delays a renewal by seconds. A backlog
+/// is therefore encoded in small portions, and only when the socket has nearly run out of data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Pacing {
+    /// The socket has no limit on unsent data, so the connection fills its send buffer.
+    Off,
+    /// The last write emptied the send queue.
+    Ready,
+    /// The last write left packets in the send queue, or was blocked.
+    Backlog,
+}
+
+impl Pacing {
+    /// Records whether output is left after a write.
+    pub(super) const fn set_backlog(&mut self, has_backlog: bool) {
+        *self = match (*self, has_backlog) {
+            (Self::Off, _) => Self::Off,
+            (Self::Ready | Self::Backlog, true) => Self::Backlog,
+            (Self::Ready | Self::Backlog, false) => Self::Ready,
+        };
+    }
 }
 
 /// A current or former connection of a session.
@@ -156,6 +190,11 @@ impl Connection {
         permit: Option<ConnectionPermit>,
         outgoing: Option<MadeConnection>,
     ) -> Self {
+        let pacing = match stream.limit_unsent(UNSENT_BYTES_MAX) {
+            true => Pacing::Ready,
+            false => Pacing::Off,
+        };
+
         let mut codec = PacketCodec::new();
         codec.on_session();
         Self {
@@ -167,6 +206,7 @@ impl Connection {
                 codec,
                 bytes: BytesMut::new(),
                 sent_epoch: 0,
+                pacing,
             }),
             _permit: permit,
         }

@@ -191,3 +191,72 @@ async fn bye_is_read_even_if_a_write_fails_first() {
     let ended = tokio::time::timeout(TIMEOUT, session).await;
     ended.expect("the session ends").expect("no panic");
 }
+
+#[cfg(target_os = "linux")]
+mod unsent_data {
+    use rm_core::id::{LoanId, ResourceKey, TypeId};
+    use rustix::net::sockopt::set_socket_send_buffer_size;
+
+    use super::*;
+
+    /// The send buffer that the tests request. Linux doubles the request, up to at least 416 KiB.
+    const SEND_BUFFER_BYTES: usize = 1 << 20;
+    /// A size between the send buffer and the limit. The limit is exceeded by one segment, and by
+    /// the receive buffer of a peer that does not read.
+    const THRESHOLD_BYTES: usize = 300 << 10;
+
+    /// Queues a megabyte for a debtor that does not read, and calls `write`. Returns the number of
+    /// bytes that the socket has accepted.
+    async fn accepted_bytes(write: impl FnOnce(&Peer)) -> usize {
+        let (context, hello, peer) = accept();
+        let mut greeter = Greeter {
+            peer: Arc::clone(&peer),
+            connections: 0,
+        };
+        let (pending, mut debtor) = connect(&context, &hello).await;
+        set_socket_send_buffer_size(&pending.stream, SEND_BUFFER_BYTES).expect("set");
+        tokio::select! {
+            () = peer.run(Some(pending), &mut greeter) => panic!("the session is over"),
+            _ = greeting(&mut debtor) => {}
+        }
+
+        for counter in 0..4_000 {
+            let loan = LoanId { epoch: 1, counter };
+            peer.queue(Item {
+                type_id: TypeId(1),
+                key: ResourceKey::new(format!("{counter:0250}").as_bytes()).expect("a name"),
+                message: Message::Limit { loan, limit: 1 },
+                let_go: None,
+                capital: None,
+            });
+        }
+        write(&peer);
+        peer.connection().expect("connected").close();
+
+        let mut received = Vec::new();
+        let read = tokio::time::timeout(TIMEOUT, debtor.read_to_end(&mut received)).await;
+        read.expect("the stream ends").expect("read")
+    }
+
+    #[tokio::test]
+    async fn backlog_stays_in_the_session_where_a_renewal_can_overtake_it() {
+        let bytes = accepted_bytes(Peer::write_now).await;
+        assert!((1..THRESHOLD_BYTES).contains(&bytes), "{bytes}");
+    }
+
+    #[tokio::test]
+    async fn backlog_is_not_encoded_while_the_socket_is_full() {
+        accepted_bytes(|peer| {
+            peer.write_now();
+            let connection = peer.connection().expect("connected");
+            assert_eq!(connection.output.inspect(|output| output.bytes.len()), 0);
+        })
+        .await;
+    }
+
+    #[tokio::test]
+    async fn last_write_fills_the_whole_send_buffer() {
+        let bytes = accepted_bytes(Peer::write_last).await;
+        assert!(bytes > THRESHOLD_BYTES, "{bytes}");
+    }
+}

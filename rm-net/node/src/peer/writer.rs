@@ -20,7 +20,7 @@ use tokio_util::codec::Encoder as _;
 
 use super::Peer;
 use crate::handoff::writers::WriteOutcome;
-use crate::peer::connection::{Connection, WriteBuffer};
+use crate::peer::connection::{Connection, Pacing, WriteBuffer};
 use crate::sys::clock::read_lease_clock;
 use crate::sys::executor::{self, Executor};
 
@@ -28,6 +28,8 @@ const LOG_TARGET: &str = "rm_net::peer::writing";
 
 /// Number of bytes to buffer before writing.
 const WRITE_BYTES: usize = 64 << 10;
+/// Number of bytes to buffer before writing, while the connection has a [backlog](Pacing::Backlog).
+const BACKLOG_WRITE_BYTES: usize = 16 << 10;
 
 /// Number of in-flight items at which the peer is considered busy. A thread that queues another
 /// item then leaves it to the writer task, which batches it with items from other threads. The
@@ -84,7 +86,7 @@ impl Peer {
 
         if !caches {
             // A client without a cache may exit as soon as a release completes.
-            self.write_last();
+            self.wait_and_write();
         } else if is_application && is_return {
             if !self.defer_return(runtime.as_ref(), true) {
                 self.flush();
@@ -127,9 +129,22 @@ impl Peer {
         }
     }
 
-    /// Writes the queued output, after waiting for any other thread to finish writing. Use this for
-    /// the last write before the process may exit.
+    /// Writes as much queued output as the socket's whole send buffer accepts. Use this for the last
+    /// write before the session or the process ends, because it can delay later renewals.
     pub(crate) fn write_last(&self) {
+        if let Some(connection) = self.connection() {
+            connection.output.wait_and_write(|output| {
+                if output.pacing != Pacing::Off {
+                    output.pacing = Pacing::Off;
+                    connection.stream.limit_unsent(i32::MAX);
+                }
+                self.write_to(&connection, output)
+            });
+        }
+    }
+
+    /// Writes the queued output, after waiting for any other thread to finish writing.
+    fn wait_and_write(&self) {
         if let Some(connection) = self.connection() {
             let write = |output: &mut _| self.write_to(&connection, output);
             connection.output.wait_and_write(write);
@@ -148,7 +163,15 @@ impl Peer {
         let mut has_more = true;
         loop {
             if output.bytes.is_empty() && has_more {
-                has_more = self.fill(connection.number, output);
+                let bytes = match output.pacing {
+                    Pacing::Off | Pacing::Ready => WRITE_BYTES,
+                    Pacing::Backlog if connection.stream.socket().is_writable() => {
+                        BACKLOG_WRITE_BYTES
+                    }
+                    Pacing::Backlog => return WriteOutcome::Blocked,
+                };
+                has_more = self.fill(connection.number, output, bytes);
+                output.pacing.set_backlog(has_more);
             }
             if output.bytes.is_empty() {
                 return self.finish_write(connection);
@@ -159,6 +182,7 @@ impl Peer {
                 Ok(count) if count == output.bytes.len() => output.bytes.clear(),
                 Ok(count) => output.bytes.advance(count),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    output.pacing.set_backlog(true);
                     return WriteOutcome::Blocked;
                 }
                 Err(_) => return WriteOutcome::Closed,
@@ -186,10 +210,10 @@ impl Peer {
         }
     }
 
-    /// Encodes pending packets for connection number `connection` into `output`. Returns `true` if
-    /// further packets may be pending.
-    fn fill(&self, connection: u64, output: &mut WriteBuffer) -> bool {
-        while output.bytes.len() < WRITE_BYTES {
+    /// Encodes pending packets for connection number `connection` into `output`, until `output` has
+    /// `bytes`. Returns `true` if further packets may be pending.
+    fn fill(&self, connection: u64, output: &mut WriteBuffer, bytes: usize) -> bool {
+        while output.bytes.len() < bytes {
             // A creditor may renew a lease only for as long as its own right to lend is valid.
             let mut state = self.state();
             let mut membership = Membership::Suspended;

@@ -200,6 +200,13 @@ impl Stream {
         }
     }
 
+    /// Limits the unsent data in the socket to about `bytes`. Returns `false` if the stream has no
+    /// such limit, which needs TCP and Linux.
+    pub(crate) fn limit_unsent(&self, bytes: i32) -> bool {
+        // After a fork, the option would also change the parent's socket.
+        !self.is_inherited() && self.as_unix().is_none() && self.socket().limit_unsent(bytes)
+    }
+
     /// Writes buffered output to the socket without blocking.
     pub(crate) fn try_flush(&self) -> io::Result<()> {
         match self.usable()? {

@@ -54,6 +54,14 @@ impl Socket {
         Some((local, self.stream.peer_addr().ok()?))
     }
 
+    pub(crate) const fn limit_unsent(&self, _bytes: i32) -> bool {
+        false
+    }
+
+    pub(crate) const fn is_writable(&self) -> bool {
+        true
+    }
+
     pub(crate) const fn open_files(&self) -> u64 {
         0
     }
