@@ -16,6 +16,7 @@ use super::probe::{DoctorProbe, MachineFacts, ProbeError, ServerFacts};
 use super::{certificates, services};
 use crate::io::output::{duration, readable};
 
+mod etcd;
 mod node_state;
 mod rules;
 mod transactions;
@@ -48,6 +49,7 @@ pub(super) fn all(
     for (address, seen) in &seen {
         findings.extend(node_state::all(address, &seen.members));
         findings.extend(coordinator(address, &seen.members));
+        findings.extend(etcd::all(address, &seen.members.coordinator));
         findings.extend(lease(address, seen));
         findings.extend(clocks(address, seen));
         findings.extend(certificates::link(address, seen, here));
@@ -259,8 +261,8 @@ fn fault(warning: &str) -> Option<Finding> {
         ),
         WarningKind::UnreachedCandidate => (
             "link",
-            "check that server's --advertise, firewall, TLS settings and access rules; it stays \
-             out of the cluster until a member has reached it",
+            "check that server's --advertise, firewall, TLS settings and access rules, and \
+             the members' firewalls; it stays out of the cluster until a member has reached it",
         ),
         WarningKind::BrokenLink => (
             "link",

@@ -1,5 +1,6 @@
 //! Health checks for etcd that report on its version, leader and alarms.
 
+use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
 use super::client::EtcdConnection;
@@ -10,8 +11,11 @@ use super::generated::StatusResponse;
 use crate::address::is_loopback;
 use crate::error::etcd::CoordinatorError;
 
-/// The earliest etcd version that the tests use. No later version has a known bug that affects rm.
+/// The earliest etcd version that the tests use. No later 3.5 release has a known bug that affects
+/// rm.
 const FIXED: &str = "3.5.16";
+/// The releases of etcd 3.6 that the manual advises against.
+const AVOIDED: RangeInclusive<(u32, u32, u32)> = (3, 6, 0)..=(3, 6, 8);
 /// The timeout for connecting to an endpoint and for each request to it.
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// etcd's default database quota in bytes. Versions before 3.6 do not report their quota.
@@ -69,8 +73,8 @@ async fn check_one(
     connection: &EtcdConnection,
 ) -> Result<EndpointHealth, CoordinatorError> {
     let status = match connection.status().await {
-        // Since etcd 3.6, only the root user may query the status. Locking needs access only to the
-        // cluster's keys.
+        // In some versions, only the root role may query the status. Locking needs access only to
+        // the cluster's keys. The doctor recognizes this case by the empty version.
         Err(CoordinatorError::Permission { .. }) => None,
         status => Some(status?),
     };
@@ -108,19 +112,27 @@ fn of_status(status: &StatusResponse) -> Vec<String> {
     }
     let errors = status.errors.iter();
     warnings.extend(errors.map(|error| format!("etcd reports: {error}")));
-    let quota = match status.db_size_quota {
-        0 => QUOTA_DEFAULT,
-        quota => quota,
+    warnings.extend(quota_warning(status));
+    warnings
+}
+
+/// Returns a warning if the database has filled 80% of its quota.
+fn quota_warning(status: &StatusResponse) -> Option<String> {
+    let (quota, described) = match status.db_size_quota {
+        // A negative quota is disabled.
+        ..0 => return None,
+        0 => (QUOTA_DEFAULT, "its quota, assuming the default of 2 GiB"),
+        quota => (quota, "its quota"),
     };
-    if status.db_size / 8 >= quota / 10 {
-        let percent = 100 * status.db_size / quota;
-        warnings.push(format!(
-            "etcd's database uses {percent} % of its quota, and at 100 % all servers lose \
+
+    let percent = status.db_size.saturating_mul(100) / quota;
+    (percent >= 80).then(|| {
+        format!(
+            "etcd's database uses {percent} % of {described}, and at 100 % all servers lose \
              their membership: start etcd with --auto-compaction-retention=1h, and run \
              'etcdctl compact' and 'etcdctl defrag' now"
-        ));
-    }
-    warnings
+        )
+    })
 }
 
 /// Returns warnings about known bugs in an etcd version. Only the loss of writes in versions 3.5.0
@@ -158,6 +170,11 @@ fn of_version(text: &str) -> Vec<String> {
              guarantees: use {FIXED} or later"
         ));
     }
+    if AVOIDED.contains(&version) {
+        warnings.push(format!(
+            "version {text} is not recommended: upgrade to the latest 3.6 release"
+        ));
+    }
     warnings
 }
 
@@ -174,7 +191,9 @@ mod tests {
             ("3.5.1", 2),
             ("3.5.12", 1),
             (FIXED, 0),
-            ("3.6.0", 0),
+            ("3.6.0", 1),
+            ("3.6.8", 1),
+            ("3.6.9", 0),
             ("3.7.0-rc.1", 0),
             ("x", 1),
         ] {
@@ -197,11 +216,18 @@ mod tests {
     #[test]
     fn operations_guide_recommends_the_fixed_versions() {
         let guide = include_str!("../../../../docs/operations/cluster.md");
-        let wanted = format!("{FIXED} or a later");
-        assert!(
-            guide.contains(&wanted),
-            "docs/operations/cluster.md lacks: {wanted}"
+        let dotted = |(major, minor, patch): &(u32, u32, u32)| format!("{major}.{minor}.{patch}");
+        let avoided = format!(
+            "Avoid {} to {}",
+            dotted(AVOIDED.start()),
+            dotted(AVOIDED.end())
         );
+        for wanted in [format!("{FIXED} or a later"), avoided] {
+            assert!(
+                guide.contains(&wanted),
+                "docs/operations/cluster.md lacks: {wanted}"
+            );
+        }
     }
 
     #[test]
@@ -217,7 +243,9 @@ mod tests {
             of_status(&status)
         };
         assert!(with(1 << 30, 0).is_empty());
-        assert!(with(1_800 << 20, 0)[0].contains("87 % of its quota"));
+        assert!(with(1_800 << 20, 0)[0].contains("87 % of its quota, assuming the default"));
+        assert!(with(1_800 << 20, 2 << 30)[0].contains("87 % of its quota, and"));
+        assert!(with(1_800 << 20, -1).is_empty());
         assert!(with(1_800 << 20, 8 << 30).is_empty());
     }
 }

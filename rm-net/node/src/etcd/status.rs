@@ -106,7 +106,8 @@ async fn check_after(config: &EtcdConfig, pause: Duration) -> EndpointReport {
     EtcdCoordinator::check(config).await
 }
 
-/// Records the highest latency, and the versions and warnings of all endpoints.
+/// Records the highest latency, and the versions and warnings of all endpoints. An endpoint that
+/// denies the status request adds an empty version to the list, which the doctor reports.
 fn summarize(report: EndpointReport, view: &mut CoordinatorView) {
     view.warnings.clear();
     view.latency = Duration::ZERO;
@@ -136,6 +137,23 @@ mod tests {
     use rm_core::view::{Member, MemberState, View};
 
     use super::*;
+
+    #[test]
+    fn denied_status_appears_as_an_empty_version() {
+        let endpoint = |version: &str| {
+            let health = EndpointHealth {
+                endpoint: "h:1".into(),
+                version: version.into(),
+                latency: Duration::from_millis(1),
+                warnings: Vec::new(),
+            };
+            (health.endpoint.clone(), Ok(health))
+        };
+        let mut view = CoordinatorView::default();
+        summarize(vec![endpoint("3.5.32"), endpoint("")], &mut view);
+        assert_eq!(view.version, ", 3.5.32");
+        assert!(!view.latency.is_zero());
+    }
 
     #[test]
     fn name_conflict_is_reported_with_the_other_address() {

@@ -373,6 +373,39 @@ fn unreachable_slow_or_faulty_coordinator_is_detected() {
     assert_eq!(old, [("coordinator", Severity::Warn)]);
 }
 
+/// Returns the findings about an etcd with this list of versions, other than the connection's.
+fn etcd_findings(version: &str, latency: Duration) -> Vec<Finding> {
+    let mut seen = member("a", view(7, &["a"]));
+    seen.members.coordinator.kind = "etcd".into();
+    seen.members.coordinator.version = version.into();
+    seen.members.coordinator.latency = latency;
+
+    let findings = all(&here(), &[probe("127.0.0.1:1", seen)], &[]).into_iter();
+    let about_etcd = findings.filter(|finding| finding.check == "coordinator");
+    about_etcd.skip(1).collect()
+}
+
+#[test]
+fn denied_etcd_status_is_a_warning_once_an_endpoint_has_answered() {
+    for version in ["", ", 3.6.12"] {
+        let findings = etcd_findings(version, Duration::from_millis(1));
+        assert_eq!(findings.len(), 1, "{findings:?}");
+        assert_eq!(findings[0].level, Severity::Warn);
+        assert!(findings[0].text.contains("denies the status request"));
+    }
+    assert_eq!(etcd_findings("", Duration::ZERO), []);
+}
+
+#[test]
+fn assumed_etcd_quota_is_stated_without_a_warning() {
+    let latency = Duration::from_millis(1);
+    let findings = etcd_findings("3.5.16", latency);
+    assert_eq!(findings.len(), 1, "{findings:?}");
+    assert_eq!(findings[0].level, Severity::Ok);
+    assert!(findings[0].text.contains("assumes the default of 2 GiB"));
+    assert_eq!(etcd_findings("3.10.0, 3.6.12", latency), []);
+}
+
 #[test]
 fn coordinator_warnings_from_several_servers_are_deduplicated() {
     let mut one = member("a", view(7, &["a", "b"]));
