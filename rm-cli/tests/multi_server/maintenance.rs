@@ -85,6 +85,7 @@ fn unreachable_server_stays_out_until_a_member_reaches_it() {
     let explains = |answer: &http::Answer| answer.body.contains("no member has reached");
     let readiness = http::get_until(&http::page(&candidate), "/readyz", explains);
     assert_eq!(readiness.status, 503);
+    assert!(readiness.body.contains("also on the running members"));
     cluster.servers[0].until_output(&["doctor"], |output| {
         stdout(output).contains("cannot reach the joining server new")
     });

@@ -76,7 +76,8 @@ pub enum Refusal {
     /// No member has reached the node.
     #[error(
         "no member has reached this server at {address}: check --advertise, the firewall, the TLS \
-         settings and the access rules; the server joins as soon as a member can connect to it"
+         settings and the access rules, also on the running members, which may be the unreachable \
+         ones; the server joins as soon as a member can connect to it"
     )]
     Unreached {
         /// The node's advertised address.
