@@ -127,6 +127,15 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
     /// same on every node and must never change.
     fn capital(&self, key: &ResourceKey) -> Self::Credit;
 
+    /// Returns `true` if other nodes give `label` a meaning on the resource `key`. Requests
+    /// [escape](escape_label) such a label if it comes from a user.
+    #[doc(hidden)]
+    #[inline]
+    fn reserves_label(key: &ResourceKey, label: &str) -> bool {
+        let _ = (key, label);
+        false
+    }
+
     /// Returns the credit that a root may lend when it enters `epoch`. The default is `capital`,
     /// the resource's total credit.
     ///
@@ -454,4 +463,15 @@ impl Lending {
 pub(crate) const fn has_growing_credit<T: ResourceType>() -> bool {
     let may_be_large = core::mem::needs_drop::<T::Credit>() || size_of::<T::Credit>() > 1024;
     may_be_large && !T::HAS_MODES
+}
+
+/// Escapes a user's label if the type [reserves](ResourceType::reserves_label) it on the resource
+/// `key`.
+#[doc(hidden)]
+#[inline]
+pub fn escape_label<T: ResourceType>(key: &ResourceKey, label: &mut String) {
+    // Other nodes see only the truncated label.
+    if T::reserves_label(key, crate::id::cut(label)) {
+        *label = crate::id::escape_reserved(label);
+    }
 }

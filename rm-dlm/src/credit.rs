@@ -17,6 +17,7 @@ use rm_core::resource::ResourceType;
 use rm_core::runtime::{Domain, FastPath};
 use rm_types::request::Kind;
 
+use crate::label;
 use crate::mode::{Mode, PROTECTED_READ};
 
 /// An amount of a six-mode lock's credit, as a number of shares from each of its two pools.
@@ -238,6 +239,10 @@ impl ResourceType for DlmType {
 
     fn capital(&self, _: &ResourceKey) -> Shares {
         self.capital
+    }
+
+    fn reserves_label(key: &ResourceKey, text: &str) -> bool {
+        label::is_reserved(key.as_bytes(), text)
     }
 
     /// Returns `true` if `loan` is large enough for its debtor to advance the fencing counter. The

@@ -59,6 +59,7 @@ mod credit;
 #[doc(hidden)]
 pub mod doc;
 mod guard;
+mod label;
 mod lock;
 pub mod manager;
 mod mode;

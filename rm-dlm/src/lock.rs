@@ -10,8 +10,8 @@ use crate::mode::Mode;
 /// A handle to a named six-mode lock. Handles are cheap to clone, and all handles with the same
 /// name refer to the same lock.
 ///
-/// Labels that end in ` (libdlm)` are reserved. On a lock that `libdlm` programs also use, such a
-/// label can change their blocking callbacks and delay their refusals. It never affects exclusion.
+/// On the locks of a lockspace, a label that has a meaning for `libdlm` is shown in square brackets,
+/// such as `[backup (libdlm)]`.
 ///
 /// # Examples
 /// ```

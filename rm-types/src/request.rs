@@ -13,7 +13,7 @@ use core::task::{Context, Poll};
 use std::time::Instant;
 
 use rm_core::modes::ModeOf;
-use rm_core::resource::ResourceType;
+use rm_core::resource::{ResourceType, escape_label};
 use rm_core::runtime::{
     Acquire, AcquireError, Ask, Held, LockTransaction, Options, Resource, ResourceRef, WaitLimit,
     WaitMode, block_on,
@@ -280,7 +280,13 @@ impl<T: ResourceType, R: ResourceRef<T>, O: Outcome<T, R>, M: ModeOf<T>> Request
         cx: &mut Context<'_>,
     ) -> Poll<Result<O, AcquireError>> {
         O::admit(&new.resource)?;
-        let extras = new.extras.map(|extras| *extras).unwrap_or_default();
+        let mut extras = new.extras.map(|extras| *extras).unwrap_or_default();
+        if let Some(options) = &mut extras.options
+            && let Some(label) = &mut options.label
+        {
+            escape_label::<T>(new.resource.key(), label);
+        }
+
         let level = new.mode.into_level();
         let ask = Ask {
             level: level.clone(),

@@ -5,6 +5,7 @@ use core::pin::Pin;
 use core::task::{Context, Poll, ready};
 use std::time::Instant;
 
+use rm_core::id::escape_reserved;
 use rm_core::runtime::{AcquireError, WaitLimit, block_on};
 use rm_core::value::READ_ONLY_LABEL;
 use rm_types::lock::LockRequest;
@@ -46,16 +47,25 @@ impl<'a, O> CounterRequest<'a, O> {
     #[track_caller]
     pub(super) fn read(counter: &'a Counter, finish: Finish<O>) -> Self {
         Self {
+            counter,
+            request: counter.acquire().label(READ_ONLY_LABEL),
             operand: None,
-            ..Self::update(counter, 0, finish).label(READ_ONLY_LABEL)
+            had_credit: None,
+            finish,
         }
     }
 
     rm_core::wait_methods!();
 
     /// Sets a human-readable label, which is shown in lists of waiters. A read ignores the label.
+    ///
+    /// The label `read-only` marks a read in the protocol, so an update shows it as `[read-only]`.
     pub fn label(mut self, label: impl Into<String>) -> Self {
         if self.operand.is_some() {
+            let mut label = label.into();
+            if label == READ_ONLY_LABEL {
+                label = escape_reserved(&label);
+            }
             self.request = self.request.label(label);
         }
         self

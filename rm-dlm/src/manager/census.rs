@@ -18,17 +18,13 @@ use rm_core::runtime::{Acquire, AcquireError, Ask, BlockerKind, Holder, WaitMode
 use rm_process::Unpoisoned as _;
 
 use super::events::EventCount;
-use super::linux::LabelKind;
 use super::rules::ManagerRules;
 use crate::credit::{Level, Shares};
 use crate::guard::OwnedGuard;
+use crate::label::{self, LabelKind};
 use crate::lock::DlmLock;
 use crate::mode::Mode;
 
-/// The label that each lockspace member attaches to its request for the `NAME/hosts` lock. Nodes
-/// that run an earlier version set no label, and do not keep the lock in EX mode while they are the
-/// only member.
-const LABEL: &str = "lockspace member";
 /// How long a membership check (census) waits to reacquire the `NAME/hosts` lock after the lock was
 /// lost.
 const REACQUIRE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -67,7 +63,7 @@ impl CensusHold {
 
     async fn request(&self, shares: Shares, wait: WaitMode) -> Result<OwnedGuard, AcquireError> {
         let mut ask = Ask::new(Level::new(shares, None)).wait_mode(wait);
-        ask.options().label = Some(self.rules.label(LABEL));
+        ask.options().label = Some(self.rules.label(label::MEMBER));
         let held = Acquire::new(self.lock.handle()?.clone(), ask).await?;
         Ok(OwnedGuard::new(held, Mode::Cr))
     }
@@ -130,7 +126,10 @@ impl CensusHold {
         census.others_have_noticed = match converted {
             Ok(()) => true,
             Err(AcquireError::Busy { holders }) => {
-                !holders.is_empty() && holders.iter().all(|holder| holder.label.starts_with(LABEL))
+                !holders.is_empty()
+                    && holders
+                        .iter()
+                        .all(|holder| holder.label.starts_with(label::MEMBER))
             }
             Err(_) => false,
         };

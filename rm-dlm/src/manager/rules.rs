@@ -1,6 +1,6 @@
 //! The choice between the two sets of rules that a manager can follow.
 
-use super::linux::linux_label;
+use crate::label::linux_label;
 
 /// The rules for queuing, notices and value blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -33,6 +33,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
+use rm_core::id::escape_reserved;
 use rm_core::id::{Incarnation, NodeId, PeerId};
 use rm_core::runtime::{Domain, Quota};
 use rm_core::session::Ticket;
@@ -54,6 +55,7 @@ use crate::context::warnings::Warnings;
 use crate::data_dir::relay_restart::SavedProxy;
 use crate::peer::DISCONNECT_MAX;
 use crate::peer::node_state::SharedNodeState;
+use crate::peer::role::announces_role;
 use crate::peer::self_connections::SelfConnections;
 use crate::sys::clock::read_lease_clock;
 use crate::sys::executor::Executor;
@@ -65,6 +67,16 @@ use crate::transport::early::EarlyConnections;
 
 /// Placeholder shown for a debtor whose name was lost when the server restarted.
 pub const BEFORE_RESTART: &str = "(before the restart)";
+
+/// Returns the name under which a client or relay borrows. A name that has a meaning in the
+/// protocol is escaped, so that servers of every release treat the node as an ordinary borrower.
+pub(crate) fn borrower_name(name: String) -> String {
+    if announces_role(&name) || name == BEFORE_RESTART {
+        escape_reserved(&name)
+    } else {
+        name
+    }
+}
 
 /// The peers to flush when this thread has finished processing a packet.
 struct DeferredFlushes {

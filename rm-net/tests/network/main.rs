@@ -13,6 +13,7 @@ mod handshake;
 mod idle_clients;
 mod operators;
 mod other_services;
+mod reserved_text;
 mod semaphore_limits;
 mod services;
 mod sessions;

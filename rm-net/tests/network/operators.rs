@@ -7,10 +7,12 @@ use rm_core::command::{Action, Command, Force, LoanEnd, Outcome};
 use rm_core::error::LostReason;
 use rm_core::id::ResourceKey;
 use rm_core::inspect::{Answer, NodeRole, NodeState, Query};
+use rm_core::message::{Message, Refusal};
 use rm_core::resource::ResourceType as _;
+use rm_core::session::packet::Body;
 use rm_net::{Client, Node, Operator};
-use rm_rwlock::{AcquireError, RwLockType, WriteError};
-use rm_test_support::net::connect;
+use rm_rwlock::{RwLockType, WriteError};
+use rm_test_support::net::{Raw, connect, credit, hello, item, want};
 use tempfile::TempDir;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -211,15 +213,19 @@ async fn health_reports_clock_file_limit_and_data_directory() {
 }
 
 #[tokio::test]
-async fn client_with_an_operator_name_is_granted_nothing() {
+async fn session_with_an_operator_name_is_granted_nothing() {
     let server = server().await;
-    let client = Client::builder()
-        .name("operator@x")
-        .endpoint(&server.endpoint);
-    let client = client.connect().await.expect("an operator may connect");
-    let lock = client.rw_lock("x");
-    let refused = within(lock.write().into_future()).await;
-    assert_eq!(refused.err(), Some(AcquireError::Refused));
+    let mut raw = Raw::connect(&server.endpoint).await;
+    raw.say(Body::Hello(hello(b"operator@x"))).await;
+    raw.say(Body::Renew { sent: 1, heard: 0 }).await;
+    raw.items(1, vec![item(b"x", want(1, credit(1, 0)))]).await;
+
+    let refusal = raw.hear_item("an answer", |message| match message {
+        Message::Grant(_) => Some(None),
+        Message::Deny { why, .. } => Some(Some(*why)),
+        _ => None,
+    });
+    assert_eq!(refusal.await, Some(Refusal::Refused));
 }
 
 #[tokio::test]

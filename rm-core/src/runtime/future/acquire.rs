@@ -15,14 +15,15 @@ use std::sync::Arc;
 use super::held::Held;
 use super::request_span::RequestTelemetry;
 use crate::error::Denied;
-use crate::id::{Note, Token};
+use crate::id::{Note, ResourceKey, Token, escape_reserved};
 use crate::monitor::{self, Operation, RequestEnd};
-use crate::resource::ResourceType;
+use crate::resource::{ResourceType, escape_label};
 use crate::runtime::context::transaction::LockTransaction;
 use crate::runtime::error::AcquireError;
 use crate::runtime::request::ask::{Ask, WaitMode};
 use crate::runtime::resource::{Decided, HoldKey, Resource, ResourceRef, Started};
 use crate::time::Time;
+use crate::value::READ_ONLY_LABEL;
 
 /// A future that requests credit from a resource and resolves to a [`Held`].
 ///
@@ -108,10 +109,10 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
     /// gets its own hold instead of using the fast path.
     pub fn transaction(mut self, of: &LockTransaction) -> Self {
         // Always set a label, so that the request is not mistaken for one without options.
-        self.ask
-            .options()
-            .label
-            .get_or_insert_with(|| of.name().into());
+        if let Some(resource) = &self.resource {
+            let label = &mut self.ask.options().label;
+            label.get_or_insert_with(|| inherited_label::<T>(resource.key(), of));
+        }
 
         self.extras = Some(Box::new(AcquireExtras {
             saved_outcome: None,
@@ -125,6 +126,18 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
     pub const fn resource(&self) -> Option<&R> {
         self.resource.as_ref()
     }
+}
+
+/// Returns the label that a request for the resource `key` inherits from its lock transaction.
+fn inherited_label<T: ResourceType>(key: &ResourceKey, transaction: &LockTransaction) -> String {
+    // Only a request's own label can mark the request as a read.
+    if T::PROTECTS_VALUE && transaction.name() == READ_ONLY_LABEL {
+        return escape_reserved(READ_ONLY_LABEL);
+    }
+
+    let mut label = transaction.name().to_owned();
+    escape_label::<T>(key, &mut label);
+    label
 }
 
 // No field is structurally pinned.

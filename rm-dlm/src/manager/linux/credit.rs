@@ -13,9 +13,9 @@ use rm_core::runtime::{
     Acquire, AcquireError, Ask, Convert, Handle, Held, Holder, LockTransaction, WaitMode,
 };
 
-use super::label::{self, LabelKind};
 use super::position::QueueEnd;
 use crate::credit::{DlmType, Level};
+use crate::label::{self, LabelKind};
 use crate::manager::delay::as_conflict;
 use crate::manager::space::Space;
 use crate::mode::Mode;

@@ -9,11 +9,11 @@ use rm_core::runtime::{QueueWatch, WaitMode};
 use rm_core::value::Value;
 
 use super::credit::{mode_of, within};
-use super::label::LabelKind;
 use super::names::NameUse;
 use super::request::{GrantState, LinuxCall};
 use super::value;
 use super::waiters::{NotifiedMode, requested_mode};
+use crate::label::LabelKind;
 use crate::manager::call::{Flags, ValidCall};
 use crate::manager::lock::{LockEvent, ManagedLock, StepOutcome};
 use crate::manager::machine::{Release, Work};

@@ -18,7 +18,6 @@
 
 mod credit;
 mod driver;
-mod label;
 mod names;
 mod noqueue;
 mod position;
@@ -27,7 +26,6 @@ mod value;
 mod waiters;
 
 pub(super) use self::driver::drive;
-pub(super) use self::label::{LabelKind, linux_label};
 pub(super) use self::names::NameTable;
 pub(super) use self::noqueue::UnansweredNames;
 pub use self::position::is_conversion;

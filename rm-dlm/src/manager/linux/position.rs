@@ -19,7 +19,7 @@
 
 use rm_core::id::{Class, Order, Stamp};
 
-use super::label::LabelKind;
+use crate::label::LabelKind;
 
 const RANGE: u64 = 1 << 52;
 

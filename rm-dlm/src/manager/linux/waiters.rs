@@ -3,8 +3,8 @@
 use rm_core::effect::Conflict;
 use rm_core::id::Order;
 
-use super::label::LabelKind;
 use super::position::is_conversion;
+use crate::label::LabelKind;
 use crate::mode::Mode;
 
 fn label(waiter: &Conflict) -> &str {

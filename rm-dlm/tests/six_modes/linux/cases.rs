@@ -95,22 +95,20 @@ fn null_lock_on_a_host_with_other_rules_keeps_the_value() {
 }
 
 #[test]
-fn rust_holder_with_the_transient_label_delays_a_refusal_but_still_excludes() {
-    for (label, is_delayed) in [("check", false), ("check (libdlm)", true)] {
-        let (mut hosts, one, _) = two_hosts();
-        let lock = hosts.add_rust_caller("a");
-        let _guard = hosts.finish(lock.lock_owned(Ex).label(label)).unwrap();
-        let id = request(&one, Ex, Flags::NOQUEUE);
-        if is_delayed {
-            assert_eq!(statuses(&mut hosts, &one), []);
-        }
-        assert_eq!(statuses(&mut hosts, &one), [(id, Status::Busy)]);
-    }
+fn users_label_does_not_make_a_holder_transient() {
+    let (mut hosts, one, _) = two_hosts();
+    let lock = hosts.add_rust_caller("a");
+    let request_of_user = lock.lock_owned(Ex).label("check (libdlm)");
+    let _guard = hosts.finish(request_of_user).unwrap();
+
+    let id = request(&one, Ex, Flags::NOQUEUE);
+    assert_eq!(statuses(&mut hosts, &one), [(id, Status::Busy)]);
 }
 
 #[test]
-fn rust_waiter_with_the_linux_suffix_is_reported_in_its_own_mode_instead_of_ex() {
-    for (label, reported) in [("backup", Ex), ("backup (libdlm)", Pr)] {
+fn rust_waiter_is_reported_as_ex_whatever_its_label() {
+    let suffix_after_truncation = format!("{:>128} and more", "backup (libdlm)");
+    for label in ["backup", "backup (libdlm)", &suffix_after_truncation] {
         let (mut hosts, one, _) = two_hosts();
         let lock = hosts.add_rust_caller("a");
         hold(&mut hosts, &one, Ex);
@@ -119,7 +117,7 @@ fn rust_waiter_with_the_linux_suffix_is_reported_in_its_own_mode_instead_of_ex()
         assert!(waiter.as_mut().poll(&mut cx).is_pending());
         let notices = notices(&mut hosts, &one);
         assert!(
-            matches!(notices[..], [Notice::Blocking { mode, .. }] if mode == reported),
+            matches!(notices[..], [Notice::Blocking { mode: Ex, .. }]),
             "{label}: {notices:?}"
         );
         assert!(waiter.as_mut().poll(&mut cx).is_pending());

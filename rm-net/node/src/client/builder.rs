@@ -160,8 +160,8 @@ impl ClientBuilder {
     }
 
     /// Sets the name that identifies this client to the server and to operators. It must be 1 to
-    /// 255 bytes long. Names that start with `operator@` are reserved for an
-    /// [`Operator`](crate::Operator), which cannot borrow credit.
+    /// 255 bytes long. A name that has a meaning in the protocol, such as one that starts with
+    /// `operator@`, is put in square brackets.
     #[must_use]
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.name = Some(name.into());

@@ -8,7 +8,7 @@ use rm_core::access::Access;
 use rm_core::error::LostReason;
 use rm_core::id::{ResourceKey, TypeId};
 use rm_core::modes::{DeclaredType, TypeDescription};
-use rm_core::resource::{FIRST_CUSTOM_ID, ResourceType};
+use rm_core::resource::{FIRST_CUSTOM_ID, ResourceType, escape_label};
 use rm_core::runtime::{AcquireError, Domain, Handle, Held, LossSignal};
 use rm_core::time::Time;
 use rm_dlm::{DlmLock, DlmType};
@@ -126,7 +126,10 @@ impl FormerHold<'_> {
     ) -> Option<Box<dyn AnyGuard>> {
         let resource = resource.ok()?;
         let level = level(resource.capital());
-        let held = Held::restore(resource, &level, self.label, self.fence, self.since)?;
+        let mut label = self.label.to_owned();
+        escape_label::<T>(resource.key(), &mut label);
+
+        let held = Held::restore(resource, &level, &label, self.fence, self.since)?;
         Some(Box::new(held))
     }
 }

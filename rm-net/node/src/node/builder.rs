@@ -90,6 +90,8 @@ pub struct NodeBuilder {
 
 impl NodeBuilder {
     /// Sets the node's name, which must be 1 to 255 bytes long. The default is the host name.
+    ///
+    /// The name of a cluster member must not start with `operator@` or `objects@`.
     #[must_use]
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.name = Some(name.into());

@@ -10,7 +10,6 @@ pub(crate) const MEMBER_PROBE: &str = "member@";
 /// before 0.1.3 never send it.
 pub(crate) const DRAIN_COMPLETE: &str = "the drain is complete";
 /// The name prefix that identifies a connection to an object server.
-#[cfg(feature = "txn")]
 pub(crate) const OBJECTS_PREFIX: &str = "objects@";
 
 /// Returns `true` if the caller only sends queries and commands.
@@ -25,4 +24,9 @@ pub(crate) fn is_operator(name: &[u8]) -> bool {
 #[cfg(feature = "objects")]
 pub(crate) fn is_for_objects(name: &[u8]) -> bool {
     name.starts_with(OBJECTS_PREFIX.as_bytes())
+}
+
+/// Returns `true` if a server would take a node called `name` for a caller with a role.
+pub(crate) fn announces_role(name: &str) -> bool {
+    is_operator(name.as_bytes()) || name.starts_with(OBJECTS_PREFIX) || name == MEMBER_PROBE
 }

@@ -14,6 +14,7 @@ use rm_core::session::packet::{HelloOptions, Predecessor};
 use super::{ClientBuilder, ClientStartup};
 use crate::client::exit::return_credit_at_exit;
 use crate::client::{Client, ClientBackend, ClientSessions, DEFAULT_ENDPOINT};
+use crate::context::borrower_name;
 use crate::context::client_options::ClientOptions;
 use crate::context::domain::{DomainLimits, FIRST_USE_TIME, start};
 use crate::context::promises::Proxy;
@@ -68,6 +69,7 @@ impl ClientBuilder {
     ) -> Result<Client, ConnectError> {
         let name = self.name.take().unwrap_or_else(default_name);
         BadName::check(name.as_bytes())?;
+        let name = borrower_name(name);
         if self.startup == ClientStartup::FromEnvironment {
             self.read_environment()?;
         } else if self.endpoints.is_empty() {

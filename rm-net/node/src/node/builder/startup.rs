@@ -11,6 +11,7 @@ use rm_core::view::{self, MemberState, RootId, View};
 
 use super::{NodeBuilder, former_cluster};
 use crate::client::DEFAULT_ENDPOINT;
+use crate::context::borrower_name;
 use crate::context::domain::{FIRST_USE_TIME, start};
 use crate::context::first_loans::FirstLoans;
 use crate::context::{NodeContext, maintenance};
@@ -27,6 +28,7 @@ use crate::node::{Node, TRY_LIMIT, relay_restart};
 #[cfg(feature = "objects")]
 use crate::objects::server::ObjectServerHandle;
 use crate::peer::WINDOW;
+use crate::peer::role::{MEMBER_PROBE, announces_role};
 use crate::server::{Server, TreePosition};
 #[cfg(feature = "etcd")]
 use crate::server::{ServerLimits, accept};
@@ -42,7 +44,7 @@ impl NodeBuilder {
     pub(super) async fn start_on(mut self, executor: Executor) -> Result<Node, StartError> {
         let terms = self.check()?;
         let lease = terms.length();
-        let name = self.name.clone().unwrap_or_else(host_name);
+        let name = self.effective_name();
         #[cfg(feature = "objects")]
         {
             let is_member = self.is_member();
@@ -110,6 +112,30 @@ impl NodeBuilder {
             Ok(())
         });
         opened.await.map_err(std::io::Error::other)?
+    }
+
+    /// Returns the name that the node uses.
+    fn effective_name(&self) -> String {
+        let name = self.name.clone().unwrap_or_else(host_name);
+
+        // The name of a server identifies its data, so only the name of a plain relay may change.
+        #[cfg(feature = "objects")]
+        let stores_objects = self.objects.is_some();
+        #[cfg(not(feature = "objects"))]
+        let stores_objects = false;
+        let is_relay = !self.creditors.is_empty() && !self.is_member();
+        if is_relay && !stores_objects {
+            return borrower_name(name);
+        }
+
+        if (is_relay || self.is_member()) && announces_role(&name) && name != MEMBER_PROBE {
+            tracing::warn!(
+                target: LOG_TARGET, name,
+                "other servers lend nothing to a node whose name starts with operator@ or objects@: \
+                 choose another --name"
+            );
+        }
+        name
     }
 
     /// Records the node's name in the locked data directory, and starts monitoring the directory's
