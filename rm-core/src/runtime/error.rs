@@ -113,9 +113,10 @@ pub enum AcquireError {
     ShuttingDown,
     /// The request was still blocked by a holder or an older request when its timeout expired.
     #[error(
-        "not granted within {waited:.1?}{}{}",
+        "not granted within {waited:.1?}{}{}{}",
         describe_older(*ahead),
-        list_holders(holders)
+        list_holders(holders),
+        describe_unknown_holder(holders)
     )]
     Timeout {
         /// How long the request waited.
@@ -428,6 +429,14 @@ fn describe_older(ahead: u32) -> String {
         0 => String::new(),
         1 => "; 1 older request is also waiting on this node".into(),
         _ => format!("; {ahead} older requests are also waiting on this node"),
+    }
+}
+
+/// Says that the holder is unknown, if `holders` names at most older requests.
+fn describe_unknown_holder(holders: &[Holder]) -> &'static str {
+    match holders.iter().all(|it| it.kind == BlockerKind::Older) {
+        true => "; the holder is unknown",
+        false => "",
     }
 }
 

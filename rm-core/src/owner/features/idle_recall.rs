@@ -43,6 +43,7 @@ impl<T: ResourceType> Owner<T> {
             // A partial return would free no resource, and cost a holder its spare credit.
             whole: true,
             accepts_increments: false,
+            asks_for_holders: false,
             note: None,
         }];
         fx.send(peer, Message::Recall { loan, steps });

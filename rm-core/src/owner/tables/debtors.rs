@@ -8,12 +8,13 @@ use std::collections::BTreeSet;
 
 use smallvec::SmallVec;
 
+use super::holder_reports::{HolderReports, RecallChange};
 use super::peer_map::PeerMap;
 use crate::access::Access;
 use crate::credit::{Credit, Level};
 use crate::id::{LoanId, PeerId};
 use crate::ledger::LoanHolder;
-use crate::message::{Blocker, Blockers, Steps};
+use crate::message::{Blocker, Steps};
 use crate::time::Time;
 
 /// A debtor's entry in its creditor's ledger.
@@ -38,20 +39,8 @@ pub(in crate::owner) struct Debtor<C> {
     pub(in crate::owner) absent: Option<LoanHolder>,
     /// The unsatisfied entries of the last recall sent to this debtor.
     pub(in crate::owner) sent: Steps<C>,
-    /// The holders of recalled credit, newest report first.
-    pub(in crate::owner) reports: Vec<HolderReport<C>>,
-}
-
-/// A debtor's [report](crate::owner::diagnostics::reports) for one step of a recall.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(in crate::owner) struct HolderReport<C> {
-    /// The credit that the step recalled.
-    pub(in crate::owner) credit: C,
-    /// The size of the loan at which the report is obsolete.
-    pub(in crate::owner) keep: C,
-    pub(in crate::owner) holders: Blockers,
-    /// The time at which the recall was withdrawn. The debtor reports no change after that.
-    pub(in crate::owner) withdrawn_at: Option<Time>,
+    /// The holders of recalled credit.
+    pub(in crate::owner) reports: HolderReports<C>,
 }
 
 /// Which ID a debtor uses to refer to its loan.
@@ -94,21 +83,20 @@ impl<C: Credit> Debtor<C> {
             name: LoanName::Granted,
             absent: None,
             sent: Steps::new(),
-            reports: Vec::new(),
+            reports: HolderReports::new(),
         }
     }
 
-    /// Drops the outdated reports before the recall `next` is sent. A report outlasts its recall by
-    /// `grace`, because a request behind an expired one asks only afterward.
+    /// Records that the recall `next` is sent. A report outlasts a withdrawn recall by `grace`.
     #[inline]
-    pub(in crate::owner) fn age_reports(&mut self, now: Time, next: &Steps<C>, grace: Duration) {
-        self.reports.retain_mut(|report| match report.withdrawn_at {
-            Some(at) => now.since(at) < grace,
-            None => {
-                report.withdrawn_at = next.is_empty().then_some(now);
-                !self.sent.is_empty()
-            }
-        });
+    pub(in crate::owner) fn record_recall(&mut self, now: Time, next: &Steps<C>, grace: Duration) {
+        let change = match (self.sent.is_empty(), next.is_empty()) {
+            (true, _) => RecallChange::Started,
+            (false, false) => RecallChange::Replaced,
+            (false, true) => RecallChange::Withdrawn,
+        };
+        self.reports.age(now, change, grace);
+        self.sent = next.clone();
     }
 
     /// Returns the holders that this debtor has reported for any of the `missing` credit.
@@ -117,12 +105,8 @@ impl<C: Credit> Debtor<C> {
         missing: &impl Level<C>,
     ) -> impl Iterator<Item = &Blocker> {
         // An unresponsive debtor could not have reported a release.
-        let reports = match self.unresponsive {
-            true => [].iter(),
-            false => self.reports.iter(),
-        };
-        let relevant = reports.filter(|report| !missing.draw(&report.credit).is_empty());
-        relevant.flat_map(|report| &report.holders)
+        let holders = self.reports.holders_of(missing);
+        holders.take_while(|_| !self.unresponsive)
     }
 }
 
