@@ -2,6 +2,7 @@
 
 mod byte_range;
 mod conflict_tables;
+mod crowds;
 mod guards;
 mod journal_example;
 mod many_ranges;
