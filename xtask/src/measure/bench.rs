@@ -14,6 +14,8 @@ use crate::workspace::Workspace;
 pub(crate) enum Part {
     /// Instruction counts of our lock and of in-process locks; needs valgrind
     Instructions,
+    /// Messages and simulated throughput of long queues, for every resource type
+    Crowds,
     /// Sizes of locks, guards and futures, and their heap allocations
     Footprint,
     /// Latency of a client's locks, both cached and over the network
@@ -44,6 +46,7 @@ impl Part {
                 return Ok(());
             }
             Self::Instructions => alone(workspace, "rm-bench", &["instructions"]),
+            Self::Crowds => alone(workspace, "rm-bench", &["crowds"]),
             Self::Footprint => alone(workspace, "rm-footprint", &[]),
             Self::Network => build_with_rmd(workspace, "rm-network", &[]),
             Self::Grants => build_with_rmd(workspace, "rm-grants", &[]),
