@@ -16,6 +16,7 @@ use serde_json::json;
 
 use crate::contest::Recipe;
 use crate::peer::failed;
+use crate::semaphore::Crowd;
 use crate::workload::processes::Writer;
 
 /// The task of a helper process.
@@ -23,6 +24,8 @@ use crate::workload::processes::Writer;
 pub(crate) enum Role {
     /// Keeps one CPU busy.
     BusyLoop,
+    /// Connects, waits for [`Helper::resume`], uses a full semaphore and reports the result.
+    Crowd(Crowd),
     /// Forwards connections to a loopback port with a delay, and reports its own port.
     Proxy { port: u16, each_way: Duration },
     /// Connects, waits for [`Helper::resume`], competes for a write lock and reports the result.
@@ -92,6 +95,11 @@ pub(crate) async fn run(role: &str) -> Result<(), String> {
                 }
             });
             report_and_wait(());
+        }
+        Role::Crowd(crowd) => {
+            let tasks = crowd.connect().await?;
+            report_and_wait(());
+            report_and_wait(crowd.run(&tasks).await?);
         }
         Role::Proxy { port, each_way } => {
             let proxy = delayed((Ipv4Addr::LOCALHOST, port).into(), each_way);

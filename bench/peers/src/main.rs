@@ -6,6 +6,7 @@
 //! cargo xtask peers --only redis --seconds 1
 //! cargo xtask peers --runs 5 --chart peers.svg
 //! cargo xtask peers --cluster                the recommended deployment
+//! cargo xtask peers --semaphore              a full semaphore
 //! ```
 //!
 //! docs/reference/performance.md has the results. The `peer` module defines the client interface,
@@ -56,6 +57,7 @@ mod postgres_fencing;
 mod ratios;
 mod redis;
 mod results;
+mod semaphore;
 mod server;
 mod setting;
 #[cfg(test)]
@@ -121,6 +123,9 @@ struct Options {
     /// Measure three members with TLS, directly and through agents, three etcd servers and Redis
     #[arg(long, conflicts_with_all = ["only", "workloads", "settings", "runs"])]
     cluster: bool,
+    /// Measure a full semaphore with 240 tasks in three processes, and a Redis list
+    #[arg(long, conflicts_with_all = ["only", "workloads", "settings", "runs", "cluster"])]
+    semaphore: bool,
     /// Run as a helper process, with this role in JSON
     #[arg(long, hide = true)]
     helper: Option<String>,
@@ -217,6 +222,9 @@ fn start(options: &Options) -> Result<(), String> {
 async fn run(options: &Options) -> Result<(), String> {
     if options.cluster {
         return cluster::run(options.rounds, |number| options.round(number)).await;
+    }
+    if options.semaphore {
+        return semaphore::run(options.rounds, |number| options.round(number)).await;
     }
     let recipes = recipes(options);
     if let Some(runs) = options.runs {

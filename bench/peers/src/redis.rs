@@ -101,13 +101,8 @@ pub(crate) struct Guard {
 
 impl Session {
     async fn connect(client: &Client) -> Result<Self, String> {
-        // Disable the library's 0.5 s response timeout. A server with 100,000 locks may take
-        // longer.
-        let config = AsyncConnectionConfig::new().set_response_timeout(None);
-        let connection = client.get_multiplexed_async_connection_with_config(&config);
-        let connection = connection.await.map_err(failed("redis"))?;
         Ok(Self {
-            connection,
+            connection: connection_of(client).await?,
             id: fastrand::u64(..),
             holds: AtomicU64::new(0),
         })
@@ -139,6 +134,18 @@ impl Session {
         had.then_some(())
             .ok_or_else(|| "redis: the lock was no longer held".into())
     }
+}
+
+/// Opens a connection to a loopback port.
+pub(crate) async fn connect(port: u16) -> Result<MultiplexedConnection, String> {
+    connection_of(&open(port)?).await
+}
+
+async fn connection_of(client: &Client) -> Result<MultiplexedConnection, String> {
+    // Disable the library's 0.5 s response timeout. A server with 100,000 locks may take longer.
+    let config = AsyncConnectionConfig::new().set_response_timeout(None);
+    let connection = client.get_multiplexed_async_connection_with_config(&config);
+    connection.await.map_err(failed("redis"))
 }
 
 /// Creates a client with Nagle's algorithm disabled. The library enables it by default.
