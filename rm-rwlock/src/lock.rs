@@ -42,6 +42,13 @@ use crate::request::{
 ///
 /// Each method has an `_owned` variant, whose guard does not borrow the handle.
 ///
+/// # Differences from a local lock
+///
+/// - **A zero timeout is not a try.** The request does not wait for the server's answer, so it can
+///   fail on a free lock that this node has not cached.
+/// - **A try can fail while an older try is being decided,** even if the older try then fails too.
+///   Use a short timeout if a request must fail only because of a lasting conflict.
+///
 /// # Examples
 ///
 /// ```
@@ -190,6 +197,9 @@ impl RwLock {
     /// if a node is unresponsive. The equivalent of tokio's `try_read` is
     /// [`try_read_cached`](Self::try_read_cached). The request is cancel safe.
     ///
+    /// A try that is still being decided counts as an older request. A concurrent `try_write` can
+    /// therefore make this request fail, even if only readers hold the lock.
+    ///
     /// # Errors
     ///
     /// The request fails with [`AcquireError::Busy`] if a holder or an older request blocks it.
@@ -246,7 +256,8 @@ impl RwLock {
     /// Tries to acquire the lock for writing, without waiting for a holder or an older request.
     ///
     /// Like [`try_read`](Self::try_read), this method may query the cluster. The equivalent of
-    /// tokio's `try_write` is [`try_write_cached`](Self::try_write_cached).
+    /// tokio's `try_write` is [`try_write_cached`](Self::try_write_cached). The request can fail
+    /// while an older try is being decided.
     ///
     /// # Errors
     ///

@@ -164,6 +164,11 @@ impl<M: Mode, R: ResourceRef<RwLockType>> Request<M, R> {
     /// Members of a group can read and write concurrently, so your code must coordinate their
     /// accesses. A member that needs a stronger mode than the group already holds is served before
     /// new requests.
+    ///
+    /// **All nested work must use the outer guard's fencing token.** Each member gets its own token,
+    /// and a later writer's token is larger. Storage that has seen an inner token therefore rejects
+    /// the outer guard. Prefer passing the outer guard to the nested code. That also works during a
+    /// graceful shutdown, which rejects nested requests.
     pub fn group(mut self, group: GroupId) -> Self {
         // Members of a group share one hold, so a nested read does not queue behind a writer.
         self.site = self.site.without_warning();

@@ -11,7 +11,7 @@ use thiserror::Error;
 use crate::access::RuleMatch;
 use crate::deadlock::Member;
 use crate::error::LostReason;
-use crate::id::BadName;
+use crate::id::{BadName, Incarnation};
 use crate::message::{Blocker, BlockerKind, DenialCause};
 use crate::trace::TraceContext;
 use crate::value::Value;
@@ -246,6 +246,9 @@ impl From<AcquireError> for io::Error {
 }
 
 /// A holder, older request or access rule that blocks a request.
+///
+/// If only the node that borrowed the credit is known, `mode` and `label` are empty, and the text is
+/// "held or cached by". That node may already have released the lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Holder {
@@ -268,6 +271,8 @@ pub struct Holder {
     /// If the blocker is part of a deadlock between transactions, the resource that it is waiting
     /// for. Otherwise empty.
     pub waits_for: String,
+    /// Whether only the node that borrowed the credit is known. That node may merely cache it.
+    pub(super) is_borrower: bool,
 }
 
 impl Holder {
@@ -276,6 +281,16 @@ impl Holder {
         Blocker::cause(DenialCause::PossibleDeadlock)
             .remove(0)
             .into()
+    }
+
+    /// Describes a blocker of a request that the process `requester` made.
+    pub(super) fn blocking(requester: Incarnation, blocker: Blocker) -> Self {
+        // A process knows its own holds, including those that have no description.
+        let is_remote = blocker.party != requester;
+
+        let mut holder = Self::from(blocker);
+        holder.is_borrower = is_remote && holder.mode.is_empty() && holder.label.is_empty();
+        holder
     }
 
     fn is_undecided(&self) -> bool {
@@ -301,6 +316,7 @@ impl Holder {
             value: None,
             at: member.at.to_string(),
             waits_for: member.waits_for.to_string(),
+            is_borrower: false,
         }
     }
 }
@@ -317,6 +333,7 @@ impl From<Blocker> for Holder {
             value: blocker.value,
             at: String::new(),
             waits_for: String::new(),
+            is_borrower: false,
         }
     }
 }
@@ -324,6 +341,7 @@ impl From<Blocker> for Holder {
 impl fmt::Display for Holder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let verb = match self.kind {
+            BlockerKind::Holder if self.is_borrower => "held or cached",
             BlockerKind::Holder => "held",
             BlockerKind::Older => "asked for earlier",
             BlockerKind::Silent => "possibly held",

@@ -51,6 +51,21 @@ async fn hundreds_of_concurrent_requests_are_all_granted() {
 }
 
 #[tokio::test]
+async fn error_does_not_claim_that_a_borrower_holds_the_lock() {
+    let cluster = Cluster::new(LEASE).await;
+    let client = cluster.client_with("a", long_cache).await;
+    drop(client.rw_lock("x").write_owned().await.expect("granted"));
+
+    // A zero timeout ends before the client can answer the recall.
+    let request = cluster.server.rw_lock("x").write_owned();
+    let error = request.timeout(Duration::ZERO).await.expect_err("lent");
+    assert!(
+        error.to_string().ends_with(": held or cached by a"),
+        "{error}"
+    );
+}
+
+#[tokio::test]
 async fn a_writer_waits_for_a_reader_of_another_client() {
     let cluster = Cluster::new(LEASE).await;
     let (a, b) = (cluster.client("a").await, cluster.client("b").await);

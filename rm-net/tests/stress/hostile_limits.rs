@@ -260,7 +260,7 @@ mod names {
                 let (ours, theirs) = (a.rw_lock(&name), b.rw_lock(&name));
                 let guard = ours.write().await.expect("free");
                 let busy = text(theirs.try_write().await);
-                assert!(busy.contains("held by x"), "{busy}");
+                assert!(busy.contains(" by x"), "{busy}");
                 drop(guard);
                 drop(theirs.write().await.expect("free again"));
             }

@@ -132,6 +132,9 @@ pub const fn bind(token: u64) -> Result<i64, BindError> {
 /// [`Statements::admit_write`] with this value. If no row changes, the mark is already higher, and
 /// you can continue. Commit the transaction before you cache the data.
 ///
+/// Run loads at the isolation level `READ COMMITTED`. Concurrent loads update the same row, so at
+/// `REPEATABLE READ` PostgreSQL fails most of them with a serialization error.
+///
 /// # Errors
 ///
 /// Returns [`BindError::TooLarge`] if the mark does not fit in an `i64`.

@@ -89,7 +89,9 @@ macro_rules! wait_methods {
         /// Sets a timeout, measured from the first poll. This replaces any earlier timeout or
         /// deadline. It has no effect on a `try` request, which never waits.
         ///
-        /// Credit cached on this node is granted even with a zero timeout.
+        /// **A zero timeout is not a try.** The request does not wait for the server's answer, so it
+        /// is reliable only for credit that this node has cached, and it can fail on a free lock.
+        /// To ask the server without waiting for a holder, use a `try_` method such as `try_write`.
         pub const fn timeout(mut self, timeout: ::core::time::Duration) -> Self {
             if let Some(wait) = self.wait_mut() {
                 wait.set($crate::runtime::WaitLimit::Within(timeout));
@@ -99,7 +101,7 @@ macro_rules! wait_methods {
 
         /// Sets a deadline, which is useful for giving several requests a common time limit. This
         /// replaces any earlier timeout or deadline. It has no effect on a `try` request, which
-        /// never waits.
+        /// never waits. A deadline in the past acts as a zero [`timeout`](Self::timeout).
         ///
         /// The remaining time is computed at the first poll and then measured on the node's clock.
         /// That clock may keep running while the system is suspended, whereas `Instant` may not.

@@ -50,7 +50,8 @@ impl<T: ResourceType> Resource<T> {
 
     /// Converts a denial into an `AcquireError` that lists the blockers.
     pub(in crate::runtime) fn explain(&self, why: Denied, waited: Duration) -> AcquireError {
-        let named = |blockers: Blockers| blockers.into_iter().map(Holder::from).collect::<Vec<_>>();
+        let describe = |blocker| Holder::blocking(self.context.owner_settings.party, blocker);
+        let named = |blockers: Blockers| blockers.into_iter().map(describe).collect::<Vec<_>>();
 
         match why {
             Denied::Busy { blockers } | Denied::Timeout { blockers, .. }
