@@ -38,6 +38,26 @@ async fn node_on_the_runtime_follows_a_later_pause() {
     assert_eq!(time_out(&node, HOUR).await.as_secs(), HOUR.as_secs());
 }
 
+#[tokio::test(start_paused = true)]
+async fn paused_clock_does_not_advance_to_an_unlimited_timeout() {
+    let lock = Node::in_process().rw_lock("x");
+    let holder = lock.write_owned().await.unwrap();
+    let waiter = tokio::spawn(lock.write_owned().timeout(Duration::MAX));
+
+    // The runtime is idle while the other thread waits, so it skips ahead to any timer.
+    let (finish, finished) = tokio::sync::oneshot::channel();
+    let start = Instant::now();
+    std::thread::spawn(move || {
+        std::thread::sleep(Duration::from_millis(200));
+        drop(holder);
+        finish.send(())
+    });
+    finished.await.unwrap();
+
+    assert!(start.elapsed() < HOUR, "{:?}", start.elapsed());
+    assert!(waiter.await.unwrap().is_ok());
+}
+
 #[test]
 fn timeouts_still_expire_after_the_paused_runtime_has_ended() {
     let mut paused = tokio::runtime::Builder::new_current_thread();

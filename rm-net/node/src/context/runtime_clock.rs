@@ -87,7 +87,9 @@ impl RuntimeTimer {
         let domain = self.0.context.domain()?;
         let now = self.0.now();
         domain.on_deadline(now);
-        let next = domain.next_deadline();
+
+        // A saturated deadline means no limit. A paused clock would skip ahead to it.
+        let next = domain.next_deadline().filter(|&next| next < Time::MAX);
         Some(next.map_or(Duration::MAX, |next| next.since(now)))
     }
 }
