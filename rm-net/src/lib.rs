@@ -40,13 +40,14 @@
 //! # Features
 //!
 //! The default features include the daemon and its dependencies. A program that only takes locks
-//! should set `default-features = false` and add the features that it needs, such as `tls`.
+//! should set `default-features = false` and add the features that it needs.
 //! On Windows it must do so, because `cli`, `etcd`, `http`, `objects`, `programs`, `testing` and
 //! `top` need Unix.
 //!
 //! | Feature | Default | Adds |
 //! |---|---|---|
-//! | `tls` | yes | TLS connections |
+//! | `tls` | yes | TLS connections, with the rustls provider `ring` |
+//! | `tls-no-provider` | no | TLS connections, with the provider that the program has installed |
 //! | `metrics` | yes | Wait and hold times, reported to the program's metrics recorder |
 //! | `dlm` | yes | Six-mode locks and counters |
 //! | `txn` | yes | Transactions on objects |
@@ -60,6 +61,10 @@
 //! | `programs` | no | The programs `rmd` and `rmctl` |
 //! | `verify` | no | Tests of custom resource types, for dev-dependencies |
 //! | `testing` | no | etcd servers for tests |
+//!
+//! `tls` and `etcd` enable rustls's feature `ring` for the whole program. If the program also uses
+//! rustls's default provider, its own TLS setup then panics unless it has installed a provider.
+//! Such a program should use `tls-no-provider`, and call `install_default()` on its provider first.
 //!
 //! # Examples
 //!
@@ -127,7 +132,7 @@ pub use rm_node::{
     Node, NodeBuilder, Operator, StartError, StopReport, Transport, client, error, fenced_file,
     node, operator, set_busy_poll, transport,
 };
-#[cfg(feature = "tls")]
+#[cfg(any(feature = "tls", feature = "tls-no-provider"))]
 #[doc(inline)]
 pub use rm_node::{CertificateRole, CertificateView, TlsConfig, TlsError, TlsFiles};
 pub use rm_rwlock as rwlock;

@@ -42,6 +42,15 @@ const RELEASED: [(&str, &str, &str); 28] = [
     ("rm-tests", "simulation", ""),
 ];
 
+/// The features that `rm-net` does not forward, with their packages.
+const NOT_FORWARDED: [(&str, &str); 3] = [
+    ("rm-cli", "default"),
+    // This feature only enables the feature of `rm-node`, which `rm-net` enables directly.
+    ("rm-cli", "metrics"),
+    // Both TLS features of `rm-node` enable this one.
+    ("rm-node", "rustls"),
+];
+
 /// Returns `feature` and the features that it enables, directly or indirectly.
 fn enabled_by<'a>(features: &'a Value, feature: &'a str) -> BTreeSet<&'a str> {
     let direct = features[feature].as_array().into_iter().flatten();
@@ -70,7 +79,8 @@ fn rm_net_forwards_every_feature_of_the_crates_behind_it() {
     let metadata = metadata();
     for package in ["rm-cli", "rm-node"] {
         let features = features_of(&metadata, package).as_object().unwrap();
-        for feature in features.keys().filter(|name| *name != "default") {
+        let is_forwarded = |name: &&String| !NOT_FORWARDED.contains(&(package, name));
+        for feature in features.keys().filter(is_forwarded) {
             let enabled = enabled_by(features_of(&metadata, "rm-net"), feature);
             let forwards = [
                 format!("{package}/{feature}"),

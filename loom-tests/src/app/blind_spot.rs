@@ -65,6 +65,9 @@ pub(super) const CRASHED_HOLDER: BlindSpot = "a crashed task held a mutex that o
 pub(super) const UNREADABLE_BUDGET: BlindSpot = "this version of tokio hides its cooperative \
     budget, so awaits of tokio's types were not steps; update `rm-loom`, or use tokio 1.54";
 
+pub(super) const HIDDEN_TIMERS: BlindSpot = "this version of tokio hides the timers of spawned \
+    tasks, so no delay ended between two of them; run `cargo update tokio`, and avoid 1.52 to 1.53.2";
+
 pub(super) const UNCONSTRAINED: BlindSpot = "tasks had no cooperative budget, so their awaits of \
     tokio's types were not steps; use a plain `#[test]`, and avoid `unconstrained`";
 

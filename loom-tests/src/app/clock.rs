@@ -7,7 +7,7 @@ use core::pin::pin;
 use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, mpsc};
 use std::task::Wake;
 
 use tokio::runtime::{Builder, Handle, Runtime, RuntimeMetrics};
@@ -48,7 +48,8 @@ enum ClockPhase {
 /// A detector of timers that wake a spawned task, which tokio does not report.
 ///
 /// Each park of a paused runtime advances its clock, unless a task was woken since the previous
-/// park. Two parks at the same instant therefore reveal a wakeup.
+/// park. Two parks at the same instant therefore reveal a wakeup. Tokio behaves this way since
+/// 1.53.3, and in the 1.51 series since 1.51.6.
 #[derive(Default)]
 struct TimerWatch(Mutex<WatchState>);
 
@@ -241,6 +242,31 @@ impl Clock {
         let output = code();
         *self.watch.state() = WatchState::Off;
         output
+    }
+
+    /// Returns `true` if this version of tokio behaves as [`TimerWatch`] assumes.
+    pub(super) fn can_watch_spawned_timers() -> bool {
+        static CAN_WATCH: OnceLock<bool> = OnceLock::new();
+
+        // The current thread may already run a runtime.
+        let check = || std::thread::spawn(Self::detects_spawned_timer).join();
+        *CAN_WATCH.get_or_init(|| check().unwrap_or(false))
+    }
+
+    /// Returns `true` if a new clock detects the timer of a spawned task.
+    fn detects_spawned_timer() -> bool {
+        const SECOND: Duration = Duration::from_secs(1);
+
+        let clock = Self::new(0);
+        let sleeper = async { tokio::time::sleep(SECOND).await };
+        clock.runtime().spawn(sleeper);
+        clock.run_woken_tasks();
+
+        clock.allow_timers(usize::MAX);
+        clock.watch_spawned_timers(|| {
+            clock.advance(2 * SECOND);
+            clock.has_woken_spawned_task()
+        })
     }
 
     /// Returns `true` if a [watched](Self::watch_spawned_timers) timer has fired.

@@ -136,7 +136,8 @@ impl Client {
     /// - Unless you add an [endpoint](ClientBuilder::endpoint), the client uses the comma-separated
     ///   addresses in `RM_ENDPOINTS`, or else this machine's agent, or else [`DEFAULT_ENDPOINT`].
     /// - Unless you configure TLS, the client uses the files in `RM_TLS_CA`, `RM_TLS_CERT` and
-    ///   `RM_TLS_KEY`, and the name in `RM_TLS_SERVER_NAME`. This needs the feature `tls`.
+    ///   `RM_TLS_KEY`, and the name in `RM_TLS_SERVER_NAME`. This needs the feature `tls` or
+    ///   `tls-no-provider`.
     /// - The client [reads answers on your runtime](ClientBuilder::read_on_runtime), which must have
     ///   an I/O driver, as those of `#[tokio::main]` do.
     /// - The client is returned within 250 ms even if no server is reachable, so a service can start

@@ -13,7 +13,7 @@ use crate::address::AddressError;
 
 #[cfg(feature = "etcd")]
 pub(crate) mod etcd;
-#[cfg(any(feature = "etcd", feature = "tls"))]
+#[cfg(any(feature = "etcd", feature = "rustls"))]
 pub(crate) mod tls_text;
 
 /// The error message for a client, node or operator that a forked child has inherited.

@@ -2,16 +2,44 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::pin::pin;
 use std::rc::Rc;
-use std::sync::{self, Arc};
+use std::sync::{self, Arc, LazyLock};
+use std::task::{Context, Waker};
 use std::time::Duration;
 
 use rm_core::testing::random::Random;
-use rm_loom::app::Model;
+use rm_loom::app::{Model, steps};
 use tokio::runtime::Builder;
 use tokio::sync::{Mutex, Notify, RwLock, Semaphore, broadcast, mpsc, watch};
+use tokio::task::coop;
 
 const ROUNDS: usize = 60;
+
+/// Whether a task without budget locks a mutex before it yields, as it does since tokio 1.54.
+static YIELDS_WHILE_LOCKED: LazyLock<bool> = LazyLock::new(|| {
+    let probe = async {
+        while coop::has_budget_remaining() {
+            coop::consume_budget().await;
+        }
+
+        let mutex = Mutex::new(());
+        let mut request = pin!(mutex.lock());
+        let _pending = request
+            .as_mut()
+            .poll(&mut Context::from_waker(Waker::noop()));
+        mutex.try_lock().is_err()
+    };
+
+    // The current thread already runs a runtime.
+    let run = || {
+        Builder::new_current_thread()
+            .build()
+            .unwrap()
+            .block_on(probe)
+    };
+    std::thread::spawn(run).join().unwrap()
+});
 
 /// The values that each of the two tasks has seen.
 type Outcome = [Vec<usize>; 2];
@@ -20,6 +48,7 @@ type Outcome = [Vec<usize>; 2];
 struct Memory {
     lock: rm_net::RwLock,
     plain: sync::Mutex<usize>,
+    replacement: steps::Mutex<usize>,
     first: Mutex<usize>,
     second: Mutex<usize>,
     table: RwLock<usize>,
@@ -39,6 +68,7 @@ impl Memory {
         Arc::new(Self {
             lock: rm_net::RwLock::default(),
             plain: sync::Mutex::new(0),
+            replacement: steps::Mutex::new(0),
             first: Mutex::new(0),
             second: Mutex::new(0),
             table: RwLock::new(0),
@@ -147,7 +177,11 @@ race!(two_mutexes_in_a_row, 4, |memory, _| [
 
 race!(mutex_of_std_after_a_mutex, 4, |memory, _| [
     increment(&mut *memory.first.lock().await),
-    memory.count(),
+    match *YIELDS_WHILE_LOCKED {
+        true => memory.count(),
+        // With such a tokio, only the documented replacement of the mutex reveals the race.
+        false => increment(&mut memory.replacement.lock().unwrap()),
+    },
 ]);
 
 race!(read_and_then_write, 4, |memory, _| [

@@ -20,6 +20,7 @@ use super::faults::{DELAY_MAX, DELAY_TIMERS_MAX};
 use super::outages::Outage;
 use super::{Execution, Stop};
 use crate::app::blind_spot;
+use crate::app::clock::Clock;
 
 /// Number of equal rounds that the search explores fully.
 const REPEATS_MAX: usize = 3;
@@ -182,6 +183,10 @@ impl Execution {
             .task_ids()
             .filter(|&task| self.is_ready(task))
             .collect();
+
+        if self.clock.alive_tasks() > 0 && !Clock::can_watch_spawned_timers() {
+            self.note_blind_spot(blind_spot::HIDDEN_TIMERS);
+        }
 
         let advance = || self.advance_clock(deadline.unwrap_or(DELAY_MAX), DELAY_TIMERS_MAX);
         let has_woken = self.clock.watch_spawned_timers(advance);

@@ -5,7 +5,7 @@
 //!
 //! - It forces an await of a tokio type to **yield**, by lowering the [cooperative budget](coop).
 //!   An earlier execution has counted those awaits. A mutex yields only after it has been locked, but
-//!   a rival can then join its queue.
+//!   a rival can then join its queue. Before tokio 1.54, it yields before it is locked instead.
 //! - It **suspends** the task after a *handover*, in which the task has released a lock or woken
 //!   another task. If the suspended task turns out to hold a mutex of `std` that another task needs,
 //!   an [`Alarm`] abandons the execution.

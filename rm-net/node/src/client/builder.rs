@@ -23,7 +23,7 @@ use crate::error::ConnectError;
 use crate::sys::OwnedFd;
 use crate::sys::executor::Threads;
 use crate::sys::exit_proof::ExitProof;
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 use crate::transport::TlsConfig;
 use crate::transport::Transport;
 use crate::transport::discovery::discover_endpoints;
@@ -279,7 +279,7 @@ impl ClientBuilder {
     }
 
     /// Enables TLS for TCP connections. The client presents its certificate if `config` has one.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     #[must_use]
     pub fn tls(mut self, config: TlsConfig) -> Self {
         self.transport = self.transport.tls(config);

@@ -11,7 +11,7 @@ use rm_core::inspect::CoordinatorView;
 use rm_process::Unpoisoned as _;
 use tokio::sync::watch;
 
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 use crate::context::warning_kind::CERTIFICATE_EXPIRY;
 use crate::data_dir::DataDirMonitor;
 use crate::error::ConnectError;
@@ -45,7 +45,7 @@ pub(crate) struct OperatorState {
     drain: watch::Sender<Option<Duration>>,
     pub(crate) data_dir: OnceLock<DataDirMonitor>,
     /// The TLS files that the node uses, including those for etcd.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     certificates: Mutex<Vec<crate::transport::TlsConfig>>,
     keeps_objects: AtomicBool,
     objects_suspended: AtomicBool,
@@ -76,13 +76,13 @@ impl OperatorState {
     }
 
     /// Includes the certificates of `files` in the expiry warnings.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     pub(crate) fn monitor_certificates(&self, files: crate::transport::TlsConfig) {
         self.certificates.lock().unpoisoned().push(files);
     }
 
     /// Returns a warning for each certificate of the node called `node` that should be renewed.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     pub(crate) fn expiry_warnings(&self, node: &str) -> Vec<String> {
         let limit = std::time::SystemTime::now() + RENEW_WITHIN;
         let all = self.certificates.lock().unpoisoned();

@@ -155,7 +155,7 @@ impl EtcdConfig {
         self
     }
 
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     pub(crate) const fn tls_files(&self) -> Option<&EtcdTls> {
         self.tls.as_ref()
     }

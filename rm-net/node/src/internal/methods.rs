@@ -294,7 +294,7 @@ impl TransportExt for Transport {
 }
 
 /// Internal methods of [`TlsConfig`](crate::TlsConfig).
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 pub trait TlsConfigExt {
     /// Returns the files that the `RM_TLS_*` variables name. A lone `RM_TLS_KEY` is ignored, because
     /// it may complete the configuration file of `rmd`.
@@ -317,7 +317,7 @@ pub trait TlsConfigExt {
     fn look(&self);
 }
 
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 impl TlsConfigExt for crate::TlsConfig {
     fn files_from_env() -> Result<Option<crate::TlsFiles>, String> {
         Self::files_from_env()

@@ -14,7 +14,7 @@ mod client;
 mod methods;
 
 pub use self::client::{ClientExt, client_in_model};
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 pub use self::methods::TlsConfigExt;
 pub use self::methods::{
     ClientBuilderExt, ConnectErrorExt, NodeBuilderExt, NodeExt, OperatorExt, TransportExt,

@@ -28,7 +28,7 @@ use crate::objects::server::ObjectServerSettings;
 use crate::server::ServerLimits;
 use crate::sys::executor::{Executor, Threads};
 use crate::sys::process_identity::host_name;
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 use crate::transport::TlsConfig;
 use crate::transport::{Address, Listeners, Transport};
 
@@ -130,7 +130,7 @@ impl NodeBuilder {
     }
 
     /// Enables TLS for incoming and outgoing TCP connections.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     #[must_use]
     pub fn tls(mut self, config: TlsConfig) -> Self {
         self.transport = self.transport.tls(config);

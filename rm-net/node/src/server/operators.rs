@@ -69,7 +69,7 @@ impl Server {
             warnings.extend(self.awaited_warning(lender, now));
         }
         warnings.extend(self.wrong_clocks.warnings(now));
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "rustls")]
         warnings.extend(self.context.operators.expiry_warnings(name));
 
         // Members report a temporary refusal as a broken link if it lasts.

@@ -9,15 +9,15 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 use std::time::Duration;
 
 use rm_core::access::Identity;
 use rm_process::ProcessBound;
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 use rm_process::ProcessLocal;
 use tokio::net::{TcpListener, TcpStream};
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 use tokio::sync::Semaphore;
 
 use super::{Address, Stream, Transport, resolve};
@@ -31,16 +31,16 @@ pub(crate) const LISTENERS_MAX: usize = 16;
 /// Maximum number of concurrent TLS handshakes. Each needs a few tens of KiB, so the total stays
 /// within a few hundred MiB. Further handshakes wait, and the wait counts against the timeout for
 /// the `Hello` packet.
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 pub(crate) const HANDSHAKES_MAX: usize = 8_192;
 
 /// Time limit for a handshake once it has a permit, so that a stalled handshake soon frees its
 /// slot. The limit must be long enough for the burst of handshakes after a server restart.
 /// Otherwise they would all fail and be retried.
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 const HANDSHAKE_TIME: Duration = Duration::from_millis(2_500);
 
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 static HANDSHAKES: ProcessLocal<Semaphore> = ProcessLocal::new(|| Semaphore::new(HANDSHAKES_MAX));
 
 /// All sockets that a server listens on.
@@ -50,7 +50,7 @@ pub(crate) struct Listeners {
     addresses: Vec<Address>,
     /// Round-robin counter that selects the socket to poll first.
     turn: AtomicUsize,
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     transport: Transport,
 }
 
@@ -80,7 +80,7 @@ impl Drop for Listener {
 pub(crate) struct Caller {
     socket: AcceptedSocket,
     from: CallerAddress,
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     transport: Transport,
 }
 
@@ -101,7 +101,7 @@ pub(crate) enum CallerAddress {
 #[derive(Debug)]
 pub(crate) enum Unopened {
     /// The caller disconnected without sending anything, as a TCP health check does.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     Unused,
     Failed {
         why: String,
@@ -179,7 +179,7 @@ impl Listeners {
             sockets: ProcessBound::new(sockets),
             addresses,
             turn: AtomicUsize::new(0),
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "rustls")]
             transport,
         })
     }
@@ -203,7 +203,7 @@ impl Listeners {
         Ok(Caller {
             socket,
             from,
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "rustls")]
             transport: self.transport.clone(),
         })
     }
@@ -248,7 +248,7 @@ impl Caller {
                 let identity = unix_socket::identity(&stream).map_err(failed)?;
                 Ok((Stream::unix(stream).map_err(failed)?, identity))
             }
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "rustls")]
             AcceptedSocket::Tcp(stream) if self.transport.answers_by_tls() => {
                 open_tls(stream, &self.transport).await
             }
@@ -259,7 +259,7 @@ impl Caller {
     }
 }
 
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 async fn open_tls(
     stream: TcpStream,
     transport: &Transport,

@@ -30,7 +30,7 @@ use std::path::Path;
 
 use rm_process::{FixedPath, Process};
 use thiserror::Error;
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 
@@ -45,12 +45,12 @@ mod resolve;
 mod routes;
 pub(crate) mod stagger;
 mod stream;
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 mod tls;
 
 pub(crate) use self::listener::{Caller, CallerAddress, Listeners, Unopened};
 pub(crate) use self::stream::Stream;
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 pub use self::tls::{CertificateRole, CertificateView, TlsConfig, TlsError, TlsFiles};
 pub use crate::address::{Address, AddressError, HostPort, UNIX_PATH_BYTES_MAX};
 
@@ -62,7 +62,7 @@ pub const SOCKET_MODE_DEFAULT: u32 = 0o600;
 /// The default allows only plaintext connections within this machine. Use [`tls`](Self::tls) or
 /// [`insecure`](Self::insecure) to connect to other machines.
 ///
-/// TLS requires the feature `tls` of `rm-net`.
+/// TLS requires the feature `tls` or `tls-no-provider` of `rm-net`.
 ///
 /// # Examples
 ///
@@ -75,7 +75,7 @@ pub const SOCKET_MODE_DEFAULT: u32 = 0o600;
 /// ```
 #[derive(Clone, Debug, Default)]
 pub struct Transport {
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     tls: Option<TlsConfig>,
     plain: Plain,
     /// The relative socket paths that were resolved at startup.
@@ -111,7 +111,7 @@ pub(crate) enum DialError {
     /// The operating system did not allow this process to connect to a network address.
     #[error("this process may not connect there: {0}")]
     Network(io::Error),
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     #[error("{0}")]
     Tls(String),
 }
@@ -132,7 +132,7 @@ impl DialError {
                 let why = error.to_string();
                 Some(ConnectError::NetworkDenied { endpoint, why })
             }
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "rustls")]
             Self::Tls(why) => {
                 let why = why.clone();
                 Some(ConnectError::Tls { endpoint, why })
@@ -143,12 +143,12 @@ impl DialError {
 
 /// Returns the TLS diagnosis that `error` contains, if any.
 pub(crate) fn problem(error: &io::Error) -> Option<String> {
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     {
         let inner = error.get_ref()?.downcast_ref::<tls::TlsProblem>()?;
         Some(inner.0.clone())
     }
-    #[cfg(not(feature = "tls"))]
+    #[cfg(not(feature = "rustls"))]
     {
         let _ = error;
         None
@@ -169,7 +169,7 @@ async fn dial_unix(path: impl AsRef<Path>) -> Result<Stream, DialError> {
 impl Transport {
     /// Enables TLS over TCP. Outgoing connections use TLS if `config` has CAs, and incoming
     /// connections use it if `config` has a certificate.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     #[must_use]
     pub fn tls(mut self, config: TlsConfig) -> Self {
         self.tls = Some(config);
@@ -187,7 +187,7 @@ impl Transport {
     }
 
     /// Returns the TLS configuration, if any.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     #[must_use]
     pub const fn tls_config(&self) -> Option<&TlsConfig> {
         self.tls.as_ref()
@@ -195,7 +195,7 @@ impl Transport {
 
     /// Returns `true` if a connection to `address` would be plaintext, which is not allowed there.
     pub(crate) fn forbids_plaintext_to(&self, address: SocketAddr) -> bool {
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "rustls")]
         if self.tls.as_ref().is_some_and(|tls| tls.client().is_some()) {
             return false;
         }
@@ -241,13 +241,13 @@ impl Transport {
     }
 
     /// Returns `true` if incoming TCP connections use TLS.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     fn answers_by_tls(&self) -> bool {
         self.tls.as_ref().is_some_and(|tls| tls.server().is_some())
     }
 
     /// Performs the server side of the TLS handshake.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     async fn answer(
         &self,
         stream: TcpStream,
@@ -261,19 +261,19 @@ impl Transport {
     /// Logs warnings about the certificates and keys, and spawns a task that reloads them when
     /// their files change, until `ended` is canceled.
     pub(crate) fn spawn_reloader(&self, executor: &Executor, ended: &CancellationToken) {
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "rustls")]
         if let Some(tls) = &self.tls {
             tls.remark();
             let watch = tls.clone().watch(ended.clone());
             executor.spawn(watch);
         }
-        #[cfg(not(feature = "tls"))]
+        #[cfg(not(feature = "rustls"))]
         let _ = (executor, ended);
     }
 
     /// Reloads the TLS files whenever they change, for a process that has no node.
     pub(crate) async fn watch_certificates(&self) {
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "rustls")]
         if let Some(tls) = &self.tls {
             tls.clone().watch(CancellationToken::new()).await;
         }
@@ -281,7 +281,7 @@ impl Transport {
 
     /// Waits until the TLS files have been reloaded. Never completes without TLS.
     pub(crate) async fn certificates_reloaded(&self) {
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "rustls")]
         if let Some(tls) = &self.tls {
             return tls.reloaded().await;
         }
@@ -290,7 +290,7 @@ impl Transport {
 
     /// Returns `true` if TCP callers must present a certificate.
     pub(crate) fn knows_callers(&self) -> bool {
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "rustls")]
         if let Some(tls) = &self.tls {
             return tls.knows_callers();
         }

@@ -197,7 +197,7 @@ impl Transport {
     }
 
     #[cfg_attr(
-        not(feature = "tls"),
+        not(feature = "rustls"),
         expect(unused_variables, reason = "only TLS needs the name")
     )]
     async fn dial_socket(
@@ -205,7 +205,7 @@ impl Transport {
         host: &HostPort,
         socket: SocketAddr,
     ) -> Result<(SocketAddr, Stream), DialError> {
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "rustls")]
         if let Some(tls) = &self.tls
             && let Some(client) = tls.client()
         {

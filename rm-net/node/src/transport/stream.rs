@@ -22,7 +22,7 @@ use rm_core::access::Identity;
 use rm_process::ProcessBound;
 use tokio::net::TcpStream;
 
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 use super::tls::TlsStream;
 use crate::error::INHERITED;
 use crate::sys::exit_proof::OfferedProof;
@@ -42,7 +42,7 @@ pub(crate) struct Stream(ProcessBound<StreamKind>);
 enum StreamKind {
     Tcp(Socket),
     Unix(Box<UnixConnection>),
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     Tls(Box<TlsStream>),
 }
 
@@ -62,12 +62,12 @@ impl Stream {
         match &*self.0 {
             StreamKind::Tcp(socket) => socket,
             StreamKind::Unix(stream) => stream,
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "rustls")]
             StreamKind::Tls(stream) => stream.socket(),
         }
     }
 
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     pub(super) fn tls(stream: TlsStream) -> Self {
         Self(ProcessBound::new(StreamKind::Tls(Box::new(stream))))
     }
@@ -135,7 +135,7 @@ impl Stream {
     pub(crate) fn certificate(&self) -> Option<(String, SystemTime)> {
         match &*self.0 {
             StreamKind::Tcp(_) | StreamKind::Unix(_) => None,
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "rustls")]
             StreamKind::Tls(stream) => stream.certificate(),
         }
     }
@@ -147,7 +147,7 @@ impl Stream {
         match &*self.0 {
             StreamKind::Tcp(_) => Identity::anonymous(),
             StreamKind::Unix(stream) => stream.identity.clone(),
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "rustls")]
             StreamKind::Tls(stream) => stream.identity().unwrap_or_default(),
         }
     }
@@ -155,7 +155,7 @@ impl Stream {
     /// Fails if the other side's certificate has expired, or if its CA is no longer trusted.
     #[cfg(feature = "objects")]
     pub(crate) fn check_certificate(&self, transport: &super::Transport) -> Result<(), String> {
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "rustls")]
         if let (StreamKind::Tls(stream), Some(config)) = (&*self.0, transport.tls_config()) {
             return stream.check_certificate(config);
         }
@@ -168,7 +168,7 @@ impl Stream {
         match self.usable()? {
             StreamKind::Tcp(stream) => stream.readable().await,
             StreamKind::Unix(stream) => stream.readable().await,
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "rustls")]
             StreamKind::Tls(stream) => stream.readable().await,
         }
     }
@@ -184,7 +184,7 @@ impl Stream {
     pub(crate) fn try_read_buf(&self, input: &mut BytesMut, room: usize) -> io::Result<usize> {
         match self.usable()? {
             StreamKind::Tcp(_) | StreamKind::Unix(_) => drain(self.socket(), input, room),
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "rustls")]
             StreamKind::Tls(stream) => stream.try_read_buf(input, room),
         }
     }
@@ -195,7 +195,7 @@ impl Stream {
         match self.usable()? {
             StreamKind::Tcp(stream) => stream.try_write(bytes),
             StreamKind::Unix(stream) => stream.try_write(bytes),
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "rustls")]
             StreamKind::Tls(stream) => stream.try_write(bytes),
         }
     }
@@ -211,7 +211,7 @@ impl Stream {
     pub(crate) fn try_flush(&self) -> io::Result<()> {
         match self.usable()? {
             StreamKind::Tcp(_) | StreamKind::Unix(_) => Ok(()),
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "rustls")]
             StreamKind::Tls(stream) => stream.try_flush(),
         }
     }
@@ -231,7 +231,7 @@ impl Stream {
             return;
         }
 
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "rustls")]
         if let StreamKind::Tls(stream) = &*self.0 {
             stream.send_close_notify();
         }

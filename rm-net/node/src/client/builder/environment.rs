@@ -7,10 +7,10 @@ use std::net::SocketAddr;
 use super::ClientBuilder;
 use crate::client::DEFAULT_ENDPOINT;
 use crate::error::ConnectError;
-#[cfg(not(feature = "tls"))]
+#[cfg(not(feature = "rustls"))]
 use crate::transport::Address;
 use crate::transport::discovery::discover_endpoints;
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 use crate::transport::{TlsConfig, TlsFiles};
 
 const CA: &str = "RM_TLS_CA";
@@ -44,7 +44,7 @@ impl ClientBuilder {
         Ok(())
     }
 
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     fn read_certificates(&mut self) -> Result<(), String> {
         if self.transport.tls_config().is_some() {
             return Ok(());
@@ -58,7 +58,7 @@ impl ClientBuilder {
         Ok(())
     }
 
-    #[cfg(not(feature = "tls"))]
+    #[cfg(not(feature = "rustls"))]
     fn read_certificates(&self) -> Result<(), String> {
         let is_tcp = |endpoint: &String| matches!(endpoint.parse(), Ok(Address::Tcp(_)));
         let set = [CA, CERT, KEY]
@@ -66,14 +66,15 @@ impl ClientBuilder {
             .find(|name| variable(name).is_some());
         match set.filter(|_| self.endpoints.iter().any(is_tcp)) {
             Some(name) => Err(format!(
-                "{name} is set, but this program has no TLS; enable the feature `tls` of rm-net"
+                "{name} is set, but this program has no TLS; enable the feature `tls` of rm-net, \
+                 or `tls-no-provider` if the program already uses rustls"
             )),
             None => Ok(()),
         }
     }
 }
 
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 impl TlsConfig {
     /// See [`TlsConfigExt::files_from_env`](crate::internal::TlsConfigExt::files_from_env).
     pub(crate) fn files_from_env() -> Result<Option<TlsFiles>, String> {
@@ -85,7 +86,7 @@ impl TlsConfig {
 }
 
 /// Returns the files that the variables name, if there are any.
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 fn tls_files() -> Result<Option<TlsFiles>, String> {
     let mut files = match (variable(CERT), variable(KEY)) {
         (Some(cert), Some(key)) => TlsFiles::default().identity(cert, key),

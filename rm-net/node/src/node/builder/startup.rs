@@ -156,7 +156,7 @@ impl NodeBuilder {
             .set_knows_callers(self.transport.knows_callers());
         self.transport
             .spawn_reloader(&context.executor, &context.ended);
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "rustls")]
         if let Some(files) = self.transport.tls_config() {
             context.operators.monitor_certificates(files.clone());
         }
@@ -295,7 +295,7 @@ impl NodeBuilder {
             record,
         )?;
         let executor = context.executor.clone();
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "rustls")]
         monitor_etcd_certificates(&context, &etcd).await;
         executor.spawn(tell(etcd, states.clone(), Arc::clone(&context.operators)));
         let (cluster, phase) = ClusterSessions::new(
@@ -409,7 +409,7 @@ impl NodeBuilder {
 
 /// Includes the TLS files for etcd in the node's expiry warnings. The etcd client reports any file
 /// that cannot be loaded.
-#[cfg(all(feature = "etcd", feature = "tls"))]
+#[cfg(all(feature = "etcd", feature = "rustls"))]
 async fn monitor_etcd_certificates(context: &NodeContext, etcd: &EtcdConfig) {
     use crate::transport::{TlsConfig, TlsFiles};
 

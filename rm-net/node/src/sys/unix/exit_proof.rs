@@ -14,11 +14,11 @@ use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
     SendAncillaryMessage, recvmsg,
 };
+use tokio::io::Interest;
 use tokio::net::UnixStream;
-use tokio::net::unix::pipe::Receiver;
 
 use super::process::files_max;
-use super::socket::Socket;
+use super::socket::{Registration, Socket, register};
 use crate::sys::exit_proof::{ExitProof, OfferedProof};
 
 #[cfg(target_os = "linux")]
@@ -43,7 +43,7 @@ impl ExitProof {
 
 /// A descriptor that becomes readable when a client has exited.
 #[derive(Debug)]
-pub struct ExitWatch(ProcessBound<Receiver>);
+pub struct ExitWatch(ProcessBound<Registration>);
 
 impl ExitWatch {
     /// Watches a pidfd or an eventfd.
@@ -52,8 +52,7 @@ impl ExitWatch {
     ///
     /// Fails if the runtime cannot watch the descriptor, such as a file on disk.
     pub fn new(descriptor: OwnedFd) -> io::Result<Self> {
-        // The receiver is never read. It registers the descriptor without `unsafe` code.
-        let watched = Receiver::from_owned_fd_unchecked(descriptor)?;
+        let watched = register(Arc::new(descriptor), Interest::READABLE)?;
         Ok(Self(ProcessBound::new(watched)))
     }
 
@@ -75,7 +74,7 @@ impl ExitWatch {
     pub async fn exited(&self) -> bool {
         // The runtime may report readiness spuriously, so only the kernel's answer counts.
         while self.0.readable().await.is_ok() {
-            match self.0.try_io(|| self.confirm_exit()) {
+            match self.0.try_io(Interest::READABLE, |_| self.confirm_exit()) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 confirmed => return confirmed.unwrap_or(false),
             }

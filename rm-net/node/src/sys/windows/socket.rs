@@ -118,7 +118,7 @@ impl Socket {
         Ok(rustix::net::send(self.as_fd(), bytes, SendFlags::empty())?)
     }
 
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     pub(crate) fn try_write_vectored(&self, parts: &[io::IoSlice<'_>]) -> io::Result<usize> {
         let first = parts.iter().find(|part| !part.is_empty());
         first.map_or(Ok(0), |part| self.try_write(part))

@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime};
 use rm_core::access::Identity;
 use rm_process::FixedPath;
 use rustls::RootCertStore;
-use rustls::crypto::ring::sign::any_supported_type;
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use x509_parser::extensions::GeneralName;
@@ -95,6 +95,7 @@ pub(super) struct Validity {
 pub(super) fn own(
     cert: &FixedPath,
     key: &FixedPath,
+    provider: &CryptoProvider,
     views: &mut Vec<CertificateView>,
 ) -> Result<OwnCertificate, TlsError> {
     let chain = certificates(cert)?;
@@ -108,7 +109,7 @@ pub(super) fn own(
     let (cert, key) = (cert.given(), key.given());
     let parsed = PrivateKeyDer::from_pem_slice(&text);
     let parsed = parsed.map_err(|_| useless(key, hints::no_key(&text, key)))?;
-    let spans = check_chain_and_key(&chain, cert, &parsed, key)?;
+    let spans = check_chain_and_key(&chain, cert, &parsed, key, provider)?;
     Ok(OwnCertificate {
         chain,
         key: parsed,
@@ -123,8 +124,10 @@ fn check_chain_and_key(
     cert: &Path,
     key: &PrivateKeyDer<'_>,
     key_file: &Path,
+    provider: &CryptoProvider,
 ) -> Result<Vec<Validity>, TlsError> {
-    let signs = any_supported_type(key).map_err(|_| useless(key_file, hints::OTHER_KEY.into()))?;
+    let signs = provider.key_provider.load_private_key(key.clone_key());
+    let signs = signs.map_err(|_| useless(key_file, hints::OTHER_KEY.into()))?;
     let public = signs.public_key();
     let mut spans = Vec::with_capacity(chain.len());
     let mut place = None;

@@ -4,6 +4,7 @@
 //! diagnosis  explanations of TLS errors, with remedies
 //! files      loading of certificates and keys, with their validity periods and identities
 //! hints      hints for files in the wrong format, with the command that converts them
+//! provider   the choice between `ring` and the provider that the program has installed
 //! recheck    checks that the certificate of an open connection is still accepted
 //! stream     a TLS connection that can be used from any thread
 //! ```
@@ -32,6 +33,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use tokio_util::sync::CancellationToken;
 
 use self::files::{Stamp, Validity, stamp};
+use self::provider::unusable;
 use super::DialError;
 use crate::sys::os::socket::Socket;
 use crate::sys::task;
@@ -39,6 +41,7 @@ use crate::sys::task;
 mod diagnosis;
 mod files;
 mod hints;
+mod provider;
 #[cfg(feature = "objects")]
 mod recheck;
 mod stream;
@@ -113,7 +116,8 @@ impl TlsFiles {
 /// Clients and nodes reload the configuration automatically when its files change. Clones are cheap
 /// and share the same state, so a reload affects all of them.
 ///
-/// Requires the feature `tls` of `rm-net`.
+/// Requires the feature `tls` or `tls-no-provider` of `rm-net`. With `tls-no-provider`, install a
+/// rustls provider before you load a configuration.
 ///
 /// # Examples
 ///
@@ -160,6 +164,8 @@ pub(crate) struct Loaded {
     /// The server CAs and the client CAs.
     #[cfg(feature = "objects")]
     roots: [Option<rustls::RootCertStore>; 2],
+    #[cfg(feature = "objects")]
+    provider: Arc<rustls::crypto::CryptoProvider>,
     certificates: Vec<CertificateView>,
     files: TlsFiles,
     /// The validity periods of this process's certificate and its intermediates.
@@ -228,6 +234,22 @@ pub enum TlsError {
          CA that signed the server's certificate"
     )]
     Nothing,
+    /// The feature `tls-no-provider` is in use, and the program has installed no rustls provider.
+    #[error(
+        "cannot set up TLS, because no rustls crypto provider is installed: call \
+         `rustls::crypto::aws_lc_rs::default_provider().install_default()` at the start of \
+         `main`, or install another provider"
+    )]
+    NoProvider,
+    /// The installed rustls provider cannot be used for TLS 1.3.
+    #[error(
+        "cannot set up TLS with the installed rustls crypto provider: {why}; install a provider \
+         that supports TLS 1.3"
+    )]
+    UnusableProvider {
+        /// The error message from rustls.
+        why: String,
+    },
 }
 
 impl TlsConfig {
@@ -236,6 +258,7 @@ impl TlsConfig {
     /// # Errors
     ///
     /// Fails if a file cannot be read or parsed, or if the files are inconsistent with each other.
+    /// With the feature `tls-no-provider`, also fails if no suitable provider is installed.
     pub fn load(files: TlsFiles) -> Result<Self, TlsError> {
         let name = files.server_name.clone().map(|name| {
             let known = ServerName::try_from(name.clone());
@@ -437,8 +460,9 @@ impl Loaded {
         if files.client_ca.is_some() && files.identity.is_none() {
             return Err(TlsError::NoIdentity);
         }
+        let provider = provider::select()?;
         let mut certificates = Vec::new();
-        let load = |(cert, key): &(_, _)| files::own(cert, key, &mut certificates);
+        let load = |(cert, key): &(_, _)| files::own(cert, key, &provider, &mut certificates);
         let own = files.identity.as_ref().map(load).transpose()?;
         let mut authorities = |file: &Option<FixedPath>, role| match file {
             Some(file) => files::authorities(file, role, &mut certificates).map(Some),
@@ -448,7 +472,6 @@ impl Loaded {
         let client_ca = authorities(&files.client_ca, CertificateRole::ClientAuthority)?;
         #[cfg(feature = "objects")]
         let roots = [ca.clone(), client_ca.clone()];
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
         let client = match ca {
             None => None,
             Some(ca) => {
@@ -475,6 +498,7 @@ impl Loaded {
                 let builder = match client_ca {
                     None => builder.with_no_client_auth(),
                     Some(ca) => {
+                        let provider = Arc::clone(&provider);
                         let verifier =
                             WebPkiClientVerifier::builder_with_provider(Arc::new(ca), provider);
                         builder.with_client_cert_verifier(verifier.build().map_err(unusable)?)
@@ -495,6 +519,8 @@ impl Loaded {
             server,
             #[cfg(feature = "objects")]
             roots,
+            #[cfg(feature = "objects")]
+            provider,
             certificates,
             files: files.clone(),
             chain,
@@ -514,15 +540,6 @@ impl Loaded {
         });
         let dates = dates.map(|text| (true, text));
         dates.chain(key.map(|text| (false, text))).collect()
-    }
-}
-
-/// Wraps a rustls configuration error. Only a bug can cause one, since the built-in algorithms are
-/// compatible with each other.
-fn unusable(error: impl std::fmt::Display) -> TlsError {
-    TlsError::Useless {
-        file: PathBuf::new(),
-        why: error.to_string(),
     }
 }
 

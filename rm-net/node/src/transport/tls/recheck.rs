@@ -53,14 +53,14 @@ fn verify(chain: &[CertificateDer<'_>], side: TlsSide, loaded: &Loaded) -> Resul
     let Some((leaf, issuers)) = chain.split_first() else {
         return Ok(());
     };
-    let (provider, now) = (rustls::crypto::ring::default_provider(), UnixTime::now());
+    let (provider, now) = (&loaded.provider, UnixTime::now());
     let verified = match (side, &loaded.roots) {
         (TlsSide::Client, [Some(roots), _]) => ParsedCertificate::try_from(leaf).and_then(|leaf| {
             let algorithms = provider.signature_verification_algorithms.all;
             verify_server_cert_signed_by_trust_anchor(&leaf, roots, issuers, now, algorithms)
         }),
         (TlsSide::Server, [_, Some(roots)]) => {
-            let (roots, provider) = (Arc::new(roots.clone()), Arc::new(provider));
+            let (roots, provider) = (Arc::new(roots.clone()), Arc::clone(provider));
             let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider).build();
             let verifier = verifier.map_err(|error| error.to_string())?;
             verifier.verify_client_cert(leaf, issuers, now).map(drop)
