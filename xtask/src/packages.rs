@@ -1,6 +1,6 @@
 //! Reads the workspace's packages from their manifests, and checks the packaged artifacts.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
@@ -14,6 +14,8 @@ use crate::workspace::Workspace;
 pub(crate) struct Package {
     pub(crate) name: String,
     pub(crate) features: BTreeSet<String>,
+    /// The version requirement of each third-party dependency, except those of tests and builds.
+    pub(crate) requirements: BTreeMap<String, String>,
     #[cfg(test)]
     pub(crate) targets: Vec<Target>,
 }
@@ -124,9 +126,19 @@ impl Package {
     fn parse(package: &Value) -> Option<Self> {
         #[cfg(test)]
         let targets = package["targets"].as_array()?.iter().map(Target::parse);
+
+        let dependencies = package["dependencies"].as_array()?.iter();
+        let requirements = dependencies
+            .filter(|dependency| dependency["kind"].is_null() && dependency["path"].is_null())
+            .map(|dependency| {
+                let name = dependency["name"].as_str()?;
+                Some((name.to_owned(), dependency["req"].as_str()?.to_owned()))
+            });
+
         Some(Self {
             name: package["name"].as_str()?.to_owned(),
             features: package["features"].as_object()?.keys().cloned().collect(),
+            requirements: requirements.collect::<Option<_>>()?,
             #[cfg(test)]
             targets: targets.collect::<Option<_>>()?,
         })

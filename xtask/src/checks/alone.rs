@@ -26,6 +26,9 @@ const FLOOR: [&str; 2] = ["--package", "rm-feature-floor"];
 /// Features of `rm-net` that already enable `cli`.
 const WITH_CLI: [&str; 3] = ["default", "http", "top"];
 
+/// The alternative to `tls`, which a program can combine with any other feature.
+const NO_PROVIDER: &str = "tls-no-provider";
+
 pub(crate) fn run(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
     for library in LIBRARIES {
         clippy(workspace, &["--package", library], &FLOOR, report)?;
@@ -42,9 +45,15 @@ pub(crate) fn run(workspace: &Workspace, report: &mut Report) -> Result<(), Stri
     // already checked.
     let of_cli = features("rm-cli")?.iter();
     let of_cli = of_cli.filter(|name| !WITH_CLI.contains(&name.as_str()));
-    let sets = [String::new()].into_iter();
-    let sets = sets.chain(features("rm-net")?.iter().cloned());
-    for set in sets.chain(of_cli.map(|name| format!("cli,{name}"))) {
+    let of_net = features("rm-net")?;
+    let others = of_net.iter().filter(|name| *name != NO_PROVIDER);
+
+    let mut sets = vec![String::new()];
+    sets.extend(of_net.iter().cloned());
+    sets.extend(of_cli.map(|name| format!("cli,{name}")));
+    sets.extend(others.map(|name| format!("{name},{NO_PROVIDER}")));
+
+    for set in sets {
         let features = format!("--features={set}");
         let selection = ["--package", "rm-net", "--no-default-features", &features];
         clippy(workspace, &selection, &FLOOR, report)?;

@@ -7,6 +7,7 @@ pub(crate) mod layers;
 pub(crate) mod lints;
 #[cfg(test)]
 mod log_targets;
+pub(crate) mod oldest_deps;
 #[cfg(test)]
 mod pages;
 pub(crate) mod platforms;

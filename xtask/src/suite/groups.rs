@@ -19,7 +19,7 @@ pub(crate) enum Group {
     Languages,
     /// The Helm chart, the packages and the web page
     Deploy,
-    /// Each feature by itself, the API documentation, and third-party crates
+    /// Each feature by itself, the oldest dependencies, the API documentation, and third-party crates
     Features,
     /// macOS, Windows, Arm, musl and the container image
     Platforms,
@@ -130,12 +130,15 @@ const AREAS: [(Group, &[&str]); 7] = [
             "README.md",
             "bench/peers",
             "docs/guides/observability.md",
+            "loom-tests/src/app",
             "rm-net/node/src/telemetry*",
             "rm-net/node/src/tower*",
+            "rm-net/node/src/transport/tls",
             "rm-net/proto",
             "rm-net/wire/src/generated.rs",
             "rm-rwlock/src/fencing",
             "tests/integrations",
+            "tests/outside",
             "xtask/proto",
         ],
     ),

@@ -5,7 +5,7 @@ use clap::ValueEnum;
 use super::groups::Group;
 use super::targets;
 use crate::cargo::Cargo;
-use crate::checks::{alone, layers, lints, platforms, purity, sizes};
+use crate::checks::{alone, layers, lints, oldest_deps, platforms, purity, sizes};
 use crate::measure::bench;
 use crate::report::Report;
 use crate::workspace::Workspace;
@@ -104,6 +104,8 @@ pub(crate) enum Step {
 
     /// Each library crate builds without warnings by itself, rm-net and rm-cli with each feature
     Alone,
+    /// A service with its own TLS, and the models of applications, work with the oldest dependencies
+    OldestDeps,
     /// The README's first command compiles without warnings
     Demo,
     /// The generated wire types match the message schema
@@ -191,9 +193,12 @@ impl Step {
             Self::Machines | Self::Chart | Self::Browser | Self::Packages => {
                 Tier::Long(Group::Deploy)
             }
-            Self::Alone | Self::Demo | Self::Proto | Self::Doc | Self::Integrations => {
-                Tier::Long(Group::Features)
-            }
+            Self::Alone
+            | Self::OldestDeps
+            | Self::Demo
+            | Self::Proto
+            | Self::Doc
+            | Self::Integrations => Tier::Long(Group::Features),
             Self::Targets | Self::Wine | Self::Qemu | Self::Image => Tier::Long(Group::Platforms),
             Self::Advisories
             | Self::OldestRust
@@ -257,6 +262,7 @@ impl Step {
             Self::Chart => packages::check_chart(workspace, report),
             Self::Packages => packages::check(workspace, report),
             Self::Alone => alone::run(workspace, report),
+            Self::OldestDeps => oldest_deps::run(workspace, report),
             Self::Targets => platforms::type_check(workspace, report),
             Self::Wine => platforms::wine(workspace, report),
             Self::Qemu => platforms::qemu(workspace, report),
