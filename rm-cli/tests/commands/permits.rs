@@ -27,6 +27,13 @@ fn environment_names_the_semaphore_with_its_limit() {
 }
 
 #[test]
+fn refusal_of_the_semaphore_type_names_the_option() {
+    let refused = Daemon::start().run(&["lock", "--type=semaphore", "x", "--", "true"]);
+    assert_eq!(code(&refused), Some(64));
+    assert!(stderr(&refused).contains("--permits"), "{refused:?}");
+}
+
+#[test]
 fn loss_of_a_permit_ends_the_command() {
     let daemon = Daemon::start();
     let mut job = daemon.hold(&["--permits=2", "x"], "exec sleep 600");

@@ -7,6 +7,7 @@ mod dlm;
 mod examples;
 mod fragmented_credit;
 mod many_ranges;
+mod recipes;
 mod several_locks;
 #[cfg(target_os = "linux")]
 mod signals;

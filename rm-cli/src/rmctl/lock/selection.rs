@@ -158,8 +158,9 @@ fn declare(found: &TypeDescription) -> Result<DeclaredType, Failure> {
     let name = escape_text(&found.name);
     if found.table.0.is_empty() || found.id < FIRST_CUSTOM_ID {
         let error = format!("the type '{name}' is not defined by a conflict table");
-        return Err(Failure::new(Exit::USAGE, error)
-            .hint("use rw-lock, dlm, path, or a custom type for which 'rmctl types' lists modes"));
+        let hint = "use rw-lock, dlm, path, or a custom type for which 'rmctl types' lists modes; \
+                    for a semaphore, use 'rmctl lock --permits N' without --type";
+        return Err(Failure::new(Exit::USAGE, error).hint(hint));
     }
     DeclaredType::new(found.id, &found.name, &found.table).map_err(|error| {
         let error = escape_text(&error.to_string());
