@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
-use rm_net::{AcquireError, Client, Node, TlsConfig, TlsError, TlsFiles};
+use rm_net::{Client, Node, TlsConfig, TlsError, TlsFiles};
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -116,7 +116,7 @@ async fn lock_over_tls(certificates: &Certificates) -> Result {
 
     let guard = first.write().await?;
     let refused = second.write().timeout(Duration::from_secs(1)).await;
-    assert!(matches!(refused, Err(AcquireError::Timeout { .. })));
+    assert!(refused.is_err_and(|error| error.is_temporary()));
 
     let token = guard.fence();
     drop(guard);

@@ -73,8 +73,8 @@ pub(crate) fn run(workspace: &Workspace, report: &mut Report) -> Result<(), Stri
     // `rm-loom` raises the minimum of tokio, so its tests need another lock file.
     let models = target.join("models");
     create_service(workspace, &models, &LIBRARIES, report)?;
-    let test = ["test", "--no-fail-fast", "--", "--skip", "stress::"];
-    cargo(&models, &test).run_tests(report)
+    let test = "test --no-default-features --no-fail-fast -- --skip stress::";
+    cargo(&models, &Vec::from_iter(test.split(' '))).run_tests(report)
 }
 
 /// Creates the service in `folder` with the minimum versions of `libraries`, and then adds the
@@ -138,8 +138,8 @@ fn manifest(workspace: &Workspace, minimums: &Minimums) -> Result<String, String
         if manifest.contains(&placeholder) {
             manifest = manifest.replace(&placeholder, &pinned);
         } else {
-            // A dependency that exists only to pin a version must enable no feature.
-            manifest += &format!("{pinned}, default-features = false }}");
+            // A dependency that exists only to pin a version is locked, but never enabled.
+            manifest += &format!("{pinned}, optional = true }}");
         }
     }
     Ok(manifest)
@@ -148,7 +148,8 @@ fn manifest(workspace: &Workspace, minimums: &Minimums) -> Result<String, String
 /// Returns `manifest` without the dependencies on our crates, except for `libraries`.
 fn with_only(libraries: &[&str], manifest: &str) -> String {
     let is_kept = |line: &&str| {
-        !line.starts_with("rm-") || libraries.iter().any(|library| line.starts_with(library))
+        let entry = line.trim_start_matches([' ', '"']);
+        !entry.starts_with("rm-") || libraries.iter().any(|library| entry.starts_with(library))
     };
     Vec::from_iter(manifest.lines().filter(is_kept)).join("\n")
 }
