@@ -1,10 +1,12 @@
-//! Tests that the reason for a refused reconnection reaches users and operators.
+//! Tests that the reason for a refused reconnection or request reaches users and operators.
 
 use std::fs;
 
 use rm_test_support::cli::{Daemon, RMD, rmctl};
+use rm_test_support::net::connect;
 use rm_test_support::process::{Running, finish, program, stderr, stdout};
 use tempfile::TempDir;
+use tokio::task::JoinSet;
 
 /// A part of the server's reason.
 const REASON: &str = "not allowed";
@@ -125,4 +127,37 @@ fn doctor_lists_the_callers_that_the_server_refused() {
         report.contains("n1 did not admit n1: not allowed"),
         "{report}"
     );
+}
+
+#[tokio::test]
+async fn server_logs_the_setting_that_refuses_a_request() {
+    for setting in ["resources-max", "session-resources-max", "wants-max"] {
+        let dir = tempfile::tempdir().expect("a directory");
+        let server = Server::start_in(dir, &[&format!("--{setting}"), "2"]);
+        let holder = connect(&server.address, "holder").await;
+        let held = holder.rw_lock("held");
+        let _guard = held.write().await.expect("free");
+
+        // Each round adds a resource and a waiting request. No guard is released.
+        let mut requests = JoinSet::new();
+        for number in 0..3 {
+            let own = holder.rw_lock(number.to_string());
+            requests.spawn(own.write_owned().into_future());
+            let other = connect(&server.address, &format!("waiter-{number}")).await;
+            requests.spawn(other.rw_lock("held").write_owned().into_future());
+        }
+        let mut guards = Vec::new();
+        while let Ok(guard) = requests
+            .join_next()
+            .await
+            .expect("a refusal")
+            .expect("no panic")
+        {
+            guards.push(guard);
+        }
+
+        let line = server.process.errors.find("refused a request");
+        let line = line.expect("a log line");
+        assert!(line.contains(&format!(" {setting} (2)")), "{line}");
+    }
 }

@@ -38,6 +38,13 @@ impl Server {
         let limit = if borrows { SESSION_WANTS_MAX } else { 0 };
         let fits_session = self.take_quota(&peer.wants, limit, || domain.wants_of(peer.id));
         let fits_node = self.take_quota(&self.context.wants, self.wants_max, || domain.wants());
+
+        if borrows && !fits_session {
+            domain.warn_of_limit(peer.id, "waiting requests of one session", limit);
+        }
+        if !fits_node {
+            domain.warn_of_limit(peer.id, "wants-max", self.wants_max);
+        }
         fits_session && fits_node
     }
 
