@@ -5,6 +5,7 @@
 mod claims;
 mod costs;
 mod shutdown;
+mod stress;
 
 use std::time::Duration;
 

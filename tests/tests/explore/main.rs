@@ -15,6 +15,7 @@
 mod adaptive;
 mod conversions;
 mod deadlocks;
+mod idle_recalls;
 mod rw_lock;
 mod rw_variants;
 mod semaphore;

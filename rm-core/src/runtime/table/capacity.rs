@@ -1,15 +1,15 @@
 //! The limits on a table's resources, and the recalls that keep idle caches from reaching them.
 //!
 //! One limit applies to the table, and a [quota](super::quota) applies to each debtor. Above three
-//! quarters of a limit, each want or claim sends idle recalls for a few loans. Capacity is therefore
-//! freed as fast as it is taken, and a request costs a bounded number of messages.
+//! quarters of a limit, each want or claim sends idle recalls for a few loans. Capacity is
+//! therefore freed as fast as it is taken, and a request costs a bounded number of messages.
 //!
 //! A request for an existing resource adds a loan, but often only replaces another. Such requests
 //! recall nothing while the usage is [steady](UsageTrend), as it is when holds cause it.
 //!
 //! A creditor cannot tell which loans are in use, so a cursor cycles through all of them. A new
 //! loan waits half a cycle on average. The usage therefore stops growing once about an eighth of it
-//! is idle. A frequently used lock is recalled once per cycle, and its debtor then borrows it again.
+//! is idle. A frequently used lock is recalled once per cycle, and is then borrowed again.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;

@@ -1,5 +1,5 @@
-//! Tests of the cost of recalls that free nothing. Each compares a run near a limit with a run under
-//! the default limits.
+//! Tests of the cost of recalls that free nothing. Each compares a run near a limit with a run
+//! under the default limits.
 
 use std::time::Duration;
 
