@@ -42,6 +42,7 @@ impl<T: ResourceType> World<T> {
         if !self.is_quiet() {
             return Err(Fault(self.describe_stuck_processes()));
         }
+        self.go_on(self.now.after(LEASE * 2), Self::has_no_backlog)?;
         let mut is_returned = Ok(());
         for _ in 0..RETURN_ATTEMPTS_MAX {
             is_returned = self.return_all_credit();
@@ -82,6 +83,12 @@ impl<T: ResourceType> World<T> {
             return Err(Fault("a lender is still waiting".into()));
         }
         self.check_all_returned()
+    }
+
+    /// Returns `true` if no borrower's claims are delayed any longer.
+    fn has_no_backlog(&self) -> bool {
+        let mut lives = self.processes.iter().flat_map(|process| &process.live);
+        lives.all(|live| !live.borrower.fake_host.is_congested())
     }
 
     /// Returns `true` if all callers are idle and every member is ready to lend.

@@ -52,10 +52,12 @@ impl<T: ResourceType> World<T> {
         }
 
         // A server refuses the command while it is recovering or suspended. Release 0.1.4 may not
-        // keep the time that it states.
-        self.oracle.excuse(resource, self.now.after(LEASE * 2));
+        // keep the time that it states, and its successor then renews for up to eight leases.
+        let keeps_time = self.plan.unlimited != Some(Side::Creditor);
+        let leases = if keeps_time { 2 } else { 10 };
+        self.oracle.excuse(resource, self.now.after(LEASE * leases));
         let is_answered = lending.lender.is_active() && local < lending.lender.good_until();
-        if is_answered && self.plan.unlimited != Some(Side::Creditor) {
+        if is_answered && keeps_time {
             for (debtor, id) in lent.loans {
                 let until = process
                     .clock

@@ -68,8 +68,12 @@ pub(super) struct World<T: ResourceType> {
 
 impl<T: ResourceType> World<T> {
     pub(super) fn new(plan: Plan<T>, mut random: Random, is_traced: bool) -> Self {
+        let mut names = BTreeSet::new();
         let keys = (0..plan.resources).map(|_| {
-            let name = format!("r{}", random.below(1_000_000));
+            let mut name = format!("r{}", random.below(1_000_000));
+            while !names.insert(name.clone()) {
+                name.push('x');
+            }
             ResourceKey::new(name.as_bytes()).expect("a short name")
         });
         let keys: Vec<_> = keys.collect();

@@ -16,6 +16,7 @@ use crate::cluster::borrower::{
     RelayWait, Renewal, STARTUP_MAX,
 };
 use crate::id::{Incarnation, PeerId};
+use crate::message::Message;
 use crate::runtime::{Domain, Host as _};
 use crate::session::packet::{Body, HelloOptions, Packet};
 use crate::session::{
@@ -351,6 +352,14 @@ impl Borrowing {
         match effect {
             SessionEffect::Deliver(item) if item.type_id == BALLAST => {}
             SessionEffect::Deliver(item) => {
+                // A real driver applies a renewal before the confirmation that follows it.
+                if matches!(item.message, Message::Claimed(_))
+                    && core::mem::take(&mut upward.is_stalled)
+                    && upward.rules.renew(&upward.session) == Renewal::TooLate
+                {
+                    upward.session.lapse(fx);
+                }
+
                 out.on_answer(&item);
                 let peer = upward.rules.peer;
                 let delivered = self.domain.deliver(peer, item);
