@@ -8,14 +8,15 @@ use std::time::Duration;
 
 use rm_core::error::LostReason;
 use rm_core::fake::FakeHost;
-use rm_core::id::PeerId;
+use rm_core::id::{LoanId, PeerId};
+use rm_core::message::{Claimed, Message};
 use rm_core::runtime::{Domain, LeaseDeadline, Role};
 use rm_core::session::packet::OrphanRenewal;
 use rm_core::time::Time;
 use rm_core::view::{Member, MemberState, View};
 
 use crate::net::Woken;
-use crate::single_node::{CREDITOR, Hold, LEASE, READ, domain, hold, lend_all, lock};
+use crate::single_node::{CREDITOR, Hold, LEASE, READ, domain, hold, item, lend_all, lock};
 
 const NEW_ROOT: PeerId = PeerId(7);
 /// The deadline of the session with the new root, which precedes that of the loan.
@@ -73,6 +74,34 @@ fn the_timer_wakes_a_holder_when_its_unconfirmed_loan_expires() {
 
     host.clock.set(LEASE);
     domain.on_deadline(LEASE);
+    assert!(woken.0.load(Ordering::Relaxed));
+}
+
+#[test]
+fn a_confirmation_under_an_expired_lease_wakes_the_holder() {
+    let (domain, host, held, _) = claiming();
+    let woken = Arc::new(Woken(AtomicBool::new(false)));
+    let waker = Waker::from(Arc::clone(&woken));
+    let mut lost = pin!(held.lost());
+    let mut cx = Context::from_waker(&waker);
+    assert!(lost.as_mut().poll(&mut cx).is_pending());
+
+    // The timer runs after the session has accepted the confirmation, but before its delivery.
+    host.clock.set(EARLIER);
+    domain.on_deadline(EARLIER);
+    assert!(!woken.0.load(Ordering::Relaxed));
+
+    let first_loan = |epoch| LoanId { epoch, counter: 1 };
+    let confirmation = Message::Claimed(Claimed {
+        epoch: 2,
+        old: first_loan(1),
+        loan: first_loan(2),
+        fence: 2,
+        limit: 100,
+        value: None,
+    });
+    let delivered = domain.deliver(NEW_ROOT, item(confirmation));
+    delivered.expect("no protocol violation");
     assert!(woken.0.load(Ordering::Relaxed));
 }
 

@@ -71,6 +71,7 @@ impl<T: ResourceType> Resource<T> {
             self.note_unused(inner);
         }
 
+        let is_confirmation = matches!(decoded, Message::Claimed(_));
         let result = inner.owner.on_message(now, origin, decoded, &mut inner.fx);
         if is_unresponsive {
             // Mark the debtor as unresponsive again, because the resource may not have known the
@@ -88,6 +89,12 @@ impl<T: ResourceType> Resource<T> {
             let limit = "waiting requests of one session for one resource";
             let value = self.context.owner_settings.wants_per_debtor_max as u64;
             self.context.warn_of_limit(Some(from), limit, value);
+        }
+
+        // The loan now depends on the session's lease, whose expiry the timer may have reported
+        // already. Nothing else would wake the holders before the session ends.
+        if is_confirmation {
+            self.check_lease();
         }
         result.map(|()| outcome == Some(WantOutcome::Waits))
     }
