@@ -289,6 +289,52 @@ fn claim_leaves_newer_loan_with_other_id_unchanged() {
     assert_eq!(answers(&fx), [(OTHER, Some(Unclaimed::Refused))]);
 }
 
+/// Creates a root whose grant of 2 units has crossed a claim of 3. Returns the grant's loan ID too.
+fn crossed() -> (UnitsOwner, LoanId) {
+    let mut owner = successor(3);
+    hear(&mut owner, DEBTOR, want(1, 2));
+    let fresh = owner.loan_id(DEBTOR).expect("lent");
+    assert!(hear(&mut owner, DEBTOR, claim(3)).is_empty());
+    (owner, fresh)
+}
+
+#[test]
+fn claim_that_crosses_a_grant_is_confirmed_once_the_grant_is_back() {
+    let (mut owner, fresh) = crossed();
+    assert!(hear(&mut owner, DEBTOR, want(1, 5)).is_empty());
+    assert!(hear(&mut owner, DEBTOR, return_message(fresh, 1, 0)).is_empty());
+
+    let fx = hear(&mut owner, DEBTOR, return_message(fresh, 1, 0));
+    let names: Vec<_> = sent(&fx).iter().map(Message::name).collect();
+    assert_eq!(names, ["Claimed", "Grant"]);
+    assert_eq!(owner.loan(DEBTOR), Some(&Units(5)));
+}
+
+#[test]
+fn later_claim_replaces_a_postponed_claim() {
+    let (mut owner, fresh) = crossed();
+    let fx = hear(&mut owner, DEBTOR, again(EPOCH + 2, 0));
+    assert_eq!(answers(&fx), [(DEBTOR, None)]);
+    assert!(hear(&mut owner, DEBTOR, return_message(fresh, 2, 0)).is_empty());
+    assert!(owner.is_idle());
+}
+
+#[test]
+fn forced_release_refuses_a_postponed_claim() {
+    let (mut owner, _) = crossed();
+    let mut fx = Fx::new();
+    owner.close_loans(NOW, None, &"a test".into(), &mut fx);
+    assert_eq!(answers(&fx), [(DEBTOR, Some(Unclaimed::Refused))]);
+}
+
+#[test]
+fn postponed_claim_ends_with_its_session() {
+    let (mut owner, _) = crossed();
+    owner.on_debtor_down(NOW, DEBTOR, &mut Fx::new());
+    owner.check();
+    assert_eq!(owner.loan(ABSENT), Some(&Units(3)));
+}
+
 #[test]
 fn nothing_is_lent_under_an_id_that_the_debtor_rejects() {
     let mut owner = successor(3);
