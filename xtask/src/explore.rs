@@ -36,10 +36,12 @@ pub(crate) fn run(
     }
 }
 
-/// Runs the long form of the failover simulation's random combinations.
+/// Runs the long form of the failover simulation's random combinations. The test chooses new seeds,
+/// and prints them first.
 pub(crate) fn combinations(workspace: &Workspace, report: &mut Report) -> Result<(), String> {
     let mut args = vec!["test", "--profile", "explore"];
     args.extend(SEARCHES.args(&["--test", "failover", "random_combinations"]));
+    args.extend(["--", "--nocapture"]);
     let cargo = Cargo::new(workspace, args).env(LONG, "long");
     cargo.run_tests(report)
 }

@@ -48,11 +48,12 @@ pub(crate) fn of_message<C: Debug, L: Debug>(
         Message::Fragment(_) => "Fragment".into(),
         Message::Unwant { order } => format!("Unwant {}", name(order)),
         Message::Want(want) => format!(
-            "Want level {:?} for {} v{}{}",
+            "Want level {:?} for {} v{}{}{}",
             want.level,
             name(&want.order),
             want.version.0,
-            if want.try_only { ", try" } else { "" }
+            if want.try_only { ", try" } else { "" },
+            if want.is_increment { ", increment" } else { "" }
         ),
     }
 }

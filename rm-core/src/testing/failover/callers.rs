@@ -13,25 +13,42 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Wake;
 
+use self::conversion::Conversion;
+use super::Extra;
 use super::checks::Oracle;
 use super::driver::{Fault, Outbox};
 use super::listener::{Listener, SharedHold};
-use super::plan::Plan;
+use super::plan::{Plan, TimeRange};
 use super::report::Counts;
 use crate::credit::Classes;
 use crate::credit::Level as _;
-use crate::id::ResourceKey;
+use crate::id::{LoanId, ResourceKey};
+use crate::owner::Owner;
 use crate::resource::ResourceType;
 use crate::runtime::{Acquire, AcquireError, Ask, Domain, FastPath, Handle, Held, WaitMode};
 use crate::testing::random::Random;
 use crate::time::Time;
 use crate::value::READ_ONLY_LABEL;
 
-/// A wake flag that is set when a process has a future to poll.
+mod conversion;
+
+/// The duration of a hold once the simulation is ending.
+const HURRIED: Duration = Duration::from_millis(10);
+
+/// A flag that is set when a future must be polled.
 #[derive(Debug, Default)]
 pub(super) struct WakeFlag(AtomicBool);
 
 impl WakeFlag {
+    /// Creates the flag of a new task, which is polled once without a wake-up.
+    pub(super) fn woken() -> Arc<Self> {
+        Arc::new(Self(AtomicBool::new(true)))
+    }
+
+    fn is_woken(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+
     pub(super) fn waker(self: &Arc<Self>) -> Waker {
         Waker::from(Arc::clone(self))
     }
@@ -60,15 +77,25 @@ pub(super) struct Stage<'a, T: ResourceType> {
     pub(super) is_closing: bool,
 }
 
+/// The parts of its process that a caller uses.
+pub(super) struct Local<'a, T: ResourceType> {
+    /// The domain in which the caller makes its requests.
+    pub(super) domain: &'a Domain,
+    /// The resources that borrow from the roots. Behind a relay, they are the relay's.
+    pub(super) handles: &'a [Handle<T>],
+}
+
 /// The state of a simulated caller.
 pub(super) enum Caller<T: ResourceType> {
     Idle(Time),
     Asking(PendingCall<T>),
     Holding(Holding<T>),
+    Converting(Conversion<T>),
 }
 
 pub(super) struct PendingCall<T: ResourceType> {
     future: Acquire<T, Handle<T>>,
+    bell: Arc<WakeFlag>,
     pub(super) resource: usize,
     credit: T::Credit,
     classes: Classes,
@@ -83,16 +110,30 @@ pub(super) struct PendingCall<T: ResourceType> {
 }
 
 pub(super) struct Holding<T: ResourceType> {
-    pub(super) held: SharedHold<T>,
-    pub(super) listener: Option<Listener<T>>,
+    listener: Option<Listener<T>>,
+    held: SharedHold<T>,
+    record: HoldRecord<T>,
+    until: Time,
+    check_at: Time,
+    wrote: Option<u64>,
+}
+
+/// The checker's record of a hold.
+pub(super) struct HoldRecord<T: ResourceType> {
     pub(super) resource: usize,
     pub(super) credit: T::Credit,
     pub(super) classes: Classes,
     /// The latest deadline that the hold has had, on the holder's clock.
     pub(super) promised: Cell<Time>,
-    until: Time,
-    check_at: Time,
-    wrote: Option<u64>,
+    /// The process's loan while the hold was last valid. It is tracked only after a release with
+    /// `--now`, which closes every earlier loan.
+    pub(super) loan: Cell<LoanId>,
+}
+
+/// A caller's hold and its record.
+pub(super) struct Hold<'a, T: ResourceType> {
+    pub(super) held: &'a Held<T, Handle<T>>,
+    pub(super) record: &'a HoldRecord<T>,
 }
 
 impl<T: ResourceType> Caller<T> {
@@ -103,6 +144,7 @@ impl<T: ResourceType> Caller<T> {
             Self::Idle(at) => *at,
             Self::Asking(asking) => asking.drop_at,
             Self::Holding(holding) => holding.until.min(holding.check_at),
+            Self::Converting(_) => Time::MAX,
         }
     }
 
@@ -127,126 +169,155 @@ impl<T: ResourceType> Caller<T> {
     /// Makes the caller release its hold within 10 ms.
     pub(super) fn hurry(&mut self, now: Time) {
         if let Self::Holding(holding) = self {
-            holding.until = holding.until.min(now.after(Duration::from_millis(10)));
+            holding.until = holding.until.min(now.after(HURRIED));
         }
     }
 
-    /// Performs any action that is due, and polls the pending request.
+    /// Returns the caller's hold, which it also has during a conversion.
+    pub(super) fn hold(&self) -> Option<Hold<'_, T>> {
+        let (held, record) = match self {
+            Self::Holding(holding) => (&*holding.held, &holding.record),
+            Self::Converting(conversion) => (conversion.held(), &conversion.record),
+            Self::Idle(_) | Self::Asking(_) => return None,
+        };
+        Some(Hold { held, record })
+    }
+
+    /// Returns `true` if the caller's request has been woken since it was last polled.
+    pub(super) fn is_woken(&self) -> bool {
+        match self {
+            Self::Asking(asking) => asking.bell.is_woken(),
+            Self::Converting(conversion) => conversion.bell.is_woken(),
+            Self::Idle(_) | Self::Holding(_) => false,
+        }
+    }
+
+    /// Returns `true` if the caller has a [step](Self::step) to take. Like an async runtime, it
+    /// polls a request only after a wake-up.
+    pub(super) fn is_due(&self, stage: &Stage<'_, T>) -> bool {
+        self.is_woken() || self.next_at(stage.is_closing) <= stage.now
+    }
+
+    /// Performs the action that is due.
     pub(super) fn step(
         &mut self,
         name: (usize, usize),
-        domain: &Domain,
-        waker: &Waker,
+        local: &Local<'_, T>,
         stage: &mut Stage<'_, T>,
     ) -> Result<(), Fault> {
-        match self {
-            Self::Idle(at) if stage.now >= *at && !stage.is_closing => {
-                *self = ask(name, domain, stage)?;
-                self.poll(name, waker, stage)
-            }
-            Self::Idle(_) => Ok(()),
+        *self = match core::mem::replace(self, Self::Idle(Time::MAX)) {
+            Self::Idle(_) => ask(name, local.domain, stage)?.poll(name, local, stage)?,
             Self::Asking(asking) if stage.now >= asking.drop_at => {
                 stage.out.note(|| format!("  caller {name:?} gives up"));
-                *self = rest(stage);
-                Ok(())
+                rest(stage.plan.think, stage)
             }
-            Self::Asking(_) => self.poll(name, waker, stage),
-            Self::Holding(holding) => {
-                if holding.step(name, stage)? {
-                    *self = rest(stage);
-                }
-                Ok(())
-            }
-        }
+            Self::Asking(asking) => asking.poll(name, local, stage)?,
+            Self::Holding(holding) => holding.step(name, stage)?,
+            Self::Converting(conversion) => conversion.poll(name, local, stage)?,
+        };
+        Ok(())
     }
+}
 
+impl<T: ResourceType> PendingCall<T> {
+    /// Polls the request, and returns the caller's next state.
     fn poll(
-        &mut self,
+        mut self,
         name: (usize, usize),
-        waker: &Waker,
+        local: &Local<'_, T>,
         stage: &mut Stage<'_, T>,
-    ) -> Result<(), Fault> {
-        let Self::Asking(asking) = self else {
-            return Ok(());
+    ) -> Result<Caller<T>, Fault> {
+        self.bell.take_woken();
+        let waker = self.bell.waker();
+        let poll = Pin::new(&mut self.future).poll(&mut Context::from_waker(&waker));
+        let Poll::Ready(outcome) = poll else {
+            return Ok(Caller::Asking(self));
         };
-        let Poll::Ready(outcome) =
-            Pin::new(&mut asking.future).poll(&mut Context::from_waker(waker))
-        else {
-            return Ok(());
-        };
-        let waited = stage.now.since(asking.since);
-        match outcome {
-            Ok(held) => {
-                let (resource, credit, classes) =
-                    (asking.resource, asking.credit.clone(), asking.classes);
-                if !asking.is_bounded {
-                    stage.out.counts.on_wait(waited);
+
+        match (outcome, self.read_since) {
+            (Ok(held), _) => {
+                if !self.is_bounded {
+                    stage.out.counts.on_wait(stage.now.since(self.since));
                 }
-                stage.out.note(|| {
-                    let token = held.fence();
-                    format!("  caller {name:?} holds {credit:?} of {resource}, token {token:#x}")
-                });
-                *self = Self::Holding(begin(held, resource, credit, classes, stage)?);
-                Ok(())
+                let record = HoldRecord::new(self.resource, self.credit, self.classes);
+                begin(name, held, record, true, local, stage).map(Caller::Holding)
             }
-            Err(AcquireError::Busy { holders }) if asking.read_since.is_some() => {
+            (Err(AcquireError::Busy { holders }), Some(since)) => {
                 let value = holders.iter().find_map(|holder| holder.value.as_deref());
-                let since = asking.read_since.unwrap_or_default();
-                stage
-                    .oracle
-                    .on_answered_read(asking.resource, value, since)?;
+                stage.oracle.on_answered_read(self.resource, value, since)?;
                 stage.out.counts.answered_reads += 1;
-                *self = rest(stage);
-                Ok(())
+                Ok(rest(stage.plan.think, stage))
             }
-            Err(why) => {
-                stage
-                    .out
-                    .note(|| format!("  caller {name:?} is denied: {why}"));
-                stage.out.counts.denied += 1;
-                let is_expected = match &why {
-                    AcquireError::SessionLost(_) => true,
-                    AcquireError::Timeout { .. }
-                    | AcquireError::Busy { .. }
-                    | AcquireError::Unavailable => asking.is_bounded,
-                    _ => stage.plan.expects_refusals,
-                };
-                *self = rest(stage);
-                if is_expected {
-                    return Ok(());
-                }
-                Err(Fault(format!("caller {name:?} is denied: {why}")))
+            (Err(why), _) => {
+                check_denial(name, &why, self.is_bounded, stage)?;
+                Ok(rest(stage.plan.retry, stage))
             }
         }
     }
 }
 
-fn rest<T: ResourceType>(stage: &mut Stage<'_, T>) -> Caller<T> {
-    let think = stage.plan.think.draw(stage.random);
-    Caller::Idle(stage.now.after(think))
+/// Fails unless the plan or the request's wait mode explains the denial.
+fn check_denial<T: ResourceType>(
+    name: (usize, usize),
+    why: &AcquireError,
+    is_bounded: bool,
+    stage: &mut Stage<'_, T>,
+) -> Result<(), Fault> {
+    let describe = || format!("caller {name:?} is denied: {why}");
+    stage.out.note(|| format!("  {}", describe()));
+    stage.out.counts.denied += 1;
+
+    let is_expected = match why {
+        AcquireError::SessionLost(_) => true,
+        AcquireError::Timeout { .. } | AcquireError::Busy { .. } | AcquireError::Unavailable => {
+            is_bounded
+        }
+        _ => stage.plan.expects_refusals,
+    };
+    is_expected.then_some(()).ok_or_else(|| Fault(describe()))
+}
+
+fn rest<T: ResourceType>(pause: TimeRange, stage: &mut Stage<'_, T>) -> Caller<T> {
+    Caller::Idle(stage.now.after(pause.draw(stage.random)))
+}
+
+/// Returns the wait mode for the random number `choice`. All but two choices wait indefinitely.
+fn draw_wait_mode(choice: u64, random: &mut Random) -> WaitMode {
+    match choice {
+        0 => WaitMode::Try,
+        1 => WaitMode::AtMost(Duration::from_millis(1 + random.below(10_000))),
+        _ => WaitMode::Forever,
+    }
 }
 
 fn ask<T: ResourceType>(
     name: (usize, usize),
     domain: &Domain,
     stage: &mut Stage<'_, T>,
-) -> Result<Caller<T>, Fault> {
-    let resource = stage.random.below(stage.keys.len() as u64) as usize;
+) -> Result<PendingCall<T>, Fault> {
+    let joins_queue = stage.plan.has(Extra::LongQueues) && stage.random.percent(90);
+    let resource = match joins_queue {
+        true => 0,
+        false => stage.random.index(stage.keys.len()),
+    };
     let handle = domain.resource::<T>(&stage.keys[resource]);
     let handle = handle.map_err(|why| Fault(format!("cannot open the resource: {why}")))?;
     let level = (stage.plan.ask)(stage.random);
     let (credit, classes) = (level.draw(handle.capital()), T::classes_of(&level));
-    let mut ask = Ask::new(level);
-    let mut drop_at = Time::MAX;
-    match stage.random.below(16) {
-        0 => ask = ask.wait_mode(WaitMode::Try),
-        1 => {
-            let most = Duration::from_millis(1 + stage.random.below(10_000));
-            ask = ask.wait_mode(WaitMode::AtMost(most));
-        }
-        2 => drop_at = stage.now.after(stage.plan.think.draw(stage.random)),
-        3..=6 if T::PROTECTS_VALUE => ask.options().label = Some(READ_ONLY_LABEL.into()),
-        _ => {}
+
+    let choice = stage.random.below(16);
+    let mut ask = Ask::new(level).wait_mode(draw_wait_mode(choice, stage.random));
+    let drop_at = match choice {
+        2 => stage.now.after(stage.plan.think.draw(stage.random)),
+        _ => Time::MAX,
+    };
+    let is_read_only = T::PROTECTS_VALUE && (3..=6).contains(&choice);
+    if is_read_only {
+        ask.options().label = Some(READ_ONLY_LABEL.into());
+    }
+    if stage.plan.has(Extra::Priorities) && stage.random.percent(50) {
+        stage.out.count("priority");
+        ask.options().priority = Duration::from_millis(stage.random.below(1_500));
     }
     if stage.random.percent(50) {
         let path = [
@@ -264,92 +335,132 @@ fn ask<T: ResourceType>(
         .out
         .note(|| format!("  caller {name:?} asks {resource} for {:?}", ask.level));
     let is_bounded = ask.patience != WaitMode::Forever;
-    let is_read_only = ask.options.is_some();
-    Ok(Caller::Asking(PendingCall {
+    Ok(PendingCall {
         read_since: is_read_only.then(|| stage.oracle.written(resource)),
         future: Acquire::new(handle, ask),
+        bell: Arc::default(),
         resource,
         credit,
         classes,
         since: stage.now,
         drop_at,
         is_bounded,
-    }))
+    })
 }
 
+/// Checks a hold that was just granted, and lets its holder read and write the value.
 fn begin<T: ResourceType>(
+    name: (usize, usize),
     held: Held<T, Handle<T>>,
-    resource: usize,
-    credit: T::Credit,
-    classes: Classes,
+    record: HoldRecord<T>,
+    is_new_token: bool,
+    local: &Local<'_, T>,
     stage: &mut Stage<'_, T>,
 ) -> Result<Holding<T>, Fault> {
-    stage.out.counts.granted += 1;
+    let (resource, credit, token) = (record.resource, &record.credit, held.fence());
     stage
-        .oracle
-        .on_grant(stage.now, resource, (&credit, classes), held.fence())?;
+        .out
+        .note(|| format!("  caller {name:?} holds {credit:?} of {resource}, token {token:#x}"));
+    stage.out.counts.granted += 1;
+
+    // After a release with `--now`, the token's place depends on a loan that may have just ended.
+    let loan = match stage.oracle.revocations(resource).has_closures() {
+        true => local.handles[resource].with_owner(Owner::borrowed_loan),
+        false => Some(LoanId::default()),
+    };
+    if let Some(loan) = loan {
+        record.loan.set(loan);
+        if is_new_token {
+            stage.oracle.on_grant(stage.now, &record, token)?;
+        }
+    }
+
     if let Ok(value) = held.value() {
         stage
             .oracle
             .on_read(resource, value.as_deref(), &mut stage.out.counts)?;
     }
     let mut wrote = None;
-    if credit == *held.resource().capital() && stage.random.percent(60) {
+    if credit == held.resource().capital() && stage.random.percent(60) {
         let number = stage.oracle.fresh_value();
         if held.set_value(number.to_le_bytes()).is_ok() {
             wrote = Some(number);
             stage.out.note(|| format!("    and writes {number}"));
         }
     }
-    let duration = if stage.is_closing {
-        Duration::from_millis(10)
-    } else {
-        stage.plan.hold.draw(stage.random)
+
+    let duration = match stage.is_closing {
+        true => HURRIED,
+        false => stage.plan.hold.draw(stage.random),
     };
-    let held = Rc::new(held);
-    // A lock is never compacted in memory while its holder listens for notifications. Give only
-    // every second hold a listener, so that compacted locks are tested too.
-    let listens = stage.out.counts.granted.is_multiple_of(2);
-    Ok(Holding {
-        listener: listens.then(|| Listener::new(&held)),
-        held,
-        resource,
-        credit,
-        classes,
-        promised: Cell::new(Time::ZERO),
-        until: stage.now.after(duration),
-        check_at: stage.now.after(stage.plan.look.draw(stage.random)),
-        wrote,
-    })
+    let holding = Holding::new(held, record, duration, stage);
+    Ok(Holding { wrote, ..holding })
+}
+
+impl<T: ResourceType> HoldRecord<T> {
+    fn new(resource: usize, credit: T::Credit, classes: Classes) -> Self {
+        Self {
+            resource,
+            credit,
+            classes,
+            promised: Cell::new(Time::ZERO),
+            loan: Cell::default(),
+        }
+    }
 }
 
 impl<T: ResourceType> Holding<T> {
-    /// Performs any action that is due. Returns `true` if the hold has ended.
-    fn step(&mut self, name: (usize, usize), stage: &mut Stage<'_, T>) -> Result<bool, Fault> {
-        let is_due = stage.now >= self.until || stage.now >= self.check_at;
-        if !is_due {
-            return Ok(false);
+    fn new(
+        held: Held<T, Handle<T>>,
+        record: HoldRecord<T>,
+        duration: Duration,
+        stage: &mut Stage<'_, T>,
+    ) -> Self {
+        // A lock is never compacted in memory while its holder listens for notifications. Give only
+        // every second hold a listener, so that compacted locks are tested too.
+        let listens = stage.out.counts.granted.is_multiple_of(2);
+        let held = Rc::new(held);
+        Self {
+            listener: listens.then(|| Listener::new(&held)),
+            held,
+            record,
+            until: stage.now.after(duration),
+            check_at: stage.now.after(stage.plan.look.draw(stage.random)),
+            wrote: None,
         }
+    }
+
+    /// Checks the hold, and ends or converts it when it is due. Returns the caller's next state.
+    fn step(mut self, name: (usize, usize), stage: &mut Stage<'_, T>) -> Result<Caller<T>, Fault> {
+        let resource = self.record.resource;
         self.check_at = stage.now.after(stage.plan.look.draw(stage.random));
         if !self.held.is_valid() {
             stage
                 .out
-                .note(|| format!("  caller {name:?} finds its hold of {} lost", self.resource));
+                .note(|| format!("  caller {name:?} finds its hold of {resource} lost"));
             stage.out.counts.lost += 1;
             if stage.plan.keeps_holds && name.0 >= stage.plan.members {
                 return Err(Fault(format!("the client {name:?} lost a hold")));
             }
-            return Ok(true);
+            return Ok(rest(stage.plan.think, stage));
         }
         if stage.now < self.until {
-            return Ok(false);
+            return Ok(Caller::Holding(self));
         }
+
         stage
             .out
-            .note(|| format!("  caller {name:?} releases {}", self.resource));
+            .note(|| format!("  caller {name:?} releases {resource}"));
         if let Some(number) = self.wrote {
-            stage.oracle.on_written(stage.now, self.resource, number);
+            stage.oracle.on_written(stage.now, resource, number);
         }
-        Ok(true)
+
+        let converts =
+            stage.plan.has_conversions() && !stage.is_closing && stage.random.percent(50);
+        let conversion = converts.then(|| Conversion::start(self, name, stage));
+        Ok(match conversion.flatten() {
+            Some(conversion) => Caller::Converting(conversion),
+            None => rest(stage.plan.think, stage),
+        })
     }
 }

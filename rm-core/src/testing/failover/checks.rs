@@ -1,8 +1,10 @@
 //! The oracle of the failover simulation. It checks the invariants on holds, fencing tokens and
 //! values that must survive any process or root failure.
 
+use super::callers::HoldRecord;
 use super::driver::Fault;
 use super::report::Counts;
+use super::revocations::Revocations;
 use crate::credit::Classes;
 use crate::credit::Credit as _;
 use crate::resource::ResourceType;
@@ -17,14 +19,24 @@ pub(super) struct Oracle<T: ResourceType> {
 
 struct Known<T: ResourceType> {
     capital: T::Credit,
-    /// For each amount of credit, the highest fencing token of any hold of that amount.
-    tokens: Vec<(T::Credit, Classes, u64)>,
+    tokens: Vec<Tokens<T::Credit>>,
+    revocations: Revocations<T::Credit>,
     /// The most recent value written by a hold that was not lost.
     written: Option<u64>,
     /// The time until which former holders may not know that an operator revoked their lock.
-    excused: Time,
+    stale_writes_until: Time,
     /// Whether the latest value may have been written by a holder whose lock an operator revoked.
     is_last_write_unknown: bool,
+}
+
+/// The range of the fencing tokens of all holds of one amount in one generation.
+#[derive(Debug)]
+struct Tokens<C> {
+    credit: C,
+    classes: Classes,
+    generation: usize,
+    lowest: u64,
+    highest: u64,
 }
 
 impl<T: ResourceType> Oracle<T> {
@@ -33,7 +45,8 @@ impl<T: ResourceType> Oracle<T> {
             capital,
             tokens: Vec::new(),
             written: None,
-            excused: Time::ZERO,
+            revocations: Revocations::new(),
+            stale_writes_until: Time::ZERO,
             is_last_write_unknown: false,
         };
         Self {
@@ -46,45 +59,68 @@ impl<T: ResourceType> Oracle<T> {
         &self.resources[resource].capital
     }
 
-    /// Records that an operator revoked a lock. The former holders may not know this until `until`.
-    pub(super) fn excuse(&mut self, resource: usize, until: Time) {
+    pub(super) fn revocations(&self, resource: usize) -> &Revocations<T::Credit> {
+        &self.resources[resource].revocations
+    }
+
+    pub(super) fn revocations_mut(&mut self, resource: usize) -> &mut Revocations<T::Credit> {
+        &mut self.resources[resource].revocations
+    }
+
+    /// Records that until `until`, a holder may write a value without knowing that it has lost the
+    /// lock.
+    pub(super) fn doubt_writes(&mut self, resource: usize, until: Time) {
         let known = &mut self.resources[resource];
-        known.excused = until;
+        known.stale_writes_until = known.stale_writes_until.max(until);
         known.is_last_write_unknown = true;
     }
 
-    /// Returns `true` if former holders may not know yet that an operator revoked their lock.
-    pub(super) fn is_excused(&self, resource: usize, now: Time) -> bool {
-        now < self.resources[resource].excused
-    }
-
-    /// Records a new hold, and checks that its fencing token exceeds those of all earlier
-    /// conflicting holds.
+    /// Records the fencing token of a new hold. The token must exceed those of all earlier
+    /// conflicting holds, but stay below those of a later [generation](super::revocations).
     pub(super) fn on_grant(
         &mut self,
         now: Time,
-        resource: usize,
-        (credit, classes): (&T::Credit, Classes),
+        hold: &HoldRecord<T>,
         token: u64,
     ) -> Result<(), Fault> {
-        let is_excused = self.is_excused(resource, now);
-        let known = &mut self.resources[resource];
+        let known = &mut self.resources[hold.resource];
+        let generation = known.revocations.generation(hold.loan.get());
+        let is_contested = known.revocations.is_contested(now);
+        let (credit, classes) = (&hold.credit, hold.classes);
+
         let mut is_new = true;
-        for (other, of_other, highest) in &mut known.tokens {
-            let conflicts = other.conflicts(credit, &known.capital) || of_other.conflicts(classes);
-            if !is_excused && *highest >= token && conflicts {
+        for other in &mut known.tokens {
+            let is_ordered = match other.generation <= generation {
+                true => other.highest < token,
+                false => token < other.lowest,
+            };
+            if !is_ordered
+                && !is_contested
+                && (other.credit.conflicts(credit, &known.capital)
+                    || other.classes.conflicts(classes))
+            {
                 return Err(Fault(format!(
-                    "the token {token:#x} of a hold of {credit:?} is not above \
-                     {highest:#x}, the token of an earlier hold of {other:?}"
+                    "the token {token:#x} of a hold of {credit:?} in generation {generation} is \
+                     out of order with {other:x?}"
                 )));
             }
-            if other == credit && *of_other == classes {
-                *highest = token.max(*highest);
+
+            if other.generation == generation && other.classes == classes && other.credit == *credit
+            {
+                other.lowest = other.lowest.min(token);
+                other.highest = other.highest.max(token);
                 is_new = false;
             }
         }
+
         if is_new {
-            known.tokens.push((credit.clone(), classes, token));
+            known.tokens.push(Tokens {
+                credit: credit.clone(),
+                classes,
+                generation,
+                lowest: token,
+                highest: token,
+            });
         }
         Ok(())
     }
@@ -158,7 +194,7 @@ impl<T: ResourceType> Oracle<T> {
     pub(super) fn on_written(&mut self, now: Time, resource: usize, number: u64) {
         let known = &mut self.resources[resource];
         known.written = Some(number);
-        known.is_last_write_unknown &= now < known.excused;
+        known.is_last_write_unknown &= now < known.stale_writes_until;
     }
 
     /// Checks that the credit borrowed under valid leases does not exceed the resource's total

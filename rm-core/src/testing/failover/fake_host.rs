@@ -25,17 +25,16 @@ pub(super) struct Clock {
 impl Clock {
     /// Returns the clock's reading at real time `at`.
     pub(super) fn read(self, at: Time) -> Time {
-        let nanos = u128::from(at.as_nanos()) * u128::from(self.per_mille) / 1_000;
-        Time::from_nanos(self.offset + nanos as u64)
+        Time::from_nanos(self.offset + at.as_nanos() * self.per_mille / 1_000)
     }
 
     /// Returns the real time at which the clock reads `local`.
     pub(super) fn when(self, local: Time) -> Time {
-        if local == Time::MAX {
-            return Time::MAX;
+        let elapsed = local.as_nanos().saturating_sub(self.offset);
+        match elapsed.checked_mul(1_000) {
+            Some(scaled) => Time::from_nanos(scaled.div_ceil(self.per_mille)),
+            None => Time::MAX,
         }
-        let nanos = u128::from(local.as_nanos().saturating_sub(self.offset)) * 1_000;
-        Time::from_nanos(nanos.div_ceil(u128::from(self.per_mille)) as u64)
     }
 }
 

@@ -138,6 +138,9 @@ impl<T: ResourceType> World<T> {
                         " caller ({}, {number}) waits for {} since {};",
                         process.index, asking.resource, asking.since
                     );
+                } else if let Some(hold) = caller.hold() {
+                    let (index, resource) = (process.index, hold.record.resource);
+                    let _ = write!(words, " caller ({index}, {number}) still holds {resource};");
                 }
             }
             if !live.borrower.is_settled() {
@@ -177,8 +180,12 @@ impl<T: ResourceType> World<T> {
                     continue;
                 }
                 found += 1;
-                let root = lending.domain.resource::<T>(key);
-                let root = root.map_err(|why| Fault(format!("{name}: {why}")))?;
+                let root = match lending.domain.resource::<T>(key) {
+                    Ok(root) => root,
+                    // Only a resource without a ledger can be refused, and it has no loans.
+                    Err(_) if self.plan.has(Extra::SmallLimits) => continue,
+                    Err(why) => return Err(Fault(format!("{name}: {why}"))),
+                };
                 let what = root.with_owner(|owner| {
                     let is_returned = owner.cached() == self.oracle.capital(index);
                     (!is_returned || owner.is_inactive()).then(|| {

@@ -3,7 +3,7 @@
 use core::time::Duration;
 use std::sync::Arc;
 
-use super::callers::{Caller, Stage, WakeFlag};
+use super::callers::{Caller, Local, Stage};
 use super::driver::{Borrowing, Fault, Lending, Outbox};
 use super::network::{Arrival, ConnectionEvent, ConnectionId, Side};
 use super::plan::LEASE;
@@ -44,7 +44,6 @@ pub(super) struct Live<T: ResourceType> {
     pub(super) callers: Vec<Caller<T>>,
     /// Handles that keep the resources from being evicted.
     pub(super) handles: Vec<Handle<T>>,
-    pub(super) bell: Arc<WakeFlag>,
     pub(super) boot: Boot,
     /// The registration number of this process's most recent cluster membership that has ended
     /// permanently.
@@ -210,17 +209,23 @@ impl<T: ResourceType> Live<T> {
     }
 
     pub(super) fn call(&mut self, index: usize, stage: &mut Stage<'_, T>) -> Result<(), Fault> {
-        let local = self.borrower.fake_host.now();
-        let waker = self.bell.waker();
+        let now = self.borrower.fake_host.now();
         let relayed = self.borrower.relayed.as_ref().map(|client| &client.domain);
         let domain = relayed.unwrap_or(&self.borrower.domain).clone();
-        let mut has_rung = true;
-        while has_rung {
+        let local = Local {
+            domain: &domain,
+            handles: &self.handles,
+        };
+
+        let mut is_any_woken = true;
+        while is_any_woken {
             for (number, caller) in self.callers.iter_mut().enumerate() {
-                caller.step((index, number), &domain, &waker, stage)?;
-                self.borrower.hand_over(local, stage.out)?;
+                if caller.is_due(stage) {
+                    caller.step((index, number), &local, stage)?;
+                    self.borrower.hand_over(now, stage.out)?;
+                }
             }
-            has_rung = self.bell.take_woken();
+            is_any_woken = self.callers.iter().any(Caller::is_woken);
         }
         Ok(())
     }
@@ -237,11 +242,9 @@ impl<T: ResourceType> Live<T> {
     /// Counts the holds that survived a change of root because the new root confirmed their claim.
     pub(super) fn count_carried(&self, stage: &mut Stage<'_, T>) {
         for key in core::mem::take(&mut stage.out.carried) {
-            let is_of = |caller: &&Caller<T>| match caller {
-                Caller::Holding(holding) => stage.keys[holding.resource] == key,
-                Caller::Idle(_) | Caller::Asking(_) => false,
-            };
-            stage.out.counts.carried += self.callers.iter().filter(is_of).count() as u64;
+            let holds = self.callers.iter().filter_map(Caller::hold);
+            let carried = holds.filter(|hold| stage.keys[hold.record.resource] == key);
+            stage.out.counts.carried += carried.count() as u64;
         }
     }
 

@@ -5,7 +5,7 @@ use core::time::Duration;
 
 use smallvec::SmallVec;
 
-use super::callers::{Caller, Holding};
+use super::callers::{Hold, HoldRecord};
 use super::driver::Fault;
 use super::incarnation::RegistrationSource;
 use super::plan::LEASE;
@@ -15,6 +15,8 @@ use super::{Extra, Kind};
 use crate::cluster::PAST_MAX;
 use crate::credit::Credit as _;
 use crate::error::LostReason;
+use crate::id::LoanId;
+use crate::owner::Owner;
 use crate::resource::ResourceType;
 use crate::session::packet::Body;
 use crate::view::{Member, View};
@@ -36,19 +38,42 @@ impl<T: ResourceType> World<T> {
         }
         self.check_notifications()?;
         for resource in 0..self.keys.len() {
-            if self.oracle.is_excused(resource, self.now) {
-                continue;
-            }
-            let trusted = self.trusted.iter().zip(&self.processes);
-            let trusted = trusted.filter_map(|(loans, process)| {
-                let (loan, until) = &loans[resource];
-                let is_valid = !loan.is_empty() && process.clock.read(self.now) < *until;
-                is_valid.then_some(loan)
-            });
-            self.oracle.check_valid_credit(resource, trusted)?;
+            self.check_loans(resource)?;
         }
         self.count_summarized_waits();
         self.check_members()
+    }
+
+    /// Returns the ID of a process's loan, if a release with `--now` has made that ID matter.
+    fn loan_of(&self, process: &Process<T>, resource: usize) -> Option<LoanId> {
+        let live = process.live.as_ref()?;
+        let has_closures = self.oracle.revocations(resource).has_closures();
+        has_closures.then(|| live.handles[resource].with_owner(Owner::borrowed_loan))?
+    }
+
+    /// Checks that the valid loans that no operator has closed fit within the capital.
+    fn check_loans(&mut self, resource: usize) -> Result<(), Fault> {
+        let is_contested = self.oracle.revocations(resource).is_contested(self.now);
+        let mut open = SmallVec::<[&T::Credit; 6]>::new();
+        for (loans, process) in self.trusted.iter().zip(&self.processes) {
+            let (credit, until) = &loans[resource];
+            if credit.is_empty() || *until <= process.clock.read(self.now) {
+                continue;
+            }
+
+            let loan = self.loan_of(process, resource);
+            let revocations = self.oracle.revocations_mut(resource);
+            match loan {
+                Some(loan) if is_contested => {
+                    let deadline = process.clock.when(*until);
+                    revocations.prolong_contest(loan, deadline);
+                    self.oracle.doubt_writes(resource, deadline);
+                }
+                Some(loan) if revocations.is_closed(loan) => {}
+                Some(_) | None => open.push(credit),
+            }
+        }
+        self.oracle.check_valid_credit(resource, open.into_iter())
     }
 
     fn count_summarized_waits(&mut self) {
@@ -63,17 +88,17 @@ impl<T: ResourceType> World<T> {
     }
 
     /// Returns `true` if the deadline that a holder was promised has not passed.
-    fn is_promised(&self, process: &Process<T>, holding: &Holding<T>) -> Result<bool, Fault> {
+    fn is_promised(&self, process: &Process<T>, hold: &Hold<'_, T>) -> Result<bool, Fault> {
         let local = process.clock.read(self.now);
-        let Some(until) = holding.held.valid_until() else {
+        let Hold { held, record } = hold;
+        let Some(until) = held.valid_until() else {
             // A forced release or a refused claim waits only until the holder's node has given up
             // the lock.
             let was_released = matches!(
-                holding.held.why_lost(),
+                held.why_lost(),
                 Some(LostReason::Revoked | LostReason::NotConfirmed)
-            ) && (self.released.contains(&holding.resource)
-                || self.plan.expects_refusals);
-            return Ok(!was_released && local < holding.promised.get());
+            ) && self.released.contains(&record.resource);
+            return Ok(!was_released && local < record.promised.get());
         };
 
         let lease = process.live.as_ref().and_then(|live| live.borrower.lease);
@@ -84,20 +109,32 @@ impl<T: ResourceType> World<T> {
             )));
         }
 
-        holding.promised.set(until.max(holding.promised.get()));
-        Ok(local < holding.promised.get())
+        record.promised.set(until.max(record.promised.get()));
+        Ok(local < record.promised.get())
+    }
+
+    /// Returns `true` if a release with `--now` has suspended the hold's exclusion.
+    fn is_unprotected(&self, process: &Process<T>, hold: &Hold<'_, T>) -> bool {
+        let revocations = self.oracle.revocations(hold.record.resource);
+        if let Some(loan) = self.loan_of(process, hold.record.resource)
+            && hold.held.valid_until().is_some()
+        {
+            hold.record.loan.set(loan);
+        }
+        revocations.is_closed(hold.record.loan.get()) || revocations.is_contested(self.now)
     }
 
     /// Checks that no two holds on the same resource conflict before their promised deadlines.
     fn check_holds(&self) -> Result<(), Fault> {
-        let mut holds = SmallVec::<[((usize, usize), &Holding<T>); 12]>::new();
+        let mut holds = SmallVec::<[((usize, usize), &HoldRecord<T>); 12]>::new();
         for process in &self.processes {
             let callers = process.live.iter().flat_map(|live| &live.callers);
             for (number, caller) in callers.enumerate() {
-                if let Caller::Holding(holding) = caller
-                    && self.is_promised(process, holding)?
+                if let Some(hold) = caller.hold()
+                    && self.is_promised(process, &hold)?
+                    && !self.is_unprotected(process, &hold)
                 {
-                    holds.push(((process.index, number), holding));
+                    holds.push(((process.index, number), hold.record));
                 }
             }
         }
@@ -107,7 +144,6 @@ impl<T: ResourceType> World<T> {
                 let resource = one.1.resource;
                 let capital = self.oracle.capital(resource);
                 if other.1.resource == resource
-                    && !self.oracle.is_excused(resource, self.now)
                     && (one.1.credit.conflicts(&other.1.credit, capital)
                         || one.1.classes.conflicts(other.1.classes))
                 {
@@ -145,15 +181,14 @@ impl<T: ResourceType> World<T> {
         let Some(view) = stored.map(|stored| &stored.value) else {
             return Ok(());
         };
+        let mut is_ledger_lost = false;
         if self.last_view.as_ref().map(View::epoch) != Some(view.epoch()) {
             self.out.counts.views += 1;
             let view = view.clone();
             self.out.note(|| format!("new view: {view}"));
             let former = self.last_view.iter().flat_map(View::members);
             let gone: Vec<_> = former.map(Member::id).filter(|id| !view.has(*id)).collect();
-            if gone.iter().any(|id| !self.out.handed_over.contains(id)) {
-                self.closed_loans.clear();
-            }
+            is_ledger_lost = gone.iter().any(|id| !self.out.handed_over.contains(id));
             let is_growing = gone.is_empty();
             self.is_complete &= is_growing && self.out.counts.views <= PAST_MAX as u64;
             self.last_view = Some(view);
@@ -171,6 +206,9 @@ impl<T: ResourceType> World<T> {
                 let name = process.name.escape_ascii();
                 return Err(Fault(format!("{name} considers itself in {view}")));
             }
+        }
+        if is_ledger_lost {
+            self.forget_revocations();
         }
         if self.is_complete {
             self.check_no_grace_wait()?;

@@ -50,6 +50,12 @@ impl<T: ResourceType> Listener<T> {
         }
     }
 
+    /// Adapts a new listener to a hold that an earlier listener may have watched. A guard reports
+    /// each notice only once, and a conversion's new notice may await the end of a long walk.
+    pub(super) fn resume(&mut self) {
+        self.was_wanted = self.held.is_wanted();
+    }
+
     fn next_waiter(held: &SharedHold<T>) -> Notification<bool> {
         let held = Rc::clone(held);
         Notification::new(async move { held.wanted().await.is_ok() })
@@ -85,12 +91,9 @@ impl<T: ResourceType> Listener<T> {
 
 impl<R> Notification<R> {
     fn new(future: impl Future<Output = R> + 'static) -> Self {
-        let bell = Arc::<WakeFlag>::default();
-        // A new task is polled once without a wake-up.
-        bell.waker().wake();
         Self {
             future: Some(Box::pin(future)),
-            bell,
+            bell: WakeFlag::woken(),
         }
     }
 

@@ -9,6 +9,7 @@
 
 mod callers;
 mod checks;
+mod claims;
 mod driver;
 mod extras;
 mod fake_host;
@@ -23,6 +24,7 @@ mod plan;
 mod process;
 mod releases;
 mod report;
+mod revocations;
 mod short_lived;
 mod world;
 

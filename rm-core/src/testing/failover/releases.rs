@@ -8,6 +8,7 @@ use super::plan::LEASE;
 use super::world::World;
 use crate::command::Force;
 use crate::id::LoanId;
+use crate::owner::Owner;
 use crate::resource::ResourceType;
 use crate::time::Time;
 
@@ -43,11 +44,19 @@ impl<T: ResourceType> World<T> {
         let local = process.clock.read(self.now);
         lending.fake_host.set(process.clock, self.now);
         let lent = lending.domain.lent(T::ID, key);
+        let root = (!lent.loans.is_empty()).then(|| lending.domain.resource::<T>(key).ok());
+        let through = root.flatten().map(|root| root.with_owner(Owner::last_lent));
         lending.lender.on_revoking(local, T::ID, key, &lent);
         (lending.domain).release(T::ID, key, force, &Arc::from("a test"));
         lending.hand_over(&mut self.out)?;
         self.released.insert(resource);
-        if force == Force::Polite || lent.loans.is_empty() {
+        if lent.loans.is_empty() {
+            return self.work(index);
+        }
+
+        let through = through.expect("a resource with loans exists");
+        self.oracle.revocations_mut(resource).revoke(through);
+        if force == Force::Polite {
             return self.work(index);
         }
 
@@ -55,8 +64,10 @@ impl<T: ResourceType> World<T> {
         // keep the time that it states, and its successor then renews for up to eight leases.
         let keeps_time = self.plan.unlimited != Some(Side::Creditor);
         let leases = if keeps_time { 2 } else { 10 };
-        self.oracle.excuse(resource, self.now.after(LEASE * leases));
+        self.oracle
+            .doubt_writes(resource, self.now.after(LEASE * leases));
         let is_answered = lending.lender.is_active() && local < lending.lender.good_until();
+        (self.oracle.revocations_mut(resource)).close(through, is_answered);
         if is_answered && keeps_time {
             for (debtor, id) in lent.loans {
                 let until = process
@@ -70,6 +81,14 @@ impl<T: ResourceType> World<T> {
             }
         }
         self.work(index)
+    }
+
+    /// Records that a root has lost its ledgers, and with them its revocations.
+    pub(super) fn forget_revocations(&mut self) {
+        self.closed_loans.clear();
+        for resource in 0..self.keys.len() {
+            self.oracle.revocations_mut(resource).forget();
+        }
     }
 
     /// Checks that no debtor relies on a closed loan for longer than the operator was told.

@@ -1,6 +1,5 @@
 //! Clients that start as `rmctl lock` does, and the checks of the rules for sessions.
 
-use super::callers::Caller;
 use super::driver::{Fault, Out};
 use super::world::World;
 use crate::credit::Credit as _;
@@ -75,8 +74,8 @@ impl<T: ResourceType> World<T> {
         for process in &self.processes {
             let local = process.clock.read(self.now);
             for caller in process.live.iter().flat_map(|live| &live.callers) {
-                if let Caller::Holding(holding) = caller
-                    && holding.held.valid_until() <= Some(local)
+                if let Some(hold) = caller.hold()
+                    && hold.held.valid_until() <= Some(local)
                 {
                     let name = process.name.escape_ascii();
                     return Err(Fault(format!("an orderly change costs {name} its lock")));

@@ -49,7 +49,7 @@ pub(super) struct World<T: ResourceType> {
     pub(super) keys: Vec<ResourceKey>,
     pub(super) oracle: Oracle<T>,
     pub(super) closed_loans: Vec<ClosedLoan>,
-    /// The resources that an operator has released by force.
+    /// The resources that an operator has released by force, or whose claim was rightly refused.
     pub(super) released: BTreeSet<usize>,
     requests: Requests,
     /// The time of each process's next step.
@@ -212,13 +212,14 @@ impl<T: ResourceType> World<T> {
     /// Kills a process without letting it send anything. If `is_told`, its host notifies the peers
     /// that the connections are closed.
     pub(super) fn kill(&mut self, index: usize, is_told: bool) {
-        let process = &mut self.processes[index];
+        let process = &self.processes[index];
         let has_saved =
             (process.saved.as_ref()).is_some_and(|saved| saved.epoch == Some(process.disk.epoch));
         if index == 0 && self.plan.members == 1 && !has_saved {
-            self.closed_loans.clear();
+            self.forget_revocations();
         }
 
+        let process = &mut self.processes[index];
         process.live = None;
         process.inbox.clear();
         self.network.forget(self.now, index, is_told);
@@ -339,6 +340,7 @@ impl<T: ResourceType> World<T> {
             is_closing: self.is_closing,
         };
         self.processes[index].work(&mut stage, &mut self.requests)?;
+        self.check_claims(index)?;
         self.survey(index)?;
         for from in asked {
             self.answer(index, from);

@@ -6,19 +6,22 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::super::extras::Release;
+use smallvec::SmallVec;
+
+use super::super::extras::{Release, drop_increment_offer, is_idle_recall};
 use super::super::fake_host::DriftingHost;
 use super::super::network::{ConnectionId, Side};
 use super::backlog::{BALLAST, other_claims};
-use super::{Backlog, Fault, Line, Outbox, PacketHeader, RelayedClient, Windows};
+use super::relayed::is_increment;
+use super::{Backlog, ClaimEvent, Fault, Line, Outbox, PacketHeader, RelayedClient, Windows};
 use crate::cluster::borrower::{
     Borrower, BorrowerSession, Connectivity, CreditorKind, Debtors as _, PAUSE_MAX, PAUSE_MIN,
     RelayWait, Renewal, STARTUP_MAX,
 };
 use crate::id::{Incarnation, PeerId};
-use crate::message::Message;
+use crate::message::{Message, Unclaimed};
 use crate::runtime::{Domain, Host as _};
-use crate::session::packet::{Body, HelloOptions, Packet};
+use crate::session::packet::{Body, HelloOptions, Item, Packet};
 use crate::session::{
     DebtorConfig, DebtorSession, EndReason, SessionEffect, SessionEffects, TerminationReason,
     Ticket,
@@ -62,6 +65,7 @@ pub(in crate::testing::failover) struct Borrowing {
     /// The longest lease that the client wants.
     pub(in crate::testing::failover) lease: Option<Duration>,
     pub(in crate::testing::failover) release: Release,
+    pub(in crate::testing::failover) knows_increments: bool,
     pub(in crate::testing::failover) backlog: Backlog,
     /// The client in which the callers run, if this borrower is a relay.
     pub(in crate::testing::failover) relayed: Option<RelayedClient>,
@@ -100,6 +104,7 @@ impl Borrowing {
             goes_idle: false,
             lease: None,
             release: Release::Current,
+            knows_increments: true,
             awaited: BTreeMap::new(),
             deferred: Vec::new(),
             backlog: Backlog::default(),
@@ -211,9 +216,12 @@ impl Borrowing {
             self.deferred.clear();
         }
 
-        let roots: Vec<_> = self.upward.keys().copied().collect();
-        for root in roots {
-            self.input(root, out, |session, fx| session.on_tick(now, fx))?;
+        let is_due = |upward: &Upward| upward.session.next_tick().is_some_and(|at| at <= now);
+        let roots = (self.upward.iter()).map(|(&root, upward)| (root, is_due(upward)));
+        for (root, is_due) in SmallVec::<[_; 8]>::from_iter(roots) {
+            if is_due {
+                self.input(root, out, |session, fx| session.on_tick(now, fx))?;
+            }
 
             let upward = self.upward.get_mut(&root).expect("the session exists");
             let (peer, state) = (upward.rules.peer, upward.connectivity);
@@ -360,10 +368,8 @@ impl Borrowing {
                     upward.session.lapse(fx);
                 }
 
-                out.on_answer(&item);
                 let peer = upward.rules.peer;
-                let delivered = self.domain.deliver(peer, item);
-                return delivered.map_err(|violation| Fault(format!("{root} {violation}")));
+                return self.deliver(root, peer, item, out);
             }
             SessionEffect::Established(_) | SessionEffect::Resumed => {
                 self.pauses.remove(&root);
@@ -410,6 +416,38 @@ impl Borrowing {
             SessionEffect::Silent | SessionEffect::Heard | SessionEffect::JeopardyCleared => {}
         }
         Ok(())
+    }
+
+    /// Passes a message from `root` to the domain, and reports a refusal that ends a loan.
+    fn deliver(
+        &self,
+        root: RootId,
+        peer: PeerId,
+        mut item: Item,
+        out: &mut Outbox,
+    ) -> Result<(), Fault> {
+        out.on_answer(&item);
+        if is_idle_recall(&item.message) {
+            out.count("idle recall");
+        }
+        if !self.knows_increments {
+            drop_increment_offer(&mut item.message);
+        }
+
+        let (type_id, key) = (item.type_id, item.key.clone());
+        let borrowed = || self.domain.borrowed_loan(type_id, &key);
+        let refused = match item.message {
+            Message::Unclaimed { why, .. } if why == Unclaimed::Refused => borrowed(),
+            _ => None,
+        };
+        let delivered = self.domain.deliver(peer, item);
+
+        // The domain ignores the answer to a claim that it has replaced.
+        if let Some(loan) = refused.filter(|_| borrowed().is_none()) {
+            out.claims
+                .push((key, ClaimEvent::Refused { loan, by: root }));
+        }
+        delivered.map_err(|violation| Fault(format!("{root} {violation}")))
     }
 
     fn on_terminated(
@@ -470,10 +508,13 @@ impl Borrowing {
                 .find(|(_, one)| one.rules.peer == peer);
             let Some((&root, upward)) = found else {
                 if let Some(client) = &self.relayed {
-                    client.deliver(&self.domain, peer, item)?;
+                    client.deliver(&self.domain, peer, item, out)?;
                 }
                 continue;
             };
+            if self.relayed.is_some() && is_increment(&item) {
+                out.count("increment from a relay");
+            }
             if let Err(full) = upward.session.push(item) {
                 out.counts.overruns += 1;
                 let why = EndReason::Overrun(full);

@@ -20,6 +20,7 @@ mod borrower;
 mod lender;
 mod relayed;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 pub(super) use self::backlog::Backlog;
@@ -28,8 +29,9 @@ pub(super) use self::borrower::Borrowing;
 pub(super) use self::lender::Lending;
 pub(super) use self::relayed::RelayedClient;
 use super::network::ConnectionId;
-use crate::id::{ResourceKey, Stamp};
-use crate::message::Message;
+use crate::credit::Opaque;
+use crate::id::{Incarnation, LoanId, ResourceKey, Stamp};
+use crate::message::{Claim, Grant, Message};
 use crate::session::Window;
 use crate::session::packet::{Body, Item, Packet};
 use crate::view::{RootId, View};
@@ -61,9 +63,87 @@ pub(super) struct Outbox {
     pub(super) carried: Vec<ResourceKey>,
     /// The members that have handed everything over to others.
     pub(super) handed_over: Vec<RootId>,
+    /// The members that have started without the resource type.
+    pub(super) untyped_roots: Vec<RootId>,
+    /// What has happened to claims during this simulation step.
+    pub(super) claims: Vec<(ResourceKey, ClaimEvent)>,
+    /// The debtors whose latest want for a resource was an increment.
+    pub(super) incrementing: BTreeSet<(Incarnation, ResourceKey)>,
+}
+
+/// A step in the handling of a claim.
+#[derive(Debug)]
+pub(super) enum ClaimEvent {
+    /// A root has received the claim.
+    Received(Claim<Opaque>),
+    /// A root has sent a grant, whose credit the debtor may later claim.
+    Granted { debtor: Incarnation, loan: LoanId },
+    /// A root has confirmed a claim.
+    Confirmed(Confirmation),
+    /// The debtor has given up its loan, because the root `by` has refused the claim.
+    Refused { loan: LoanId, by: RootId },
+}
+
+/// A root's confirmation of the loan `old` under the ID `new`.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Confirmation {
+    pub(super) debtor: Incarnation,
+    pub(super) old: LoanId,
+    pub(super) new: LoanId,
 }
 
 impl Outbox {
+    /// Records a message that a root sends to `debtor`.
+    fn on_decision(&mut self, debtor: Incarnation, item: &Item) {
+        let event = match &item.message {
+            &Message::Grant(Grant { loan, .. }) => ClaimEvent::Granted { debtor, loan },
+            Message::Claimed(claimed) => ClaimEvent::Confirmed(Confirmation {
+                debtor,
+                old: claimed.old,
+                new: claimed.loan,
+            }),
+            _ => return,
+        };
+        self.claims.push((item.key.clone(), event));
+    }
+
+    /// Counts one occurrence of a fault or behavior.
+    pub(super) fn count(&mut self, name: &'static str) {
+        *self.counts.faults.entry(name).or_default() += 1;
+    }
+
+    /// Records a message that a root receives from `debtor`.
+    fn on_request(
+        &mut self,
+        debtor: Incarnation,
+        item: &Item,
+        knows_increments: bool,
+    ) -> Result<(), Fault> {
+        let sender = (debtor, item.key.clone());
+        match &item.message {
+            Message::Want(want) if want.is_increment => {
+                if !knows_increments {
+                    return Err(Fault("an older root receives an increment".into()));
+                }
+                self.count("increment");
+                self.incrementing.insert(sender);
+            }
+            Message::Want(_) => _ = self.incrementing.remove(&sender),
+            Message::Claim(claim) => {
+                if self.incrementing.remove(&sender) {
+                    self.count(match knows_increments {
+                        true => "move during increments",
+                        false => "move to an older root during increments",
+                    });
+                }
+                let event = ClaimEvent::Received(claim.clone());
+                self.claims.push((item.key.clone(), event));
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
     pub(super) fn note(&mut self, words: impl FnOnce() -> String) {
         if let Some(trace) = &mut self.trace {
             trace.push(words());

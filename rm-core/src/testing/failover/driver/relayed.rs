@@ -6,12 +6,14 @@
 use core::time::Duration;
 use std::sync::Arc;
 
+use super::super::extras::is_idle_recall;
 use super::super::fake_host::DriftingHost;
 use super::super::plan::LEASE;
-use super::Fault;
+use super::{Fault, Outbox};
 use crate::cluster::borrower::Debtors;
 use crate::error::LostReason;
 use crate::id::PeerId;
+use crate::message::Message;
 use crate::runtime::{Domain, Host as _, LeaseDeadline};
 use crate::session::packet::Item;
 use crate::time::Time;
@@ -48,7 +50,18 @@ impl RelayedClient {
     }
 
     /// Delivers a message if it belongs to the current session.
-    pub(super) fn deliver(&self, relay: &Domain, to: PeerId, item: Item) -> Result<(), Fault> {
+    pub(super) fn deliver(
+        &self,
+        relay: &Domain,
+        to: PeerId,
+        item: Item,
+        out: &mut Outbox,
+    ) -> Result<(), Fault> {
+        if is_increment(&item) {
+            out.count("increment to a relay");
+        } else if is_idle_recall(&item.message) {
+            out.count("idle recall from a relay");
+        }
         let delivered = match self.lease {
             Some(_) if to == self.peer => self.domain.deliver(self.relay_id(), item),
             Some(_) if to == self.relay_id() => relay.deliver(self.peer, item),
@@ -86,6 +99,10 @@ impl RelayedClient {
         let deadline = self.domain.next_deadline().unwrap_or(Time::MAX);
         deadline.min(self.renew_at)
     }
+}
+
+pub(super) const fn is_increment(item: &Item) -> bool {
+    matches!(&item.message, Message::Want(want) if want.is_increment)
 }
 
 impl Debtors for Option<RelayedClient> {

@@ -13,10 +13,10 @@ impl Faults {
             .live
             .iter()
             .flat_map(|live| &live.callers);
-        let Some(resource) = callers.find_map(|caller| match caller {
-            Caller::Holding(holding) => Some(holding.resource),
-            Caller::Idle(_) | Caller::Asking(_) => None,
-        }) else {
+        let Some(resource) = callers
+            .find_map(Caller::hold)
+            .map(|hold| hold.record.resource)
+        else {
             return false;
         };
 
