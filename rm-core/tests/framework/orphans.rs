@@ -6,14 +6,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Waker};
 use std::time::Duration;
 
+use rm_core::cluster::borrower::BorrowerSession;
 use rm_core::error::LostReason;
 use rm_core::fake::FakeHost;
 use rm_core::id::{LoanId, PeerId};
 use rm_core::message::{Claimed, Message};
 use rm_core::runtime::{Domain, LeaseDeadline, Role};
+use rm_core::session::TerminationReason;
 use rm_core::session::packet::OrphanRenewal;
 use rm_core::time::Time;
-use rm_core::view::{Member, MemberState, View};
+use rm_core::view::{Member, MemberState, RootId, View};
 
 use crate::net::Woken;
 use crate::single_node::{CREDITOR, Hold, LEASE, READ, domain, hold, item, lend_all, lock};
@@ -22,8 +24,8 @@ const NEW_ROOT: PeerId = PeerId(7);
 /// The deadline of the session with the new root, which precedes that of the loan.
 const EARLIER: Time = Time::from_nanos(50);
 
-/// Makes `peer` the only member of the view of `epoch`.
-fn move_to(domain: &Domain, epoch: u32, peer: PeerId, deadline: Time) -> Arc<LeaseDeadline> {
+/// Adopts the view of `epoch`, and returns its only member.
+fn adopt(domain: &Domain, epoch: u32) -> RootId {
     let member = Member {
         name: b"root".to_vec(),
         reg: epoch.into(),
@@ -31,9 +33,16 @@ fn move_to(domain: &Domain, epoch: u32, peer: PeerId, deadline: Time) -> Arc<Lea
         state: MemberState::Full,
         weight: 1,
     };
-    let (root, lease) = (member.id(), Arc::new(LeaseDeadline::until(deadline)));
+    let root = member.id();
     let view = View::new(epoch, Duration::from_secs(15), vec![member]);
     domain.adopt(&Arc::new(view.expect("a valid view")));
+    root
+}
+
+/// Makes `peer` the only member of the view of `epoch`.
+fn move_to(domain: &Domain, epoch: u32, peer: PeerId, deadline: Time) -> Arc<LeaseDeadline> {
+    let root = adopt(domain, epoch);
+    let lease = Arc::new(LeaseDeadline::until(deadline));
     domain.on_root_up(root, peer, Arc::clone(&lease));
     lease
 }
@@ -56,6 +65,21 @@ fn the_expiry_of_the_new_session_does_not_shorten_a_hold() {
     assert_eq!(lease.claims_valid_until(), LEASE);
     host.clock.set(LEASE);
     assert!(!held.is_valid());
+}
+
+#[test]
+fn the_next_session_waits_for_the_loans_that_the_expired_session_claimed() {
+    let (domain, host) = domain(Role::Debtor);
+    move_to(&domain, 1, CREDITOR, LEASE);
+    lend_all(&domain);
+    let _held = hold(&lock(&domain), READ);
+    let session = BorrowerSession::new(NEW_ROOT);
+    assert!(session.establish(&domain, Some(adopt(&domain, 2)), EARLIER));
+
+    host.clock.set(EARLIER);
+    session.on_terminated(&domain, &TerminationReason::Expired);
+    let after_the_loan = session.next_session_at(LEASE);
+    assert_eq!(session.next_session_at(EARLIER), after_the_loan);
 }
 
 #[test]
