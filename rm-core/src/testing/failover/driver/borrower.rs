@@ -437,7 +437,10 @@ impl Borrowing {
         let (type_id, key) = (item.type_id, item.key.clone());
         let borrowed = || self.domain.borrowed_loan(type_id, &key);
         let refused = match item.message {
-            Message::Unclaimed { why, .. } if why == Unclaimed::Refused => borrowed(),
+            Message::Unclaimed {
+                why: Unclaimed::Refused,
+                ..
+            } => borrowed(),
             _ => None,
         };
         let delivered = self.domain.deliver(peer, item);

@@ -23,16 +23,17 @@ use std::time::{Duration, SystemTime};
 use rm_core::access::Identity;
 use rm_process::{FixedPath, Unpoisoned as _};
 use rustls::client::Resumption;
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::ServerName;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
-use rustls::{ClientConfig, ServerConfig};
+use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use thiserror::Error;
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 use tokio_util::sync::CancellationToken;
 
-use self::files::{Stamp, Validity, stamp};
+use self::files::{OwnCertificate, Stamp, Validity, stamp};
 use self::provider::unusable;
 use super::DialError;
 use crate::sys::os::socket::Socket;
@@ -452,6 +453,28 @@ impl TlsConfig {
 /// The accepted TLS versions.
 const VERSIONS: &[&rustls::SupportedProtocolVersion] = &[&rustls::version::TLS13];
 
+/// Returns the configuration for calling servers that `ca` has certified, with the identity `own`.
+fn client_config(
+    provider: &Arc<CryptoProvider>,
+    ca: RootCertStore,
+    own: Option<&OwnCertificate>,
+) -> Result<Arc<ClientConfig>, TlsError> {
+    let builder = ClientConfig::builder_with_provider(Arc::clone(provider));
+    let builder = builder.with_protocol_versions(VERSIONS).map_err(unusable)?;
+    let builder = builder.with_root_certificates(ca);
+    let mut config = match own {
+        Some(own) => builder
+            .with_client_auth_cert(own.chain.clone(), own.key.clone_key())
+            .map_err(|error| own.unusable(&error))?,
+        None => builder.with_no_client_auth(),
+    };
+
+    config.alpn_protocols = vec![ALPN.into()];
+    config.resumption = Resumption::disabled();
+    config.enable_early_data = false;
+    Ok(Arc::new(config))
+}
+
 impl Loaded {
     fn read(files: &TlsFiles) -> Result<Self, TlsError> {
         if files.all().next().is_none() {
@@ -472,24 +495,8 @@ impl Loaded {
         let client_ca = authorities(&files.client_ca, CertificateRole::ClientAuthority)?;
         #[cfg(feature = "objects")]
         let roots = [ca.clone(), client_ca.clone()];
-        let client = match ca {
-            None => None,
-            Some(ca) => {
-                let builder = ClientConfig::builder_with_provider(Arc::clone(&provider));
-                let builder = builder.with_protocol_versions(VERSIONS).map_err(unusable)?;
-                let builder = builder.with_root_certificates(ca);
-                let mut config = match &own {
-                    Some(own) => builder
-                        .with_client_auth_cert(own.chain.clone(), own.key.clone_key())
-                        .map_err(|error| own.unusable(&error))?,
-                    None => builder.with_no_client_auth(),
-                };
-                config.alpn_protocols = vec![ALPN.into()];
-                config.resumption = Resumption::disabled();
-                config.enable_early_data = false;
-                Some(Arc::new(config))
-            }
-        };
+        let client = ca.map(|ca| client_config(&provider, ca, own.as_ref()));
+        let client = client.transpose()?;
         let server = match &own {
             None => None,
             Some(own) => {
