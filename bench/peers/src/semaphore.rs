@@ -198,7 +198,7 @@ fn measure(
     let usages = usages.collect::<Result<Vec<Usage>, _>>()?;
     let server_cpu = server.cpu_time() - cpu_before;
 
-    let cpu = server_cpu + usages.iter().map(|usage| usage.cpu).sum();
+    let cpu = server_cpu + usages.iter().map(|usage| usage.cpu).sum::<Duration>();
     let holds: u64 = usages.iter().map(|usage| usage.holds).sum();
     let in_time: u64 = usages.iter().map(|usage| usage.in_time).sum();
     Ok(Sample {

@@ -211,7 +211,7 @@ impl Net {
     pub(super) fn pause(&self, duration: Duration) {
         self.network.clock.advance(duration);
         for node in &self.nodes {
-            _ = node.on_deadline(self.now());
+            node.on_deadline(self.now());
         }
     }
 

@@ -246,9 +246,9 @@ impl Run {
             Length::Long => 200,
         };
         match self.random.below(100) {
-            ..50 if self.waiters.len() < waiters_max => self.ask(count),
-            ..78 => self.release(action, count),
-            ..95 => {
+            0..50 if self.waiters.len() < waiters_max => self.ask(count),
+            0..78 => self.release(action, count),
+            78..95 => {
                 let first = self.random.index(self.waiters.len() + 1) * self.random.index(2);
                 (self.waiters).drain(first..self.waiters.len().min(first + count));
             }

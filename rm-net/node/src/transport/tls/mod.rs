@@ -164,9 +164,9 @@ pub(crate) struct Loaded {
     server: Option<Arc<ServerConfig>>,
     /// The server CAs and the client CAs.
     #[cfg(feature = "objects")]
-    roots: [Option<rustls::RootCertStore>; 2],
+    roots: [Option<RootCertStore>; 2],
     #[cfg(feature = "objects")]
-    provider: Arc<rustls::crypto::CryptoProvider>,
+    provider: Arc<CryptoProvider>,
     certificates: Vec<CertificateView>,
     files: TlsFiles,
     /// The validity periods of this process's certificate and its intermediates.
