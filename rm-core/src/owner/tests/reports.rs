@@ -90,8 +90,10 @@ fn short_wait_causes_no_report() {
 fn timeout_omits_a_reported_holder_that_has_released() {
     let (mut top, mut leaf) = blocked();
     report(&mut top, &mut leaf);
-    leaf.release(NOW, token(1), &mut Fx::new());
-    report(&mut top, &mut leaf);
+
+    let mut up = Fx::new();
+    leaf.release(NOW, token(1), &mut up);
+    run((&mut top, DEBTOR), &mut leaf, up, Fx::new());
     assert_eq!(labels_in_timeout(&mut top), ["2"]);
 }
 
