@@ -252,7 +252,7 @@ fn failure_of(name: &str, why: &AcquireError, cause: Option<Cause>, args: &ModeA
 
     match cause {
         Some(Cause::Busy(text) | Cause::Unresponsive(text)) => {
-            failure.error = format!("{}: {text}", failure.error);
+            failure.error = with_cause(&failure.error, &text);
         }
         Some(Cause::Recovering(text) | Cause::Closed(text)) => {
             failure = Failure::new(Exit::UNAVAILABLE, format_args!("lock '{name}': {text}"))
@@ -261,6 +261,12 @@ fn failure_of(name: &str, why: &AcquireError, cause: Option<Cause>, args: &ModeA
         None => {}
     }
     failure
+}
+
+/// Appends the `cause` that a query has found to `error`, which then no longer calls it unknown.
+fn with_cause(error: &str, cause: &str) -> String {
+    let known = error.strip_suffix("; the holder is unknown");
+    format!("{}: {cause}", known.unwrap_or(error))
 }
 
 /// Checks whether a server answers a try request. Unlike a query, the request passes through an
@@ -503,6 +509,17 @@ mod tests {
         names
             .map(|name| ResourceKey::new(name.as_bytes()).unwrap())
             .collect()
+    }
+
+    #[test]
+    fn timeout_with_a_cause_does_not_call_the_holder_unknown() {
+        let timeout = AcquireError::Timeout {
+            waited: Duration::from_secs(2),
+            holders: Vec::new(),
+            ahead: 0,
+        };
+        let text = with_cause(&timeout.to_string(), "web-1 holds it");
+        assert_eq!(text, "not granted within 2.0s: web-1 holds it");
     }
 
     #[test]
