@@ -197,6 +197,21 @@ fn timeout_names_no_holder_that_left_between_two_recalls() {
     }
 }
 
+/// The readers enter and leave on the fast path, which tells the owner nothing.
+#[test]
+fn lock_is_free_after_reported_readers_have_left() {
+    let net = Net::new(&[0, 0], 1);
+    let (local, remote) = (lock(&net, 1), lock(&net, 2));
+    drop(net.granted(local.read_owned()));
+    drop(net.granted(local.read_owned()));
+    let first = net.granted(local.read_owned());
+    net.denied(remote.write_owned().timeout(ms(200)));
+    net.ticks(20);
+
+    drop((net.granted(local.read_owned()), first));
+    drop(net.granted(remote.write_owned().timeout(ms(200))));
+}
+
 /// Every hold lasts 200 ms, but no request waits for more than 10 ms.
 #[test]
 fn fast_handovers_cause_no_report() {
