@@ -71,8 +71,10 @@ impl<T: ResourceType> Owner<T> {
         steps: &mut [Step<T::Credit>],
     ) {
         // Without an answer limit, expired requests do not wait for remote blockers.
-        let newest = steps.iter().rposition(|step| !step.try_only);
-        let Some(index) = newest.filter(|_| !self.settings.answer_limit.is_zero()) else {
+        if self.settings.answer_limit.is_zero() {
+            return;
+        }
+        let Some(index) = steps.iter().rposition(|step| !step.try_only) else {
             return;
         };
 
@@ -93,7 +95,8 @@ impl<T: ResourceType> Owner<T> {
 
         // A slow request for other credit is no reason to ask.
         let scope = Self::scope_of(&debtor.loan, steps, index);
-        let is_needed = is_stalled || slow.any(|it| !it.level.draw(&scope.credit).is_empty());
+        let is_needed =
+            is_stalled || slow.any(|request| !request.level.draw(&scope.credit).is_empty());
         drop(slow);
         if is_needed
             && !debtor.reports.knows(&scope)
