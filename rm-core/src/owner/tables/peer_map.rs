@@ -7,12 +7,15 @@ use smallvec::SmallVec;
 
 use crate::id::PeerId;
 
+/// Maximum number of entries for which a linear search is faster than a tree.
+const FEW_MAX: usize = 8;
+
 /// A sorted map that stores up to `N` entries inline. Equality and hashing depend only on the
 /// entries.
 #[derive(Clone, Debug)]
 pub(in crate::owner) enum PeerMap<V, const N: usize> {
     Few(SmallVec<[(PeerId, V); N]>),
-    /// A map that has exceeded `N` entries since it was last empty.
+    /// A map that has exceeded [`FEW_MAX`] entries since it was last empty.
     Many(BTreeMap<PeerId, V>),
 }
 
@@ -68,7 +71,7 @@ impl<V, const N: usize> PeerMap<V, N> {
     pub(in crate::owner) fn insert(&mut self, peer: PeerId, value: V) {
         debug_assert!(self.get(peer).is_none());
         match self {
-            Self::Few(few) if few.len() < N => {
+            Self::Few(few) if few.len() < FEW_MAX => {
                 let place = few.iter().take_while(|(key, _)| *key < peer).count();
                 few.insert(place, (peer, value));
             }
@@ -82,6 +85,9 @@ impl<V, const N: usize> PeerMap<V, N> {
             Self::Few(few) => {
                 let place = few.iter().position(|(key, _)| *key == peer)?;
                 let (_, value) = few.remove(place);
+                if few.spilled() && few.is_empty() {
+                    *self = Self::new();
+                }
                 Some(value)
             }
             Self::Many(many) => {
@@ -189,7 +195,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn map_behaves_like_a_b_tree(steps in prop::collection::vec((0..4_u8, 0..5_u64), 0..40)) {
+        fn map_behaves_like_a_b_tree(steps in prop::collection::vec((0..12_u8, 0..16_u64), 0..80)) {
             let (mut map, mut tree) = (PeerMap::<usize, 2>::new(), BTreeMap::new());
             for (value, (action, peer)) in steps.into_iter().enumerate() {
                 let peer = PeerId(peer);
