@@ -69,11 +69,23 @@ fn names_used_twice_fit_a_tiny_limit() {
     let table: Limit = |settings| settings.resources_max = 8;
     let quota: Limit = |settings| settings.debtor_resources_max = 8;
     for limit in [table, quota] {
-        let mut net = tree(&[0], 0, limit);
-        for round in 0..100 {
-            use_twice(&mut net, 1, &round.to_string(), 1);
+        for (creditors, limited) in [(&[0][..], 0), (&[0, 1], 0), (&[0, 1], 1)] {
+            let mut net = tree(creditors, limited, limit);
+            for round in 0..100 {
+                use_twice(&mut net, creditors.len(), &round.to_string(), 1);
+            }
         }
     }
+}
+
+#[test]
+fn relays_own_cache_does_not_fill_a_tiny_limit() {
+    let mut net = Net::new(&[0, 1], 1, |node, settings| match node {
+        1 => settings.resources_max = 16,
+        2 => settings.owner.caches = false,
+        _ => {}
+    });
+    use_twice(&mut net, 2, "order", 300);
 }
 
 #[test]

@@ -22,6 +22,7 @@ use super::shard::Cursor;
 use crate::credit::Credit as _;
 use crate::id::PeerId;
 use crate::message::Message;
+use crate::owner::Owner;
 use crate::resource::{Lending, ResourceType};
 use crate::runtime::context::DomainContext;
 use crate::runtime::resource::Resource;
@@ -240,14 +241,22 @@ impl<T: ResourceType> Table<T> {
         self.quotas.lock().entry(debtor).or_default().cursor = cursor;
     }
 
-    /// Sends idle recalls for one loan of each of the first resources that `next` returns.
+    /// Sends idle recalls for one loan of each of the first resources that `next` returns. Without
+    /// `debtor`, a relay also returns the resources that it only caches.
     fn recall_loans(&self, debtor: Option<PeerId>, next: impl FnMut() -> Option<Arc<Resource<T>>>) {
         let mut recalls = 0;
         for resource in core::iter::from_fn(next).take(VISITS_MAX) {
-            // Relaxed: the number only needs to be unique.
-            let number = self.idle_recalls.visits.fetch_add(1, Ordering::Relaxed);
-            recalls += usize::from(resource.recall_if_idle(debtor, number));
-            self.compact_again(self.shard(resource.key()), smallvec![resource]);
+            let shard = self.shard(resource.key());
+            if debtor.is_none() && resource.with_owner(is_only_cached) {
+                // An insertion evicts only from its own shard, which a small limit leaves empty.
+                self.return_unused(vec![resource], shard);
+                recalls += 1;
+            } else {
+                // Relaxed: the number only needs to be unique.
+                let number = self.idle_recalls.visits.fetch_add(1, Ordering::Relaxed);
+                recalls += usize::from(resource.recall_if_idle(debtor, number));
+                self.compact_again(shard, smallvec![resource]);
+            }
 
             if recalls == RECALLS_MAX {
                 break;
@@ -272,6 +281,11 @@ impl<T: ResourceType> Table<T> {
         }
         None
     }
+}
+
+/// Returns `true` if `owner` has borrowed credit, and neither uses nor lends any of it.
+fn is_only_cached<T: ResourceType>(owner: &Owner<T>) -> bool {
+    !owner.is_root() && !owner.cached().is_empty() && owner.is_unused()
 }
 
 /// Returns the usage from which idle loans are recalled.
