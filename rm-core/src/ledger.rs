@@ -63,6 +63,7 @@ impl<C> Ledger<C> {
                 lessee: loan.lessee,
                 credit: f(loan.credit)?,
                 id: loan.id,
+                is_granted: loan.is_granted,
                 limit: loan.limit,
             })
         };
@@ -91,6 +92,9 @@ pub struct LedgerLoan<C> {
     pub credit: C,
     /// The ID of the loan.
     pub id: LoanId,
+    /// Whether a grant is known to have opened the loan. Otherwise a claim may have opened it, and
+    /// the debtor may still use an earlier ID.
+    pub is_granted: bool,
     /// The upper limit of the fencing tokens issued under this loan.
     pub limit: u64,
 }
@@ -153,6 +157,8 @@ pub struct Inherited<C> {
     pub credit: C,
     /// The ID of the loan in the previous root's ledger.
     pub id: LoanId,
+    /// See [`LedgerLoan::is_granted`].
+    pub is_granted: bool,
     /// The upper limit of the fencing tokens issued under this loan.
     pub limit: u64,
 }
@@ -183,6 +189,7 @@ impl<C: Credit> Opening<C> {
             lessee: LoanHolder::Unknown,
             credit: capital,
             id,
+            is_granted: false,
             limit: 0,
         };
         Self {
@@ -200,6 +207,7 @@ impl<C: Credit> Opening<C> {
             lessee: loan.lessee,
             credit: loan.credit,
             id: loan.id,
+            is_granted: loan.is_granted,
             limit: loan.limit,
         };
         Self {

@@ -94,6 +94,7 @@ fn opening(random: &mut Random) -> Opening<RwCredit> {
             lessee: random.pick(&loan_holders),
             credit: random.credit(),
             id: LoanId::default(),
+            is_granted: peer == 0,
             limit: random.fence(),
         });
     }

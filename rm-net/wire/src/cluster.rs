@@ -259,6 +259,7 @@ fn ledger_out(reported: &ReportedLedger) -> Result<pb::Book, WireError> {
             loan: message_out::loan(loan.id),
             limit: loan.limit,
             remaining_nanos: message_out::nanos(*remaining),
+            is_granted: loan.is_granted,
         })
     };
     let loans = ledger.loans.iter().zip(&reported.remaining).map(loan);
@@ -304,6 +305,7 @@ fn ledger_in(ledger: pb::Book) -> Result<ReportedLedger, WireError> {
             },
             credit: message_in::credit("BookLoan.credit", &loan.credit)?,
             id: message_in::loan("BookLoan.loan", loan.loan)?,
+            is_granted: loan.is_granted,
             limit: loan.limit,
         })
     };

@@ -48,7 +48,7 @@ pub(in crate::owner) struct Debtor<C> {
 pub(in crate::owner) enum LoanName {
     /// The debtor uses the ID from its grants.
     Granted,
-    /// The loan was created by a claim, and the debtor may still use the claimed ID.
+    /// A claim may have created the loan, so the debtor may still use the claimed ID.
     Claimed,
     /// The debtor has since claimed another loan, and sends back any grant that carries this loan's
     /// ID.

@@ -1,13 +1,63 @@
-//! Tests of the state that a new root inherits in addition to loans: the value and the positions of
-//! waiting requests.
+//! Tests of the state that a new root inherits in addition to the amounts of loans: their origin,
+//! the value, and the positions of waiting requests.
 
 use core::time::Duration;
 
 use super::takeover::*;
 use super::units::*;
-use crate::id::{Order, PeerId};
-use crate::ledger::Opening;
-use crate::message::{Claim, Message, Want};
+use crate::id::{LoanId, Order, PeerId};
+use crate::ledger::{LoanHolder, Opening};
+use crate::message::{Claim, Message, Unclaimed, Want};
+
+/// Returns the next root, which starts from the ledger of `former`.
+fn handed_over(former: &UnitsOwner) -> UnitsOwner {
+    let ledger = former.ledger(|peer| LoanHolder::Party(incarnation(peer)));
+    activated(Opening::from_ledger(ledger, |_| ABSENT))
+}
+
+/// Returns a root that has closed a loan by force and granted the same debtor another, and the ID
+/// of the closed loan.
+fn after_closure_and_grant() -> (UnitsOwner, LoanId) {
+    let mut root = activated(Opening::free());
+    hear(&mut root, DEBTOR, want(1, 1));
+    let closed = root.loan_id(DEBTOR).expect("lent");
+
+    root.close_loans(NOW, None, &"maintenance".into(), &mut Fx::new());
+    hear(&mut root, DEBTOR, want(2, 2));
+    (root, closed)
+}
+
+fn answer_to(mut root: UnitsOwner, loan: LoanId, units: u64) -> Vec<(PeerId, Option<Unclaimed>)> {
+    let claim = Message::Claim(claim_of(EPOCH, loan, units));
+    answers(&hear(&mut root, DEBTOR, claim))
+}
+
+#[test]
+fn later_grant_does_not_cover_the_claim_of_a_closed_loan() {
+    let (mut root, closed) = after_closure_and_grant();
+    for _ in 0..2 {
+        root = handed_over(&root);
+        let answer = answer_to(root.clone(), closed, 1);
+        assert_eq!(answer, [(DEBTOR, Some(Unclaimed::Refused))]);
+    }
+}
+
+#[test]
+fn grant_after_a_closure_can_be_claimed_by_its_own_id() {
+    let (root, _) = after_closure_and_grant();
+    let granted = root.loan_id(DEBTOR).expect("lent");
+    assert_eq!(answer_to(handed_over(&root), granted, 2), [(DEBTOR, None)]);
+}
+
+#[test]
+fn confirmed_loan_can_be_claimed_by_its_former_id_at_later_roots() {
+    let mut root = successor(2);
+    hear(&mut root, DEBTOR, claim(2));
+    for _ in 0..2 {
+        root = handed_over(&root);
+        assert_eq!(answer_to(root.clone(), OLD, 2), [(DEBTOR, None)]);
+    }
+}
 
 #[test]
 fn nonempty_claim_provides_the_current_value() {

@@ -56,6 +56,7 @@ pub(super) fn opening(units: u64) -> Opening<Units> {
             lessee: LoanHolder::Party(incarnation(DEBTOR)),
             credit: Units(units),
             id: OLD,
+            is_granted: false,
             limit: 100,
         }],
         ..Opening::free()
@@ -237,6 +238,7 @@ fn claim_beyond_ledger_entry_is_taken_from_unknown_debtors() {
         lessee: LoanHolder::Unknown,
         credit: Units(4),
         id: LoanId::default(),
+        is_granted: false,
         limit: 0,
     });
     let mut owner = activated(opening);
@@ -497,12 +499,14 @@ fn exported_ledger_lists_every_loan_and_restores_the_state() {
         lessee: LoanHolder::Party(incarnation(OTHER)),
         credit: Units(2),
         id,
+        is_granted: true,
         limit,
     };
     let of_absent = LedgerLoan {
         lessee: LoanHolder::Party(incarnation(DEBTOR)),
         credit: Units(3),
         id: OLD,
+        is_granted: false,
         limit: 100,
     };
     let expected = Ledger {

@@ -22,7 +22,6 @@ impl<T: ResourceType> World<T> {
                         .expect("the debtor has encoded the credit");
                     revocations.on_claim(claim.loan, amount, claim.classes);
                 }
-                ClaimEvent::Granted { debtor, loan } => revocations.on_granted(debtor, loan),
                 ClaimEvent::Confirmed(confirmation) => {
                     revocations.on_confirmed(self.now, confirmation, self.now.after(LEASE))?;
                 }

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::driver::{Confirmation, Fault};
 use crate::credit::{Classes, Credit};
-use crate::id::{Incarnation, LoanId};
+use crate::id::LoanId;
 use crate::time::Time;
 
 /// The forced releases of one resource.
@@ -22,8 +22,6 @@ pub(super) struct Revocations<C> {
     closures: Vec<Closure>,
     /// The latest claim of each loan that a root has received.
     claims: BTreeMap<LoanId, ClaimedCredit<C>>,
-    /// The ID in each debtor's latest grant.
-    granted: BTreeMap<Incarnation, LoanId>,
     /// The claimed IDs of the loans that a root has confirmed since the first closure.
     confirmed: BTreeSet<LoanId>,
     contest: Option<Contest>,
@@ -58,7 +56,6 @@ impl<C: Credit> Revocations<C> {
             revoked_through: None,
             closures: Vec::new(),
             claims: BTreeMap::new(),
-            granted: BTreeMap::new(),
             confirmed: BTreeSet::new(),
             contest: None,
         }
@@ -116,16 +113,12 @@ impl<C: Credit> Revocations<C> {
         self.claims.insert(loan, ClaimedCredit { amount, classes });
     }
 
-    pub(super) fn on_granted(&mut self, debtor: Incarnation, loan: LoanId) {
-        self.granted.insert(debtor, loan);
-    }
-
     /// Records and checks a confirmation. A grant that a former root has already sent is valid
     /// until `lease_end` at most.
     pub(super) fn on_confirmed(
         &mut self,
         now: Time,
-        Confirmation { debtor, old, new }: Confirmation,
+        Confirmation { old, new }: Confirmation,
         lease_end: Time,
     ) -> Result<(), Fault> {
         let is_empty = (self.claims.get(&old)).is_none_or(|claim| claim.amount.is_empty());
@@ -134,13 +127,7 @@ impl<C: Credit> Revocations<C> {
         }
         self.confirmed.insert(old);
 
-        // A debtor may claim whatever a ledger records for it, under any ID. That includes a grant
-        // which followed the revocation, if the debtor has received neither.
-        let latest = self
-            .granted
-            .get(&debtor)
-            .map_or(old, |&granted| old.max(granted));
-        let forbids = |closure: &Closure| closure.is_remembered && latest <= closure.through;
+        let forbids = |closure: &Closure| closure.is_remembered && old <= closure.through;
         if self.closures.iter().any(forbids) {
             return Err(Fault(format!("a root confirms the closed loan {old:?}")));
         }

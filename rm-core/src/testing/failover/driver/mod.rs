@@ -31,7 +31,7 @@ pub(super) use self::relayed::RelayedClient;
 use super::network::ConnectionId;
 use crate::credit::Opaque;
 use crate::id::{Incarnation, LoanId, ResourceKey, Stamp};
-use crate::message::{Claim, Grant, Message};
+use crate::message::{Claim, Message};
 use crate::session::Window;
 use crate::session::packet::{Body, Item, Packet};
 use crate::view::{RootId, View};
@@ -76,8 +76,6 @@ pub(super) struct Outbox {
 pub(super) enum ClaimEvent {
     /// A root has received the claim.
     Received(Claim<Opaque>),
-    /// A root has sent a grant, whose credit the debtor may later claim.
-    Granted { debtor: Incarnation, loan: LoanId },
     /// A root has confirmed a claim.
     Confirmed(Confirmation),
     /// The debtor has given up its loan, because the root `by` has refused the claim.
@@ -87,24 +85,20 @@ pub(super) enum ClaimEvent {
 /// A root's confirmation of the loan `old` under the ID `new`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Confirmation {
-    pub(super) debtor: Incarnation,
     pub(super) old: LoanId,
     pub(super) new: LoanId,
 }
 
 impl Outbox {
-    /// Records a message that a root sends to `debtor`.
-    fn on_decision(&mut self, debtor: Incarnation, item: &Item) {
-        let event = match &item.message {
-            &Message::Grant(Grant { loan, .. }) => ClaimEvent::Granted { debtor, loan },
-            Message::Claimed(claimed) => ClaimEvent::Confirmed(Confirmation {
-                debtor,
+    /// Records a message that a root sends to a debtor.
+    fn on_decision(&mut self, item: &Item) {
+        if let Message::Claimed(claimed) = &item.message {
+            let event = ClaimEvent::Confirmed(Confirmation {
                 old: claimed.old,
                 new: claimed.loan,
-            }),
-            _ => return,
-        };
-        self.claims.push((item.key.clone(), event));
+            });
+            self.claims.push((item.key.clone(), event));
+        }
     }
 
     /// Counts one occurrence of a fault or behavior.
