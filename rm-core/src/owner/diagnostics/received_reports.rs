@@ -27,7 +27,7 @@ impl<T: ResourceType> Owner<T> {
         let index_of = |order| debtor.sent.iter().position(|step| step.order == order);
         match index_of(order) {
             Some(index) => {
-                let scope = Self::scope_of(&debtor.loan, &debtor.sent, index);
+                let scope = Self::scope_of(debtor.loan(), &debtor.sent, index);
                 debtor.reports.store(scope, holders);
             }
             None => (debtor.reports).store_late(order, holders, |order| index_of(order).is_some()),
@@ -94,7 +94,7 @@ impl<T: ResourceType> Owner<T> {
         }
 
         // A slow request for other credit is no reason to ask.
-        let scope = Self::scope_of(&debtor.loan, steps, index);
+        let scope = Self::scope_of(debtor.loan(), steps, index);
         let is_needed =
             is_stalled || slow.any(|request| !request.level.draw(&scope.credit).is_empty());
         drop(slow);

@@ -29,7 +29,7 @@ impl<T: ResourceType> Owner<T> {
 
         let debtor = self.debtors.get(peer);
         let debtor = debtor.filter(|debtor| debtor.absent.is_none() && debtor.sent.is_empty());
-        let Some(loan) = debtor.and_then(|debtor| debtor.id) else {
+        let Some(loan) = debtor.and_then(|debtor| debtor.id()) else {
             return false;
         };
 
@@ -60,7 +60,7 @@ impl<T: ResourceType> Owner<T> {
     ) {
         if self.follows_every_request(order)
             && let Some(debtor) = self.debtors.get(from)
-            && let Some(loan) = debtor.id
+            && let Some(loan) = debtor.id()
             && debtor.sent.is_empty()
         {
             let steps = Steps::new();
