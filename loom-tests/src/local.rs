@@ -125,7 +125,7 @@ impl<S: Subject> ModelLock for Local<S> {
         self.node.with_owner(|owner| {
             let remaining = match S::Type::LENDING {
                 Lending::Loaned => owner.capital(),
-                Lending::UsedUp => owner.borrowed(),
+                Lending::Consumable => owner.borrowed(),
             };
             assert_eq!(owner.cached(), remaining, "all credit is cached");
         });

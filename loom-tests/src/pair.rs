@@ -149,7 +149,7 @@ impl<S: Subject> Pair<S> {
             Lending::Loaned => {
                 assert_eq!(lent, borrowed, "lent credit should equal borrowed credit")
             }
-            Lending::UsedUp => {
+            Lending::Consumable => {
                 let common = self.root.with_owner(|owner| owner.cached().meet(&borrowed));
                 assert!(common.is_empty(), "both nodes have {common:?}");
             }

@@ -79,7 +79,7 @@ impl Subject for FastPathRw {
         match mode {
             RwMode::Read => Some(FastPath::Shared),
             RwMode::Upgradable => None,
-            RwMode::Write => Some(FastPath::Sole),
+            RwMode::Write => Some(FastPath::Exclusive),
         }
     }
 }

@@ -84,6 +84,19 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
     /// can be satisfied by any part of a given size, such as any three slots of a pool.
     type Level: Level<Self::Credit>;
 
+    /// The ID of the type, which must be the same on every node. IDs 0 to 1023 are reserved for
+    /// built-in types.
+    const ID: TypeId;
+
+    /// The name of the type in diagnostics and metrics, such as `rw-lock`.
+    const NAME: &'static str;
+
+    /// Returns the total credit of the resource `key`, known as its capital. The result must be the
+    /// same on every node and must never change.
+    fn capital(&self, key: &ResourceKey) -> Self::Credit;
+
+    // The remaining items are optional.
+
     /// Whether lent credit is returned or consumed. Defaults to [`Lending::Loaned`].
     const LENDING: Lending = Lending::Loaned;
 
@@ -99,42 +112,6 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
     /// * A request with the label [`READ_ONLY_LABEL`](crate::value::READ_ONLY_LABEL) gets the value
     ///   without borrowing credit.
     const PROTECTS_VALUE: bool = false;
-
-    /// The amounts that take turns on the fast path, in place of [`shared`](Self::shared) and
-    /// [`exclusive`](Self::exclusive). [`lock_type!`](crate::lock_type) lists the amount of each
-    /// mode here.
-    #[doc(hidden)]
-    const MODE_LEVELS: &'static [Self::Level] = &[];
-
-    /// Whether every request asks for one of a fixed set of lock modes. The shares of such a type
-    /// never run out, and its credit has a small encoding.
-    #[doc(hidden)]
-    const HAS_MODES: bool = false;
-
-    /// Whether the credit is a pool of permits for many nodes. The adaptive policy then lends only
-    /// a slice of it even to a sole debtor.
-    #[doc(hidden)]
-    const IS_POOL: bool = false;
-
-    /// The ID of the type, which must be the same on every node. IDs 0 to 1023 are reserved for
-    /// built-in types.
-    const ID: TypeId;
-
-    /// The name of the type in diagnostics and metrics, such as `rw-lock`.
-    const NAME: &'static str;
-
-    /// Returns the total credit of the resource `key`, known as its capital. The result must be the
-    /// same on every node and must never change.
-    fn capital(&self, key: &ResourceKey) -> Self::Credit;
-
-    /// Returns `true` if other nodes give `label` a meaning on the resource `key`. Requests
-    /// [escape](escape_label) such a label if it comes from a user.
-    #[doc(hidden)]
-    #[inline]
-    fn reserves_label(key: &ResourceKey, label: &str) -> bool {
-        let _ = (key, label);
-        false
-    }
 
     /// Returns the credit that a root may lend when it enters `epoch`. The default is `capital`,
     /// the resource's total credit.
@@ -228,16 +205,6 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
         Self::sole(capital)
     }
 
-    /// Returns the fast path that a handle uses to request the amount `ask`.
-    #[doc(hidden)]
-    #[inline]
-    fn fast_path_for(ask: &Self::Level, capital: &Self::Credit) -> Option<FastPath> {
-        if Self::shared(capital)? == *ask {
-            return Some(FastPath::Shared);
-        }
-        (Self::exclusive(capital)? == *ask).then_some(FastPath::Sole)
-    }
-
     /// Returns the part of `capital`, the resource's total credit, that compatibility classes apply
     /// to. The default is empty.
     ///
@@ -294,6 +261,43 @@ pub trait ResourceType: Clone + Debug + Eq + Hash + Send + Sync + 'static {
     fn mode_name(ask: &Self::Level, capital: &Self::Credit) -> &'static str {
         let _ = (ask, capital);
         Self::NAME
+    }
+
+    // The hidden items follow. The first ones serve the built-in types.
+
+    /// The amounts that take turns on the fast path, in place of [`shared`](Self::shared) and
+    /// [`exclusive`](Self::exclusive). [`lock_type!`](crate::lock_type) lists the amount of each
+    /// mode here.
+    #[doc(hidden)]
+    const MODE_LEVELS: &'static [Self::Level] = &[];
+
+    /// Whether every request asks for one of a fixed set of lock modes. The shares of such a type
+    /// never run out, and its credit has a small encoding.
+    #[doc(hidden)]
+    const HAS_MODES: bool = false;
+
+    /// Whether the credit is a pool of permits for many nodes. The adaptive policy then lends only
+    /// a slice of it even to a sole debtor.
+    #[doc(hidden)]
+    const IS_POOL: bool = false;
+
+    /// Returns `true` if other nodes give `label` a meaning on the resource `key`. Requests
+    /// [escape](escape_label) such a label if it comes from a user.
+    #[doc(hidden)]
+    #[inline]
+    fn reserves_label(key: &ResourceKey, label: &str) -> bool {
+        let _ = (key, label);
+        false
+    }
+
+    /// Returns the fast path that a handle uses to request the amount `ask`.
+    #[doc(hidden)]
+    #[inline]
+    fn fast_path_for(ask: &Self::Level, capital: &Self::Credit) -> Option<FastPath> {
+        if Self::shared(capital)? == *ask {
+            return Some(FastPath::Shared);
+        }
+        (Self::exclusive(capital)? == *ask).then_some(FastPath::Exclusive)
     }
 
     /// Returns the name that spans, metrics and shutdown reports use for `mode` on `key`. Path locks

@@ -269,8 +269,8 @@ impl ResourceType for DlmType {
     /// fast path for shared access does not track individual holders, so they could not convert to
     /// another mode.
     fn fast_path_for(ask: &Level, capital: &Shares) -> Option<FastPath> {
-        let is_exclusive = Self::sole(capital).as_ref() == Some(ask);
-        is_exclusive.then_some(FastPath::Sole)
+        let is_exclusive = Self::exclusive(capital).as_ref() == Some(ask);
+        is_exclusive.then_some(FastPath::Exclusive)
     }
 
     fn coloured(capital: &Shares) -> Shares {

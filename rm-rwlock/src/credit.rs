@@ -273,7 +273,7 @@ impl ResourceType for RwLockType {
     /// to upgrade (the write intent) needs exclusive access, because its holder can become a
     /// writer.
     fn access(ask: &RwCredit, capital: &RwCredit) -> Access {
-        if Self::may_tick(ask, capital) {
+        if Self::may_advance_fence(ask, capital) {
             Access::Exclusive
         } else {
             Access::Share

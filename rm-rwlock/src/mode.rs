@@ -116,7 +116,7 @@ impl Mode for Upgradable {
 
 impl Mode for Write {
     const MODE: LockMode = LockMode::Write;
-    const FAST_PATH: Option<FastPath> = Some(FastPath::Sole);
+    const FAST_PATH: Option<FastPath> = Some(FastPath::Exclusive);
 }
 
 mod sealed {

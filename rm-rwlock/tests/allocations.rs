@@ -14,7 +14,7 @@ fn cached_reads_and_writes_do_not_allocate() {
     let resource = &**lock.resource().expect("the name is valid");
     let ways = [
         (RwCredit::READ, FastPath::Shared),
-        (*resource.capital(), FastPath::Sole),
+        (*resource.capital(), FastPath::Exclusive),
     ];
     let use_it = async || {
         for (level, path) in ways {

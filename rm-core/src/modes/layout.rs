@@ -319,7 +319,7 @@ impl<'a> Layout<'a> {
         match bits {
             0 => None,
             SHARE => Some(FastPath::Shared),
-            _ => Some(FastPath::Sole),
+            _ => Some(FastPath::Exclusive),
         }
     }
 

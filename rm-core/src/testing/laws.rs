@@ -174,7 +174,7 @@ fn check_writers<T: ResourceType>(
         "access is `Exclusive` for the whole capital; otherwise read-only identities can write",
         &Just(T::Level::of(capital)),
         once,
-        |all| T::LENDING == Lending::UsedUp || T::access(all, capital) == Access::Exclusive,
+        |all| T::LENDING == Lending::Consumable || T::access(all, capital) == Access::Exclusive,
     )?;
     check_access::<T>(capital, samples, settings)?;
     check(
@@ -218,7 +218,7 @@ pub fn check_asks<T: ResourceType>(
     settings: LawSettings,
 ) -> Result<(), BrokenLaw> {
     let capital = resource_type.capital(&crate::testing::any_key());
-    if T::LENDING == Lending::UsedUp || asks.is_empty() {
+    if T::LENDING == Lending::Consumable || asks.is_empty() {
         return Ok(());
     }
     let ask = || proptest::sample::select(asks.to_vec());
@@ -355,7 +355,7 @@ fn check_epochs<T: ResourceType>(
             let [first, second] = [one, other].map(|epoch| T::opening(capital, epoch));
             match T::LENDING {
                 Lending::Loaned => first == *capital,
-                Lending::UsedUp => {
+                Lending::Consumable => {
                     capital.covers(&first) && (one == other || first.meet(&second).is_empty())
                 }
             }

@@ -34,15 +34,15 @@ impl ResourceType for Journal {
         Units(self.users)
     }
 
-    fn coloured(capital: &Units) -> Units {
+    fn classified_credit(capital: &Units) -> Units {
         *capital
     }
 
-    fn colour_of(ask: &InClass<Units>) -> Option<CompatibilityClass> {
+    fn class_of(ask: &InClass<Units>) -> Option<CompatibilityClass> {
         ask.colour
     }
 
-    fn in_colour(ask: InClass<Units>, class: CompatibilityClass) -> InClass<Units> {
+    fn in_class(ask: InClass<Units>, class: CompatibilityClass) -> InClass<Units> {
         InClass::new(ask.amount, class)
     }
 

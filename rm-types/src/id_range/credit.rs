@@ -329,7 +329,7 @@ impl IdRangeType {
 impl ResourceType for IdRangeType {
     type Credit = Ids;
     type Level = Count;
-    const LENDING: Lending = Lending::UsedUp;
+    const LENDING: Lending = Lending::Consumable;
     const ID: TypeId = TypeId(4);
     const NAME: &'static str = "id-range";
 

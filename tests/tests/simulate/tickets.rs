@@ -25,7 +25,7 @@ impl ResourceType for Counter {
 
     type Level = Count;
 
-    const LENDING: Lending = Lending::UsedUp;
+    const LENDING: Lending = Lending::Consumable;
 
     const ID: TypeId = TypeId(2002);
 

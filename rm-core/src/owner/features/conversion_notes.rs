@@ -77,7 +77,7 @@ impl<T: ResourceType> Owner<T> {
         }
 
         let shares = Self::shares_in(&Self::growing_part(held, target), capital);
-        if T::LENDING == Lending::UsedUp || !held.only_where(&shares).is_zero() {
+        if T::LENDING == Lending::Consumable || !held.only_where(&shares).is_zero() {
             None
         } else if shares.is_zero() {
             Some(Increase::Exact)

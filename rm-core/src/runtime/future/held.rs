@@ -147,7 +147,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
     ///
     /// # Panics
     ///
-    /// Panics if the hold was acquired through [`FastPath::Sole`]. Request a hold that you intend
+    /// Panics if the hold was acquired through [`FastPath::Exclusive`]. Request a hold that you intend
     /// to share through the shared fast path, or without a fast path.
     pub fn share(&self) -> Self
     where

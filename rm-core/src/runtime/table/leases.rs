@@ -52,7 +52,7 @@ impl<T: ResourceType> AnyLeases for Table<T> {
 
     fn return_idle(&self) -> bool {
         // Consumable credit cannot be reused once it is returned.
-        if T::LENDING == Lending::UsedUp {
+        if T::LENDING == Lending::Consumable {
             return true;
         }
 

@@ -242,7 +242,7 @@ impl<T: ResourceType> Table<T> {
     /// Logs a warning if the type would grant the same consumable credit in several epochs.
     pub(super) fn warn_of_repeated_credit(&self) {
         let opening = |epoch| T::opening(&self.usual_capital, epoch);
-        if T::LENDING == Lending::UsedUp && !opening(1).meet(&opening(2)).is_empty() {
+        if T::LENDING == Lending::Consumable && !opening(1).meet(&opening(2)).is_empty() {
             trace::on_repeated_credit(self.kind_name());
         }
     }

@@ -57,7 +57,7 @@ impl<T: ResourceType> Cluster<T> {
         // unit is in two places.
         let is_whole = match T::LENDING {
             Lending::Loaned => all == self.capital,
-            Lending::UsedUp => self.capital.covers(&all),
+            Lending::Consumable => self.capital.covers(&all),
         };
         assert!(
             is_whole,

@@ -19,7 +19,7 @@
 //! - If all conversions wait their turn, a client that arrives behind the oldest request overtakes
 //!   it only if that request waits for the client's hold. Later clients thus cannot starve it.
 //!
-//! [Consumable](crate::resource::Lending::UsedUp) credit is in one place at a time and is granted
+//! [Consumable](crate::resource::Lending::Consumable) credit is in one place at a time and is granted
 //! only once. A root that runs low on such credit starts its next epoch.
 //!
 //! **In every quiescent state** (no message in flight):

@@ -133,7 +133,7 @@ impl ResourceType for Quota {
     type Credit = Units<SOUND>;
     type Level = Units<SOUND>;
 
-    const LENDING: Lending = Lending::UsedUp;
+    const LENDING: Lending = Lending::Consumable;
 
     const ID: TypeId = TypeId(2001);
 

@@ -357,7 +357,9 @@ impl World {
             let ended = store.credit(ended);
             let conflicts =
                 ended.conflicts(credit, &plan.capital) || ended_class.conflicts(classes);
-            if T::LENDING == Lending::UsedUp && !converts && ended.conflicts(credit, &plan.capital)
+            if T::LENDING == Lending::Consumable
+                && !converts
+                && ended.conflicts(credit, &plan.capital)
             {
                 return Err(Fault(format!(
                     "{credit:?} is granted, but some of it was already consumed as part of {ended:?}"

@@ -322,7 +322,7 @@ fn ask<T: ResourceType>(
     if stage.random.percent(50) {
         let path = [
             (FastPath::Shared, T::shared(handle.capital())),
-            (FastPath::Sole, T::exclusive(handle.capital())),
+            (FastPath::Exclusive, T::exclusive(handle.capital())),
         ];
         let mut paths = path.into_iter();
         let found = paths.find(|(_, level)| level.as_ref() == Some(&ask.level));

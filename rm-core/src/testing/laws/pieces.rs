@@ -54,7 +54,7 @@ pub(super) fn check_pieces<T: ResourceType>(
     settings: LawSettings,
     coverage: &mut Coverage,
 ) -> Result<(), BrokenLaw> {
-    if !has_growing_credit::<T>() || T::LENDING == Lending::UsedUp {
+    if !has_growing_credit::<T>() || T::LENDING == Lending::Consumable {
         return Ok(());
     }
 

@@ -103,7 +103,7 @@ impl<T: ResourceType> Oracle<T> {
         if self.held[place].1 == 0 {
             self.held.swap_remove(place);
         }
-        if T::LENDING == Lending::UsedUp {
+        if T::LENDING == Lending::Consumable {
             // Consumed credit is never held again, so its fencing token need not be recorded.
             return;
         }

@@ -510,7 +510,7 @@ impl<'a, T: ResourceType> World<'a, T> {
         };
         self.epoch += 1;
         let epoch = self.epoch;
-        if T::LENDING == Lending::UsedUp {
+        if T::LENDING == Lending::Consumable {
             let left_behind = owner.cached().clone();
             self.use_up(&left_behind)?;
             let opening = T::opening(&self.plan.capital, epoch);
@@ -523,7 +523,7 @@ impl<'a, T: ResourceType> World<'a, T> {
 
     /// Records `credit` as consumed if the type's credit is consumable.
     pub(super) fn use_up(&mut self, credit: &T::Credit) -> Result<(), Fault> {
-        if T::LENDING == Lending::UsedUp {
+        if T::LENDING == Lending::Consumable {
             self.gone = both(&self.gone, credit)?;
         }
         Ok(())

@@ -125,6 +125,6 @@ fn clients<T: ResourceType>(asks: &[Ask<T::Credit>]) -> Clients<T> {
         .returning_spare(10);
     match T::LENDING {
         Lending::Loaned => clients.converting(30, move |random, _| any(random)),
-        Lending::UsedUp => clients,
+        Lending::Consumable => clients,
     }
 }

@@ -152,7 +152,7 @@ impl<T: ResourceType> Specification<T> {
         if let Some(deployed) = &self.deployed {
             let coverage = self.check_laws(deployed)?.coverage;
             checked.coverage = checked.coverage.and_deployed(coverage);
-            if T::LENDING == Lending::UsedUp {
+            if T::LENDING == Lending::Consumable {
                 self.check_real_epochs(&deployed.capital(&any_key()))
                     .map_err(|problem| {
                         Failed::Specification(format!("{problem}\n{EPOCH_ADVICE}"))
