@@ -85,13 +85,6 @@ impl Value {
         self.state == ValueState::Doubtful
     }
 
-    /// The former name of [`may_be_stale`](Self::may_be_stale).
-    #[doc(hidden)]
-    #[must_use]
-    pub fn is_doubtful(&self) -> bool {
-        self.may_be_stale()
-    }
-
     /// Returns a copy of this value that is marked as possibly stale.
     #[must_use]
     pub fn doubted(&self) -> Self {

@@ -314,11 +314,6 @@ impl<R: ResourceRef<DlmType>> Guard<R> {
         self.held.mark_value_stale()
     }
 
-    #[doc(hidden)]
-    pub fn doubt_value(&self) -> Result<(), WriteError> {
-        self.mark_value_stale()
-    }
-
     /// Returns the fencing token. The token is nonzero and greater than that of every conflicting
     /// hold that ended before this one began. Tokens for PW and EX are odd.
     #[must_use]

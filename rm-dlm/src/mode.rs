@@ -115,12 +115,6 @@ impl Mode {
         }
     }
 
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn colour(self) -> Option<CompatibilityClass> {
-        self.compatibility_class()
-    }
-
     /// Returns the mode that requests exactly the credit in `level`, if there is one.
     pub(crate) fn of(level: &Level, capital: &Shares) -> Option<Self> {
         let mut all = Self::ALL.into_iter();

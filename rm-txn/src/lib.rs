@@ -68,6 +68,7 @@
 //! ```
 
 mod doubt;
+mod former_names;
 mod id;
 mod locks;
 mod message;

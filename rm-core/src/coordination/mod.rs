@@ -303,12 +303,6 @@ impl Coordination {
         matches!(self.refusal, Some(Refusal::OtherLease { .. }))
     }
 
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn is_refused_for_good(&self) -> bool {
-        self.is_refused_permanently()
-    }
-
     /// Returns the registration number of another member that has the same name as this node, if
     /// any. That member must leave the view before this node can join.
     #[must_use]

@@ -1,22 +1,27 @@
-//! Hidden aliases for renamed methods of the protocol's internal types.
+//! Hidden aliases for renamed methods. This file has those of the protocol's internal types.
 //!
 //! A release documented each of these names. `tests/public-api/renamed.rs` checks that they exist.
+
+mod runtime;
+#[cfg(feature = "testing")]
+mod testing;
 
 use core::time::Duration;
 use std::sync::Arc;
 
 use crate::cluster::Lender;
+use crate::coordination::Coordination;
 use crate::credit::{CompatibilityClass, Credit};
 use crate::deadlock::Probe;
 use crate::effect::Effects;
 use crate::fake::FakeNetwork;
-use crate::id::{LoanId, Order, PeerId, Token};
+use crate::id::{Incarnation, LoanId, Order, PeerId, Token};
 use crate::ledger::{Ledger, LedgerLoan, LoanHolder, Opening};
 use crate::owner::{Owner, Settings};
 use crate::resource::ResourceType;
 use crate::session::{
-    ClockCheck, CreditorSession, DebtorLease, DebtorSession, JumpWatch, LeaseTerms, Session,
-    TerminationReason,
+    ClockCheck, CreditorSession, DebtorLease, DebtorSession, JumpWatch, LeaseTerms, Outgoing,
+    Session, TerminationReason,
 };
 use crate::time::Time;
 
@@ -39,6 +44,12 @@ impl DebtorLease {
     #[must_use]
     pub const fn was_trusted(&self) -> bool {
         self.was_valid()
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_trusted(&self, now: Time) -> bool {
+        self.is_valid(now)
     }
 }
 
@@ -81,6 +92,12 @@ impl DebtorSession {
     #[must_use]
     pub fn has_claims_to_say(&self) -> bool {
         self.has_unsent_claims()
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_trusted(&self, now: Time) -> bool {
+        self.is_valid(now)
     }
 }
 
@@ -212,5 +229,40 @@ impl<T: ResourceType> Owner<T> {
     #[must_use]
     pub fn is_wound_up(&self) -> bool {
         self.is_shutdown_complete()
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_silent(&self) -> bool {
+        self.is_inactive()
+    }
+
+    #[doc(hidden)]
+    pub fn convert_at_once(&mut self, token: Token, to: &T::Level) -> Option<u64> {
+        self.convert_immediately(token, to)
+    }
+}
+
+impl Coordination {
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_refused_for_good(&self) -> bool {
+        self.is_refused_permanently()
+    }
+}
+
+impl Settings {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_party(self, incarnation: Incarnation, name: &str) -> Self {
+        self.with_incarnation(incarnation, name)
+    }
+}
+
+impl Outgoing {
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn under_way(&self) -> usize {
+        self.in_flight()
     }
 }

@@ -465,12 +465,6 @@ impl DebtorLease {
                 .is_some_and(|validity| now < validity.deadline)
     }
 
-    #[doc(hidden)]
-    #[must_use]
-    pub fn is_trusted(&self, now: Time) -> bool {
-        self.is_valid(now)
-    }
-
     /// Returns `true` if the lease was ever valid, in which case credit may have been borrowed.
     #[must_use]
     pub const fn was_valid(&self) -> bool {

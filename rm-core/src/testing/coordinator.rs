@@ -285,11 +285,6 @@ impl<T: Clone> Coordinator<T> {
         }
     }
 
-    #[doc(hidden)]
-    pub fn mend(&mut self, now: Time, client: usize) {
-        self.repair(now, client)
-    }
-
     /// Starts an outage, during which the coordinator processes no requests.
     pub const fn begin_outage(&mut self) {
         self.is_out = true;

@@ -128,13 +128,6 @@ impl Node {
         Self::builder().in_process()
     }
 
-    /// The former name of [`in_process`](Self::in_process).
-    #[doc(hidden)]
-    #[must_use]
-    pub fn standalone() -> Self {
-        Self::in_process()
-    }
-
     fn alone(types: &TypeList, name: &str, threads: Threads) -> Self {
         let (context, domain) = in_process::start(types, name, threads);
         Self {
@@ -286,11 +279,6 @@ impl Node {
             report.is_complete = returned.unwrap_or(false);
         }
         report
-    }
-
-    #[doc(hidden)]
-    pub async fn wind_up(&self, within: Duration) -> ShutdownReport {
-        self.shut_down_gracefully(within).await
     }
 
     /// Stops the node. The node accepts no new sessions and disconnects all peers. If no credit is

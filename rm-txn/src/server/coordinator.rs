@@ -88,11 +88,6 @@ pub enum CommitState {
 }
 
 impl ObjectServer {
-    #[doc(hidden)]
-    pub fn standing(&self, transaction: TransactionId, storage: &impl Storage) -> CommitState {
-        self.commit_state(transaction, storage)
-    }
-
     /// Returns `true` if this server coordinates `transaction` and has not decided it yet.
     #[must_use]
     pub fn is_running(&self, transaction: TransactionId) -> bool {

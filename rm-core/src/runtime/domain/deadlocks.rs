@@ -33,22 +33,10 @@ impl Domain {
         LockTransaction::new(self.context())
     }
 
-    /// The former name of [`lock_transaction`](Self::lock_transaction).
-    #[doc(hidden)]
-    #[must_use]
-    pub fn transaction(&self) -> LockTransaction {
-        self.lock_transaction()
-    }
-
     /// Handles a deadlock probe received from the peer `from`.
     #[doc(hidden)]
     pub fn on_probe(&self, from: PeerId, probe: Probe) {
         self.handle_probe(&LocalView::new(self), Some(from), probe);
-    }
-
-    #[doc(hidden)]
-    pub fn on_look(&self, from: PeerId, probe: Probe) {
-        self.on_probe(from, probe)
     }
 
     /// Sends deadlock probes for the requests whose probe timer has expired.

@@ -136,12 +136,6 @@ impl Domain {
         Some(deadline.map_or(Duration::ZERO, |deadline| deadline.since(now)))
     }
 
-    #[doc(hidden)]
-    #[must_use]
-    pub fn trusted_for(&self) -> Option<Duration> {
-        self.valid_for()
-    }
-
     /// Reports that the session with the creditor has ended. All credit borrowed over it is lost.
     ///
     /// Any loans that this node made from the lost credit are removed from its ledgers too. Its
@@ -234,10 +228,5 @@ impl Domain {
                 list.lock().on_unresponsive(peer);
             }
         }
-    }
-
-    #[doc(hidden)]
-    pub fn on_debtor_silent(&self, peer: PeerId) {
-        self.on_debtor_unresponsive(peer)
     }
 }

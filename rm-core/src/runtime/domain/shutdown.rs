@@ -346,11 +346,6 @@ impl Domain {
         }
     }
 
-    #[doc(hidden)]
-    pub fn wind_up(&self, scope: Scope, within: Duration) -> GracefulShutdown {
-        self.shut_down_gracefully(scope, within)
-    }
-
     /// Gracefully shuts down all resources, because the thread with the
     /// [number](crate::sync::thread_number) `exiting_thread` is exiting the process.
     ///

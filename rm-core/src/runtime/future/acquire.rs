@@ -190,11 +190,6 @@ impl<T: ResourceType, R: ResourceRef<T>> Acquire<T, R> {
         }
     }
 
-    #[doc(hidden)]
-    pub fn poll_past_gate(&mut self, cx: &mut Context<'_>) -> Poll<Outcome<T, R>> {
-        self.poll_slow_path(cx)
-    }
-
     /// Submits the request before the task yields, so that later requests queue behind it. An
     /// immediate outcome is saved for the next poll.
     #[cold]

@@ -248,11 +248,6 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
         self.resource.doubt_value(self.hold_key)
     }
 
-    #[doc(hidden)]
-    pub fn doubt_value(&self) -> Result<(), WriteError> {
-        self.mark_value_stale()
-    }
-
     /// Writes the resource's value, which is visible to every hold that begins after this one ends.
     ///
     /// This sends no message, because the value travels with the credit. If this hold or its node

@@ -71,12 +71,6 @@ impl<L> Ask<L> {
         self
     }
 
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn patience(self, wait_mode: WaitMode) -> Self {
-        self.wait_mode(wait_mode)
-    }
-
     /// Returns how long the request waits.
     pub const fn waits(&self) -> WaitMode {
         self.patience
@@ -99,13 +93,6 @@ impl<L> Ask<L> {
     pub const fn fast_path(mut self, path: FastPath) -> Self {
         self.door = Some(path);
         self
-    }
-
-    /// An alias for [`fast_path`](Self::fast_path).
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn door(self, path: FastPath) -> Self {
-        self.fast_path(path)
     }
 
     /// Returns a mutable reference to the request's options, creating them if necessary.

@@ -39,12 +39,6 @@ impl<T: ResourceType> Cluster<T> {
         }
     }
 
-    #[doc(hidden)]
-    #[must_use]
-    pub fn books(&self, node: usize) -> Ledgers<T::Credit> {
-        self.ledgers(node)
-    }
-
     pub(super) fn check(&self) {
         self.owners.iter().for_each(Owner::check);
         let here = self.owners.iter().map(Owner::cached);

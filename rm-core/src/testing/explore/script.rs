@@ -230,12 +230,6 @@ impl<C> Client<C> {
         self.then(Step::GracefulShutdown)
     }
 
-    #[doc(hidden)]
-    #[must_use]
-    pub fn wind_up(self) -> Self {
-        self.shut_down_gracefully()
-    }
-
     /// Appends a step that writes the resource's value. The client must hold all of the resource's
     /// credit, and every later holder must read this value.
     #[must_use]
@@ -262,12 +256,6 @@ impl<C> Client<C> {
             _ => panic!("only an acquire or convert step can have a compatibility class"),
         }
         self
-    }
-
-    #[doc(hidden)]
-    #[must_use]
-    pub fn in_colour(self, of: CompatibilityClass) -> Self {
-        self.in_class(of)
     }
 
     fn then(mut self, step: Step<C>) -> Self {

@@ -54,11 +54,6 @@ impl Client {
         report
     }
 
-    #[doc(hidden)]
-    pub async fn wind_up(&self, within: Duration) -> ShutdownReport {
-        self.shut_down_gracefully(within).await
-    }
-
     /// Disconnects and waits for the server to acknowledge the disconnect.
     ///
     /// All credit is returned immediately, together with any values that this client wrote.

@@ -298,13 +298,6 @@ impl NodeBuilder {
         self
     }
 
-    #[doc(hidden)]
-    #[cfg(feature = "objects")]
-    #[must_use]
-    pub fn other_home(self, node: impl Into<String>, address: impl Into<String>) -> Self {
-        self.object_server(node, address)
-    }
-
     /// Delegates the objects whose keys start with `prefix` to an external [`Participant`], which
     /// takes part in their transactions.
     #[cfg(feature = "objects")]
@@ -388,12 +381,6 @@ impl NodeBuilder {
         self
     }
 
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn hello_patience(self, timeout: Duration) -> Self {
-        self.hello_timeout(timeout)
-    }
-
     /// Registers a resource type in addition to the built-in ones.
     ///
     /// # Panics
@@ -428,13 +415,6 @@ impl NodeBuilder {
     pub fn in_process(self) -> Node {
         let name = self.name.unwrap_or_else(host_name);
         Node::alone(&self.types, &name, self.threads)
-    }
-
-    /// The former name of [`in_process`](Self::in_process).
-    #[doc(hidden)]
-    #[must_use]
-    pub fn standalone(self) -> Node {
-        self.in_process()
     }
 
     /// Starts the node.

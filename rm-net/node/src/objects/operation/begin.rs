@@ -74,21 +74,11 @@ impl OperationRequest {
         self
     }
 
-    #[doc(hidden)]
-    pub fn alone(self, entity: impl AsRef<[u8]>) -> Self {
-        self.exclusive(entity)
-    }
-
     /// Adds an entity that the operation holds in shared mode, such as `cluster`. Other operations
     /// may hold the same entity in shared mode at the same time.
     pub fn shared(mut self, entity: impl AsRef<[u8]>) -> Self {
         self.entities.push(LockSpec::read(entity));
         self
-    }
-
-    #[doc(hidden)]
-    pub fn beside(self, entity: impl AsRef<[u8]>) -> Self {
-        self.shared(entity)
     }
 
     /// Releases the entities after `limit`, even if the operation has not finished. The timer
@@ -102,11 +92,6 @@ impl OperationRequest {
     pub const fn timeout(mut self, timeout: Duration) -> Self {
         self.wait = Some(timeout);
         self
-    }
-
-    #[doc(hidden)]
-    pub const fn wait(self, timeout: Duration) -> Self {
-        self.timeout(timeout)
     }
 
     /// Sets the timeout to the time that remains until `deadline`.

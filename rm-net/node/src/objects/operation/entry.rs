@@ -88,10 +88,4 @@ impl JournalEntry {
             age.as_secs()
         )
     }
-
-    #[doc(hidden)]
-    #[must_use]
-    pub fn in_words(&self) -> String {
-        self.describe()
-    }
 }
