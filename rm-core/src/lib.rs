@@ -105,61 +105,70 @@
 //! [lookup]: runtime::Domain::resource
 //! [subtract]: credit::Credit::less
 
+// The modules that users read.
 pub mod access;
+pub mod command;
+pub mod credit;
+pub mod error;
+pub mod id;
+pub mod inspect;
+pub mod modes;
+pub mod number;
+pub mod policy;
+pub mod resource;
+pub mod runtime;
+#[cfg(feature = "testing")]
+pub mod testing;
+pub mod time;
+pub mod trace;
+pub mod value;
+
+// The protocol.
 #[doc(hidden)]
 pub mod cluster;
-pub mod command;
+mod conflict_table;
 #[doc(hidden)]
 pub mod coordination;
-pub mod credit;
 #[doc(hidden)]
 pub mod deadlock;
 #[doc(hidden)]
-pub mod doc;
-#[doc(hidden)]
 pub mod effect;
-pub mod error;
-#[doc(hidden)]
-pub mod event;
-#[doc(hidden)]
-pub mod fake;
 #[doc(hidden)]
 pub mod fence;
-mod former_names;
-pub mod id;
-pub mod inspect;
+mod handover;
+#[doc(hidden)]
+pub mod lease;
 #[doc(hidden)]
 pub mod ledger;
 #[doc(hidden)]
 pub mod message;
-pub mod modes;
-#[doc(hidden)]
-pub mod monitor;
-pub mod number;
 #[doc(hidden)]
 pub mod owner;
-pub mod policy;
-pub mod resource;
-pub mod runtime;
+mod primitives;
 #[doc(hidden)]
 pub mod session;
 #[doc(hidden)]
-pub mod sync;
-#[cfg(feature = "testing")]
-pub mod testing;
-pub mod time;
-#[doc(hidden)]
 pub mod timestamp;
-pub mod trace;
-pub mod value;
 #[doc(hidden)]
 pub mod view;
 #[doc(hidden)]
 pub mod wait_histogram;
 
-// Former module names, kept for compatibility.
+// Support for examples, tests and models.
+#[doc(hidden)]
+pub mod doc;
+#[doc(hidden)]
+pub mod fake;
+#[doc(hidden)]
+pub mod monitor;
+#[doc(hidden)]
+pub mod sync;
+
+// Former names, kept for compatibility.
+mod former_names;
+
 #[doc(hidden)]
 pub use self::{
-    deadlock as circle, ledger as book, runtime as front, timestamp as stamp,
+    deadlock as circle, ledger as book, owner::event, runtime as front, timestamp as stamp,
     wait_histogram as waits,
 };

@@ -4,7 +4,7 @@
 //! Each number has exactly one encoding, so that equal credits have equal bytes. Overlong encodings
 //! are rejected. Small numbers take one byte, and the largest take ten.
 
-use crate::credit::Malformed;
+use crate::primitives::Malformed;
 
 /// Maximum length of an encoded number, in bytes.
 pub const BYTES_MAX: usize = 10;

@@ -5,11 +5,11 @@ use core::hash::Hash;
 use std::borrow::Cow;
 
 use crate::access::Access;
+use crate::conflict_table::Layout;
 use crate::credit::{ClassMask, Classes, CompatibilityClass, Credit, Level, Opaque};
 use crate::id::{ResourceKey, TypeId};
-use crate::modes::Layout;
 use crate::policy::Policy;
-use crate::runtime::FastPath;
+use crate::primitives::FastPath;
 
 /// A kind of resource, such as a read-write lock or a semaphore.
 ///

@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use thiserror::Error;
 
-use crate::error::LostReason;
+use crate::primitives::LostReason;
 
 /// The upper bound, in bytes, on a node's configurable limit for the size of a resource's value.
 pub const VALUE_BYTES_MAX: usize = 64 * 1024;

@@ -22,7 +22,7 @@ use thiserror::Error;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::id::{BadName, NodeId, ResourceKey, TypeId};
-use crate::session::lease::{BadLease, LeaseTerms};
+use crate::lease::{BadLease, LeaseTerms};
 
 mod ancestors;
 mod services;

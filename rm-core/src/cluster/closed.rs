@@ -12,8 +12,8 @@
 use core::time::Duration;
 use std::collections::{BTreeMap, VecDeque};
 
-use super::lists::RUNS_MAX;
-use super::report::MemberNote;
+use crate::handover::lists::RUNS_MAX;
+use crate::handover::report::MemberNote;
 use crate::id::Incarnation;
 use crate::time::Time;
 use crate::view::{Member, RootId, View};

@@ -20,7 +20,7 @@
 //!    membership is valid. From then on, no previous root grants or extends a loan. Each resource
 //!    is restored from its newest copy, provided that every root to which that copy was assigned is
 //!    still a member. Otherwise the resource is treated as having no ledger, and
-//!    [`history`](super::history) determines its state.
+//!    [`history`](crate::handover::history) determines its state.
 //!
 //! The loans that have moved stay valid meanwhile, through [`renewals`].
 //!
@@ -45,19 +45,19 @@ use self::copies::{Copies, LedgerCopy};
 use self::renewals::Renewals;
 use self::revocations::Revocations;
 use self::succession::InheritedLoans;
-pub use self::succession::{MissingValues, SavedLedgers};
+pub use self::succession::SavedLedgers;
 use self::waiting::ClaimWait;
 use super::closed::ClosedLog;
 use super::detours::Detours;
-use super::history::History;
-use super::lists::ListCopies;
-use super::own_list::OwnList;
-use super::pseudo_debtors::PseudoDebtors;
-use super::report::{Report, ReportedLedger};
 use super::reporting::{Arrival, Reporting};
+use crate::handover::history::History;
+use crate::handover::lists::ListCopies;
+use crate::handover::pseudo_debtors::PseudoDebtors;
+use crate::handover::report::{Report, ReportedLedger};
 use crate::id::{Incarnation, PeerId, ResourceKey, TypeId};
+use crate::lease::LeaseTerms;
+use crate::runtime::own_list::OwnList;
 use crate::runtime::{Domain, WeakDomain};
-use crate::session::lease::LeaseTerms;
 use crate::session::packet::Body;
 use crate::sync::Mutex;
 use crate::time::Time;

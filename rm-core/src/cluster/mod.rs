@@ -15,16 +15,8 @@ pub mod borrower;
 mod borrowers;
 mod closed;
 mod detours;
-mod history;
 mod lender;
-mod list_log;
-mod lists;
-mod own_list;
-mod pseudo_debtors;
-mod report;
 mod reporting;
-mod summary;
-mod unclaimed;
 
 #[doc(hidden)]
 pub use self::LEDGER_LOANS_MAX as BOOK_LOANS_MAX;
@@ -32,21 +24,20 @@ pub use self::LEDGER_LOANS_MAX as BOOK_LOANS_MAX;
 pub use self::PART_LEDGERS_MAX as PART_BOOKS_MAX;
 #[doc(hidden)]
 pub use self::ReportedLedger as ReportedBook;
-pub use borrowers::Borrowers;
-pub use closed::CLOSED_MAX;
-pub use detours::Route;
-pub use history::PAST_MAX;
-pub(crate) use history::{History, MissingLedger, RootStatus};
-pub use lender::{Adopted, Frozen, Lender, MissingValues, SavedLedgers};
-pub use lists::{BorrowerChange, BorrowerChanges, BorrowerEntry, KeptBorrowers, RUNS_MAX};
-pub(crate) use own_list::OwnList;
-pub(crate) use pseudo_debtors::PseudoDebtor;
-pub use pseudo_debtors::is_pseudo_debtor;
+pub use crate::handover::history::{MissingValues, PAST_MAX};
+pub use crate::handover::lists::{
+    BorrowerChange, BorrowerChanges, BorrowerEntry, KeptBorrowers, RUNS_MAX,
+};
+pub use crate::handover::pseudo_debtors::is_pseudo_debtor;
 #[doc(hidden)]
-pub use pseudo_debtors::is_pseudo_debtor as is_ghost;
-pub use report::{
+pub use crate::handover::pseudo_debtors::is_pseudo_debtor as is_ghost;
+pub use crate::handover::report::{
     DOUBTED_TYPES_MAX, LEDGER_LOANS_MAX, MemberNote, PART_BYTES, PART_LEDGERS_MAX, Report,
     ReportedLedger, ReportedPast, ReportedRenewals,
 };
+pub use crate::handover::summary::{NameSummary, PATTERNS_MAX, SummaryPattern};
+pub use borrowers::Borrowers;
+pub use closed::CLOSED_MAX;
+pub use detours::Route;
+pub use lender::{Adopted, Frozen, Lender, SavedLedgers};
 pub use reporting::AGAIN;
-pub use summary::{NameSummary, PATTERNS_MAX, SummaryPattern};

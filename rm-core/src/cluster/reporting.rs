@@ -16,10 +16,12 @@ use core::ops::Range;
 use core::time::Duration;
 use std::collections::BTreeMap;
 
-use super::lists::{KeptBorrowers, batch_len};
-use super::report::{PART_BYTES, PART_LEDGERS_MAX, Report, ReportedLedger, ReportedPast};
+use crate::handover::lists::{KeptBorrowers, batch_len};
+use crate::handover::report::{
+    PART_BYTES, PART_LEDGERS_MAX, Report, ReportedHistory, ReportedLedger, ReportedPast,
+};
 use crate::id::Incarnation;
-use crate::session::lease::LeaseTerms;
+use crate::lease::LeaseTerms;
 use crate::time::Time;
 use crate::view::RootId;
 
@@ -94,14 +96,6 @@ pub(crate) struct Reporting {
     pub(super) floor: Time,
     outgoing: BTreeMap<RootId, UnsentReports>,
     incoming: BTreeMap<RootId, ReceivedReports>,
-}
-
-/// The view history that one member has reported.
-pub(crate) struct ReportedHistory {
-    pub(crate) member: RootId,
-    /// The time at which the last part of the report arrived.
-    pub(crate) arrived: Time,
-    pub(crate) past: Vec<ReportedPast>,
 }
 
 /// The result of receiving a part of a report.

@@ -15,7 +15,7 @@
 
 use core::time::Duration;
 
-use crate::session::lease::LeaseTerms;
+use crate::lease::LeaseTerms;
 use crate::time::Time;
 use crate::view::{Member, MemberState};
 

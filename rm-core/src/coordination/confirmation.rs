@@ -13,7 +13,7 @@
 
 use core::time::Duration;
 
-use crate::session::lease::LeaseTerms;
+use crate::lease::LeaseTerms;
 use crate::time::Time;
 
 use super::Coordination;

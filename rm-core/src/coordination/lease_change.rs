@@ -16,7 +16,7 @@ use core::time::Duration;
 
 use thiserror::Error;
 
-use crate::session::lease::LeaseTerms;
+use crate::lease::LeaseTerms;
 
 use super::store::{Change, Compare, Key, Snapshot, Transaction};
 

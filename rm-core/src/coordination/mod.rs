@@ -75,7 +75,7 @@ mod tests;
 use core::time::Duration;
 use std::collections::BTreeSet;
 
-use crate::session::lease::{GUARD, LeaseTerms};
+use crate::lease::{GUARD, LeaseTerms};
 use crate::time::Time;
 use crate::view::View;
 

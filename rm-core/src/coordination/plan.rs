@@ -11,7 +11,7 @@
 use core::time::Duration;
 use std::collections::BTreeSet;
 
-use crate::session::lease::LeaseTerms;
+use crate::lease::LeaseTerms;
 use crate::time::Time;
 use crate::view::{MEMBERS_MAX, Member, Origin, View};
 

@@ -24,7 +24,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::session::lease::LeaseTerms;
+use crate::lease::LeaseTerms;
 use crate::time::Time;
 use crate::view::{Member, RootId, View};
 

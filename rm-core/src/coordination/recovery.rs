@@ -25,7 +25,7 @@
 
 use core::time::Duration;
 
-use crate::session::lease::LeaseTerms;
+use crate::lease::LeaseTerms;
 use crate::time::Time;
 use crate::view::{Ancestors, Origin, View};
 

@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 
-use crate::session::lease::LeaseTerms;
+use crate::lease::LeaseTerms;
 use crate::time::Time;
 
 use super::probation::FIRST_PROBATION_MAX;

@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 use thiserror::Error;
 
 use crate::id::BadName;
-use crate::session::lease::LeaseTerms;
+use crate::lease::LeaseTerms;
 use crate::view::{ADDRESS_BYTES_MAX, Member, MemberState, View, WEIGHT_MAX};
 
 /// The key of one registration.

@@ -7,7 +7,7 @@ use core::time::Duration;
 use std::sync::Arc;
 
 use super::*;
-use crate::session::lease::LEASE_DEFAULT;
+use crate::lease::LEASE_DEFAULT;
 use crate::view::ANCESTORS_MAX;
 use crate::view::{MemberState, View};
 

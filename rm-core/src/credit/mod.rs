@@ -26,8 +26,6 @@ mod units;
 use core::fmt::Debug;
 use core::hash::Hash;
 
-use thiserror::Error;
-
 #[doc(hidden)]
 pub use self::InClass as InColour;
 pub use self::bits::Bits;
@@ -38,6 +36,7 @@ pub use self::compatibility::InClass;
 pub use self::intervals::Intervals;
 pub(crate) use self::product::{decode_element, encode_element};
 pub use self::units::Units;
+pub use crate::primitives::Malformed;
 
 /// An amount of credit: the right to use part of a resource.
 ///
@@ -333,11 +332,6 @@ pub struct CompatibilityClass(pub u8);
 
 #[doc(hidden)]
 pub use self::CompatibilityClass as Colour;
-
-/// The error returned when bytes are not a valid encoding of the expected credit type.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Error)]
-#[error("invalid credit encoding for this resource type")]
-pub struct Malformed;
 
 /// An encoded credit or requested amount, for code that does not know the resource type.
 #[derive(Debug, Default, PartialEq, Eq, Hash)]

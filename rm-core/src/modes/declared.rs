@@ -35,7 +35,7 @@ impl ModeTable {
     /// Returns the error that the macro would report.
     pub fn check(&self) -> Result<(), TableError<'_>> {
         let rows: Vec<_> = self.0.iter().map(|mode| mode.row(&mode.name)).collect();
-        super::table::validate(&rows)
+        crate::conflict_table::table::validate(&rows)
     }
 }
 

@@ -1,7 +1,7 @@
 //! The level types that [`lock_type!`](crate::lock_type) chooses between.
 
 use super::Layout;
-use super::table::each;
+use crate::conflict_table::table::each;
 use crate::credit::{ClassTag, Classes, CompatibilityClass, InClass, InClasses, Units};
 
 /// The types of a table with `N` components. `GENERAL` is [`Layout::is_general`].

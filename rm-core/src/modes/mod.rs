@@ -2,10 +2,6 @@
 
 mod declared;
 mod derived;
-mod description;
-mod error;
-mod layout;
-mod table;
 #[cfg(all(test, feature = "testing"))]
 mod tests;
 
@@ -15,18 +11,19 @@ use core::fmt::Debug;
 pub use self::declared::{Components, DeclaredType};
 #[doc(hidden)]
 pub use self::derived::{Derivation, Derived};
+pub use crate::conflict_table::COMPONENTS_MAX;
 #[doc(hidden)]
-pub use self::description::{ModeDescription, ModeTable, TYPES_MAX, TypeDescription};
+pub use crate::conflict_table::Layout;
+pub use crate::conflict_table::MODES_MAX;
 #[doc(hidden)]
-pub use self::error::TableError;
-pub use self::layout::COMPONENTS_MAX;
+pub use crate::conflict_table::ModeRow;
 #[doc(hidden)]
-pub use self::layout::Layout;
-pub use self::table::MODES_MAX;
+pub use crate::conflict_table::TableError;
 #[doc(hidden)]
-pub use self::table::ModeRow;
+pub use crate::conflict_table::{ModeDescription, ModeTable, TYPES_MAX, TypeDescription};
+#[doc(hidden)]
+pub use crate::primitives::FastPath;
 use crate::resource::ResourceType;
-use crate::runtime::FastPath;
 
 /// A value that describes what to acquire from a resource of type `T`.
 ///
@@ -204,8 +201,8 @@ macro_rules! lock_type {
                 }
 
                 #[inline]
-                fn mode_fast_path(&self, _: &DerivedCredit) -> Option<$crate::runtime::FastPath> {
-                    const PATHS: &[Option<$crate::runtime::FastPath>] = &[$({
+                fn mode_fast_path(&self, _: &DerivedCredit) -> Option<$crate::modes::FastPath> {
+                    const PATHS: &[Option<$crate::modes::FastPath>] = &[$({
                         LAYOUT.fast_path(&DerivedTypes::level(LAYOUT, $enum::$mode as usize).amount)
                     }),+];
                     PATHS[*self as usize]
@@ -279,7 +276,7 @@ macro_rules! lock_type {
                 fn fast_path_for(
                     ask: &DerivedLevel,
                     _: &DerivedCredit,
-                ) -> Option<$crate::runtime::FastPath> {
+                ) -> Option<$crate::modes::FastPath> {
                     LAYOUT.fast_path(&ask.amount)
                 }
 

@@ -1,8 +1,9 @@
 //! Tests of the derivation on every table with four modes and on random larger tables, and of the
 //! rejection of invalid tables.
 
-use super::{COMPONENTS_MAX, Derived, Layout, MODES_MAX, ModeRow, table};
+use super::{COMPONENTS_MAX, Derived, Layout, MODES_MAX, ModeRow};
 use crate::access::Access;
+use crate::conflict_table::table;
 use crate::credit::{Credit, InClasses, Units};
 use crate::testing::fresh_seed;
 use crate::testing::random::Random;

@@ -73,6 +73,7 @@ use std::sync::OnceLock;
 use crossbeam_utils::CachePadded;
 use rm_process::Process;
 
+use crate::primitives::FastPath;
 use crate::sync::{AtomicU64, IS_MODELLED, Ordering, thread_number};
 use crate::time::Time;
 
@@ -133,27 +134,6 @@ pub(super) enum Pass {
     /// A shared holder, with the index of the atomic word in which it is counted. Index 0 is the
     /// main word.
     Shared(u8),
-}
-
-/// The kind of lock-free fast path that may grant a request. The resource type defines how much
-/// credit each kind grants.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(
-    clippy::exhaustive_enums,
-    reason = "a hold is either exclusive or shared"
-)]
-pub enum FastPath {
-    /// Shared with any number of holders of the same kind. See
-    /// [`ResourceType::shared`](crate::resource::ResourceType::shared).
-    Shared,
-    /// Exclusive. See [`ResourceType::exclusive`](crate::resource::ResourceType::exclusive).
-    Sole,
-}
-
-#[expect(non_upper_case_globals, reason = "used like a variant")]
-impl FastPath {
-    /// The standard name of [`Sole`](Self::Sole), for expressions and patterns.
-    pub const Exclusive: Self = Self::Sole;
 }
 
 /// What a caller must do after failing to enter the fast path.

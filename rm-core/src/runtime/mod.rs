@@ -43,6 +43,7 @@
 //! | `stats` | observers, counters and the hottest resources |
 //! | `host` | the clocks and the network that a node provides to its domain |
 //! | `trace` | spans and events for `tracing` |
+//! | `own_list` | a cluster member's list of its borrowers, which every message to them passes |
 //! | `routing` | a debtor's sessions with its creditors, and their lease deadlines |
 //! | `context` | state that all resources of a domain share, such as timers |
 //! | `resource` | one resource: its owner, behind a mutex, and its callers |
@@ -56,6 +57,7 @@ mod error;
 mod fast_path;
 mod future;
 mod host;
+pub(crate) mod own_list;
 mod request;
 mod resource;
 mod routing;
@@ -65,6 +67,8 @@ mod table;
 pub mod trace;
 mod unwind;
 
+#[doc(hidden)]
+pub use self::FastPath as Door;
 #[doc(hidden)]
 pub use self::GracefulShutdown as WindUp;
 #[doc(hidden)]
@@ -91,9 +95,6 @@ pub use self::domain::relay::SavedDomain;
 pub use self::domain::shutdown::GracefulShutdown;
 pub use self::domain::{Domain, Handle, WeakDomain};
 pub use self::error::{AcquireError, Holder};
-pub use self::fast_path::FastPath;
-#[doc(hidden)]
-pub use self::fast_path::FastPath as Door;
 pub use self::future::acquire::Acquire;
 pub use self::future::convert::Convert;
 pub use self::future::held::Held;
@@ -105,7 +106,7 @@ pub use self::host::Host;
 pub use self::host::{Observation, ObserveAt};
 pub use self::request::ask::{Ask, Options, WaitMode};
 pub use self::request::blocking::block_on;
-pub use self::request::hold_check::{Fenced, HoldQuery, HoldState};
+pub use self::request::fenced::Fenced;
 pub use self::request::loss_signal::LossSignal;
 #[doc(hidden)]
 pub use self::request::request_methods::WaitLimit;
@@ -125,3 +126,6 @@ pub use self::table::erased::{PeerNames, Visible};
 pub use self::table::quota::Quota;
 pub use crate::message::BlockerKind;
 pub use crate::owner::Settings as OwnerSettings;
+pub use crate::primitives::FastPath;
+#[doc(hidden)]
+pub use crate::session::hold_query::{HoldQuery, HoldState};

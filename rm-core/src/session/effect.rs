@@ -10,9 +10,9 @@ use thiserror::Error;
 use crate::time::Time;
 
 use super::buffers::{EFFECTS, ITEMS};
-use super::lease::BadLease;
 use super::packet::{Item, RefuseCode, WIRE_VERSION, Welcome};
 use super::sequence::{AckBeyondSent, CannotResume, Gap, WindowFull};
+use crate::lease::BadLease;
 
 /// An event that a session reports to its driver.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -20,7 +20,7 @@
 use core::time::Duration;
 
 use super::LeaseTerms;
-use super::lease::GUARD;
+use crate::lease::GUARD;
 use crate::time::Time;
 
 /// The part of its lease that a caller has left when its renewal is answered.

@@ -44,8 +44,10 @@ const AREAS: [(Group, &[&str]); 7] = [
         &[
             "loom-tests/src",
             "rm-core/src/cluster",
+            "rm-core/src/handover",
             "rm-core/src/owner",
             "rm-core/src/runtime/routing",
+            "rm-core/src/lease",
             "rm-core/src/session",
             "rm-core/src/testing",
             "rm-core/tests/verify",
@@ -83,6 +85,7 @@ const AREAS: [(Group, &[&str]); 7] = [
             "rm-cli/src/rmctl/txn",
             "rm-cli/tests",
             "rm-core/src/deadlock",
+            "rm-core/src/lease",
             "rm-core/src/session",
             "rm-core/tests/framework",
             "rm-net/node",

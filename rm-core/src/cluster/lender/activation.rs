@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 
 use super::copies::{Copies, Key, LedgerCopy};
 use super::{LEDGERS_MAX, Lender};
-use crate::cluster::lists::{BorrowerEntries, BorrowerEntry, union};
-use crate::cluster::pseudo_debtors::{PseudoDebtors, round_up_expiry};
-use crate::cluster::reporting::ReportedHistory;
 use crate::credit::Opaque;
+use crate::handover::lists::{BorrowerEntries, BorrowerEntry, union};
+use crate::handover::pseudo_debtors::{PseudoDebtors, round_up_expiry};
+use crate::handover::report::ReportedHistory;
 use crate::id::{PeerId, TypeId};
+use crate::lease::LeaseTerms;
 use crate::ledger::{LedgerLoan, LoanHolder};
 use crate::runtime::Domain;
-use crate::session::lease::LeaseTerms;
 use crate::time::Time;
 use crate::view::View;
 

@@ -10,11 +10,11 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use crate::cluster::report::ReportedLedger;
 use crate::credit::Opaque;
+use crate::handover::report::ReportedLedger;
 use crate::id::{LoanId, ResourceKey, TypeId};
+use crate::lease::LeaseTerms;
 use crate::ledger::{Ledger, LedgerLoan};
-use crate::session::lease::LeaseTerms;
 use crate::time::Time;
 use crate::view::RootId;
 

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use super::copies::{Copies, Key, LedgerCopy};
 use super::{Frozen, Lender};
-use crate::cluster::pseudo_debtors::PseudoDebtor;
-use crate::cluster::report::Report;
 use crate::cluster::reporting::{PARTS_IN_FLIGHT, ReportPart, parts};
+use crate::handover::pseudo_debtors::PseudoDebtor;
+use crate::handover::report::Report;
 use crate::id::{Incarnation, PeerId, ResourceKey, TypeId};
 use crate::ledger::LoanHolder;
 use crate::runtime::{Domain, RemovedLedger};

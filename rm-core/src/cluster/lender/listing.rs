@@ -3,7 +3,7 @@
 use core::time::Duration;
 
 use super::Lender;
-use crate::cluster::list_log::Reader;
+use crate::handover::list_log::Reader;
 use crate::runtime::Domain;
 use crate::time::Time;
 use crate::view::RootId;

@@ -2,7 +2,7 @@
 
 use super::Lender;
 use crate::cluster::detours::Route;
-use crate::cluster::report::{MemberNote, Report};
+use crate::handover::report::{MemberNote, Report};
 use crate::session::packet::Body;
 use crate::time::Time;
 use crate::view::RootId;

@@ -10,9 +10,9 @@ use super::Lender;
 use super::copies::Key;
 use crate::credit::Opaque;
 use crate::id::{LoanId, PeerId, ResourceKey, TypeId};
+use crate::lease::LeaseTerms;
 use crate::ledger::{Ledger, LoanHolder};
 use crate::runtime::Lent;
-use crate::session::lease::LeaseTerms;
 use crate::time::Time;
 
 /// For each revoked loan, the time by which its debtor's lease has ended.

@@ -13,16 +13,16 @@
 //!   and the successor's first view. No other root can then have granted credit or changed a value.
 
 use core::time::Duration;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::copies::LedgerCopy;
 use super::{Frozen, Lender};
-use crate::cluster::history::roots;
-use crate::cluster::report::ReportedLedger;
-use crate::id::{PeerId, ResourceKey, TypeId};
+use crate::handover::history::MissingValues;
+use crate::handover::history::roots;
+use crate::handover::report::ReportedLedger;
+use crate::id::{PeerId, ResourceKey};
+use crate::lease::LeaseTerms;
 use crate::runtime::Domain;
-use crate::session::lease::LeaseTerms;
 use crate::time::Time;
 use crate::view::{Member, MemberState, View};
 
@@ -46,20 +46,6 @@ pub struct SavedLedgers {
     pub missing: MissingValues,
     /// The ledgers that contain a loan or a value.
     pub books: Vec<ReportedLedger>,
-}
-
-/// The state of the resources for which no ledger was saved.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_enums, reason = "a driver stores each variant")]
-pub enum MissingValues {
-    /// The resources are free. Resources of the listed types may have lost a value. Resources of
-    /// other types have no value.
-    Doubted(BTreeSet<TypeId>),
-    /// The resources are free, and any of them may have lost a value.
-    AllDoubted,
-    /// The state is unknown. Either the lender was still waiting for leases to expire after a
-    /// crash, or it had too many loans to save.
-    MayBeLent,
 }
 
 /// The loans that a standalone server took over from its predecessor.

@@ -9,8 +9,8 @@
 use core::time::Duration;
 
 use super::Lender;
-use crate::cluster::lists::{BorrowerEntries, BorrowerEntry};
-use crate::cluster::summary::NameSummary;
+use crate::handover::lists::{BorrowerEntries, BorrowerEntry};
+use crate::handover::summary::NameSummary;
 use crate::id::Incarnation;
 use crate::runtime::Domain;
 use crate::time::Time;

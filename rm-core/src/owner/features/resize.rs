@@ -210,7 +210,7 @@ impl<T: ResourceType> Owner<T> {
     /// fencing token. If the holder promised to yield to waiting requests, the promise applies to
     /// both.
     ///
-    /// This method has no effects. [`Event::SplitHold`](crate::event::Event::SplitHold) also
+    /// This method has no effects. [`Event::SplitHold`](crate::owner::event::Event::SplitHold) also
     /// notifies the holder of each contended part.
     ///
     /// # Panics

@@ -10,16 +10,17 @@ use std::sync::Arc;
 
 use super::Domain;
 use super::batches::ByShard;
-use crate::cluster::{
-    History, LEDGER_LOANS_MAX, MissingLedger, NameSummary, OwnList, PART_BYTES, RootStatus,
-};
 use crate::credit::{Credit, Opaque};
+use crate::handover::history::{History, MissingLedger, RootStatus};
+use crate::handover::report::{LEDGER_LOANS_MAX, PART_BYTES};
+use crate::handover::summary::NameSummary;
 use crate::id::{PeerId, ResourceKey, TypeId};
 use crate::ledger::{Ledger, LedgerLoan, LoanHolder, Opening};
 use crate::message::CREDIT_BYTES_MAX;
 use crate::owner::{CompactOwner, Owner};
 use crate::resource::{FIRST_CUSTOM_ID, ResourceType};
 use crate::runtime::Host;
+use crate::runtime::own_list::OwnList;
 use crate::runtime::resource::Resource;
 use crate::runtime::resource::debtor_index::DebtorRelation;
 use crate::runtime::table::Table;

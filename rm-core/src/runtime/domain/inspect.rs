@@ -12,13 +12,13 @@ use crate::inspect::{
 use crate::owner::{Owner, WaitingView};
 use crate::resource::{ResourceType, describe_mode};
 use crate::runtime::context::DomainContext;
-use crate::runtime::request::hold_check::{HoldQuery, HoldState};
 use crate::runtime::resource::Resource;
 use crate::runtime::stats::totals::Totals;
 use crate::runtime::table::Table;
 use crate::runtime::table::erased::{AnyInspect, AnyTable, LongestWaits, PeerNames, Visible};
 use crate::runtime::table::pagination::{ListCursor, NameScan};
 use crate::runtime::table::shard::ShardEntry;
+use crate::session::hold_query::{HoldQuery, HoldState};
 use crate::sync::Ordering;
 use crate::time::Time;
 use crate::wait_histogram::Waits;

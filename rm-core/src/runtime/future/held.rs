@@ -9,9 +9,10 @@ use std::sync::Arc;
 
 use crate::error::LostReason;
 use crate::monitor::{self, Operation, RequestEnd};
+use crate::primitives::FastPath;
 use crate::resource::{ResourceType, describe_mode};
 use crate::runtime::error::AcquireError;
-use crate::runtime::fast_path::{FastPath, Pass};
+use crate::runtime::fast_path::Pass;
 use crate::runtime::request::ask::WaitMode;
 use crate::runtime::resource::{HoldKey, Resource, ResourceRef};
 use crate::time::Time;
@@ -287,9 +288,7 @@ impl<T: ResourceType, R: ResourceRef<T>> Held<T, R> {
     }
 }
 
-impl<T: ResourceType, R: ResourceRef<T>> crate::runtime::request::hold_check::Fenced
-    for Held<T, R>
-{
+impl<T: ResourceType, R: ResourceRef<T>> crate::runtime::request::fenced::Fenced for Held<T, R> {
     fn fencing(&self) -> (crate::id::TypeId, &crate::id::ResourceKey, u64) {
         (
             self.resource().kind_id(),

@@ -3,7 +3,7 @@
 use core::time::Duration;
 
 use crate::id::GroupId;
-use crate::runtime::fast_path::FastPath;
+use crate::primitives::FastPath;
 use crate::time::Time;
 use crate::trace::TraceContext;
 

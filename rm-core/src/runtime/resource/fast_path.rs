@@ -19,11 +19,12 @@ use std::sync::Arc;
 pub(super) use self::modes::SelectedModes;
 use crate::id::{LoanId, Token};
 use crate::owner::Owner;
+use crate::primitives::FastPath;
 use crate::resource::ResourceType;
 use crate::runtime::context::DomainContext;
 use crate::runtime::fast_path::{
-    ClosedFastPath, Contention, DEADLINE_MAX, FastPath, FastPathRefusal, FastPathState,
-    FastPathTerms, Lease, Pass,
+    ClosedFastPath, Contention, DEADLINE_MAX, FastPathRefusal, FastPathState, FastPathTerms, Lease,
+    Pass,
 };
 use crate::runtime::resource::slots::SlotState;
 use crate::time::Time;

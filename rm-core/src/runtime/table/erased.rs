@@ -5,23 +5,25 @@ use core::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 
-use crate::cluster::{History, NameSummary, PseudoDebtor};
 use crate::command::Force;
 use crate::credit::Opaque;
 use crate::deadlock::follow::{Older, ProbeBlockers, Wait};
 use crate::deadlock::{Cycle, Probe};
 use crate::error::PeerMisbehaved;
+use crate::handover::history::History;
+use crate::handover::pseudo_debtors::PseudoDebtor;
+use crate::handover::summary::NameSummary;
 use crate::id::{LoanId, NodeId, Order, PeerId, ResourceKey, Token, TypeId};
 use crate::inspect::{LongWait, ResourceView, Summary};
 use crate::ledger::Ledger;
 use crate::modes::ModeTable;
 use crate::runtime::context::shutdown_report::{Draining, ShutdownReport};
 use crate::runtime::context::transaction_state::TransactionState;
-use crate::runtime::request::hold_check::HoldState;
 use crate::runtime::resource::loans::Lent;
 use crate::runtime::routing::node_event::NodeEvent;
 use crate::runtime::routing::routes::{Connect, LeaseReview};
 use crate::runtime::stats::totals::Totals;
+use crate::session::hold_query::HoldState;
 use crate::session::packet::Item;
 use crate::time::Time;
 

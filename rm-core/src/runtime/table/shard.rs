@@ -17,8 +17,8 @@ use std::sync::Arc;
 use hashbrown::HashTable;
 use smallvec::SmallVec;
 
-use crate::cluster::is_pseudo_debtor;
 use crate::credit::Credit;
+use crate::handover::pseudo_debtors::is_pseudo_debtor;
 use crate::id::{LoanId, PeerId, ResourceKey};
 use crate::owner::{CompactOwner, Owner};
 use crate::resource::ResourceType;

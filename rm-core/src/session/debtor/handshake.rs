@@ -5,8 +5,8 @@ use core::time::Duration;
 
 use super::renewal::IdleRequest;
 use super::{DebtorConfig, DebtorSession, DebtorState, Live};
+use crate::lease::{BadLease, DebtorLease, LeaseTerms};
 use crate::session::effect::{EndReason, Misbehaviour, SessionEffect, SessionEffects};
-use crate::session::lease::{BadLease, DebtorLease, LeaseTerms};
 use crate::session::link::{SessionLink, SessionSide, unexpected};
 use crate::session::packet::{
     Body, EARLY_ITEMS_MAX, EarlyData, Hello, HelloOptions, WIRE_VERSION, Welcome,

@@ -8,9 +8,9 @@
 use core::time::Duration;
 
 use super::{DebtorSession, DebtorState, Live};
+use crate::lease::Renewed;
 use crate::message::Message;
 use crate::session::effect::{SessionEffect, SessionEffects};
-use crate::session::lease::Renewed;
 use crate::session::link::unexpected;
 use crate::session::packet::{Body, Item, OrphanRenewal};
 use crate::time::Time;

@@ -9,8 +9,9 @@
 use crate::credit::{Credit, Level};
 use crate::modes::mode_index;
 use crate::monitor;
+use crate::primitives::FastPath;
 use crate::resource::ResourceType;
-use crate::runtime::fast_path::{FastPath, Pass};
+use crate::runtime::fast_path::Pass;
 use crate::runtime::resource::{Resource, ResourceState};
 use crate::sync::{AtomicU8, Ordering};
 

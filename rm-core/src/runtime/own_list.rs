@@ -25,12 +25,12 @@ use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use super::list_log::{ListLog, Reader};
-use super::lists::BorrowerEntry;
-use super::summary::{NameSummary, PATTERNS_MAX};
+use super::host::Host;
+use crate::handover::list_log::{ListLog, Reader};
+use crate::handover::lists::BorrowerEntry;
+use crate::handover::summary::{NameSummary, PATTERNS_MAX};
 use crate::id::{Incarnation, PeerId, ResourceKey};
 use crate::message::Message;
-use crate::runtime::Host;
 use crate::session::packet::Item;
 use crate::time::Time;
 use crate::view::RootId;
@@ -196,14 +196,14 @@ impl OwnList {
 
     /// Starts a view, in which the list is not announced yet. Queues all held messages, and returns
     /// the debtors to flush.
-    pub(super) fn adopt(&mut self, host: &dyn Host, lease: Duration) -> BTreeSet<PeerId> {
+    pub(crate) fn adopt(&mut self, host: &dyn Host, lease: Duration) -> BTreeSet<PeerId> {
         self.lease = lease;
         self.log = None;
         self.release(host, u64::MAX)
     }
 
     /// Starts sending the list to `readers`, unless it is already announced.
-    pub(super) fn begin(&mut self, readers: impl Iterator<Item = (RootId, Reader)>) {
+    pub(crate) fn begin(&mut self, readers: impl Iterator<Item = (RootId, Reader)>) {
         if self.log.is_none() {
             let parties: BTreeSet<_> = self.sessions.iter().map(|&(party, _)| party).collect();
             let initial = parties
@@ -214,13 +214,13 @@ impl OwnList {
     }
 
     /// Returns the replication state, if the list is announced.
-    pub(super) const fn log(&mut self) -> Option<&mut ListLog> {
+    pub(crate) const fn log(&mut self) -> Option<&mut ListLog> {
         self.log.as_mut()
     }
 
     /// Records that member `from` has all changes before `next`. Queues the messages that waited for
     /// those changes, and returns the debtors to flush.
-    pub(super) fn on_ack(&mut self, host: &dyn Host, from: RootId, next: u64) -> BTreeSet<PeerId> {
+    pub(crate) fn on_ack(&mut self, host: &dyn Host, from: RootId, next: u64) -> BTreeSet<PeerId> {
         let Some(log) = &mut self.log else {
             return BTreeSet::new();
         };
@@ -245,17 +245,17 @@ impl OwnList {
     }
 
     /// Returns the time since which the oldest widening has waited for an acknowledgment.
-    pub(super) fn unrecorded_since(&self) -> Option<Time> {
+    pub(crate) fn unrecorded_since(&self) -> Option<Time> {
         self.unrecorded.front().map(|widening| widening.at)
     }
 
-    pub(super) fn next_review(&self) -> Option<Time> {
+    pub(crate) fn next_review(&self) -> Option<Time> {
         self.reviews.first().map(|&(at, _)| at)
     }
 
     /// Returns the next session whose summary should be compared with the ledgers. Only one review
     /// may be in progress.
-    pub(super) fn begin_review(&mut self, now: Time) -> Option<PeerId> {
+    pub(crate) fn begin_review(&mut self, now: Time) -> Option<PeerId> {
         while self.next_review()? <= now {
             let (_, peer) = self.reviews.pop_first()?;
             let listing = self.listings.get_mut(&peer)?;
@@ -278,7 +278,7 @@ impl OwnList {
 
     /// Narrows the summary of a session to its recent names and to the resources in `used`, which
     /// include every loan that the ledgers had during the review.
-    pub(super) fn finish_review(&mut self, now: Time, peer: PeerId, used: &[ResourceKey]) {
+    pub(crate) fn finish_review(&mut self, now: Time, peer: PeerId, used: &[ResourceKey]) {
         let Some(listing) = self.listings.get_mut(&peer) else {
             return;
         };

@@ -26,15 +26,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub(crate) use self::floor::Floor;
-use super::lender::MissingValues;
 use super::pseudo_debtors::PseudoDebtors;
-use super::report::{DOUBTED_TYPES_MAX, ReportedPast};
-use super::reporting::ReportedHistory;
+use super::report::{DOUBTED_TYPES_MAX, ReportedHistory, ReportedPast};
 use super::summary::NameSummary;
 use super::unclaimed::UnclaimedLoans;
 use crate::id::{PeerId, ResourceKey, TypeId};
+use crate::lease::LeaseTerms;
 use crate::ledger::LoanHolder;
-use crate::session::lease::LeaseTerms;
 use crate::time::Time;
 use crate::view::{Member, MemberState, RootId, View};
 
@@ -600,10 +598,24 @@ fn known_since(histories: &[MemberHistory], current: &View) -> Option<HistorySta
 }
 
 /// Returns the members that may be the root of a resource in `view`.
-pub(super) fn roots(view: &View) -> impl Iterator<Item = RootId> + Clone {
+pub(crate) fn roots(view: &View) -> impl Iterator<Item = RootId> + Clone {
     let members = view.members().iter();
     let full = members.filter(|member| member.state == MemberState::Full);
     full.map(Member::id)
+}
+
+/// The state of the resources for which no ledger was saved.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "a driver stores each variant")]
+pub enum MissingValues {
+    /// The resources are free. Resources of the listed types may have lost a value. Resources of
+    /// other types have no value.
+    Doubted(BTreeSet<TypeId>),
+    /// The resources are free, and any of them may have lost a value.
+    AllDoubted,
+    /// The state is unknown. Either the lender was still waiting for leases to expire after a
+    /// crash, or it had too many loans to save.
+    MayBeLent,
 }
 
 #[cfg(test)]

@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 use super::pseudo_debtors::postponed;
 use super::summary::NameSummary;
 use crate::id::{PeerId, ResourceKey};
-use crate::session::lease::LeaseTerms;
+use crate::lease::LeaseTerms;
 use crate::time::Time;
 
 /// The loans without a ledger that one view inherited, by the pseudo debtor that represents them.
 #[derive(Clone, Debug, Default)]
-pub(super) struct UnclaimedLoans(BTreeMap<PeerId, LostLoans>);
+pub(crate) struct UnclaimedLoans(BTreeMap<PeerId, LostLoans>);
 
 #[derive(Clone, Debug)]
 struct LostLoans {
@@ -22,44 +22,44 @@ struct LostLoans {
 }
 
 impl UnclaimedLoans {
-    pub(super) fn insert(&mut self, pseudo_debtor: PeerId, until: Time, names: NameSummary) {
+    pub(crate) fn insert(&mut self, pseudo_debtor: PeerId, until: Time, names: NameSummary) {
         self.0.insert(pseudo_debtor, LostLoans { until, names });
     }
 
     /// Makes the loans last at least until `floor`, unless they have expired.
-    pub(super) fn postpone(&mut self, now: Time, floor: Time) {
+    pub(crate) fn postpone(&mut self, now: Time, floor: Time) {
         for unclaimed in self.0.values_mut() {
             unclaimed.until = postponed(now, unclaimed.until, floor);
         }
     }
 
     /// Records that `pseudo_debtor` has no loans outside `names`.
-    pub(super) fn narrow(&mut self, pseudo_debtor: PeerId, names: &NameSummary) {
+    pub(crate) fn narrow(&mut self, pseudo_debtor: PeerId, names: &NameSummary) {
         if let Some(unclaimed) = self.0.get_mut(&pseudo_debtor) {
             unclaimed.names = names.clone();
         }
     }
 
     /// Returns `true` if the resource `key` may be lent to `pseudo_debtor`.
-    pub(super) fn covers(&self, pseudo_debtor: PeerId, key: &ResourceKey) -> bool {
+    pub(crate) fn covers(&self, pseudo_debtor: PeerId, key: &ResourceKey) -> bool {
         let unclaimed = self.0.get(&pseudo_debtor);
         unclaimed.is_none_or(|unclaimed| unclaimed.names.covers(key))
     }
 
     /// Returns how long any of the loans may remain valid, in real time, rounded up.
-    pub(super) fn remaining(&self, now: Time) -> Duration {
+    pub(crate) fn remaining(&self, now: Time) -> Duration {
         let until = self.valid(now).map(|unclaimed| unclaimed.until).max();
         LeaseTerms::remaining(until.unwrap_or(now).since(now))
     }
 
     /// Returns `true` if any resource may still be lent, whatever its name.
-    pub(super) fn covers_everything(&self, now: Time) -> bool {
+    pub(crate) fn covers_everything(&self, now: Time) -> bool {
         let mut valid = self.valid(now);
         valid.any(|unclaimed| unclaimed.names.is_everything())
     }
 
     /// Returns a bounded summary of the resources that may still be lent.
-    pub(super) fn names(&self, now: Time) -> NameSummary {
+    pub(crate) fn names(&self, now: Time) -> NameSummary {
         NameSummary::union(self.valid(now).map(|unclaimed| &unclaimed.names)).bounded()
     }
 

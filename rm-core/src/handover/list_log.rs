@@ -22,7 +22,7 @@ use crate::view::RootId;
 
 /// The changes that some member has not acknowledged yet.
 #[derive(Debug, Default)]
-pub(super) struct ListLog {
+pub(crate) struct ListLog {
     /// The sequence number of the oldest change that is still retained.
     base: u64,
     changes: VecDeque<LoggedChange>,
@@ -51,7 +51,7 @@ struct NewestChange {
 
 /// The progress of one member that receives the list.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Reader {
+pub(crate) struct Reader {
     /// The member has acknowledged all changes before this sequence number. `None` if the member
     /// has not answered yet.
     acked: Option<u64>,
@@ -61,7 +61,7 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    pub(super) fn new(accepts_additions: bool) -> Self {
+    pub(crate) fn new(accepts_additions: bool) -> Self {
         Self {
             accepts_additions,
             ..Self::default()
@@ -88,7 +88,7 @@ impl Reader {
 
 impl ListLog {
     /// Starts sending the list that consists of `entries` to `readers`.
-    pub(super) fn new(
+    pub(crate) fn new(
         entries: impl Iterator<Item = (Incarnation, BorrowerEntry)>,
         readers: impl Iterator<Item = (RootId, Reader)>,
     ) -> Self {
@@ -102,13 +102,13 @@ impl ListLog {
     }
 
     /// Returns the sequence number of the next change.
-    pub(super) fn end(&self) -> u64 {
+    pub(crate) fn end(&self) -> u64 {
         self.base + self.changes.len() as u64
     }
 
     /// Sets or removes the entry of `party`. The change has a sequence number below
     /// [`end`](Self::end).
-    pub(super) fn push(&mut self, party: Incarnation, entry: Option<BorrowerEntry>) {
+    pub(crate) fn push(&mut self, party: Incarnation, entry: Option<BorrowerEntry>) {
         let names = entry.as_ref().map(|entry| entry.names.clone());
         let number = match self.newest.remove(&party) {
             Some(NewestChange { number, .. }) if number >= self.unsent => {
@@ -132,14 +132,14 @@ impl ListLog {
     }
 
     /// Returns the sequence number before which at least one member has every change.
-    pub(super) fn recorded(&self) -> u64 {
+    pub(crate) fn recorded(&self) -> u64 {
         let acked = self.readers.values().filter_map(|reader| reader.acked);
         acked.max().unwrap_or(0)
     }
 
     /// Returns the changes to send to member `to` now, if any. Unacknowledged changes are
     /// retransmitted after the interval `again`.
-    pub(super) fn next_to_send(
+    pub(crate) fn next_to_send(
         &mut self,
         now: Time,
         to: RootId,
@@ -169,14 +169,14 @@ impl ListLog {
     }
 
     /// Makes the unacknowledged changes for member `to` due immediately.
-    pub(super) fn resend(&mut self, to: RootId) {
+    pub(crate) fn resend(&mut self, to: RootId) {
         if let Some(reader) = self.readers.get_mut(&to) {
             reader.send_at = Time::ZERO;
         }
     }
 
     /// Returns the next time at which changes must be sent to a member that is ready for them.
-    pub(super) fn next_send_time(&self, is_ready: impl Fn(RootId) -> bool) -> Option<Time> {
+    pub(crate) fn next_send_time(&self, is_ready: impl Fn(RootId) -> bool) -> Option<Time> {
         let readers = self.readers.iter();
         let behind =
             readers.filter(|(id, reader)| reader.acked != Some(self.end()) && is_ready(**id));
@@ -184,7 +184,7 @@ impl ListLog {
     }
 
     /// Records that member `from` has received all changes before `next`.
-    pub(super) fn on_ack(&mut self, from: RootId, next: u64) {
+    pub(crate) fn on_ack(&mut self, from: RootId, next: u64) {
         if next <= self.unsent
             && let Some(reader) = self.readers.get_mut(&from)
         {
@@ -203,8 +203,8 @@ impl ListLog {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::lists::{ListCopies, union};
     use crate::cluster::{PART_BYTES, PATTERNS_MAX, SummaryPattern};
+    use crate::handover::lists::{ListCopies, union};
     use crate::id::{Boot, NodeId, ResourceKey};
 
     const AGAIN: Duration = Duration::from_millis(500);

@@ -11,6 +11,7 @@ use crate::coordination::PromiseMessage;
 use crate::credit::Opaque;
 use crate::id::{Incarnation, ResourceKey, TypeId};
 use crate::ledger::Ledger;
+use crate::time::Time;
 use crate::view::{RootId, View};
 
 /// Maximum number of ledgers in one part of a report.
@@ -128,6 +129,14 @@ pub struct ReportedPast {
     pub doubted_types: BTreeSet<TypeId>,
 }
 
+/// The view history that one member has reported.
+pub(crate) struct ReportedHistory {
+    pub(crate) member: RootId,
+    /// The time at which the last part of the report arrived.
+    pub(crate) arrived: Time,
+    pub(crate) past: Vec<ReportedPast>,
+}
+
 /// A ledger that is handed over to a new root.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(
@@ -163,7 +172,7 @@ impl Report {
     }
 
     /// Returns a copy of this part of the report with only its header fields.
-    pub(super) fn without_content(&self) -> Self {
+    pub(crate) fn without_content(&self) -> Self {
         Self {
             keeps_borrowers: self.keeps_borrowers,
             epoch: self.epoch,
@@ -177,7 +186,7 @@ impl Report {
 
 impl ReportedLedger {
     /// Returns the approximate encoded size in bytes.
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         let loans = self.book.loans.iter();
         let loans: usize = loans.map(|loan| 64 + loan.credit.0.len()).sum();
         let value = self.book.value.as_ref();

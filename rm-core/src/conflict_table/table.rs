@@ -9,14 +9,14 @@ use super::error::TableError;
 pub const MODES_MAX: usize = ModeSet::BITS as usize;
 
 /// A set of modes, with one bit for each mode.
-pub(super) type ModeSet = u16;
+pub(crate) type ModeSet = u16;
 
-pub(super) const fn contains(set: ModeSet, mode: usize) -> bool {
+pub(crate) const fn contains(set: ModeSet, mode: usize) -> bool {
     set & (1 << mode) != 0
 }
 
 /// Returns the first mode of a nonempty set.
-pub(super) const fn first(set: ModeSet) -> usize {
+pub(crate) const fn first(set: ModeSet) -> usize {
     set.trailing_zeros() as usize
 }
 
@@ -42,14 +42,14 @@ macro_rules! select {
     }};
 }
 
-pub(super) use {each, select};
+pub(crate) use {each, select};
 
 /// One row of a conflict table.
 #[derive(Clone, Copy, Debug)]
 pub struct ModeRow<'a> {
-    pub(super) name: &'a str,
-    pub(super) conflicts: ModeSet,
-    pub(super) is_read_only: bool,
+    pub(crate) name: &'a str,
+    pub(crate) conflicts: ModeSet,
+    pub(crate) is_read_only: bool,
 }
 
 impl<'a> ModeRow<'a> {
@@ -91,7 +91,7 @@ impl<'a> ModeRow<'a> {
 }
 
 /// Checks every rule for a table.
-pub(super) const fn validate<'a>(rows: &[ModeRow<'a>]) -> Result<(), TableError<'a>> {
+pub(crate) const fn validate<'a>(rows: &[ModeRow<'a>]) -> Result<(), TableError<'a>> {
     if rows.len() > MODES_MAX {
         return Err(TableError::TOO_MANY_MODES);
     }
@@ -108,7 +108,7 @@ pub(super) const fn validate<'a>(rows: &[ModeRow<'a>]) -> Result<(), TableError<
 }
 
 /// Returns `true` if no [class](class_of) has two members that conflict.
-pub(super) const fn divides_into_classes(rows: &[ModeRow<'_>]) -> bool {
+pub(crate) const fn divides_into_classes(rows: &[ModeRow<'_>]) -> bool {
     each!(mode < rows.len() => {
         let class = class_of(rows, mode);
         each!(member < rows.len() => {
@@ -121,18 +121,18 @@ pub(super) const fn divides_into_classes(rows: &[ModeRow<'_>]) -> bool {
 }
 
 /// Returns the modes that are not read-only.
-pub(super) const fn writers(rows: &[ModeRow<'_>]) -> ModeSet {
+pub(crate) const fn writers(rows: &[ModeRow<'_>]) -> ModeSet {
     select!(it in rows => !rows[it].is_read_only)
 }
 
 /// Returns the modes that have every conflict of `mode`, including `mode` itself.
-pub(super) const fn at_least(rows: &[ModeRow<'_>], mode: usize) -> ModeSet {
+pub(crate) const fn at_least(rows: &[ModeRow<'_>], mode: usize) -> ModeSet {
     select!(it in rows => rows[mode].conflicts & !rows[it].conflicts == 0)
 }
 
 /// Returns the members of the compatibility class of `mode`. The set is empty unless `mode` is a
 /// shared mode that conflicts with another shared mode.
-pub(super) const fn class_of(rows: &[ModeRow<'_>], mode: usize) -> ModeSet {
+pub(crate) const fn class_of(rows: &[ModeRow<'_>], mode: usize) -> ModeSet {
     let shared = select!(it in rows => !rows[it].conflicts_with(it));
     let classified = shared & select!(it in rows => rows[it].conflicts & shared != 0);
     if contains(classified, mode) {
@@ -143,7 +143,7 @@ pub(super) const fn class_of(rows: &[ModeRow<'_>], mode: usize) -> ModeSet {
 }
 
 /// Returns the 32-bit FNV-1a hash of the table.
-pub(super) const fn fingerprint(rows: &[ModeRow<'_>]) -> u32 {
+pub(crate) const fn fingerprint(rows: &[ModeRow<'_>]) -> u32 {
     const fn mix(mut hash: u32, bytes: &[u8]) -> u32 {
         each!(index < bytes.len() => {
             hash = (hash ^ bytes[index] as u32).wrapping_mul(0x0100_0193);

@@ -101,11 +101,11 @@ pub struct KeptBorrowers {
 }
 
 /// The entries of a borrower list.
-pub(super) type BorrowerEntries = BTreeMap<Incarnation, BorrowerEntry>;
+pub(crate) type BorrowerEntries = BTreeMap<Incarnation, BorrowerEntry>;
 
 /// This member's copies of the other members' borrower lists.
 #[derive(Clone, Debug, Default)]
-pub(super) struct ListCopies {
+pub(crate) struct ListCopies {
     kept: BTreeMap<RootId, ListReplica>,
     /// The copies from the previous view.
     former: BTreeMap<RootId, ListReplica>,
@@ -140,14 +140,14 @@ impl ListReplica {
 
 impl ListCopies {
     /// Starts a new view. `is_next` is `true` if the new view immediately follows the previous one.
-    pub(super) fn adopt(&mut self, is_next: bool) {
+    pub(crate) fn adopt(&mut self, is_next: bool) {
         let kept = core::mem::take(&mut self.kept);
         self.former = if is_next { kept } else { BTreeMap::new() };
     }
 
     /// Applies changes to the local copy of another member's borrower list. Returns the sequence
     /// number of the next expected change.
-    pub(super) fn on_changes(&mut self, from: RootId, batch: BorrowerChanges) -> u64 {
+    pub(crate) fn on_changes(&mut self, from: RootId, batch: BorrowerChanges) -> u64 {
         let kept = self.kept.entry(from).or_default();
         let expected = kept.next.unwrap_or(0);
         if batch.first > expected {
@@ -168,13 +168,13 @@ impl ListCopies {
 
     /// Returns the sequence number of the next change expected from `member`, or `None` if it has
     /// sent no changes in this view.
-    pub(super) fn next_of(&self, member: RootId) -> Option<u64> {
+    pub(crate) fn next_of(&self, member: RootId) -> Option<u64> {
         self.kept.get(&member)?.next
     }
 
     /// Returns the local copies of the borrower lists of members that have left since the previous
     /// view.
-    pub(super) fn of_gone(&self, is_member: impl Fn(RootId) -> bool) -> Vec<KeptBorrowers> {
+    pub(crate) fn of_gone(&self, is_member: impl Fn(RootId) -> bool) -> Vec<KeptBorrowers> {
         let gone = self.former.iter().filter(|(of, _)| !is_member(**of));
         let lists = gone.map(|(&of, kept)| KeptBorrowers {
             of,
@@ -187,7 +187,7 @@ impl ListCopies {
 
 /// Merges all copies of the borrower list of the departed member `of`. The result covers every loan
 /// from that member. Returns `None` if no copy is complete.
-pub(super) fn union<'a>(
+pub(crate) fn union<'a>(
     of: RootId,
     lists: impl Iterator<Item = &'a KeptBorrowers>,
 ) -> Option<BorrowerEntries> {
@@ -209,7 +209,7 @@ pub(super) fn union<'a>(
 }
 
 /// Returns how many of the leading `entries` fit in one message. `None` stands for a removal.
-pub(super) fn batch_len<'a>(entries: impl Iterator<Item = Option<&'a BorrowerEntry>>) -> usize {
+pub(crate) fn batch_len<'a>(entries: impl Iterator<Item = Option<&'a BorrowerEntry>>) -> usize {
     let mut bytes = 0;
     let fits = |entry: &Option<&BorrowerEntry>| {
         bytes += entry.map_or(0, |entry| {

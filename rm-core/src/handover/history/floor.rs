@@ -4,9 +4,9 @@ use core::time::Duration;
 use std::sync::Arc;
 
 use super::{DOUBT, History, MissingLedger};
-use crate::cluster::pseudo_debtors::postponed;
-use crate::cluster::summary::NameSummary;
-use crate::session::lease::LeaseTerms;
+use crate::handover::pseudo_debtors::postponed;
+use crate::handover::summary::NameSummary;
+use crate::lease::LeaseTerms;
 use crate::time::Time;
 
 /// The time before which no loan expires that a member has yet to inherit.

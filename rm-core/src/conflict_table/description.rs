@@ -57,7 +57,7 @@ impl ModeDescription {
         other < MODES_MAX && contains(self.conflicts, other)
     }
 
-    pub(super) const fn row<'a>(&self, name: &'a str) -> ModeRow<'a> {
+    pub(crate) const fn row<'a>(&self, name: &'a str) -> ModeRow<'a> {
         ModeRow {
             name,
             conflicts: self.conflicts,
@@ -67,7 +67,7 @@ impl ModeDescription {
 }
 
 impl ModeTable {
-    pub(super) fn of(rows: &[ModeRow<'_>]) -> Self {
+    pub(crate) fn of(rows: &[ModeRow<'_>]) -> Self {
         let describe = |row: &ModeRow<'_>| ModeDescription {
             name: row.name.into(),
             is_read_only: row.is_read_only,

@@ -43,7 +43,7 @@ pub(crate) fn round_up_expiry(until: Time, lease: Duration) -> Time {
 }
 
 /// Returns the expiry `until`, raised to `floor` unless it has passed.
-pub(super) fn postponed(now: Time, until: Time, floor: Time) -> Time {
+pub(crate) fn postponed(now: Time, until: Time, floor: Time) -> Time {
     if now < until { until.max(floor) } else { until }
 }
 

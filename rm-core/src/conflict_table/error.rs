@@ -12,17 +12,17 @@ pub struct TableError<'a> {
 }
 
 impl<'a> TableError<'a> {
-    pub(super) const TOO_MANY_MODES: Self = Self {
+    pub(crate) const TOO_MANY_MODES: Self = Self {
         template: "invalid conflict table: it has more than 16 modes; split it into two lock types",
         modes: [""; 3],
     };
 
-    pub(super) const NO_WRITER: Self = Self {
+    pub(crate) const NO_WRITER: Self = Self {
         template: "invalid conflict table: every mode is `read`; declare at least one as `write`",
         modes: [""; 3],
     };
 
-    pub(super) const fn one_sided(mode: &'a str, other: &'a str) -> Self {
+    pub(crate) const fn one_sided(mode: &'a str, other: &'a str) -> Self {
         Self {
             template: "invalid conflict table: `@` conflicts with `@`, but the row of `@` omits \
                        that conflict; conflicts are always mutual, so list it in both rows, which \

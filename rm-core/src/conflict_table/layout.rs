@@ -28,7 +28,7 @@ use super::error::TableError;
 use super::table::{self, MODES_MAX, ModeRow, ModeSet, contains, each, first, select};
 use crate::access::Access;
 use crate::credit::{ClassMask, Classes, Units};
-use crate::runtime::FastPath;
+use crate::primitives::FastPath;
 
 /// Maximum number of components in the credit of a conflict table. A table needs at most one
 /// component for each mode, and one that distinguishes the writing modes.
@@ -226,7 +226,7 @@ impl<'a> Layout<'a> {
     }
 
     /// Returns the number of units that `mode` takes from a component.
-    pub(super) const fn amount(&self, mode: usize, component: usize) -> u64 {
+    pub(crate) const fn amount(&self, mode: usize, component: usize) -> u64 {
         let Component { some, all, .. } = self.components[component];
         match (contains(all, mode), contains(some, mode)) {
             (true, _) => self.size,
@@ -236,7 +236,7 @@ impl<'a> Layout<'a> {
     }
 
     /// Returns the classes that `mode` requests.
-    pub(super) const fn classes(&self, mode: usize) -> Classes {
+    pub(crate) const fn classes(&self, mode: usize) -> Classes {
         self.classes[mode]
     }
 
@@ -285,7 +285,7 @@ impl<'a> Layout<'a> {
 
     /// Returns the units of a component that belong to one of the class groups `groups`.
     #[inline]
-    pub(super) const fn group_amount(&self, groups: ClassMask, component: usize) -> u64 {
+    pub(crate) const fn group_amount(&self, groups: ClassMask, component: usize) -> u64 {
         if self.components[component].group & groups == 0 {
             0
         } else {
@@ -295,7 +295,7 @@ impl<'a> Layout<'a> {
 
     /// Returns the units of a component that are needed to write the lock's value. Writing needs the
     /// components that the strongest exclusive writing mode takes entirely.
-    pub(super) const fn write_amount(&self, component: usize) -> u64 {
+    pub(crate) const fn write_amount(&self, component: usize) -> u64 {
         let (mut is_needed, mut most) = (true, 0);
         each!(mode < self.rows.len() => {
             let row = self.rows[mode];

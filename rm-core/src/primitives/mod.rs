@@ -1,0 +1,9 @@
+//! Small types that several layers share. A public module re-exports each of them.
+
+mod fast_path;
+mod lost_reason;
+mod malformed;
+
+pub use self::fast_path::FastPath;
+pub use self::lost_reason::LostReason;
+pub use self::malformed::Malformed;
