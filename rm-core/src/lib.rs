@@ -88,6 +88,24 @@
 //! The modules that implement the protocol are hidden from this page, and may change in any
 //! version.
 //!
+//! # Layers
+//!
+//! A module imports only from its own row and the rows above it.
+//!
+//! | Modules | Contents |
+//! |---|---|
+//! | `primitives`, `sync`, `time`, `trace`, `id`, `number` | small shared types, times and identifiers |
+//! | `credit`, `value`, `fence`, `policy`, `timestamp`, `wait_histogram` | amounts, values, tokens and request order |
+//! | `message`, `ledger`, `deadlock`, `access`, `error` | what nodes tell each other about a resource |
+//! | `conflict_table`, `resource`, `modes` | resource types |
+//! | `lease`, `view`, `inspect`, `command` | leases, members, and an operator's queries and commands |
+//! | `effect`, `owner` | one node's ledger and decisions for one resource |
+//! | `coordination`, `handover` | membership, and the data that members hand over |
+//! | `session` | reliable delivery under a lease |
+//! | `monitor`, `runtime` | the async layer, and the hooks of a model checker |
+//! | `cluster` | lenders and borrowers, which move resources between members |
+//! | `fake`, `doc`, `testing`, `former_names` | test support and aliases |
+//!
 //! [`Acquire`]: runtime::Acquire
 //! [`Bits`]: credit::Bits
 //! [`Credit`]: credit::Credit

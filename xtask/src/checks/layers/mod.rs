@@ -17,24 +17,27 @@ use self::source::{ItemPath, Source};
 use crate::workspace::Workspace;
 
 const CLI: &str = "rm-cli/src/lib.rs";
+const CORE: &str = "rm-core/src/lib.rs";
 const NODE: &str = "rm-net/node/src/lib.rs";
 
-/// The module trees to check. Each entry has the root file, its module path, and whether the file
-/// must document its layers in a table.
-const ROOTS: [(&str, &[&str], bool); 4] = [
-    (CLI, &[], true),
-    ("rm-core/src/runtime/mod.rs", &["runtime"], true),
-    (NODE, &[], true),
-    ("rm-net/wire/src/lib.rs", &[], false),
+/// The module trees to check. Each entry has the root file, its module path, and its rules.
+const ROOTS: [(&str, &[&str], Rules); 5] = [
+    (CLI, &[], Rules::Layers),
+    (CORE, &[], Rules::TopLevelLayers),
+    ("rm-core/src/runtime/mod.rs", &["runtime"], Rules::Layers),
+    (NODE, &[], Rules::Layers),
+    ("rm-net/wire/src/lib.rs", &[], Rules::NoCycles),
 ];
 
 /// The import cycles that are still tolerated. Each entry has a root file, a parent module, and the
 /// child modules that form the cycle. An entry must be removed when its cycle is broken.
-const KNOWN_CYCLES: [(&str, &str); 9] = [
+const KNOWN_CYCLES: [(&str, &str); 10] = [
     (CLI, "rmctl::doctor: certificates probe"),
     (CLI, "rmctl::lock: acquire environment"),
     (CLI, "rmd::dlm: abandon lost program server"),
     (CLI, "rmd::http: cluster handlers routes"),
+    // The runtime calls a monitor's hooks, and one hook returns a `Domain`.
+    (CORE, "crate: monitor runtime"),
     // `Client::transaction` is an inherent method, and a transaction uses its client.
     (NODE, "crate: client objects"),
     (
@@ -49,6 +52,17 @@ const KNOWN_CYCLES: [(&str, &str); 9] = [
     (NODE, "upstream: cluster_sessions supervisor"),
 ];
 
+/// The rules for one module tree.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Rules {
+    /// No folder has an import cycle.
+    NoCycles,
+    /// In addition, the root's children follow its table of layers.
+    Layers,
+    /// Both rules apply only to the root's children.
+    TopLevelLayers,
+}
+
 /// The modules of one module tree, keyed by path.
 #[derive(Debug, Default)]
 struct Modules(BTreeMap<ItemPath, Source>);
@@ -56,16 +70,19 @@ struct Modules(BTreeMap<ItemPath, Source>);
 /// Fails with a list of the imports that break the rules.
 pub(crate) fn run(workspace: &Workspace) -> Result<(), String> {
     let mut errors = Vec::new();
-    for (file, root, has_table) in ROOTS {
+    for (file, root, rules) in ROOTS {
         let root: ItemPath = root.iter().map(|name| (*name).to_owned()).collect();
         let mut modules = Modules::default();
         let path = workspace.root().join(file);
         modules.load(&path, root.clone())?;
+
         let known = KNOWN_CYCLES.iter().filter(|known| known.0 == file);
-        let mut found = modules.check_cycles(&known.map(|known| known.1).collect::<Vec<_>>());
-        if has_table {
+        let known: Vec<_> = known.map(|known| known.1).collect();
+        let mut found = modules.check_cycles(&known, rules);
+        if rules != Rules::NoCycles {
             found.extend(modules.check_order(&root, &layers(&read(&path)?)));
         }
+
         let (modules, violations) = (modules.0.len(), found.len());
         println!("{file}: {modules} modules, {violations} import violations");
         errors.extend(found.iter().map(|error| format!("{file}: {error}")));
@@ -175,8 +192,9 @@ impl Modules {
 
     /// Returns an error for each import cycle that is not in `known`, and for each `known` cycle
     /// that no longer exists.
-    fn check_cycles(&self, known: &[&str]) -> Vec<String> {
-        let imports = self.imports();
+    fn check_cycles(&self, known: &[&str], rules: Rules) -> Vec<String> {
+        let mut imports = self.imports();
+        imports.retain(|(from, _), _| rules != Rules::TopLevelLayers || from.len() == 1);
         let reachable = |start| {
             let (mut found, mut pending) = (BTreeSet::new(), vec![start]);
             while let Some(module) = pending.pop() {
@@ -216,6 +234,10 @@ mod tests {
 
     /// Returns the violations in a crate with these files. The root file defaults to `ROOT`.
     fn violations(files: &[(&str, &str)], known: &[&str]) -> Vec<String> {
+        violations_of(Rules::Layers, files, known)
+    }
+
+    fn violations_of(rules: Rules, files: &[(&str, &str)], known: &[&str]) -> Vec<String> {
         let folder = tempfile::tempdir().unwrap();
         fs::create_dir(folder.path().join("low")).unwrap();
         let defaults = [("lib", ROOT), ("high", ""), ("low", ""), ("other", "")];
@@ -225,7 +247,7 @@ mod tests {
         let (mut modules, root) = (Modules::default(), folder.path().join("lib.rs"));
         modules.load(&root, Vec::new()).unwrap();
         let order = modules.check_order(&[], &layers(&read(&root).unwrap()));
-        [order, modules.check_cycles(known)].concat()
+        [order, modules.check_cycles(known, rules)].concat()
     }
 
     #[test]
@@ -266,5 +288,18 @@ mod tests {
         assert_eq!(violations(&files, &[]), [expected]);
         assert_eq!(violations(&files, &[cycle]), [""; 0]);
         assert_eq!(violations(&[], &[cycle]).len(), 1);
+    }
+
+    #[test]
+    fn top_level_rules_allow_a_cycle_only_within_a_folder() {
+        let files = [
+            ("low", "mod a; mod b;"),
+            ("low/a", "use super::b;"),
+            ("low/b", "use super::a;"),
+            ("high", "use crate::other;"),
+            ("other", "use crate::high;"),
+        ];
+        let expected = ["import cycle in crate: high other"];
+        assert_eq!(violations_of(Rules::TopLevelLayers, &files, &[]), expected);
     }
 }
