@@ -23,21 +23,21 @@ impl Extent {
         Self { first, last }
     }
 
-    pub(in crate::owner) const fn overlaps(self, other: Self) -> bool {
+    pub(crate) const fn overlaps(self, other: Self) -> bool {
         self.first <= other.last && other.first <= self.last
     }
 }
 
 /// The extent that overlaps every credit.
-pub(in crate::owner) const EVERYWHERE: Extent = Extent::new(0, u64::MAX);
+pub(crate) const EVERYWHERE: Extent = Extent::new(0, u64::MAX);
 
 /// The attributes by which a hold is indexed.
 #[derive(Clone, Copy, Default)]
 pub(in crate::owner) struct HoldKeys {
-    pub(in crate::owner) bucket: HoldBucket,
+    pub(crate) bucket: HoldBucket,
     /// The deadline for yielding.
-    pub(in crate::owner) overdue_at: Option<Time>,
-    pub(in crate::owner) group: Option<GroupId>,
+    pub(crate) overdue_at: Option<Time>,
+    pub(crate) group: Option<GroupId>,
 }
 
 /// An index of holds, which are identified by the index of their token.
@@ -61,7 +61,7 @@ pub(in crate::owner) struct HoldBucket {
 }
 
 impl HoldBucket {
-    pub(in crate::owner) const fn new(is_wanted: bool, extent: Extent, hash: u64) -> Self {
+    pub(crate) const fn new(is_wanted: bool, extent: Extent, hash: u64) -> Self {
         Self {
             is_wanted,
             width: u64::BITS - (extent.last - extent.first).leading_zeros(),
@@ -72,13 +72,13 @@ impl HoldBucket {
 }
 
 impl HoldIndex {
-    pub(in crate::owner) fn add(&mut self, hold: u32, keys: HoldKeys) {
+    pub(crate) fn add(&mut self, hold: u32, keys: HoldKeys) {
         self.holds.insert((keys.bucket, hold));
         self.due.extend(keys.overdue_at.map(|at| (at, hold)));
         self.groups.extend(keys.group.map(|group| (group, hold)));
     }
 
-    pub(in crate::owner) fn remove(&mut self, hold: u32, keys: HoldKeys) {
+    pub(crate) fn remove(&mut self, hold: u32, keys: HoldKeys) {
         self.holds.remove(&(keys.bucket, hold));
         if let Some(at) = keys.overdue_at {
             self.due.remove(&(at, hold));
@@ -88,29 +88,29 @@ impl HoldIndex {
         }
     }
 
-    pub(in crate::owner) fn of_group(&self, group: GroupId) -> impl Iterator<Item = u32> {
+    pub(crate) fn of_group(&self, group: GroupId) -> impl Iterator<Item = u32> {
         let members = self.groups.range((group, 0)..=(group, u32::MAX));
         members.map(|(_, hold)| *hold)
     }
 
     /// Returns `true` if any hold is contended.
-    pub(in crate::owner) fn has_wanted(&self) -> bool {
+    pub(crate) fn has_wanted(&self) -> bool {
         self.holds
             .last()
             .is_some_and(|(bucket, _)| bucket.is_wanted)
     }
 
-    pub(in crate::owner) fn next_due(&self) -> Option<Time> {
+    pub(crate) fn next_due(&self) -> Option<Time> {
         self.due.first().map(|(at, _)| *at)
     }
 
-    pub(in crate::owner) fn members(&self, bucket: HoldBucket) -> impl Iterator<Item = u32> {
+    pub(crate) fn members(&self, bucket: HoldBucket) -> impl Iterator<Item = u32> {
         let members = self.holds.range((bucket, 0)..=(bucket, u32::MAX));
         members.map(|(_, hold)| *hold)
     }
 
     /// Returns the contended or the uncontended buckets that may overlap an extent.
-    pub(in crate::owner) fn buckets(
+    pub(crate) fn buckets(
         &self,
         is_wanted: bool,
         extent: Extent,
@@ -149,13 +149,13 @@ impl HoldIndex {
 }
 
 /// Returns the extent of `credit`. Credit without positions overlaps all other credit.
-pub(in crate::owner) fn extent_of<C: Credit>(credit: &C) -> Extent {
+pub(crate) fn extent_of<C: Credit>(credit: &C) -> Extent {
     let extent = C::INTERVALS.and_then(|intervals| (intervals.extent)(credit));
     extent.map_or(EVERYWHERE, |(first, last)| Extent::new(first, last))
 }
 
 /// Sorts the extents and merges those that overlap.
-pub(in crate::owner) fn merged(mut extents: Vec<Extent>) -> Vec<Extent> {
+pub(crate) fn merged(mut extents: Vec<Extent>) -> Vec<Extent> {
     extents.sort_unstable();
     extents.dedup_by(|next, previous| {
         let overlaps = next.first <= previous.last;

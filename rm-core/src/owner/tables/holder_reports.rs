@@ -19,7 +19,7 @@ pub(in crate::owner) struct HolderReports<C> {
     /// Newest first.
     reports: Vec<HolderReport<C>>,
     /// Whether a request has timed out during a recall, since the debtor was last asked to report.
-    pub(in crate::owner) follows_timeout: bool,
+    pub(crate) follows_timeout: bool,
 }
 
 /// The holders of the credit that one step has recalled.
@@ -37,16 +37,16 @@ struct HolderReport<C> {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(in crate::owner) struct ReportScope<C> {
     /// The request of the step.
-    pub(in crate::owner) order: Order,
+    pub(crate) order: Order,
     /// The credit that the step recalls beyond the older steps.
-    pub(in crate::owner) credit: C,
+    pub(crate) credit: C,
     /// The size of the loan at which the report is obsolete.
-    pub(in crate::owner) keep: C,
+    pub(crate) keep: C,
 }
 
 impl<C: Credit> ReportScope<C> {
     /// Creates the scope of `step`. `left` is the part of the loan that the older steps leave.
-    pub(in crate::owner) fn new(left: &C, step: &Step<C>) -> Self {
+    pub(crate) fn new(left: &C, step: &Step<C>) -> Self {
         Self {
             order: step.order,
             credit: left.less(&step.keep),
@@ -54,13 +54,13 @@ impl<C: Credit> ReportScope<C> {
         }
     }
 
-    pub(in crate::owner) fn overlaps(&self, other: &Self) -> bool {
+    pub(crate) fn overlaps(&self, other: &Self) -> bool {
         !self.credit.meet(&other.credit).is_empty()
     }
 }
 
 impl<C: Credit> HolderReports<C> {
-    pub(in crate::owner) const fn new() -> Self {
+    pub(crate) const fn new() -> Self {
         Self {
             reports: Vec::new(),
             follows_timeout: false,
@@ -68,29 +68,26 @@ impl<C: Credit> HolderReports<C> {
     }
 
     /// Returns the reported holders of any of the `missing` credit.
-    pub(in crate::owner) fn holders_of(
-        &self,
-        missing: &impl Level<C>,
-    ) -> impl Iterator<Item = &Blocker> {
+    pub(crate) fn holders_of(&self, missing: &impl Level<C>) -> impl Iterator<Item = &Blocker> {
         let reports = self.reports.iter();
         let relevant = reports.filter(|report| !missing.draw(&report.scope.credit).is_empty());
         relevant.flat_map(|report| &report.holders)
     }
 
     /// Returns `true` if a report about `scope` names holders, and is not aging.
-    pub(in crate::owner) fn knows(&self, scope: &ReportScope<C>) -> bool {
+    pub(crate) fn knows(&self, scope: &ReportScope<C>) -> bool {
         let mut current = self.reports.iter().filter(|it| it.aging_since.is_none());
         current.any(|report| report.scope.overlaps(scope))
     }
 
     /// Returns the time of the last question or withdrawn recall that still has a report.
-    pub(in crate::owner) fn last_aged_at(&self) -> Option<Time> {
+    pub(crate) fn last_aged_at(&self) -> Option<Time> {
         let times = self.reports.iter().filter_map(|report| report.aging_since);
         times.max()
     }
 
     /// Records a question about `scope`, because the answer may arrive after the step has ended.
-    pub(in crate::owner) fn expect(&mut self, now: Time, scope: ReportScope<C>) {
+    pub(crate) fn expect(&mut self, now: Time, scope: ReportScope<C>) {
         self.follows_timeout = false;
         self.reports.retain(|it| it.scope.order != scope.order);
         self.push(HolderReport {
@@ -101,7 +98,7 @@ impl<C: Credit> HolderReports<C> {
     }
 
     /// Stores the report for a pending step.
-    pub(in crate::owner) fn store(&mut self, scope: ReportScope<C>, holders: Blockers) {
+    pub(crate) fn store(&mut self, scope: ReportScope<C>, holders: Blockers) {
         self.replace(HolderReport {
             scope,
             holders,
@@ -110,7 +107,7 @@ impl<C: Credit> HolderReports<C> {
     }
 
     /// Stores the report for a step that has ended. `is_pending` tells which steps have not.
-    pub(in crate::owner) fn store_late(
+    pub(crate) fn store_late(
         &mut self,
         order: Order,
         holders: Blockers,
@@ -147,14 +144,14 @@ impl<C: Credit> HolderReports<C> {
 
     /// Drops the reports for which `is_met` accepts the size that the loan had to reach.
     #[inline]
-    pub(in crate::owner) fn drop_met(&mut self, is_met: impl Fn(&C) -> bool) {
+    pub(crate) fn drop_met(&mut self, is_met: impl Fn(&C) -> bool) {
         self.reports.retain(|report| !is_met(&report.scope.keep));
     }
 
     /// Drops the outdated reports when the recall changes. A report outlasts a withdrawn recall by
     /// `grace`, because a request behind an expired one asks only afterward.
     #[inline]
-    pub(in crate::owner) fn age(&mut self, now: Time, change: RecallChange, grace: Duration) {
+    pub(crate) fn age(&mut self, now: Time, change: RecallChange, grace: Duration) {
         self.reports.retain_mut(|report| match report.aging_since {
             Some(at) => now.since(at) < grace,
             None => {

@@ -20,23 +20,23 @@ pub(in crate::owner) enum PeerMap<V, const N: usize> {
 }
 
 impl<V, const N: usize> PeerMap<V, N> {
-    pub(in crate::owner) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self::Few(SmallVec::new())
     }
 
-    pub(in crate::owner) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         match self {
             Self::Few(few) => few.len(),
             Self::Many(many) => many.len(),
         }
     }
 
-    pub(in crate::owner) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
     #[inline]
-    pub(in crate::owner) fn get(&self, peer: PeerId) -> Option<&V> {
+    pub(crate) fn get(&self, peer: PeerId) -> Option<&V> {
         match self {
             Self::Few(few) => few
                 .iter()
@@ -46,7 +46,7 @@ impl<V, const N: usize> PeerMap<V, N> {
     }
 
     #[inline]
-    pub(in crate::owner) fn get_mut(&mut self, peer: PeerId) -> Option<&mut V> {
+    pub(crate) fn get_mut(&mut self, peer: PeerId) -> Option<&mut V> {
         match self {
             Self::Few(few) => few
                 .iter_mut()
@@ -56,11 +56,7 @@ impl<V, const N: usize> PeerMap<V, N> {
     }
 
     #[inline]
-    pub(in crate::owner) fn get_or_insert_with(
-        &mut self,
-        peer: PeerId,
-        new: impl FnOnce() -> V,
-    ) -> &mut V {
+    pub(crate) fn get_or_insert_with(&mut self, peer: PeerId, new: impl FnOnce() -> V) -> &mut V {
         if self.get(peer).is_none() {
             self.insert(peer, new());
         }
@@ -68,7 +64,7 @@ impl<V, const N: usize> PeerMap<V, N> {
     }
 
     /// Inserts a value for a peer that has none.
-    pub(in crate::owner) fn insert(&mut self, peer: PeerId, value: V) {
+    pub(crate) fn insert(&mut self, peer: PeerId, value: V) {
         debug_assert!(self.get(peer).is_none());
         match self {
             Self::Few(few) if few.len() < FEW_MAX => {
@@ -80,7 +76,7 @@ impl<V, const N: usize> PeerMap<V, N> {
         }
     }
 
-    pub(in crate::owner) fn remove(&mut self, peer: PeerId) -> Option<V> {
+    pub(crate) fn remove(&mut self, peer: PeerId) -> Option<V> {
         match self {
             Self::Few(few) => {
                 let place = few.iter().position(|(key, _)| *key == peer)?;
@@ -100,7 +96,7 @@ impl<V, const N: usize> PeerMap<V, N> {
         }
     }
 
-    pub(in crate::owner) fn retain(&mut self, keep: impl Fn(PeerId) -> bool) {
+    pub(crate) fn retain(&mut self, keep: impl Fn(PeerId) -> bool) {
         match self {
             Self::Few(few) => few.retain(|(peer, _)| keep(*peer)),
             Self::Many(many) => {
@@ -114,7 +110,7 @@ impl<V, const N: usize> PeerMap<V, N> {
 
     /// Returns the entries in ascending order of their peers.
     #[inline]
-    pub(in crate::owner) fn iter(&self) -> impl ExactSizeIterator<Item = (PeerId, &V)> {
+    pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = (PeerId, &V)> {
         match self {
             Self::Few(few) => PeerEntries::Few(few.iter().map(|(peer, value)| (*peer, value))),
             Self::Many(many) => PeerEntries::Many(many.iter().map(|(peer, value)| (*peer, value))),
@@ -122,7 +118,7 @@ impl<V, const N: usize> PeerMap<V, N> {
     }
 
     /// Returns the value of the peer with the highest ID.
-    pub(in crate::owner) fn last(&self) -> Option<&V> {
+    pub(crate) fn last(&self) -> Option<&V> {
         match self {
             Self::Few(few) => few.last().map(|(_, value)| value),
             Self::Many(many) => many.values().next_back(),
@@ -131,7 +127,7 @@ impl<V, const N: usize> PeerMap<V, N> {
 
     /// Like [`iter`](Self::iter), with mutable values.
     #[inline]
-    pub(in crate::owner) fn iter_mut(&mut self) -> impl Iterator<Item = (PeerId, &mut V)> {
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (PeerId, &mut V)> {
         match self {
             Self::Few(few) => PeerEntries::Few(few.iter_mut().map(|(peer, value)| (*peer, value))),
             Self::Many(many) => {

@@ -14,13 +14,13 @@ use crate::time::Time;
 #[derive(Clone, Copy, Debug)]
 pub(in crate::runtime) struct CacheBudget {
     /// How long unused credit stays cached.
-    pub(in crate::runtime) idle_time: Option<Duration>,
+    pub(crate) idle_time: Option<Duration>,
     /// How long credit stays cached after its only use, if that is shorter.
-    pub(in crate::runtime) first_use_time: Option<Duration>,
+    pub(crate) first_use_time: Option<Duration>,
     /// Maximum number of resources per type.
-    pub(in crate::runtime) resources: u64,
+    pub(crate) resources: u64,
     /// Maximum memory per type, in bytes.
-    pub(in crate::runtime) bytes: u64,
+    pub(crate) bytes: u64,
 }
 
 /// How long a resource has been unused, kept between eviction sweeps. The struct is packed because
@@ -72,7 +72,7 @@ pub(in crate::runtime) struct Tick(u32);
 impl Tick {
     const SHIFT: u32 = 26;
 
-    pub(in crate::runtime) const fn at(now: Time) -> Self {
+    pub(crate) const fn at(now: Time) -> Self {
         Self((now.as_nanos() >> Self::SHIFT) as u32)
     }
 
@@ -87,12 +87,12 @@ impl Tick {
 /// The usage of a resource, as observed by an eviction sweep.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::runtime) struct Occupancy {
-    pub(in crate::runtime) used: Use,
+    pub(crate) used: Use,
     /// Whether the cache has served a request since the eviction sweep last examined the resource.
-    pub(in crate::runtime) from_cache: bool,
+    pub(crate) from_cache: bool,
     /// Whether one caller holds the resource and nothing has happened since the eviction sweep last
     /// examined it. If so, the resource's state can be compacted to save memory.
-    pub(in crate::runtime) is_only_held: bool,
+    pub(crate) is_only_held: bool,
 }
 
 /// How recently a resource was used, relative to when the eviction sweep last examined it.
@@ -124,47 +124,47 @@ pub(in crate::runtime) enum EvictionVerdict<C> {
 
 /// The state of one eviction sweep.
 pub(in crate::runtime) struct Round {
-    pub(in crate::runtime) now: Tick,
+    pub(crate) now: Tick,
     /// Whether this node is a root and therefore has no borrowed credit.
-    pub(in crate::runtime) is_root: bool,
+    pub(crate) is_root: bool,
     /// The cache limits. `None` at a root, which has no creditor to return credit to.
-    pub(in crate::runtime) budget: Option<CacheBudget>,
+    pub(crate) budget: Option<CacheBudget>,
     /// The number of resources that must still return their credit to bring the cache within its
     /// limits.
-    pub(in crate::runtime) excess: u64,
+    pub(crate) excess: u64,
     /// Whether resources may be evicted. Eviction discards a resource's state, so on a cluster
     /// member it can lose information while loans that are in no ledger may still exist.
-    pub(in crate::runtime) may_evict: bool,
+    pub(crate) may_evict: bool,
     /// Whether the next sweep must follow soon, because credit was used or transferred, or will be
     /// returned after its first use.
-    pub(in crate::runtime) is_busy: bool,
+    pub(crate) is_busy: bool,
 }
 
 impl Age {
     /// Resets the idle time of a resource. Called when the eviction sweep finds that the resource
     /// is held, or was used without a cache hit.
-    pub(in crate::runtime) const fn refresh(&mut self, now: Tick) {
+    pub(crate) const fn refresh(&mut self, now: Tick) {
         self.used_at = now;
     }
 
     /// Marks the credit as used by only one request.
-    pub(in crate::runtime) const fn begin_first_use(&mut self) {
+    pub(crate) const fn begin_first_use(&mut self) {
         self.reuse = Reuse::FirstUse;
     }
 
     /// Undoes [`begin_first_use`](Self::begin_first_use).
-    pub(in crate::runtime) fn end_first_use(&mut self) {
+    pub(crate) fn end_first_use(&mut self) {
         if self.is_first_use() {
             self.reuse = Reuse::Never;
         }
     }
 
-    pub(in crate::runtime) fn is_first_use(self) -> bool {
+    pub(crate) fn is_first_use(self) -> bool {
         self.reuse == Reuse::FirstUse
     }
 
     /// Records that the eviction sweep found the resource to have been used.
-    pub(in crate::runtime) fn on_use(&mut self, found: Occupancy, now: Tick) {
+    pub(crate) fn on_use(&mut self, found: Occupancy, now: Tick) {
         self.used_at = now;
         if found.from_cache {
             self.reuse = self.reuse.after_hit();
@@ -173,7 +173,7 @@ impl Age {
 
     /// Decides whether to keep unused credit cached or return it. `debtors` is the number of
     /// debtors that the resource has on this node.
-    pub(in crate::runtime) fn verdict<T: ResourceType>(
+    pub(crate) fn verdict<T: ResourceType>(
         self,
         round: &mut Round,
         debtors: usize,

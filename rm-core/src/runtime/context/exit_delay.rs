@@ -32,7 +32,7 @@ enum DelayState {
 
 impl ExitDelay {
     /// Starts the delay, unless it has already started or ended.
-    pub(in crate::runtime) fn start(&self, exiting_thread: usize) {
+    pub(crate) fn start(&self, exiting_thread: usize) {
         self.0.get_or_init(|| {
             Mutex::new(DelayState::Delaying {
                 exiting_thread,
@@ -42,7 +42,7 @@ impl ExitDelay {
     }
 
     /// Ends the delay permanently, and wakes the delayed tasks.
-    pub(in crate::runtime) fn end(&self) {
+    pub(crate) fn end(&self) {
         let state = self.0.get_or_init(|| Mutex::new(DelayState::Ended));
         let former = core::mem::replace(&mut *state.lock(), DelayState::Ended);
 
@@ -53,7 +53,7 @@ impl ExitDelay {
 
     /// Wakes a task now, or when the delay ends.
     #[inline]
-    pub(in crate::runtime) fn wake(&self, waker: Waker) {
+    pub(crate) fn wake(&self, waker: Waker) {
         if let Some(state) = self.0.get()
             && let DelayState::Delaying { wakers, .. } = &mut *state.lock()
         {
@@ -64,7 +64,7 @@ impl ExitDelay {
 
     /// Returns `Ready` if the calling thread may report a result of the shutdown. Otherwise `waker`
     /// is woken when the delay ends.
-    pub(in crate::runtime) fn poll(&self, waker: &Waker) -> Poll<()> {
+    pub(crate) fn poll(&self, waker: &Waker) -> Poll<()> {
         let Some(state) = self.0.get() else {
             return Poll::Ready(());
         };

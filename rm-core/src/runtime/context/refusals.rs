@@ -37,12 +37,7 @@ impl DomainContext {
     /// Logs that `limit`, which is `value`, has refused a request of `peer` or of this node. The
     /// caller must hold no lock.
     #[cold]
-    pub(in crate::runtime) fn warn_of_limit(
-        &self,
-        peer: Option<PeerId>,
-        limit: &'static str,
-        value: u64,
-    ) {
+    pub(crate) fn warn_of_limit(&self, peer: Option<PeerId>, limit: &'static str, value: u64) {
         if self.next_warnings.take(self.host.now(), limit) {
             let peer = peer.map(|peer| self.host.peer_name(peer));
             trace::on_limit(peer.as_deref(), limit, value);

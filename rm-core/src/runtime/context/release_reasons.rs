@@ -24,7 +24,7 @@ struct Reason {
 impl Reasons {
     /// Records the reason for a forced release. Call this before notifying the holders, so that
     /// they can look the reason up.
-    pub(in crate::runtime) fn note(&self, type_id: TypeId, key: &ResourceKey, text: &Arc<str>) {
+    pub(crate) fn note(&self, type_id: TypeId, key: &ResourceKey, text: &Arc<str>) {
         let mut reasons = self.0.lock();
         reasons.retain(|reason| (reason.type_id, &reason.key) != (type_id, key));
         if reasons.len() == REASONS_MAX {
@@ -39,7 +39,7 @@ impl Reasons {
     }
 
     /// Returns the reason for the latest forced release of a resource, if it is still retained.
-    pub(in crate::runtime) fn of(&self, type_id: TypeId, key: &ResourceKey) -> Option<Arc<str>> {
+    pub(crate) fn of(&self, type_id: TypeId, key: &ResourceKey) -> Option<Arc<str>> {
         let reasons = self.0.lock();
         let found = reasons
             .iter()

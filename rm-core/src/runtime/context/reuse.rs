@@ -60,34 +60,34 @@ pub(in crate::runtime) struct ReuseHistories {
 
 impl ReuseHistories {
     /// Decides what to do with the credit of `key`, which has no state on this node.
-    pub(in crate::runtime) fn on_request(&self, type_id: TypeId, key: &ResourceKey) -> FirstUse {
+    pub(crate) fn on_request(&self, type_id: TypeId, key: &ResourceKey) -> FirstUse {
         let mut histories = self.by_type.lock().unpoisoned();
         histories.entry(type_id).or_default().on_request(key.hash())
     }
 
     /// Records what happened to credit that was cached after its first use.
-    pub(in crate::runtime) fn on_outcome(&self, type_id: TypeId, outcome: FirstUseOutcome) {
+    pub(crate) fn on_outcome(&self, type_id: TypeId, outcome: FirstUseOutcome) {
         let mut histories = self.by_type.lock().unpoisoned();
         histories.entry(type_id).or_default().on_outcome(outcome);
     }
 
     /// Records that the credit of `key` has expired after its first use.
-    pub(in crate::runtime) fn on_returned(&self, type_id: TypeId, key: &ResourceKey) {
+    pub(crate) fn on_returned(&self, type_id: TypeId, key: &ResourceKey) {
         let mut histories = self.by_type.lock().unpoisoned();
         let history = histories.entry(type_id).or_default();
         history.returned.insert(key.hash());
     }
 
-    pub(in crate::runtime) fn allow_slow_sweeps(&self) {
+    pub(crate) fn allow_slow_sweeps(&self) {
         self.allows_slow_sweeps.store(true, Ordering::Relaxed);
     }
 
-    pub(in crate::runtime) fn allows_slow_sweeps(&self) -> bool {
+    pub(crate) fn allows_slow_sweeps(&self) -> bool {
         self.allows_slow_sweeps.load(Ordering::Relaxed)
     }
 
     /// Requests the next sweep soon. Returns `true` if it may have been delayed.
-    pub(in crate::runtime) fn end_slow_sweeps(&self) -> bool {
+    pub(crate) fn end_slow_sweeps(&self) -> bool {
         self.allows_slow_sweeps() && self.allows_slow_sweeps.swap(false, Ordering::Relaxed)
     }
 }

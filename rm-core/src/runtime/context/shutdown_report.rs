@@ -132,12 +132,12 @@ pub(in crate::runtime) struct ShutDownTypes(Mutex<BTreeMap<TypeId, Order>>);
 impl ShutDownTypes {
     /// Returns where the type's graceful shutdown falls in the global order of requests, or `None`
     /// if no shutdown has started.
-    pub(in crate::runtime) fn of(&self, type_id: TypeId) -> Option<Order> {
+    pub(crate) fn of(&self, type_id: TypeId) -> Option<Order> {
         self.0.lock().get(&type_id).copied()
     }
 
     /// Records the graceful shutdown of a type. Only the first call for each type has an effect.
-    pub(in crate::runtime) fn add(&self, type_id: TypeId, order: Order) {
+    pub(crate) fn add(&self, type_id: TypeId, order: Order) {
         self.0.lock().entry(type_id).or_insert(order);
     }
 }
@@ -160,18 +160,18 @@ pub(in crate::runtime) trait Draining: Send + Sync {
 pub(in crate::runtime) struct Drains(Mutex<Vec<Arc<dyn Draining>>>);
 
 impl Drains {
-    pub(in crate::runtime) fn add(&self, drain: Arc<dyn Draining>) {
+    pub(crate) fn add(&self, drain: Arc<dyn Draining>) {
         self.0.lock().push(drain);
     }
 
     /// Removes the shutdown at the address `ended`.
-    pub(in crate::runtime) fn remove<D>(&self, ended: *const D) {
+    pub(crate) fn remove<D>(&self, ended: *const D) {
         let mut drains = self.0.lock();
         drains.retain(|drain| Arc::as_ptr(drain).cast::<D>() != ended);
     }
 
     /// Stops all graceful shutdowns because the node was shut down.
-    pub(in crate::runtime) fn stop_all(&self) {
+    pub(crate) fn stop_all(&self) {
         // Release the lock first, because a stopped shutdown removes itself from this list.
         let all = core::mem::take(&mut *self.0.lock());
         for drain in all {

@@ -17,12 +17,12 @@ pub(in crate::runtime) trait Due: Send + Sync {
 pub(in crate::runtime) struct Jobs(Mutex<Vec<Arc<dyn Due>>>);
 
 impl Jobs {
-    pub(in crate::runtime) fn add(&self, job: Arc<dyn Due>) {
+    pub(crate) fn add(&self, job: Arc<dyn Due>) {
         self.0.lock().push(job);
     }
 
     /// Removes the job at the address `done`.
-    pub(in crate::runtime) fn remove<D>(&self, done: *const D) {
+    pub(crate) fn remove<D>(&self, done: *const D) {
         let mut jobs = self.0.lock();
         let index = jobs
             .iter()
@@ -47,7 +47,7 @@ pub(in crate::runtime) struct Timers {
 /// One deadline of one resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::runtime) struct TimerKey {
-    pub(in crate::runtime) at: Time,
+    pub(crate) at: Time,
     /// Distinguishes entries that have the same time.
     number: u64,
 }
@@ -61,7 +61,7 @@ struct Entries {
 impl Timers {
     /// Replaces the resource's previous deadline. Returns the new entry and whether it is now the
     /// earliest deadline.
-    pub(in crate::runtime) fn set(
+    pub(crate) fn set(
         &self,
         former: Option<TimerKey>,
         at: Time,
@@ -84,12 +84,12 @@ impl Timers {
     }
 
     /// Removes a deadline, for example when its resource is evicted.
-    pub(in crate::runtime) fn remove(&self, entry: TimerKey) {
+    pub(crate) fn remove(&self, entry: TimerKey) {
         self.entries.lock().by_time.remove(&entry);
     }
 
     /// Returns the earliest deadline.
-    pub(in crate::runtime) fn next(&self) -> Option<Time> {
+    pub(crate) fn next(&self) -> Option<Time> {
         self.entries
             .lock()
             .by_time
@@ -98,7 +98,7 @@ impl Timers {
     }
 
     /// Notifies every resource whose deadline has been reached.
-    pub(in crate::runtime) fn run(&self, now: Time) {
+    pub(crate) fn run(&self, now: Time) {
         loop {
             // Release the lock before the callback, which may add the resource's next deadline.
             let due = {

@@ -32,7 +32,7 @@ const BURST: Duration = Duration::from_millis(32);
 pub(in crate::runtime) struct TransactionState {
     /// The transaction's creation time, as a position in the global request order. It serves as
     /// both ID and age, and a smaller value is older. A retry has the class `Convert`.
-    pub(in crate::runtime) born: Order,
+    pub(crate) born: Order,
     timers: Arc<Timers>,
     probes: Arc<DueProbes>,
     activity: Mutex<TransactionActivity>,
@@ -50,11 +50,7 @@ struct TransactionActivity {
 }
 
 impl TransactionState {
-    pub(in crate::runtime) fn new(
-        born: Order,
-        timers: &Arc<Timers>,
-        probes: &Arc<DueProbes>,
-    ) -> Arc<Self> {
+    pub(crate) fn new(born: Order, timers: &Arc<Timers>, probes: &Arc<DueProbes>) -> Arc<Self> {
         Arc::new(Self {
             born,
             timers: Arc::clone(timers),
@@ -64,20 +60,20 @@ impl TransactionState {
     }
 
     /// Returns how many times the transaction has released a lock, and its waiting requests.
-    pub(in crate::runtime) fn snapshot(&self) -> (u64, Vec<Arc<DeadlockSearch>>) {
+    pub(crate) fn snapshot(&self) -> (u64, Vec<Arc<DeadlockSearch>>) {
         let activity = self.activity.lock();
         let waits = activity.waits.iter().filter_map(Weak::upgrade);
         (activity.releases, waits.collect())
     }
 
     /// Returns `true` if the transaction has a waiting request.
-    pub(in crate::runtime) fn is_waiting(&self) -> bool {
+    pub(crate) fn is_waiting(&self) -> bool {
         let activity = self.activity.lock();
         activity.waits.iter().any(|wait| wait.strong_count() > 0)
     }
 
     /// Returns `true` if the transaction has more than one request or hold.
-    pub(in crate::runtime) fn has_several_members(&self) -> bool {
+    pub(crate) fn has_several_members(&self) -> bool {
         self.activity.lock().members > 1
     }
 
@@ -86,7 +82,7 @@ impl TransactionState {
     /// Once a retry has its first lock, its requests are as old as the transaction. At the back of
     /// a long queue, they would almost certainly deadlock again. The advantage ends with the first
     /// release, so a long-lived transaction cannot starve other requests.
-    pub(in crate::runtime) fn position(&self, mut request: Order) -> Order {
+    pub(crate) fn position(&self, mut request: Order) -> Order {
         let mut activity = self.activity.lock();
         let is_retry = self.born.class == Class::Convert;
         if is_retry && activity.members > 1 && activity.releases == 0 {
@@ -98,18 +94,18 @@ impl TransactionState {
     }
 
     /// Allocates the number of a new probe for `request`.
-    pub(in crate::runtime) fn next_probe_number(&self, request: Order) -> u64 {
+    pub(crate) fn next_probe_number(&self, request: Order) -> u64 {
         self.activity.lock().counter.next_for(request)
     }
 
     /// Returns `true` if the transaction takes over the search with this number.
-    pub(in crate::runtime) fn takes_over(&self, number: u64) -> bool {
+    pub(crate) fn takes_over(&self, number: u64) -> bool {
         self.activity.lock().counter.advance_to(number)
     }
 
     /// Records that the transaction has released a lock. This invalidates anything that earlier
     /// deadlock probes observed about the transaction.
-    pub(in crate::runtime) fn on_given_back(&self) {
+    pub(crate) fn on_given_back(&self) {
         self.activity.lock().releases += 1;
     }
 }
@@ -117,10 +113,10 @@ impl TransactionState {
 /// The deadlock detection state of one waiting request or conversion. It is dropped when the
 /// request completes.
 pub(in crate::runtime) struct DeadlockSearch {
-    pub(in crate::runtime) type_id: TypeId,
-    pub(in crate::runtime) key: ResourceKey,
-    pub(in crate::runtime) token: Token,
-    pub(in crate::runtime) transaction: Arc<TransactionState>,
+    pub(crate) type_id: TypeId,
+    pub(crate) key: ResourceKey,
+    pub(crate) token: Token,
+    pub(crate) transaction: Arc<TransactionState>,
     own: Weak<Self>,
     timer: Mutex<ProbeTimer>,
 }
@@ -136,7 +132,7 @@ struct ProbeTimer {
 impl DeadlockSearch {
     /// Starts deadlock detection for a request that has just begun to wait. Returns the search
     /// state and whether the node's timer must be rearmed.
-    pub(in crate::runtime) fn begin(
+    pub(crate) fn begin(
         transaction: &Arc<TransactionState>,
         type_id: TypeId,
         key: &ResourceKey,
@@ -208,16 +204,16 @@ impl Drop for DeadlockSearch {
 
 /// A link from a request or hold to the lock transaction that it belongs to.
 pub(in crate::runtime) struct TransactionRef {
-    pub(in crate::runtime) transaction: Arc<TransactionState>,
+    pub(crate) transaction: Arc<TransactionState>,
     /// The deadlock detection state, while the request is waiting.
-    pub(in crate::runtime) search: Option<Arc<DeadlockSearch>>,
+    pub(crate) search: Option<Arc<DeadlockSearch>>,
     /// Whether the request has been granted. If so, dropping this reference counts as a release by
     /// the transaction.
-    pub(in crate::runtime) holds: bool,
+    pub(crate) holds: bool,
 }
 
 impl TransactionRef {
-    pub(in crate::runtime) fn of(transaction: &Arc<TransactionState>) -> Self {
+    pub(crate) fn of(transaction: &Arc<TransactionState>) -> Self {
         transaction.activity.lock().members += 1;
         Self {
             transaction: Arc::clone(transaction),
@@ -277,7 +273,7 @@ impl DueProbes {
     /// `send` returns the number of local requests that the probe visited.
     ///
     /// Returns `true` if the node's timer must be rearmed.
-    pub(in crate::runtime) fn send(
+    pub(crate) fn send(
         &self,
         now: Time,
         timers: &Timers,

@@ -73,7 +73,7 @@ impl<T: ResourceType> AnyPermit for Table<T> {
 impl<T: ResourceType> Table<T> {
     /// Checks a debtor's request or claim against the access rules. Returns the access that the
     /// debtor is allowed, or the reason why the message is forbidden. Records nothing.
-    pub(in crate::runtime) fn allowed(
+    pub(crate) fn allowed(
         &self,
         from: PeerId,
         item: &Item,

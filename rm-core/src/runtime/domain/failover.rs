@@ -338,7 +338,7 @@ impl<T: ResourceType> Table<T> {
     }
 
     /// Returns the initial state for a resource that has no ledger.
-    pub(in crate::runtime) fn opening_without_ledger(
+    pub(crate) fn opening_without_ledger(
         &self,
         key: &ResourceKey,
         absent: MissingLedger,

@@ -33,7 +33,7 @@ impl RequestTelemetry {
     }
 
     /// Starts tracking a request. Also returns its trace context.
-    pub(in crate::runtime) fn acquire<T: ResourceType>(
+    pub(crate) fn acquire<T: ResourceType>(
         resource: &Resource<T>,
         ask: &Ask<T::Level>,
     ) -> (Option<Self>, Option<TraceContext>) {
@@ -90,10 +90,7 @@ impl RequestTelemetry {
     }
 
     /// Starts tracking the conversion of a hold to `to`.
-    pub(in crate::runtime) fn convert<T: ResourceType>(
-        resource: &Resource<T>,
-        to: &T::Level,
-    ) -> Option<Self> {
+    pub(crate) fn convert<T: ResourceType>(resource: &Resource<T>, to: &T::Level) -> Option<Self> {
         let mode = reported_mode::<T>(resource.key(), to, resource.capital());
         let key = resource.key();
         let span = tracing::info_span!(
@@ -135,7 +132,7 @@ impl RequestTelemetry {
 
     /// Records that the request turned out to be a cache hit. The resource counts cache hits
     /// itself.
-    pub(in crate::runtime) fn on_cached(self, fence: u64) {
+    pub(crate) fn on_cached(self, fence: u64) {
         self.close(|telemetry| {
             telemetry.span.record("cached", true);
             telemetry.span.record("fence", fence);

@@ -98,14 +98,14 @@ pub(in crate::runtime) struct LossSender(Weak<SignalState>);
 
 impl LossSender {
     /// Records the loss without waking the future.
-    pub(in crate::runtime) fn set_lost(&self, why: LostReason) {
+    pub(crate) fn set_lost(&self, why: LostReason) {
         if let Some(state) = self.0.upgrade() {
             state.outcome.get_or_init(|| Some(why));
         }
     }
 
     /// Returns `true` if the future still exists.
-    pub(in crate::runtime) fn is_awaited(&self) -> bool {
+    pub(crate) fn is_awaited(&self) -> bool {
         self.0.strong_count() > 0
     }
 

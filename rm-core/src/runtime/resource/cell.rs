@@ -368,7 +368,7 @@ impl<T: ResourceType> ResourceState<T> {
     }
 
     /// Returns this resource's request counters.
-    pub(in crate::runtime) fn counted(&self) -> Totals {
+    pub(crate) fn counted(&self) -> Totals {
         Totals {
             cached_acquires: self.cached_acquires,
             asked_acquires: self.asked_acquires,

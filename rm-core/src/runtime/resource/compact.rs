@@ -21,8 +21,8 @@ use crate::runtime::stats::totals::Totals;
 
 /// The compact state of an inactive resource, and how long the resource has been unused.
 pub(in crate::runtime) struct CompactLedger<T: ResourceType> {
-    pub(in crate::runtime) owner: CompactOwner<T::Credit>,
-    pub(in crate::runtime) age: Age,
+    pub(crate) owner: CompactOwner<T::Credit>,
+    pub(crate) age: Age,
     /// Whether the statistics must include one cache miss for this resource, namely the request
     /// that held it when it was compacted. The flag stays `true` after that hold is released. It is
     /// always `false` once the resource is freed, because the count then moves to the shard's
@@ -32,7 +32,7 @@ pub(in crate::runtime) struct CompactLedger<T: ResourceType> {
 
 impl<T: ResourceType> CompactLedger<T> {
     /// Creates a compact ledger with no recorded cache miss.
-    pub(in crate::runtime) const fn new(owner: CompactOwner<T::Credit>, age: Age) -> Self {
+    pub(crate) const fn new(owner: CompactOwner<T::Credit>, age: Age) -> Self {
         Self {
             owner,
             age,
@@ -41,7 +41,7 @@ impl<T: ResourceType> CompactLedger<T> {
     }
 
     /// Rebuilds the resource's state machine from the compact form.
-    pub(in crate::runtime) fn restore(
+    pub(crate) fn restore(
         &self,
         context: &DomainContext,
         capital: T::Credit,
@@ -53,7 +53,7 @@ impl<T: ResourceType> CompactLedger<T> {
 
     /// Returns `true` if the debtor uses the resource or is waiting for it, as selected by
     /// `relation`.
-    pub(in crate::runtime) fn concerns(&self, debtor: PeerId, relation: DebtorRelation) -> bool {
+    pub(crate) fn concerns(&self, debtor: PeerId, relation: DebtorRelation) -> bool {
         match relation {
             DebtorRelation::Known => self.owner.is_concerned_with(debtor),
             DebtorRelation::Waits => false,
@@ -61,7 +61,7 @@ impl<T: ResourceType> CompactLedger<T> {
     }
 
     /// Decides whether to keep unused credit cached or return it to the creditor.
-    pub(in crate::runtime) fn verdict(&self, round: &mut Round) -> EvictionVerdict<T::Credit> {
+    pub(crate) fn verdict(&self, round: &mut Round) -> EvictionVerdict<T::Credit> {
         if self.owner.has_spare() {
             self.age.verdict::<T>(round, self.owner.debtors())
         } else {
@@ -69,7 +69,7 @@ impl<T: ResourceType> CompactLedger<T> {
         }
     }
 
-    pub(in crate::runtime) fn totals(&self) -> Totals {
+    pub(crate) fn totals(&self) -> Totals {
         Totals {
             resources: 1,
             asked_acquires: self.has_asked.into(),

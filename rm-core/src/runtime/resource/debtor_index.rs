@@ -55,7 +55,7 @@ struct DebtorResources(SmallVec<[NameHash; 5]>);
 impl DebtorIndex {
     /// Records that a debtor uses or is waiting for a resource. `resources` is the number of
     /// resources in the shard, and `is_valid` checks whether an existing entry is still valid.
-    pub(in crate::runtime) fn note(
+    pub(crate) fn note(
         &mut self,
         debtor: PeerId,
         relation: DebtorRelation,
@@ -68,7 +68,7 @@ impl DebtorIndex {
     }
 
     /// Returns the debtor's entries that `is_valid` accepts, and removes the others.
-    pub(in crate::runtime) fn list(
+    pub(crate) fn list(
         &mut self,
         debtor: PeerId,
         relation: DebtorRelation,
@@ -84,12 +84,12 @@ impl DebtorIndex {
     }
 
     /// Returns the entries, valid or not, of the resources that know a debtor.
-    pub(in crate::runtime) fn known(&self, debtor: PeerId) -> &[NameHash] {
+    pub(crate) fn known(&self, debtor: PeerId) -> &[NameHash] {
         self.known.get(&debtor).map_or(&[], |notes| &notes.0)
     }
 
     /// Removes a debtor from the index. Returns the resources that may still refer to it.
-    pub(in crate::runtime) fn remove(&mut self, debtor: PeerId) -> SmallVec<[NameHash; 5]> {
+    pub(crate) fn remove(&mut self, debtor: PeerId) -> SmallVec<[NameHash; 5]> {
         self.waits.remove(&debtor);
         let mut notes = self.known.remove(&debtor).unwrap_or_default();
         notes.remove_duplicates();
@@ -97,7 +97,7 @@ impl DebtorIndex {
     }
 
     /// Removes the entries of resources that no longer exist, and releases their memory.
-    pub(in crate::runtime) fn trim(&mut self, exists: impl Fn(NameHash) -> bool) {
+    pub(crate) fn trim(&mut self, exists: impl Fn(NameHash) -> bool) {
         for list in self.known.values_mut().chain(self.waits.values_mut()) {
             list.0.retain(|name| exists(*name));
             list.0.shrink_to_fit();

@@ -196,7 +196,7 @@ impl<T: ResourceType> Resource<T> {
 
 impl<T: ResourceType> ResourceState<T> {
     /// Returns the slot token of a hold. The fast path must be closed.
-    pub(in crate::runtime) fn token(&self, hold_key: HoldKey) -> Token {
+    pub(crate) fn token(&self, hold_key: HoldKey) -> Token {
         match hold_key {
             HoldKey::Slot(token) => token,
             HoldKey::FastPath(_) => {
@@ -209,7 +209,7 @@ impl<T: ResourceType> ResourceState<T> {
 
     /// Returns the slot token of an unshared hold. From now on, the hold must be released through
     /// that token. Returns `None` if the hold is shared.
-    pub(in crate::runtime) fn track_individually(
+    pub(crate) fn track_individually(
         &mut self,
         resource: &Resource<T>,
         hold_key: HoldKey,

@@ -394,8 +394,8 @@ pub(in crate::runtime) enum Started {
 /// The decision on a request.
 pub(in crate::runtime) struct Decided {
     /// The fencing token, or the reason for the denial.
-    pub(in crate::runtime) outcome: Result<u64, Denied>,
+    pub(crate) outcome: Result<u64, Denied>,
     /// The last holder that released the granted credit, if that holder belongs to a distributed
     /// trace.
-    pub(in crate::runtime) released_by: Option<Arc<Note>>,
+    pub(crate) released_by: Option<Arc<Note>>,
 }

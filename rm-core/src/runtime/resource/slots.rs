@@ -176,7 +176,7 @@ pub(super) struct Slots {
 impl Slots {
     /// Creates an empty set of caller slots whose tokens start at `generation`. The resource has
     /// already issued tokens with lower generations.
-    pub(in crate::runtime) fn after(generation: u32) -> Self {
+    pub(crate) fn after(generation: u32) -> Self {
         Self {
             generation,
             ..Self::default()
@@ -209,7 +209,7 @@ impl Slots {
     }
 
     /// Returns the generation of the next token.
-    pub(in crate::runtime) const fn generation(&self) -> u32 {
+    pub(crate) const fn generation(&self) -> u32 {
         self.generation
     }
 
@@ -232,7 +232,7 @@ impl Slots {
     }
 
     #[inline]
-    pub(in crate::runtime) fn insert(&mut self, state: SlotState) -> Token {
+    pub(crate) fn insert(&mut self, state: SlotState) -> Token {
         let token = self.vacant();
 
         if self.slab.capacity() == 0 {
@@ -255,13 +255,13 @@ impl Slots {
     }
 
     #[inline]
-    pub(in crate::runtime) fn state(&self, token: Token) -> Option<&SlotState> {
+    pub(crate) fn state(&self, token: Token) -> Option<&SlotState> {
         self.slot(token).map(|slot| &slot.state)
     }
 
     /// Sets a slot's state and returns the wakers to wake.
     #[must_use]
-    pub(in crate::runtime) fn set(&mut self, token: Token, state: SlotState) -> Wakers {
+    pub(crate) fn set(&mut self, token: Token, state: SlotState) -> Wakers {
         let mut wake = SmallVec::new();
         if let Some(slot) = self.slot_mut(token) {
             slot.state = state;
@@ -364,7 +364,7 @@ impl Slots {
     }
 
     /// Adds a guard to the hold.
-    pub(in crate::runtime) fn share(&mut self, token: Token) {
+    pub(crate) fn share(&mut self, token: Token) {
         if let Some(slot) = self.slot_mut(token) {
             slot.sharers += 1;
         }
@@ -389,7 +389,7 @@ impl Slots {
     }
 
     /// Returns the number of times that credit has left the node since tracking began.
-    pub(in crate::runtime) fn departures(&mut self) -> u64 {
+    pub(crate) fn departures(&mut self) -> u64 {
         self.departures.get_or_insert_default().count
     }
 
@@ -425,7 +425,7 @@ impl Slots {
     }
 
     /// Removes a watcher that `watch_leaving` registered.
-    pub(in crate::runtime) fn unwatch_leaving(&mut self, watch: WatcherId) {
+    pub(crate) fn unwatch_leaving(&mut self, watch: WatcherId) {
         if let Some(departures) = &mut self.departures
             && let Some(index) = departures
                 .watchers
@@ -496,7 +496,7 @@ impl Slots {
     /// Returns the slot to the `Held` state after the caller has seen or abandoned the outcome of
     /// its conversion.
     #[inline]
-    pub(in crate::runtime) fn resume(&mut self, token: Token, fence: u64) {
+    pub(crate) fn resume(&mut self, token: Token, fence: u64) {
         if let Some(slot) = self.slot_mut(token) {
             slot.state = SlotState::Held(fence);
             slot.on_decided();
@@ -508,7 +508,7 @@ impl Slots {
     }
 
     /// Adds a request or hold to a lock transaction.
-    pub(in crate::runtime) fn join(&mut self, token: Token, transaction: &Arc<TransactionState>) {
+    pub(crate) fn join(&mut self, token: Token, transaction: &Arc<TransactionState>) {
         if let Some(slot) = self.slot_mut(token) {
             let extras = slot.extras.get_or_insert_default();
             extras.member = Some(TransactionRef::of(transaction));
@@ -517,20 +517,20 @@ impl Slots {
     }
 
     /// Returns the lock transaction that a request or hold belongs to.
-    pub(in crate::runtime) fn transaction(&self, token: Token) -> Option<&Arc<TransactionState>> {
+    pub(crate) fn transaction(&self, token: Token) -> Option<&Arc<TransactionState>> {
         let member = self.slot(token)?.extras.as_ref()?.member.as_ref();
         member.map(|member| &member.transaction)
     }
 
     /// Records in the hold's transaction that part of the hold was released.
-    pub(in crate::runtime) fn on_given_back(&self, token: Token) {
+    pub(crate) fn on_given_back(&self, token: Token) {
         if let Some(transaction) = self.transaction(token) {
             transaction.on_given_back();
         }
     }
 
     /// Stores the deadlock detection state of a waiting request.
-    pub(in crate::runtime) fn set_search(&mut self, token: Token, search: Arc<DeadlockSearch>) {
+    pub(crate) fn set_search(&mut self, token: Token, search: Arc<DeadlockSearch>) {
         if let Some(member) = self.slot_mut(token).and_then(Slot::member_mut) {
             member.search = Some(search);
         }
@@ -538,7 +538,7 @@ impl Slots {
 
     /// Registers `waker` as one of possibly several watchers of the next state change. `watch` is
     /// the ID from an earlier call, if any.
-    pub(in crate::runtime) fn watch(
+    pub(crate) fn watch(
         &mut self,
         token: Token,
         watch: Option<WatcherId>,
@@ -560,7 +560,7 @@ impl Slots {
     }
 
     /// Removes a watcher that `watch` registered.
-    pub(in crate::runtime) fn unwatch(&mut self, token: Token, watch: Option<WatcherId>) {
+    pub(crate) fn unwatch(&mut self, token: Token, watch: Option<WatcherId>) {
         let slot = self.slot_mut(token);
         if let Some(extras) = slot.and_then(|slot| slot.extras.as_mut()) {
             let mut watchers = extras.watchers.iter();
@@ -572,7 +572,7 @@ impl Slots {
     }
 
     /// Sets the caller's waker, which is woken at the next state change.
-    pub(in crate::runtime) fn wait(&mut self, token: Token, waker: &Waker) {
+    pub(crate) fn wait(&mut self, token: Token, waker: &Waker) {
         let Some(slot) = self.slot_mut(token) else {
             return;
         };
@@ -589,7 +589,7 @@ impl Slots {
 
     /// Frees a slot and returns its final state.
     #[inline]
-    pub(in crate::runtime) fn remove(&mut self, token: Token) -> Option<SlotState> {
+    pub(crate) fn remove(&mut self, token: Token) -> Option<SlotState> {
         // Check the generation, so that a stale token cannot free another caller's slot.
         self.slot(token)?;
         let mut slot = self.slab.remove(token.index as usize);
@@ -630,14 +630,14 @@ impl Slots {
     }
 
     /// Marks a hold as waiting for a conversion.
-    pub(in crate::runtime) fn convert(&mut self, token: Token, fence: u64, waker: &Waker) {
+    pub(crate) fn convert(&mut self, token: Token, fence: u64, waker: &Waker) {
         if let Some(slot) = self.slot_mut(token) {
             slot.state = SlotState::Converting(fence);
         }
         self.wait(token, waker);
     }
 
-    pub(in crate::runtime) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.slab.is_empty()
     }
 

@@ -75,7 +75,7 @@ impl<R> Default for ConnectQueue<R> {
 }
 
 impl<R> ConnectQueue<R> {
-    pub(in crate::runtime) fn add(&self, resource: R, urgency: Urgency) {
+    pub(crate) fn add(&self, resource: R, urgency: Urgency) {
         self.list.lock().queues[urgency as usize].push_back(resource);
     }
 
@@ -88,7 +88,7 @@ impl<R> ConnectQueue<R> {
 
     /// Registers the end of a scan that added resources to this queue. `epoch` identifies the view
     /// that the resources use.
-    pub(in crate::runtime) fn end_listing(&self, epoch: u32) {
+    pub(crate) fn end_listing(&self, epoch: u32) {
         let mut list = self.list.lock();
         list.scans -= 1;
         if list.scans == 0 {
@@ -98,19 +98,19 @@ impl<R> ConnectQueue<R> {
 
     /// Returns `true` if the caller must start the job that connects the queued resources, because
     /// there is work and no job is running.
-    pub(in crate::runtime) fn begin(&self) -> bool {
+    pub(crate) fn begin(&self) -> bool {
         let mut list = self.list.lock();
         let has_work = list.queued_epoch.is_some() || !list.is_empty();
         has_work && !core::mem::replace(&mut list.is_job_running, true)
     }
 
     /// Returns the number of queued resources.
-    pub(in crate::runtime) fn queued(&self) -> usize {
+    pub(crate) fn queued(&self) -> usize {
         self.list.lock().queues.iter().map(VecDeque::len).sum()
     }
 
     /// Takes the most urgent resource.
-    pub(in crate::runtime) fn next(&self) -> Option<R> {
+    pub(crate) fn next(&self) -> Option<R> {
         let mut list = self.list.lock();
         list.queues.iter_mut().find_map(VecDeque::pop_front)
     }
@@ -121,7 +121,7 @@ impl<R> ConnectQueue<R> {
     /// Returns `None` if work remains. Otherwise returns `Some(Some(epoch))` if the claims for the
     /// view `epoch` are complete and the creditor has not been told yet, or `Some(None)` if there
     /// is nothing to report.
-    pub(in crate::runtime) fn finish(&self, is_over: bool) -> Option<Option<u32>> {
+    pub(crate) fn finish(&self, is_over: bool) -> Option<Option<u32>> {
         let mut list = self.list.lock();
 
         // A claim counts only once it is answered, because it may have to be sent again. Acquire
@@ -136,13 +136,13 @@ impl<R> ConnectQueue<R> {
     }
 
     /// Returns `true` if the creditor has yet to be notified that all claims are complete.
-    pub(in crate::runtime) fn is_busy(&self) -> bool {
+    pub(crate) fn is_busy(&self) -> bool {
         let list = self.list.lock();
         list.scans > 0 || list.queued_epoch.is_some() || list.is_job_running
     }
 
     /// Returns `true` if the unanswered claims are below their size limit.
-    pub(in crate::runtime) fn has_room(&self) -> bool {
+    pub(crate) fn has_room(&self) -> bool {
         // Relaxed: see `OpenClaim::new`.
         self.claims.load(Ordering::Relaxed) < CLAIMS_BYTES_MAX
     }

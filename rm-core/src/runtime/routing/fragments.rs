@@ -29,7 +29,7 @@ const BUFFERED_BYTES_MAX: usize = 256 << 20;
 const ESCAPE: &[u8] = b"\xff\x00\xfe\x9a\x4c\xd3\x71\xe8\x05\xb6\x2f\xc9\x83\x5e\xf1\xa7";
 
 /// Returns the escape bytes of `T`, or `None` if its amounts always fit in one message.
-pub(in crate::runtime) const fn escape_of<T: ResourceType>() -> Option<&'static [u8]> {
+pub(crate) const fn escape_of<T: ResourceType>() -> Option<&'static [u8]> {
     match &T::Credit::INTERVALS {
         Some(intervals) => Some(intervals.escape),
         None if has_growing_credit::<T>() => Some(ESCAPE),
@@ -47,7 +47,7 @@ pub(in crate::runtime) struct Reassembly {
 
 impl Reassembly {
     /// Stores a fragment and returns `None`, or returns any other item with its amounts restored.
-    pub(in crate::runtime) fn receive(
+    pub(crate) fn receive(
         &mut self,
         from: PeerId,
         mut item: Item,
@@ -81,7 +81,7 @@ impl Reassembly {
     }
 
     /// Returns the fragments that restore this state when they are received again.
-    pub(in crate::runtime) fn save(&self, type_id: TypeId) -> Vec<(PeerId, Item)> {
+    pub(crate) fn save(&self, type_id: TypeId) -> Vec<(PeerId, Item)> {
         let mut saved = Vec::new();
         for (&peer, buffers) in &self.peers {
             for (key, bytes) in buffers {
@@ -94,7 +94,7 @@ impl Reassembly {
     }
 
     /// Discards the fragments from `peer`.
-    pub(in crate::runtime) fn forget(&mut self, peer: PeerId) {
+    pub(crate) fn forget(&mut self, peer: PeerId) {
         let buffers = self.peers.remove(&peer).unwrap_or_default();
         self.weight -= total_weight(&buffers);
     }
@@ -114,13 +114,13 @@ impl Reassembly {
 }
 
 /// Returns `true` if the item must be passed to [`Reassembly::receive`].
-pub(in crate::runtime) fn is_partial(item: &mut Item, escape: &[u8]) -> bool {
+pub(crate) fn is_partial(item: &mut Item, escape: &[u8]) -> bool {
     matches!(item.message, Message::Fragment(_))
         || amounts(&mut item.message).any(|amount| amount.0.starts_with(escape))
 }
 
 /// Moves the item's oversized amounts into fragments, which must be sent before the item.
-pub(in crate::runtime) fn split(item: &mut Item, escape: &[u8]) -> Vec<Item> {
+pub(crate) fn split(item: &mut Item, escape: &[u8]) -> Vec<Item> {
     let mut bytes = Vec::new();
 
     // A small amount that starts with the escape bytes would be misread as a reference.

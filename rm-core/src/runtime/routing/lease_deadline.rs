@@ -91,11 +91,11 @@ pub(in crate::runtime) struct EndedSessions([AtomicU64; LANES]);
 const LANES: usize = if crate::sync::IS_MODELLED { 2 } else { 128 };
 
 impl EndedSessions {
-    pub(in crate::runtime) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self(core::array::from_fn(|_| AtomicU64::new(0)))
     }
 
-    pub(in crate::runtime) fn has_ended(&self, session: u64) -> bool {
+    pub(crate) fn has_ended(&self, session: u64) -> bool {
         // Relaxed: this atomic is updated before the lease is marked as ended, so a thread that has
         // seen the ended lease cannot read an older value here.
         self.lane(session).load(Ordering::Relaxed) >= session
@@ -137,7 +137,7 @@ impl LatestSession {
 impl SessionNumbers {
     /// Returns the number for a new session, which is never 0. If possible, the number maps to a
     /// word of `EndedSessions` that no live session uses.
-    pub(in crate::runtime) fn next(&mut self, lease: &Arc<LeaseDeadline>) -> u64 {
+    pub(crate) fn next(&mut self, lease: &Arc<LeaseDeadline>) -> u64 {
         let lane = self.choose_lane();
 
         // The new number maps to the same word and exceeds every number recorded there, so the

@@ -24,12 +24,12 @@ pub(in crate::runtime) struct AnnouncedCapitals {
 
 impl AnnouncedCapitals {
     /// Returns `true` if the debtor has announced the total credit of its resource types.
-    pub(in crate::runtime) fn has(&self, debtor: PeerId) -> bool {
+    pub(crate) fn has(&self, debtor: PeerId) -> bool {
         self.mismatches.lock().contains_key(&debtor)
     }
 
     /// Returns the debtor's default capital for the type, if it differs from this node's.
-    pub(in crate::runtime) fn other(&self, debtor: PeerId, type_id: TypeId) -> Option<Opaque> {
+    pub(crate) fn other(&self, debtor: PeerId, type_id: TypeId) -> Option<Opaque> {
         // Relaxed: any mismatch for a debtor is recorded before its first message is read.
         if self.count.load(Ordering::Relaxed) == 0 {
             return None;
@@ -44,14 +44,14 @@ impl AnnouncedCapitals {
     }
 
     /// Records the capitals that a debtor announced and that differ from this node's.
-    pub(in crate::runtime) fn add(&self, debtor: PeerId, types: Vec<Capital>) {
+    pub(crate) fn add(&self, debtor: PeerId, types: Vec<Capital>) {
         let mut mismatches = self.mismatches.lock();
         self.count.fetch_add(types.len() as u64, Ordering::Relaxed);
         self.uncount(mismatches.insert(debtor, types));
     }
 
     /// Removes a debtor whose session has ended.
-    pub(in crate::runtime) fn remove(&self, debtor: PeerId) {
+    pub(crate) fn remove(&self, debtor: PeerId) {
         let removed = self.mismatches.lock().remove(&debtor);
         self.uncount(removed);
     }
@@ -65,7 +65,7 @@ impl AnnouncedCapitals {
 
 /// Returns the name of the sample resource whose total credit is announced as the type's default in
 /// the hello message.
-pub(in crate::runtime) fn any_resource() -> ResourceKey {
+pub(crate) fn any_resource() -> ResourceKey {
     ResourceKey::new(b"any").expect("a three-byte name is valid")
 }
 
@@ -74,13 +74,13 @@ const THERE: &str = "on the server";
 const HERE: &str = "on this node";
 
 /// Returns the reason to report when denying a request whose type is not registered on this node.
-pub(in crate::runtime) fn unknown_type(node: &str) -> Blockers {
+pub(crate) fn unknown_type(node: &str) -> Blockers {
     Blocker::cause_with_details(DenialCause::UnknownType, "", node)
 }
 
 /// Returns the reason to report when denying a debtor that defines a different total credit for the
 /// resource. `here` describes this node's amount, and `table` is its conflict table, if any.
-pub(in crate::runtime) fn other_capital(here: &str, table: &ModeTable) -> Blockers {
+pub(crate) fn other_capital(here: &str, table: &ModeTable) -> Blockers {
     let mut blockers = Blocker::cause_with_details(DenialCause::OtherCapital, here, "");
 
     // With the conflict table, the debtor can report how the two definitions differ.
@@ -97,7 +97,7 @@ pub(in crate::runtime) fn other_capital(here: &str, table: &ModeTable) -> Blocke
 
 /// Describes a resource type mismatch that a creditor reported. The text includes the total credit
 /// as this node defines it.
-pub(in crate::runtime) fn describe<T: ResourceType>(
+pub(crate) fn describe<T: ResourceType>(
     blockers: &Blockers,
     key: &ResourceKey,
     capital: &T::Credit,

@@ -33,47 +33,47 @@ struct DependentDebtors {
 /// A search for the debtors that depend on one lease.
 pub(in crate::runtime) struct DebtorScan {
     generation: u64,
-    pub(in crate::runtime) found: BTreeSet<PeerId>,
+    pub(crate) found: BTreeSet<PeerId>,
 }
 
 impl OnwardLending {
-    pub(in crate::runtime) fn is_withheld(&self) -> bool {
+    pub(crate) fn is_withheld(&self) -> bool {
         self.is_withheld.load(Ordering::Relaxed)
     }
 
-    pub(in crate::runtime) fn set_withheld(&self, is_withheld: bool) {
+    pub(crate) fn set_withheld(&self, is_withheld: bool) {
         self.is_withheld.store(is_withheld, Ordering::Relaxed);
     }
 
-    pub(in crate::runtime) fn is_stopped(&self) -> bool {
+    pub(crate) fn is_stopped(&self) -> bool {
         self.is_stopped.load(Ordering::Relaxed)
     }
 
-    pub(in crate::runtime) fn set_stopped(&self, is_stopped: bool) {
+    pub(crate) fn set_stopped(&self, is_stopped: bool) {
         self.is_stopped.store(is_stopped, Ordering::Relaxed);
     }
 
     /// Returns `true` if `debtor` may have some of the credit.
-    pub(in crate::runtime) fn may_reach(&self, debtor: PeerId) -> bool {
+    pub(crate) fn may_reach(&self, debtor: PeerId) -> bool {
         let dependents = self.dependents();
         (dependents.known.as_ref()).is_none_or(|known| known.contains(&debtor))
     }
 
     /// Returns `true` if any debtor may have some of the credit.
-    pub(in crate::runtime) fn may_be_lent(&self) -> bool {
+    pub(crate) fn may_be_lent(&self) -> bool {
         let dependents = self.dependents();
         (dependents.known.as_ref()).is_none_or(|known| !known.is_empty())
     }
 
     /// Assumes that every debtor depends on the lease, until the next complete scan.
-    pub(in crate::runtime) fn forget_debtors(&self) {
+    pub(crate) fn forget_debtors(&self) {
         let mut dependents = self.dependents();
         dependents.known = None;
         dependents.generation += 1;
     }
 
     /// Starts a search for the debtors that depend on the lease.
-    pub(in crate::runtime) fn begin_scan(&self) -> DebtorScan {
+    pub(crate) fn begin_scan(&self) -> DebtorScan {
         DebtorScan {
             generation: self.dependents().generation,
             found: BTreeSet::new(),
@@ -82,7 +82,7 @@ impl OnwardLending {
 
     /// Records the debtors that `scan` has found, unless loans moved to this lease during the scan.
     /// The credit must have been withheld throughout.
-    pub(in crate::runtime) fn learn_debtors(&self, scan: DebtorScan) {
+    pub(crate) fn learn_debtors(&self, scan: DebtorScan) {
         let mut dependents = self.dependents();
         if dependents.generation == scan.generation {
             dependents.known = Some(scan.found);

@@ -49,25 +49,25 @@ pub(in crate::runtime) trait Connect: Send + Sync {
 /// `CreditorLink` that carries its lease.
 #[derive(Debug)]
 pub(in crate::runtime) struct CreditorLink {
-    pub(in crate::runtime) peer: PeerId,
+    pub(crate) peer: PeerId,
     /// The cluster member at the other end. Without a view, this is a placeholder.
-    pub(in crate::runtime) root: RootId,
-    pub(in crate::runtime) lease: Arc<LeaseDeadline>,
+    pub(crate) root: RootId,
+    pub(crate) lease: Arc<LeaseDeadline>,
     /// The session's number within the domain.
-    pub(in crate::runtime) session: u64,
+    pub(crate) session: u64,
     /// The resources waiting to be connected over this session.
-    pub(in crate::runtime) connects: ConnectQueue<Weak<dyn Connect>>,
+    pub(crate) connects: ConnectQueue<Weak<dyn Connect>>,
     /// The resource that was most recently found to hold credit from this session.
-    pub(in crate::runtime) held: HeldResource,
+    pub(crate) held: HeldResource,
     /// At a relay, the debtors that depend on this lease.
-    pub(in crate::runtime) onward: OnwardLending,
+    pub(crate) onward: OnwardLending,
 }
 
 /// A lease whose state a relay applies to its resources.
 pub(in crate::runtime) struct LeaseReview {
-    pub(in crate::runtime) link: Arc<CreditorLink>,
+    pub(crate) link: Arc<CreditorLink>,
     /// The search for the lease's debtors, if the lease is at risk.
-    pub(in crate::runtime) scan: Option<DebtorScan>,
+    pub(crate) scan: Option<DebtorScan>,
 }
 
 /// An unanswered claim.
@@ -79,11 +79,7 @@ pub(in crate::runtime) struct OpenClaim {
 
 impl OpenClaim {
     /// Registers a claim on `link` that carries a value of `value_bytes` bytes.
-    pub(in crate::runtime) fn new(
-        link: Arc<CreditorLink>,
-        urgency: Urgency,
-        value_bytes: usize,
-    ) -> Self {
+    pub(crate) fn new(link: Arc<CreditorLink>, urgency: Urgency, value_bytes: usize) -> Self {
         let weight = urgency.claim_weight() + value_bytes as u64;
         // Relaxed: slightly exceeding the limit is harmless.
         link.connects.claims.fetch_add(weight, Ordering::Relaxed);
@@ -106,12 +102,12 @@ pub(in crate::runtime) struct HeldResource(Mutex<Option<Weak<dyn Connect>>>);
 impl HeldResource {
     /// Returns `true` if the cached resource still has a hold on credit from the session with
     /// `peer`.
-    pub(in crate::runtime) fn is_still_held(&self, peer: PeerId) -> bool {
+    pub(crate) fn is_still_held(&self, peer: PeerId) -> bool {
         let resource = self.0.lock().as_ref().and_then(Weak::upgrade);
         resource.is_some_and(|resource| resource.holds_over(peer) > 0)
     }
 
-    pub(in crate::runtime) fn set(&self, found: Option<Weak<dyn Connect>>) {
+    pub(crate) fn set(&self, found: Option<Weak<dyn Connect>>) {
         *self.0.lock() = found;
     }
 }
@@ -139,9 +135,9 @@ pub(in crate::runtime) struct Routes {
     /// Whether resources are currently being notified of a new view.
     is_adopting: bool,
     /// At a relay, the latest time until which any debtor's lease may be valid.
-    pub(in crate::runtime) promised: Option<Time>,
+    pub(crate) promised: Option<Time>,
     /// The time until which a holder may rely on credit that this node has lost and will not claim.
-    pub(in crate::runtime) unclaimed_until: Option<Time>,
+    pub(crate) unclaimed_until: Option<Time>,
     /// Whether the node has given up all borrowed credit permanently.
     is_closed: bool,
 }
@@ -161,29 +157,25 @@ struct OrphanGroup {
 /// The information that a resource needs about an adopted view.
 #[derive(Debug)]
 pub(in crate::runtime) struct Adoption {
-    pub(in crate::runtime) view: Arc<View>,
+    pub(crate) view: Arc<View>,
     /// Whether this view directly follows the previous one. If so, a resource with the same root in
     /// both views cannot have had another root in between.
-    pub(in crate::runtime) is_next: bool,
+    pub(crate) is_next: bool,
 }
 
 impl Routes {
-    pub(in crate::runtime) fn view(&self) -> Option<&Arc<View>> {
+    pub(crate) fn view(&self) -> Option<&Arc<View>> {
         self.view.as_ref()
     }
 
     /// Returns the epoch of the current view, or 0 without a view. A newly created resource is
     /// routed according to this epoch.
-    pub(in crate::runtime) fn epoch(&self) -> u32 {
+    pub(crate) fn epoch(&self) -> u32 {
         self.view.as_ref().map_or(0, |view| view.epoch())
     }
 
     /// Returns the session over which a resource is borrowed, if there is one.
-    pub(in crate::runtime) fn find(
-        &self,
-        type_id: TypeId,
-        key: &ResourceKey,
-    ) -> Option<&Arc<CreditorLink>> {
+    pub(crate) fn find(&self, type_id: TypeId, key: &ResourceKey) -> Option<&Arc<CreditorLink>> {
         match &self.view {
             None => self.links.first(),
             Some(view) => {
@@ -194,19 +186,19 @@ impl Routes {
     }
 
     /// Returns the session with `peer`, even if its root is leaving the view.
-    pub(in crate::runtime) fn find_peer(&self, peer: PeerId) -> Option<&Arc<CreditorLink>> {
+    pub(crate) fn find_peer(&self, peer: PeerId) -> Option<&Arc<CreditorLink>> {
         let all = self.links.iter().chain(&self.leaving);
         all.into_iter().find(|link| link.peer == peer)
     }
 
     /// Returns all sessions except those whose root is leaving the view.
-    pub(in crate::runtime) fn links(&self) -> SmallVec<[Arc<CreditorLink>; 1]> {
+    pub(crate) fn links(&self) -> SmallVec<[Arc<CreditorLink>; 1]> {
         self.links.clone()
     }
 
     /// Returns `true` if a loan must still be claimed from a new root that this node has no session
     /// with yet.
-    pub(in crate::runtime) fn lacks_root(&self) -> bool {
+    pub(crate) fn lacks_root(&self) -> bool {
         let mut orphans = self.orphans.iter();
         orphans.any(|group| {
             // If only the `orphans` list refers to this `CreditorLink`, no resource depends on it.
@@ -218,28 +210,26 @@ impl Routes {
 
     /// Returns the time until which a holder may rely on credit that this node will not claim. A
     /// confirmed loan is lost with its session's lease, even if the loan had a later deadline before.
-    pub(in crate::runtime) fn lost_credit_until(&self) -> Option<Time> {
+    pub(crate) fn lost_credit_until(&self) -> Option<Time> {
         let sessions = self.links.iter().chain(&self.leaving);
         let of_sessions = sessions.map(|link| link.lease.claims_valid_until()).max();
         self.unclaimed_until.max(of_sessions)
     }
 
     /// Returns the peers of all sessions.
-    pub(in crate::runtime) fn peers(&self) -> SmallVec<[PeerId; 4]> {
+    pub(crate) fn peers(&self) -> SmallVec<[PeerId; 4]> {
         let all = self.links.iter().chain(&self.leaving);
         all.map(|link| link.peer).collect()
     }
 
     /// Ends all current and future leases.
-    pub(in crate::runtime) fn close(&mut self) {
+    pub(crate) fn close(&mut self) {
         self.is_closed = true;
         self.leases().for_each(|link| link.lease.end());
     }
 
     /// Returns the links of all leases that borrowed credit may depend on.
-    pub(in crate::runtime) fn leases(
-        &mut self,
-    ) -> impl Iterator<Item = &Arc<CreditorLink>> + Clone {
+    pub(crate) fn leases(&mut self) -> impl Iterator<Item = &Arc<CreditorLink>> + Clone {
         self.remove_unused_orphans();
         let orphans = self.orphans.iter().map(|group| &group.link);
 
@@ -249,7 +239,7 @@ impl Routes {
     }
 
     /// Returns the earliest time at which a lease ends, unless the lease is extended first.
-    pub(in crate::runtime) fn next_expiry(&mut self) -> Option<Time> {
+    pub(crate) fn next_expiry(&mut self) -> Option<Time> {
         self.remove_unused_orphans();
 
         // A lease that has already ended is due immediately, because its resources have yet to be
@@ -261,7 +251,7 @@ impl Routes {
 
     /// Stops watching the leases that have ended by `now`. Returns `true` if there were any, in
     /// which case the caller must notify the resources.
-    pub(in crate::runtime) fn take_expired(&mut self, now: Time) -> bool {
+    pub(crate) fn take_expired(&mut self, now: Time) -> bool {
         self.remove_unused_orphans();
 
         let mut has_expired = false;
@@ -282,7 +272,7 @@ impl Routes {
 
     /// Adds a session with a member, or with the only creditor if there is no view. The caller must
     /// then queue the resources to connect over it.
-    pub(in crate::runtime) fn add(
+    pub(crate) fn add(
         &mut self,
         root: RootId,
         peer: PeerId,
@@ -351,7 +341,7 @@ impl Routes {
     }
 
     /// Removes the link of a session that has ended. The caller must notify the resources.
-    pub(in crate::runtime) fn remove(&mut self, peer: PeerId) -> Option<Arc<CreditorLink>> {
+    pub(crate) fn remove(&mut self, peer: PeerId) -> Option<Arc<CreditorLink>> {
         let index = self.links.iter().position(|link| link.peer == peer)?;
         self.unclaimed_until = self.lost_credit_until();
         let link = self.links.remove(index);
@@ -363,7 +353,7 @@ impl Routes {
 
     /// Starts adopting a view, if it is newer. Lease extensions are deferred until
     /// [`adopted`](Self::adopted) is called.
-    pub(in crate::runtime) fn adopt(&mut self, view: &Arc<View>) -> Option<Adoption> {
+    pub(crate) fn adopt(&mut self, view: &Arc<View>) -> Option<Adoption> {
         let former_epoch = self.epoch();
         if view.epoch() <= former_epoch {
             return None;
@@ -400,7 +390,7 @@ impl Routes {
 
     /// Returns the `CreditorLink`, and thus the lease, for a loan that was borrowed over the
     /// session `former` and is moving to `root`.
-    pub(in crate::runtime) fn orphan(
+    pub(crate) fn orphan(
         &mut self,
         former: &CreditorLink,
         root: RootId,
@@ -435,7 +425,7 @@ impl Routes {
     }
 
     /// Returns the leases of the orphans that are claimed over `link` and are valid at `now`.
-    pub(in crate::runtime) fn claimed_over(
+    pub(crate) fn claimed_over(
         &self,
         now: Time,
         link: &CreditorLink,
@@ -447,7 +437,7 @@ impl Routes {
     }
 
     /// Applies the answer of the new root `peer` to a renewal of orphans.
-    pub(in crate::runtime) fn renew_orphans(&self, now: Time, peer: PeerId, answer: OrphanRenewal) {
+    pub(crate) fn renew_orphans(&self, now: Time, peer: PeerId, answer: OrphanRenewal) {
         // The answer does not cover the loans that another view moves.
         if answer.epoch == self.epoch()
             && !self.is_adopting
@@ -463,7 +453,7 @@ impl Routes {
 
     /// Finishes adopting a view after all resources have been notified. Returns the peers that have
     /// left the view.
-    pub(in crate::runtime) fn adopted(&mut self) -> Vec<PeerId> {
+    pub(crate) fn adopted(&mut self) -> Vec<PeerId> {
         for link in &self.links {
             link.lease.resume_extensions();
         }

@@ -35,9 +35,9 @@ const SLOTS: usize = 256;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::runtime) struct Moved {
     /// The number of loans that were opened or increased.
-    pub(in crate::runtime) grants: u64,
+    pub(crate) grants: u64,
     /// The number of recalls sent.
-    pub(in crate::runtime) recalls: u64,
+    pub(crate) recalls: u64,
 }
 
 /// Approximate counts for the resources with the most credit transfers. Memory is allocated at the
@@ -73,7 +73,7 @@ struct CountedResource {
 
 impl HotKeys {
     /// Counts credit transfers for a resource.
-    pub(in crate::runtime) fn count(
+    pub(crate) fn count(
         &self,
         type_id: TypeId,
         type_name: &'static str,
@@ -92,7 +92,7 @@ impl HotKeys {
 
     /// Returns the tracked resources whose name starts with `prefix`, in descending order of
     /// transfers.
-    pub(in crate::runtime) fn hottest(&self, prefix: &[u8]) -> Vec<HotResource> {
+    pub(crate) fn hottest(&self, prefix: &[u8]) -> Vec<HotResource> {
         let sketch = self.0.lock().unpoisoned();
         let slots = sketch.resources.iter().zip(&sketch.weights);
         let mut hot: Vec<_> = slots

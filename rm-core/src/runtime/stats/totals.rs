@@ -130,7 +130,7 @@ pub(in crate::runtime) struct DomainCounters {
 impl DomainCounters {
     /// Updates the counters from the actions in `fx`, and returns the number of credit transfers
     /// among them. Removes the pending statistics from `fx` but leaves the actions.
-    pub(in crate::runtime) fn count<T: ResourceType>(&self, fx: &mut Effects<T>) -> Moved {
+    pub(crate) fn count<T: ResourceType>(&self, fx: &mut Effects<T>) -> Moved {
         for (decision, count) in fx.take_decisions() {
             add(&self.decided[decision as usize], count);
         }
@@ -175,7 +175,7 @@ impl DomainCounters {
 
     /// Counts a debtor's request that was granted on arrival. `has_extra` is `true` if the lending
     /// policy granted more credit than was requested.
-    pub(in crate::runtime) fn count_grant(&self, has_extra: bool) {
+    pub(crate) fn count_grant(&self, has_extra: bool) {
         add(&self.grants, 1);
         add(
             &self.decided[Decision::ExtraGranted as usize],
@@ -199,7 +199,7 @@ impl DomainCounters {
 
     /// Returns the histogram of how long debtors waited for grants. Immediate grants are in the
     /// first bucket.
-    pub(in crate::runtime) fn waits(&self) -> Waits {
+    pub(crate) fn waits(&self) -> Waits {
         let mut counts = self.waits.each_ref().map(read);
         let delayed_grants: u64 = counts.iter().sum();
 
@@ -210,22 +210,22 @@ impl DomainCounters {
     }
 
     /// Counts sent deadlock probes.
-    pub(in crate::runtime) fn count_probes(&self, sent: u64) {
+    pub(crate) fn count_probes(&self, sent: u64) {
         add(&self.probes, sent);
     }
 
     /// Records that a request was denied because of a deadlock between lock transactions.
-    pub(in crate::runtime) fn count_victim(&self) {
+    pub(crate) fn count_victim(&self) {
         add(&self.deadlocks, 1);
     }
 
     /// Counts a received recall.
-    pub(in crate::runtime) fn count_recall(&self) {
+    pub(crate) fn count_recall(&self) {
         add(&self.recalls_received, 1);
     }
 
     /// Returns a `Totals` with the values of these domain-wide counters. All other fields are zero.
-    pub(in crate::runtime) fn totals(&self) -> Totals {
+    pub(crate) fn totals(&self) -> Totals {
         let mut decisions = Decisions::default();
         for decision in Decision::ALL {
             decisions.add(decision, read(&self.decided[decision as usize]));

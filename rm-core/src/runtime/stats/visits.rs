@@ -14,13 +14,13 @@ thread_local! {
 
 /// Records that the current thread touched `more` additional resources.
 #[cfg(feature = "testing")]
-pub(in crate::runtime) fn count(more: usize) {
+pub(crate) fn count(more: usize) {
     VISITS.set(VISITS.get() + more);
 }
 
 /// Does nothing, because resource accesses are counted only with the `testing` feature.
 #[cfg(not(feature = "testing"))]
-pub(in crate::runtime) const fn count(_: usize) {}
+pub(crate) const fn count(_: usize) {}
 
 /// Runs `f` and returns the number of resources that it accessed.
 #[cfg(feature = "testing")]

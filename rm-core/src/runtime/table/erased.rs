@@ -121,14 +121,14 @@ pub(in crate::runtime) trait AnyInspect {
 /// The longest-waiting requests seen so far.
 #[derive(Debug)]
 pub(in crate::runtime) struct LongestWaits {
-    pub(in crate::runtime) now: Time,
+    pub(crate) now: Time,
     limit: usize,
-    pub(in crate::runtime) seen: u64,
-    pub(in crate::runtime) waits: Vec<LongWait>,
+    pub(crate) seen: u64,
+    pub(crate) waits: Vec<LongWait>,
 }
 
 impl LongestWaits {
-    pub(in crate::runtime) const fn new(now: Time, limit: usize) -> Self {
+    pub(crate) const fn new(now: Time, limit: usize) -> Self {
         Self {
             now,
             limit,
@@ -137,7 +137,7 @@ impl LongestWaits {
         }
     }
 
-    pub(in crate::runtime) fn add(&mut self, wait: LongWait) {
+    pub(crate) fn add(&mut self, wait: LongWait) {
         self.seen += 1;
         self.waits.push(wait);
 
@@ -148,7 +148,7 @@ impl LongestWaits {
     }
 
     /// Sorts the requests by age and discards those beyond the limit.
-    pub(in crate::runtime) fn trim(&mut self) {
+    pub(crate) fn trim(&mut self) {
         self.waits
             .sort_by_key(|wait| (Reverse(wait.age), wait.order));
         self.waits.truncate(self.limit);

@@ -246,7 +246,7 @@ impl<T: ResourceType> Table<T> {
 
     /// Returns the live resources of a shard, after expanding the compact ones for which
     /// `is_selected` returns `true`.
-    pub(in crate::runtime) fn live_or_expanded(
+    pub(crate) fn live_or_expanded(
         &self,
         shard: &Mutex<Shard<T>>,
         is_selected: &dyn Fn(&CompactOwner<T::Credit>) -> bool,

@@ -44,12 +44,7 @@ pub(in crate::runtime) struct ListCursor {
 impl ListCursors {
     /// Takes the cursor that continues after the name `after`, if one is cached and has not
     /// expired.
-    pub(in crate::runtime) fn take(
-        &self,
-        now: Time,
-        prefix: &[u8],
-        after: &ResourceKey,
-    ) -> Option<ListCursor> {
+    pub(crate) fn take(&self, now: Time, prefix: &[u8], after: &ResourceKey) -> Option<ListCursor> {
         let mut cursors = self.0.lock();
         let continues =
             |cursor: &ListCursor| cursor.after.as_ref() == Some(after) && cursor.prefix == prefix;
@@ -61,7 +56,7 @@ impl ListCursors {
     }
 
     /// Caches a cursor for the next page, which starts after the name `after`.
-    pub(in crate::runtime) fn keep(&self, mut cursor: ListCursor, after: ResourceKey) {
+    pub(crate) fn keep(&self, mut cursor: ListCursor, after: ResourceKey) {
         cursor.after = Some(after);
 
         let mut cursors = self.0.lock();
@@ -94,17 +89,17 @@ impl ListCursors {
 
 impl ListCursor {
     /// Returns the next name, or `None` if no cached names remain.
-    pub(in crate::runtime) fn next(&mut self) -> Option<ResourceKey> {
+    pub(crate) fn next(&mut self) -> Option<ResourceKey> {
         self.names.pop()
     }
 
     /// Puts back the name that was taken last.
-    pub(in crate::runtime) fn put_back(&mut self, name: ResourceKey) {
+    pub(crate) fn put_back(&mut self, name: ResourceKey) {
         self.names.push(name);
     }
 
     /// Returns `true` if the scan found more names than it kept.
-    pub(in crate::runtime) const fn is_cut(&self) -> bool {
+    pub(crate) const fn is_cut(&self) -> bool {
         self.is_cut
     }
 
@@ -128,11 +123,7 @@ pub(in crate::runtime) struct NameScan<'a> {
 
 impl<'a> NameScan<'a> {
     /// Creates a scan for a listing with `page` entries per page.
-    pub(in crate::runtime) const fn new(
-        prefix: &'a [u8],
-        after: Option<&'a ResourceKey>,
-        page: usize,
-    ) -> Self {
+    pub(crate) const fn new(prefix: &'a [u8], after: Option<&'a ResourceKey>, page: usize) -> Self {
         Self {
             prefix,
             after,
@@ -143,7 +134,7 @@ impl<'a> NameScan<'a> {
     }
 
     /// Adds a name to the scan.
-    pub(in crate::runtime) fn add(&mut self, name: &ResourceKey) {
+    pub(crate) fn add(&mut self, name: &ResourceKey) {
         let is_after_start = self.after.is_none_or(|after| name > after);
         let is_before_cutoff = self.cutoff.as_ref().is_none_or(|cutoff| name < cutoff);
         if !(is_after_start && is_before_cutoff && name.as_bytes().starts_with(self.prefix)) {
@@ -168,7 +159,7 @@ impl<'a> NameScan<'a> {
     }
 
     /// Finishes the scan after all names have been added, and returns a cursor over the result.
-    pub(in crate::runtime) fn finish(mut self, now: Time) -> ListCursor {
+    pub(crate) fn finish(mut self, now: Time) -> ListCursor {
         self.trim();
         self.names.sort_unstable_by(|a, b| b.cmp(a));
 

@@ -404,7 +404,7 @@ impl<T: ResourceType> Table<T> {
 
     /// Updates the shard's statistics, and its record of the highest fencing token and loan ID,
     /// after a resource was removed.
-    pub(in crate::runtime) fn on_gone(&self, shard: &mut Shard<T>, entry: &ShardEntry<T>) {
+    pub(crate) fn on_gone(&self, shard: &mut Shard<T>, entry: &ShardEntry<T>) {
         self.count.fetch_sub(1, Ordering::Relaxed);
         shard.totals.add(&cumulative_totals(entry));
 
@@ -426,7 +426,7 @@ impl<T: ResourceType> Table<T> {
 
     /// Evicts or compacts resources that were expanded for an operation, once that operation has
     /// finished. Skips resources that are now in use.
-    pub(in crate::runtime) fn compact_again(
+    pub(crate) fn compact_again(
         &self,
         shard: &Mutex<Shard<T>>,
         expanded: SmallVec<[Arc<Resource<T>>; 1]>,

@@ -43,12 +43,12 @@ pub(in crate::runtime) enum ShardEntry<T: ResourceType> {
 
 /// A compact resource, consisting of a name and a compact ledger.
 pub(in crate::runtime) struct CompactResource<T: ResourceType> {
-    pub(in crate::runtime) key: ResourceKey,
-    pub(in crate::runtime) ledger: CompactLedger<T>,
+    pub(crate) key: ResourceKey,
+    pub(crate) ledger: CompactLedger<T>,
 }
 
 impl<T: ResourceType> ShardEntry<T> {
-    pub(in crate::runtime) fn of_live(resource: Arc<Resource<T>>) -> Self {
+    pub(crate) fn of_live(resource: Arc<Resource<T>>) -> Self {
         let name = name_hash(resource.key());
         Self::Live(resource, name)
     }
@@ -63,14 +63,14 @@ impl<T: ResourceType> ShardEntry<T> {
         *name
     }
 
-    pub(in crate::runtime) fn key(&self) -> &ResourceKey {
+    pub(crate) fn key(&self) -> &ResourceKey {
         match self {
             Self::Live(resource, _) => resource.key(),
             Self::Compact(compact, _) => &compact.key,
         }
     }
 
-    pub(in crate::runtime) fn live(&self) -> Option<Arc<Resource<T>>> {
+    pub(crate) fn live(&self) -> Option<Arc<Resource<T>>> {
         match self {
             Self::Live(resource, _) => Some(Arc::clone(resource)),
             Self::Compact(..) => None,
@@ -79,14 +79,14 @@ impl<T: ResourceType> ShardEntry<T> {
 
     /// Returns `true` if the debtor uses the resource or is waiting for it, as selected by
     /// `relation`. This neither expands a compacted resource nor counts as a use.
-    pub(in crate::runtime) fn concerns(&self, debtor: PeerId, relation: DebtorRelation) -> bool {
+    pub(crate) fn concerns(&self, debtor: PeerId, relation: DebtorRelation) -> bool {
         match self {
             Self::Live(resource, _) => resource.concerns(debtor, relation),
             Self::Compact(compact, _) => compact.ledger.concerns(debtor, relation),
         }
     }
 
-    pub(in crate::runtime) fn totals(&self) -> Totals {
+    pub(crate) fn totals(&self) -> Totals {
         match self {
             Self::Live(resource, _) => resource.totals(),
             Self::Compact(compact, _) => compact.ledger.totals(),
@@ -108,20 +108,20 @@ pub(super) struct Cursor {
 pub(in crate::runtime) struct HighWaterMarks {
     /// The fencing token counter. A debtor does not keep it, because it passes the counter to the
     /// creditor when it returns its last credit, and gets it back with the next grant.
-    pub(in crate::runtime) fence: u64,
+    pub(crate) fence: u64,
     /// The ID of the last loan that was opened.
-    pub(in crate::runtime) loan: LoanId,
+    pub(crate) loan: LoanId,
     /// At a root, whether a resource's written value may have been lost, either by a debtor of an
     /// evicted resource or in a restart. The shard does not record which resource was affected, so
     /// the values of all its new resources are possibly stale.
     ///
     /// At a debtor, whether an evicted resource had a *receipt*, which is a record of the value
     /// last sent back to the creditor. New resources then start without a receipt.
-    pub(in crate::runtime) is_doubtful: bool,
+    pub(crate) is_doubtful: bool,
 }
 
 impl HighWaterMarks {
-    pub(in crate::runtime) fn of<T: ResourceType>(owner: &Owner<T>) -> Self {
+    pub(crate) fn of<T: ResourceType>(owner: &Owner<T>) -> Self {
         let is_root = owner.is_root();
         Self {
             fence: if is_root { owner.fence().now() } else { 0 },
@@ -139,7 +139,7 @@ impl HighWaterMarks {
         }
     }
 
-    pub(in crate::runtime) fn add(&mut self, other: Self) {
+    pub(crate) fn add(&mut self, other: Self) {
         self.fence = self.fence.max(other.fence);
         self.loan = self.loan.max(other.loan);
         self.is_doubtful |= other.is_doubtful;
@@ -153,12 +153,12 @@ pub(in crate::runtime) struct Shard<T: ResourceType> {
     /// The position of the eviction cursor, which is the hash bucket that it examined last.
     cursor: usize,
     /// The epoch of the view that the compact resources use.
-    pub(in crate::runtime) seen: u32,
+    pub(crate) seen: u32,
     /// The highest fencing token and loan ID of the shard's evicted resources.
-    pub(in crate::runtime) numbers: HighWaterMarks,
+    pub(crate) numbers: HighWaterMarks,
     /// The accumulated counters of evicted and compacted resources, and the counts of credit
     /// returns.
-    pub(in crate::runtime) totals: Totals,
+    pub(crate) totals: Totals,
 }
 
 impl<T: ResourceType> Default for Shard<T> {
@@ -175,7 +175,7 @@ impl<T: ResourceType> Default for Shard<T> {
 }
 
 impl<T: ResourceType> Shard<T> {
-    pub(in crate::runtime) fn find(&mut self, key: &ResourceKey) -> Option<&mut ShardEntry<T>> {
+    pub(crate) fn find(&mut self, key: &ResourceKey) -> Option<&mut ShardEntry<T>> {
         let name = name_hash(key);
         self.entries.find_mut(spread(name), |entry| {
             entry.name() == name && entry.key() == key
@@ -183,12 +183,12 @@ impl<T: ResourceType> Shard<T> {
     }
 
     /// Inserts a resource, which must not already be in the shard.
-    pub(in crate::runtime) fn insert(&mut self, entry: ShardEntry<T>) {
+    pub(crate) fn insert(&mut self, entry: ShardEntry<T>) {
         let hash = spread(entry.name());
         self.entries.insert_unique(hash, entry, rehash);
     }
 
-    pub(in crate::runtime) fn remove(&mut self, key: &ResourceKey) -> Option<ShardEntry<T>> {
+    pub(crate) fn remove(&mut self, key: &ResourceKey) -> Option<ShardEntry<T>> {
         let found = self
             .entries
             .find_entry(table_hash(key), |entry| entry.key() == key);
@@ -198,7 +198,7 @@ impl<T: ResourceType> Shard<T> {
 
     /// Records in the debtor index that these debtors are about to borrow or request the resource
     /// `key`.
-    pub(in crate::runtime) fn note_known(&mut self, key: &ResourceKey, debtors: &[PeerId]) {
+    pub(crate) fn note_known(&mut self, key: &ResourceKey, debtors: &[PeerId]) {
         for &debtor in debtors {
             self.note(debtor, DebtorRelation::Known, key);
         }
@@ -206,12 +206,7 @@ impl<T: ResourceType> Shard<T> {
 
     /// Records in the debtor index that a debtor uses or is waiting for a resource. `Known` must be
     /// recorded before the resource receives the debtor's message, and `Waits` afterwards.
-    pub(in crate::runtime) fn note(
-        &mut self,
-        debtor: PeerId,
-        relation: DebtorRelation,
-        key: &ResourceKey,
-    ) {
+    pub(crate) fn note(&mut self, debtor: PeerId, relation: DebtorRelation, key: &ResourceKey) {
         let name = name_hash(key);
         let entries = &self.entries;
 
@@ -228,16 +223,13 @@ impl<T: ResourceType> Shard<T> {
 
     /// Removes a debtor from the index. Returns the name hashes of all resources that may refer to
     /// the debtor, for use with [`named`](Self::named).
-    pub(in crate::runtime) fn forget(&mut self, debtor: PeerId) -> SmallVec<[NameHash; 5]> {
+    pub(crate) fn forget(&mut self, debtor: PeerId) -> SmallVec<[NameHash; 5]> {
         self.debtors.remove(debtor)
     }
 
     /// Returns the resources with the given name hash. There is more than one only in a rare hash
     /// collision.
-    pub(in crate::runtime) fn named(
-        &mut self,
-        name: NameHash,
-    ) -> impl Iterator<Item = &mut ShardEntry<T>> {
+    pub(crate) fn named(&mut self, name: NameHash) -> impl Iterator<Item = &mut ShardEntry<T>> {
         let entries = self.entries.iter_hash_mut(spread(name));
         entries.filter(move |entry| is_named(entry, name))
     }
@@ -263,11 +255,7 @@ impl<T: ResourceType> Shard<T> {
     }
 
     /// Calls `f` for each entry that may refer to `debtor`.
-    pub(in crate::runtime) fn each_known_to(
-        &mut self,
-        debtor: PeerId,
-        mut f: impl FnMut(&ShardEntry<T>),
-    ) {
+    pub(crate) fn each_known_to(&mut self, debtor: PeerId, mut f: impl FnMut(&ShardEntry<T>)) {
         let entries = &self.entries;
         self.debtors.list(debtor, DebtorRelation::Known, |name| {
             named(entries, name).for_each(&mut f);
@@ -288,7 +276,7 @@ impl<T: ResourceType> Shard<T> {
 
     /// Advances the eviction cursor to the next occupied bucket. Returns `None` after `steps` empty
     /// buckets.
-    pub(in crate::runtime) fn next(&mut self, steps: usize) -> Option<&mut ShardEntry<T>> {
+    pub(crate) fn next(&mut self, steps: usize) -> Option<&mut ShardEntry<T>> {
         let buckets = self.entries.num_buckets();
         for _ in 0..steps.min(buckets) {
             self.cursor = if self.cursor + 1 < buckets {
@@ -306,12 +294,12 @@ impl<T: ResourceType> Shard<T> {
 
     /// Returns the position of the eviction cursor, which is valid for [`at`](Self::at) until the
     /// next insertion.
-    pub(in crate::runtime) const fn cursor(&self) -> usize {
+    pub(crate) const fn cursor(&self) -> usize {
         self.cursor
     }
 
     /// Returns the entry at `position`, if it still exists.
-    pub(in crate::runtime) fn at(&mut self, position: usize) -> Option<&mut ShardEntry<T>> {
+    pub(crate) fn at(&mut self, position: usize) -> Option<&mut ShardEntry<T>> {
         self.entries.get_bucket_mut(position)
     }
 
@@ -348,7 +336,7 @@ impl<T: ResourceType> Shard<T> {
         Some(entry)
     }
 
-    pub(in crate::runtime) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.entries.len()
     }
 
@@ -358,27 +346,27 @@ impl<T: ResourceType> Shard<T> {
     }
 
     /// Returns the compact entries.
-    pub(in crate::runtime) fn compact(&self) -> impl Iterator<Item = &ShardEntry<T>> {
+    pub(crate) fn compact(&self) -> impl Iterator<Item = &ShardEntry<T>> {
         let is_compact = |entry: &&ShardEntry<T>| matches!(entry, ShardEntry::Compact(..));
         self.entries().filter(is_compact)
     }
 
-    pub(in crate::runtime) fn keys(&self) -> impl Iterator<Item = &ResourceKey> {
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &ResourceKey> {
         self.entries().map(ShardEntry::key)
     }
 
-    pub(in crate::runtime) fn iter_mut(&mut self) -> impl Iterator<Item = &mut ShardEntry<T>> {
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut ShardEntry<T>> {
         visits::count(self.entries.len());
         self.entries.iter_mut()
     }
 
     /// Returns references to all live resources.
-    pub(in crate::runtime) fn live(&self) -> Vec<Arc<Resource<T>>> {
+    pub(crate) fn live(&self) -> Vec<Arc<Resource<T>>> {
         self.entries().filter_map(ShardEntry::live).collect()
     }
 
     /// Removes and returns the entries for which `is_selected` returns `true`.
-    pub(in crate::runtime) fn extract(
+    pub(crate) fn extract(
         &mut self,
         is_selected: impl Fn(&ShardEntry<T>) -> bool,
     ) -> Vec<ShardEntry<T>> {
@@ -388,7 +376,7 @@ impl<T: ResourceType> Shard<T> {
     }
 
     /// Releases excess capacity.
-    pub(in crate::runtime) fn trim(&mut self) {
+    pub(crate) fn trim(&mut self) {
         let needed = self.entries.len().max(CAPACITY_MIN);
 
         // Count the buckets, because `capacity` omits those that hold the marker of a removed

@@ -82,11 +82,11 @@ pub(in crate::testing::failover) struct Backlog {
     /// When the report of each epoch and registration is complete.
     complete_at: BTreeMap<(u32, u64), Time>,
     /// Whether the process has narrow links, on which ballast takes the time of its delays.
-    pub(in crate::testing::failover) is_narrow: bool,
+    pub(crate) is_narrow: bool,
 }
 
 impl Backlog {
-    pub(in crate::testing::failover) fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64) -> Self {
         Self {
             random: Some(Random::new(seed)),
             ..Self::default()
@@ -94,7 +94,7 @@ impl Backlog {
     }
 
     /// Adds no further delays.
-    pub(in crate::testing::failover) fn end(&mut self) {
+    pub(crate) fn end(&mut self) {
         self.random = None;
     }
 

@@ -47,28 +47,28 @@ struct Upward {
 /// The debtor side of a process, from its start until it dies.
 #[derive(Debug)]
 pub(in crate::testing::failover) struct Borrowing {
-    pub(in crate::testing::failover) domain: Domain,
-    pub(in crate::testing::failover) fake_host: Arc<DriftingHost>,
-    pub(in crate::testing::failover) party: Incarnation,
-    pub(in crate::testing::failover) rules: Rc<Borrower>,
+    pub(crate) domain: Domain,
+    pub(crate) fake_host: Arc<DriftingHost>,
+    pub(crate) party: Incarnation,
+    pub(crate) rules: Rc<Borrower>,
     /// Whether the process is a client, and not a member.
-    pub(in crate::testing::failover) is_client: bool,
+    pub(crate) is_client: bool,
     /// The members with which a short-lived client has no session yet.
-    pub(in crate::testing::failover) deferred: Vec<RootId>,
+    pub(crate) deferred: Vec<RootId>,
     /// The server of a session that precedes the first view. Its registration is 0.
-    pub(in crate::testing::failover) first_server: Option<RootId>,
+    pub(crate) first_server: Option<RootId>,
     /// Whether a standalone server has a second endpoint.
-    pub(in crate::testing::failover) has_alternative: bool,
-    pub(in crate::testing::failover) is_next_renewal_late: bool,
+    pub(crate) has_alternative: bool,
+    pub(crate) is_next_renewal_late: bool,
     /// Whether the client asks for idle leases.
-    pub(in crate::testing::failover) goes_idle: bool,
+    pub(crate) goes_idle: bool,
     /// The longest lease that the client wants.
-    pub(in crate::testing::failover) lease: Option<Duration>,
-    pub(in crate::testing::failover) release: Release,
-    pub(in crate::testing::failover) knows_increments: bool,
-    pub(in crate::testing::failover) backlog: Backlog,
+    pub(crate) lease: Option<Duration>,
+    pub(crate) release: Release,
+    pub(crate) knows_increments: bool,
+    pub(crate) backlog: Backlog,
     /// The client in which the callers run, if this borrower is a relay.
-    pub(in crate::testing::failover) relayed: Option<RelayedClient>,
+    pub(crate) relayed: Option<RelayedClient>,
     is_closing: bool,
     /// The end of the startup, until that time has come.
     startup_end: Option<Time>,
@@ -84,7 +84,7 @@ pub(in crate::testing::failover) struct Borrowing {
 }
 
 impl Borrowing {
-    pub(in crate::testing::failover) fn new(
+    pub(crate) fn new(
         name: &[u8],
         incarnation: Incarnation,
         domain: Domain,
@@ -120,7 +120,7 @@ impl Borrowing {
 
     /// Switches to a new view and forwards it on every session. Drops the sessions with members
     /// that have left, because no credit depends on those sessions anymore.
-    pub(in crate::testing::failover) fn adopt(&mut self, view: &Arc<View>, out: &mut Outbox) {
+    pub(crate) fn adopt(&mut self, view: &Arc<View>, out: &mut Outbox) {
         if self.domain.view().map(|known| known.epoch()) >= Some(view.epoch()) {
             return;
         }
@@ -158,7 +158,7 @@ impl Borrowing {
     }
 
     /// Handles a packet received on one of the borrower's connections.
-    pub(in crate::testing::failover) fn on_packet(
+    pub(crate) fn on_packet(
         &mut self,
         now: Time,
         id: ConnectionId,
@@ -186,7 +186,7 @@ impl Borrowing {
     }
 
     /// Handles a broken connection.
-    pub(in crate::testing::failover) fn on_broken(
+    pub(crate) fn on_broken(
         &mut self,
         now: Time,
         id: ConnectionId,
@@ -199,18 +199,14 @@ impl Borrowing {
     }
 
     /// Returns the member at the other end of a connection.
-    pub(in crate::testing::failover) fn whose(&self, id: ConnectionId) -> Option<RootId> {
+    pub(crate) fn whose(&self, id: ConnectionId) -> Option<RootId> {
         let is_it = |upward: &Upward| upward.line.is_some_and(|line| line.id == id);
         let found = self.upward.iter().find(|(_, upward)| is_it(upward));
         found.map(|(&root, _)| root)
     }
 
     /// Handles all expired timers.
-    pub(in crate::testing::failover) fn on_time(
-        &mut self,
-        now: Time,
-        out: &mut Outbox,
-    ) -> Result<(), Fault> {
+    pub(crate) fn on_time(&mut self, now: Time, out: &mut Outbox) -> Result<(), Fault> {
         if self.startup_end.take_if(|end| *end <= now).is_some() {
             self.rules.end_startup();
             self.deferred.clear();
@@ -499,11 +495,7 @@ impl Borrowing {
     }
 
     /// Moves outgoing messages from the `Domain` into the sessions.
-    pub(in crate::testing::failover) fn hand_over(
-        &mut self,
-        now: Time,
-        out: &mut Outbox,
-    ) -> Result<(), Fault> {
+    pub(crate) fn hand_over(&mut self, now: Time, out: &mut Outbox) -> Result<(), Fault> {
         while let Some((peer, item)) = self.fake_host.take() {
             let found = self
                 .upward
@@ -533,7 +525,7 @@ impl Borrowing {
     }
 
     /// Sends the sessions' pending packets, and closes the connections of disconnected sessions.
-    pub(in crate::testing::failover) fn transmit(&mut self, now: Time, out: &mut Outbox) {
+    pub(crate) fn transmit(&mut self, now: Time, out: &mut Outbox) {
         let view = self.domain.view();
         let stamp = self.domain.stamps().highest();
         let header = PacketHeader {
@@ -582,11 +574,11 @@ impl Borrowing {
 
     /// Returns `true` if the borrower has an open session with every member. Until it does, the
     /// borrower queries other nodes for the view.
-    pub(in crate::testing::failover) fn is_settled(&self) -> bool {
+    pub(crate) fn is_settled(&self) -> bool {
         !self.upward.is_empty() && self.connected().count() == self.upward.len()
     }
 
-    pub(in crate::testing::failover) fn next_tick(&self) -> Time {
+    pub(crate) fn next_tick(&self) -> Time {
         let sessions = self.upward.values();
         let ticks = sessions.filter_map(|upward| upward.session.next_tick());
         let dials = self.dials().into_iter().map(|(_, at)| at);
@@ -599,7 +591,7 @@ impl Borrowing {
     }
 
     /// Returns the members with which a session is established and connected.
-    pub(in crate::testing::failover) fn connected(&self) -> impl Iterator<Item = RootId> {
+    pub(crate) fn connected(&self) -> impl Iterator<Item = RootId> {
         let is_connected = |(_, upward): &(_, &Upward)| {
             upward.connectivity == Connectivity::Connected && upward.session.welcome().is_some()
         };
@@ -607,11 +599,7 @@ impl Borrowing {
     }
 
     /// Gives up all credit before the process exits, and closes the sessions with `roots`.
-    pub(in crate::testing::failover) fn close(
-        &mut self,
-        roots: Vec<RootId>,
-        out: &mut Outbox,
-    ) -> Result<(), Fault> {
+    pub(crate) fn close(&mut self, roots: Vec<RootId>, out: &mut Outbox) -> Result<(), Fault> {
         let now = self.fake_host.now();
         self.is_closing = true;
         self.domain.return_values();

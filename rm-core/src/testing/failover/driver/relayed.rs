@@ -25,7 +25,7 @@ const FIRST_PEER: u64 = 1 << 32;
 
 #[derive(Debug)]
 pub(in crate::testing::failover) struct RelayedClient {
-    pub(in crate::testing::failover) domain: Domain,
+    pub(crate) domain: Domain,
     /// The relay's ID for the client. The client's ID for the relay is the next number.
     peer: PeerId,
     lease: Option<Arc<LeaseDeadline>>,
@@ -35,7 +35,7 @@ pub(in crate::testing::failover) struct RelayedClient {
 
 impl RelayedClient {
     /// Creates a client whose `domain` has the same host as its relay.
-    pub(in crate::testing::failover) const fn new(domain: Domain, host: Arc<DriftingHost>) -> Self {
+    pub(crate) const fn new(domain: Domain, host: Arc<DriftingHost>) -> Self {
         Self {
             host,
             domain,
