@@ -187,6 +187,7 @@ impl SessionLink {
             first,
             mut items,
         } = data;
+
         let from_creditor = self.side == SessionSide::Debtor;
         if items
             .iter()
@@ -194,11 +195,13 @@ impl SessionLink {
         {
             return Err(Misbehaviour::WrongDirection);
         }
+
         // Work on a copy, so that an invalid acknowledgment leaves the state unchanged.
         let mut incoming = self.incoming.clone();
         let known = incoming.count_in(first, items.len())?;
         let acked = self.outgoing.on_ack(ack)?;
         self.incoming = incoming;
+
         let before = self.unacknowledged;
         if known > 0 {
             items.drain(..known);
@@ -206,6 +209,7 @@ impl SessionLink {
         self.unacknowledged += items.len();
         self.unacknowledged_bytes += items.iter().map(Item::weight).sum::<usize>();
         fx.deliver(items);
+
         if self.unacknowledged >= ACK_EVERY || self.unacknowledged_bytes >= ACK_BYTES {
             self.ack_due = true;
             self.ack_since = None;

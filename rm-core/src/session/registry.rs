@@ -104,28 +104,36 @@ impl CreditorSessions {
         if hello.reg != 0 && hello.reg != self.reg {
             return gone("the session was with an earlier run of this server");
         }
+
+        // Check the identity before replacing a session. Another identity could otherwise free
+        // credit that is still in use.
         let present = self.open.get(&incarnation(hello));
         if let Some(present) = present.filter(|present| present.identity != *identity) {
             return Admission::Refused(another(&present.identity, identity));
         }
+
         if let Some(peer) = self.resumes(hello, identity) {
             return Admission::Resumes { peer };
         }
         if hello.next_expected != 1 {
             return gone("the session has ended");
         }
+
         let known = NewestSession {
             number: hello.session,
             peer,
             identity: identity.clone(),
         };
         if let Some(present) = self.open.get_mut(&incarnation(hello)) {
+            // A delayed hello must not end a newer session.
             if hello.session <= present.number {
                 return gone("a later connection needs a session with a higher number");
             }
             let ends = core::mem::replace(present, known).peer;
             return Admission::Succeeds { ends };
         }
+
+        // Check the limits last, so that a full server still resumes and replaces sessions.
         if let Err(refusal) = self.check_capacity(identity) {
             return Admission::Refused(refusal);
         }
@@ -140,6 +148,7 @@ impl CreditorSessions {
             code: RefuseCode::Limit,
             text,
         };
+
         if self.open.len() >= self.limit {
             return Err(limit(format!(
                 "the server has {} sessions, which is its maximum: close some, or connect clients \
@@ -147,6 +156,7 @@ impl CreditorSessions {
                 self.limit
             )));
         }
+
         let most = self.limit.div_ceil(2);
         let has = self.shares.get(identity).copied().unwrap_or(0);
         if has >= most {
@@ -155,6 +165,7 @@ impl CreditorSessions {
                  some, or connect clients through agents or relays"
             )));
         }
+
         Ok(())
     }
 

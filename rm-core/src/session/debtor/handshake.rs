@@ -34,6 +34,7 @@ impl DebtorSession {
             capitals: config.capitals,
             options: HelloOptions::default(),
         };
+
         Self {
             state: DebtorState::Connecting {
                 hello,
@@ -79,12 +80,16 @@ impl DebtorSession {
                 }
                 _ => Vec::new(),
             };
+
+            // Copy the hello before adding the early data. The withdrawal must not repeat the
+            // requests.
             if !items.is_empty() {
                 self.withdrawal = Some(Box::new(Hello {
                     session: hello.session + 1,
                     ..hello.clone()
                 }));
             }
+
             hello.options.early = Some(EarlyData { sent: 0, items });
         }
         self
@@ -158,6 +163,7 @@ impl DebtorSession {
         if !said {
             return self.end(unexpected("Welcome"), fx);
         }
+
         match check_welcome(hello, &welcome) {
             Err(why) => self.end(EndReason::Misbehaved(why), fx),
             Ok(terms) => {
@@ -173,6 +179,7 @@ impl DebtorSession {
                     let resumed = self.link.resume(welcome.next_expected);
                     debug_assert!(resumed.is_ok(), "the welcome was checked");
                 }
+
                 let live = Live::new(hello, welcome.clone(), terms, lease, *timeout);
                 self.state = DebtorState::Live(live);
                 fx.push(SessionEffect::Established(welcome));

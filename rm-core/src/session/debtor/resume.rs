@@ -75,6 +75,9 @@ impl DebtorSession {
         let DebtorState::Live(live) = &mut self.state else {
             return;
         };
+
+        // Identify the creditor first. Another creditor's sequence number could look like a gap,
+        // which would terminate a session whose lease is still valid.
         let is_same = (welcome.version, welcome.reg, welcome.boot, welcome.lease)
             == (
                 WIRE_VERSION,
@@ -85,6 +88,7 @@ impl DebtorSession {
         if !is_same || live.resuming.is_none_or(|resuming| !resuming.said) {
             return self.end(EndReason::Misbehaved(Misbehaviour::WrongSession), fx);
         }
+
         match self.link.resume(welcome.next_expected) {
             Ok(()) => {
                 live.resuming = None;
