@@ -69,6 +69,7 @@ impl Coordination {
         if self.confirmation.view != view {
             self.end_confirmation();
         }
+
         let state = &mut self.confirmation;
         let is_new = snapshot.confirmed_stopped != state.stored;
         (state.stored, state.view) = (snapshot.confirmed_stopped, view);
@@ -78,6 +79,7 @@ impl Coordination {
             let limit = LeaseTerms::local_validity(CONFIRMATION_LIMIT);
             let verified = now.after(LeaseTerms::local_validity(snapshot.confirmed_for));
             let until = written_after.map_or(verified, |at| at.after(limit));
+
             // With a long lease, the waits that follow a confirmation take longer than its limit.
             let lease = self.record.lease.length();
             let waits = Some(2 * lease).filter(|it| *it > CONFIRMATION_LIMIT);
@@ -85,6 +87,9 @@ impl Coordination {
                 state.accepted_until = Some(waits.map_or(until, |it| now.after(it)));
             }
         }
+
+        // Advance `current_at` last. A confirmation in this snapshot may be older than the
+        // heartbeat, so its time limit would start too late.
         state.catch_up(snapshot.revision);
     }
 

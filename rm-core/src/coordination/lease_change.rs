@@ -80,6 +80,8 @@ impl LeaseChange {
                 lease: former,
             });
         }
+
+        // The next members wait only for the new lease, so the excess must elapse before the write.
         let excess = Some(former.saturating_sub(lease.length())).filter(|it| !it.is_zero());
         Ok(Self {
             former,

@@ -55,6 +55,7 @@ impl Liveness {
             let stored = snapshot.records.get(&entry.key);
             stored.is_some_and(|stored| stored.created == *reg)
         });
+
         for (key, stored) in &snapshot.records {
             let known = self.entries.get(&stored.created);
             if known.is_some_and(|entry| entry.modified == stored.modified) {
@@ -73,6 +74,7 @@ impl Liveness {
             };
             self.entries.insert(stored.created, entry);
         }
+
         let members = view.map_or(&[][..], View::members);
         let is_gone = |reg: &u64| !self.entries.contains_key(reg);
         let gone: Vec<u64> = members.iter().map(|member| member.reg).collect();

@@ -221,6 +221,7 @@ impl Coordination {
     /// Returns [`BadRecord`] if `name` or `record` is not valid for a cluster member.
     pub fn new(now: Time, name: &[u8], run: u64, record: Record) -> Result<Self, BadRecord> {
         record.check(name)?;
+
         Ok(Self {
             name: name.to_vec(),
             run,
@@ -320,6 +321,7 @@ impl Coordination {
         if !self.may_write() {
             return Time::MAX;
         }
+
         let tick = match self.phase {
             MembershipPhase::Out { register_at } => register_at,
             MembershipPhase::Registering | MembershipPhase::Left => Time::MAX,
@@ -340,6 +342,7 @@ impl Coordination {
                 beat.min(propose).min(self.checked_at.after(self.every()))
             }
         };
+
         tick.min(self.reset_at().unwrap_or(Time::MAX))
     }
 
@@ -415,11 +418,18 @@ impl Coordination {
         if snapshot.revision < self.revision {
             return;
         }
+
+        // The previous revision shows whether the confirmation has just appeared.
         self.read_confirmation(now, snapshot);
         self.revision = snapshot.revision;
+
+        // Read the validity first, because `check_history` ends the membership after data loss.
         let was_valid = self.good_until() > Some(now);
         self.check_history(now, snapshot);
         self.allow_reset(now, snapshot, was_valid);
+
+        // A new view replaces the remembered one, so taking it before the check of the history
+        // would hide data loss.
         if let Some(stored) = &snapshot.view
             && !self.take_view(now, stored)
         {
@@ -428,12 +438,16 @@ impl Coordination {
         if snapshot.view.is_none() {
             self.stored = None;
         }
+
+        // Update the records after the view. A member that has left would otherwise count as
+        // failed, because its record is deleted with its eviction.
         let view = self.stored.as_ref().map(|stored| &stored.value);
         self.liveness.update(now, snapshot, view);
         for reg in self.liveness.succeeded() {
             self.note_death(reg);
         }
         self.forget_failures(now);
+
         let MembershipPhase::In(life) = self.phase else {
             return;
         };
@@ -546,20 +560,26 @@ impl Coordination {
             self.refusal = Some(Refusal::OtherLease { ours, cluster });
             return false;
         }
+
         if self.stored.as_ref() != Some(stored) {
             self.stored = Some(stored.clone());
             self.stored_since = now;
             self.cold_start.interrupt();
         }
+
         let epoch = stored.value.epoch();
         if self.recovery.needs_reset || self.view().is_some_and(|view| view.epoch() >= epoch) {
             return true;
         }
+
+        // Failures and outstanding promises depend on the previous view and membership, so record
+        // them before either changes.
         self.count_failures(now, &stored.value);
         self.begin_promises(now, &stored.value);
         self.recovery.on_accepted(&stored.value);
         self.former.on_view(&stored.value);
         self.view = Some(stored.value.clone());
+
         if let MembershipPhase::In(life) = &mut self.phase {
             let (was_member, reg) = (life.is_member, life.reg);
             life.is_member = stored.value.members().iter().any(|it| it.reg == reg);

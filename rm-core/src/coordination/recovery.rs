@@ -157,10 +157,12 @@ impl Remembered {
         let Some(view) = snapshot.view.as_ref().map(|stored| &stored.value) else {
             return false;
         };
+
         let covers = |it: Origin| it.epoch > self.epoch() && it.former_lease >= self.lease();
         if view.origin().is_some_and(covers) {
             return true;
         }
+
         match *self {
             Self::View(seen) => {
                 seen.matches_origin(view.origin())
@@ -252,6 +254,7 @@ impl Coordination {
         let Some(remembered) = self.recovery.remembered else {
             return;
         };
+
         // A coordinator that was restored from a backup can reach the same epoch that this node
         // remembers, but with different members.
         let stored = snapshot.view.as_ref().map(|stored| &stored.value);
@@ -263,6 +266,7 @@ impl Coordination {
         if !self.recovery.needs_reset {
             self.former.forget_outcome();
         }
+
         let origin = stored.and_then(View::origin);
         let was_reset = (self.seen_view()).is_some_and(|seen| !seen.matches_origin(origin));
         if self.recovery.needs_reset || was_reset {
@@ -300,6 +304,7 @@ impl Coordination {
         self.reset_at().filter(|&at| at <= now)?;
         // If no valid view can be built, retry later instead of spinning.
         self.proposing.not_before = now.after(self.retry());
+
         let remembered = self.recovery.remembered?;
         let stored = self.stored.as_ref().map(|stored| &stored.value);
         let known = if self.recovery.is_from_disk {
@@ -309,6 +314,7 @@ impl Coordination {
         };
         let highest = (known.max(self.former.epoch)).max(stored.map_or(0, View::epoch));
         let epoch = first_epoch.max(highest.checked_add(1)?);
+
         let lease = self.record.lease.length();
         let replaced = stored.map_or(lease, |view| SeenView::of(view).lease);
         let origin = Origin {
@@ -318,6 +324,9 @@ impl Coordination {
         };
         let view = View::new(epoch, lease, Vec::new()).ok()?;
         let view = view.with_ancestors(Some(remembered.ancestors_of_successor(stored)));
+
+        // Delete the records in the same transaction, so that no replaced member rejoins with its
+        // old registration and ledgers.
         let members = stored.map_or(&[][..], View::members).iter();
         let records = members.filter_map(|member| self.liveness.entry(member.reg));
         let deletions = records.map(|entry| Change::Delete(entry.key.clone()));
@@ -326,6 +335,7 @@ impl Coordination {
             compares: vec![self.view_is_unchanged()],
             changes: deletions.chain([put]).collect(),
         };
+
         self.proposing.is_in_flight = true;
         Some(Command::Propose(transaction))
     }

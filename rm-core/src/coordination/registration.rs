@@ -31,11 +31,13 @@ impl Coordination {
         if self.phase != MembershipPhase::Registering {
             return;
         }
+
         let Answer::Done { revision: reg } = answer else {
             let register_at = now.after(self.retry());
             self.phase = MembershipPhase::Out { register_at };
             return;
         };
+
         if reg <= self.last_reg {
             let had = self.last_reg;
             self.refusal = Some(Refusal::WentBack { had, got: reg });
@@ -44,6 +46,7 @@ impl Coordination {
             self.phase = MembershipPhase::Out { register_at };
             return;
         }
+
         if let Some(Refusal::WentBack { .. }) = self.refusal {
             self.refusal = None;
         }
@@ -86,9 +89,11 @@ impl Coordination {
         let MembershipPhase::In(life) = &mut self.phase else {
             return;
         };
+        // A heartbeat of an earlier registration must neither extend nor end this one.
         if life.reg != beat.reg {
             return;
         }
+
         if life.beating == Some(beat.sent) {
             life.beating = None;
             life.beat_at = match answer {
@@ -98,14 +103,19 @@ impl Coordination {
                 Answer::Refused | Answer::Unknown => life.beat_at.min(now.after(retry)),
             };
         }
+
         match answer {
             Answer::Done { revision } => {
                 self.confirmation
                     .on_heartbeat(beat.sent, revision, self.revision);
+
+                // Count from the send time. Other nodes start their eviction timers when they
+                // observe the heartbeat, which may be long before this answer arrives.
                 let until = beat
                     .sent
                     .after(LeaseTerms::local_validity(terms.member_length()));
                 life.good_until = life.good_until.max(Some(until));
+
                 let gap = now.since(life.answered);
                 life.answered = now;
                 if gap > terms.member_length() / 2 {
