@@ -221,6 +221,7 @@ impl<G: NodeView> Traversal<'_, G> {
                 Older::Below(_) | Older::Gone => None,
             };
         }
+
         let found = self.node_view.obstacles(from, probe);
         let before = self.open.len();
         for holder in &found.holders {
@@ -232,6 +233,7 @@ impl<G: NodeView> Traversal<'_, G> {
             // The probe is retracing a suspected cycle, and has found the expected next edge.
             return None;
         }
+
         let is_sought = |older: &Order| match probe.expected() {
             // In this node's queue, the next request of the suspected cycle may be represented by
             // an older request that originated on the same node.
@@ -249,6 +251,7 @@ impl<G: NodeView> Traversal<'_, G> {
             };
             self.open.push((from, probe));
         }
+
         let home = probe.expected().map(|next| next.request.party);
         let is_returned = |peer: &PeerId| home.is_some() && self.node_view.run_of(*peer) == home;
         if let Some(peer) = found.debtors.iter().copied().find(is_returned) {
@@ -283,6 +286,7 @@ impl<G: NodeView> Traversal<'_, G> {
         if born.is_some() && born == probe.initiator() {
             return self.close(probe, &standing?);
         }
+
         if born > probe.initiator() {
             self.hand_over(probe, transaction?, standing.as_ref()?);
         }
@@ -298,12 +302,14 @@ impl<G: NodeView> Traversal<'_, G> {
                 }
             }
         }
+
         let waits = match older {
             Some(older) => vec![older],
             None => standing
                 .as_ref()
                 .map_or_else(Vec::new, |standing| standing.waits.clone()),
         };
+
         for wait in waits {
             let link = wait.link(standing.as_ref(), is_older);
             let (path, again) = match probe.again {
@@ -347,17 +353,20 @@ impl<G: NodeView> Traversal<'_, G> {
 
     /// Handles a probe that has returned to the transaction that sent it.
     fn close(&mut self, probe: &Probe, standing: &TransactionSnapshot) -> Option<Vec<Link>> {
+        // The cycle may have ended while the probe was in flight, so check the first edge again.
         let first = probe.path.first()?;
         let mut waits = standing.waits.iter();
         let wait = waits.find(|wait| wait.request == first.request)?;
         if standing.given_back != first.given_back {
             return None;
         }
+
         if probe.again.is_some() || probe.is_repeat() {
             let is_complete = probe.is_at_end() || probe.again.is_none();
             let is_back = is_complete && self.node_view.on_second_back(probe);
             return is_back.then(|| probe.path.clone());
         }
+
         if self.node_view.on_first_back(probe) {
             let mut second = begin(probe.number, standing, wait);
             if path::is_summarized(&probe.path) {

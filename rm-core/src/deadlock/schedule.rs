@@ -186,6 +186,7 @@ impl ProbeSchedule {
         {
             self.visits -= self.seen.remove(&oldest).map_or(0, |trail| trail.len());
         }
+
         let trail = self.seen.entry(id).or_insert_with(|| {
             self.ages.push_back(id);
             BTreeMap::new()
