@@ -192,6 +192,7 @@ impl EtcdConnection {
                 .map(|it| self.change(it, lease))
                 .collect(),
         };
+
         let answer: pb::TxnResponse = self.call(TXN, request).await?;
         let revision = answer.header.map_or(0, |header| header.revision);
         Ok(if answer.succeeded {
@@ -306,6 +307,7 @@ impl EtcdConnection {
                 lease,
             })
         };
+
         let request = match change {
             Change::PutRecord(key, record) => {
                 put(&Key::Record(key.clone()), value::of_record(record), lease)
@@ -416,6 +418,7 @@ impl EtcdConnection {
         let request = pb::AuthenticateRequest { name, password };
         let answer: Result<pb::AuthenticateResponse, Status> =
             self.wait_for(self.send(AUTHENTICATE, request)).await?;
+
         let refused = |what: &str| CoordinatorError::Authentication {
             endpoint: self.endpoint.to_string(),
             what: what.into(),
@@ -429,6 +432,7 @@ impl EtcdConnection {
             }
             Err(status) => return Err(self.fail(&status)),
         };
+
         let token = token
             .parse()
             .map_err(|_| refused("etcd returned a token that is not valid ASCII"))?;
@@ -448,6 +452,7 @@ impl EtcdConnection {
     pub(super) fn fail(&self, status: &Status) -> CoordinatorError {
         let endpoint = self.endpoint.to_string();
         let what = status.message().to_owned();
+
         match status.code() {
             Code::PermissionDenied => CoordinatorError::Permission {
                 endpoint,

@@ -63,6 +63,7 @@ impl EtcdConfig {
             let cluster = cluster.into();
             return Err(CoordinatorError::BadCluster { cluster });
         }
+
         let endpoints: Vec<String> = mask_password(endpoints)
             .split(',')
             .map(str::trim)
@@ -73,6 +74,7 @@ impl EtcdConfig {
             let count = endpoints.len();
             return Err(CoordinatorError::EndpointCount { count });
         }
+
         for endpoint in &endpoints {
             let bare = endpoint.strip_prefix("http://");
             let bare = bare.or_else(|| endpoint.strip_prefix("https://"));
@@ -85,6 +87,7 @@ impl EtcdConfig {
                 return Err(CoordinatorError::BadEndpoint { endpoint });
             }
         }
+
         Ok(Self {
             endpoints,
             prefix: format!("/rm/{cluster}/"),

@@ -74,6 +74,7 @@ impl EtcdClient {
         let index = self.previous.map_or(0, |it| (it + 1) % endpoints.len());
         self.previous = Some(index);
         let outage_began = *self.outage_began.get_or_insert_with(Instant::now);
+
         let attempt = &self.attempt(&endpoints[index], self.known);
         let by_address = |route| async move {
             attempt.known?;
@@ -83,6 +84,7 @@ impl EtcdClient {
         let (address, by_name) = (address_of(attempt.endpoint), attempt.by_name(self.timeout));
         let transport = Transport::default();
         let outcome = transport.or_last_address(address, by_name, by_address);
+
         let overtaking = async {
             sleep(stall_limit(self.timeout)).await;
             self.first_to_answer(|connection| ready(Some(connection)))
@@ -92,6 +94,7 @@ impl EtcdClient {
             outcome = outcome => outcome,
             Some(connection) = overtaking => Ok(connection),
         };
+
         let connection = match outcome {
             Ok(first) if self.known.is_none() => self.check_first(first).await?,
             Err(error @ CoordinatorError::OtherCluster { .. }) => {
@@ -260,6 +263,7 @@ impl EtcdAttempt<'_> {
             self.config,
             name.host().unwrap_or_default().trim_matches(['[', ']']),
         )?;
+
         let connect = async {
             let socket = route.socket_of(address_of(endpoint)).await;
             let socket = socket.map_err(|error| unreachable(endpoint, error.to_string()))?;
@@ -282,9 +286,12 @@ impl EtcdAttempt<'_> {
                 .keep_alive_while_idle(true);
             target.connect().await.map_err(bad)
         };
+
         let channel = timeout(self.timeout, connect).await;
         let late = |_| unreachable(endpoint, format!("no answer within {:?}", self.timeout));
         let channel = channel.map_err(late)??;
+
+        // Check the etcd cluster before any write. Another cluster would look like data loss.
         let connection = EtcdConnection::over(channel, self.config, endpoint, self.timeout).await?;
         match self.known {
             Some(known) if !connection.position.continues(known) => Err(connection.other_cluster()),

@@ -116,6 +116,7 @@ impl EtcdCoordinator {
         if config.wants_promises && dir.is_none() {
             return Err(CoordinatorError::PromisesNeedDataDir);
         }
+
         let record = Record {
             weight: node.weight,
             wants_promises: config.wants_promises,
@@ -126,6 +127,7 @@ impl EtcdCoordinator {
             endpoint: "this machine".into(),
             what: format!("cannot get random numbers: {error}"),
         })?;
+
         let used_epoch = dir.map_or(0, |dir| dir.standalone_epoch);
         let mut machine = Coordination::new(clock.now(), &node.name, run, record)?
             .above_epoch(used_epoch.max(min_epoch.saturating_sub(1)));
@@ -139,12 +141,14 @@ impl EtcdCoordinator {
             IfEmpty::Wait => machine = machine.wait_if_empty(),
             IfEmpty::Grant => {}
         }
+
         let (state, states) = watch::channel(State {
             address: node.address,
             ..State::default()
         });
         let (requests, inbox) = mpsc::channel(REQUESTS_MAX);
         let traffic = broadcast::Sender::new(REQUESTS_MAX);
+
         let member = node.lease.member_length();
         let timeout = (member / 2).min(REQUEST_TIMEOUT_MAX);
         let driver = EtcdDriver {
@@ -168,6 +172,7 @@ impl EtcdCoordinator {
             replacement: None,
         };
         spawn_urgent(driver.run());
+
         let handle = EtcdHandle {
             requests,
             states: states.clone(),
@@ -335,6 +340,7 @@ impl Core {
             // `EtcdHandle::set_weight` has already validated the weight.
             DriverRequest::Weight(weight) => drop(self.machine.set_weight(now, weight)),
         }
+
         self.publish();
     }
 
@@ -374,6 +380,7 @@ impl Core {
             Some(refusal) => Some(Arc::new(CoordinatorError::Refused(refusal))),
             None => self.problem.clone(),
         };
+
         let machine = &self.machine;
         let connected = self.connected;
         let unreached = machine.unreached(self.clock.now());
@@ -384,6 +391,7 @@ impl Core {
             let text = |problem: &Option<Arc<CoordinatorError>>| {
                 problem.as_ref().map(|problem| problem.to_string())
             };
+
             let is_same = !has_new_view
                 && state.good_until == machine.good_until()
                 && state.connected == connected
@@ -396,6 +404,7 @@ impl Core {
             if is_same {
                 return false;
             }
+
             if has_new_view {
                 // Clear the field that only etcd stores, so that the view compares equal to the
                 // copies that other members send.
@@ -409,6 +418,7 @@ impl Core {
                 let founding = state.view.iter().find(|view| view.is_founding());
                 state.founding = founding.or(state.founding.as_ref()).cloned();
             }
+
             state.good_until = machine.good_until();
             state.connected = connected;
             state.reg = machine.reg();
@@ -448,6 +458,7 @@ impl EtcdDriver {
             let Some(opened) = attend(&mut self.core, &mut self.inbox, connecting).await else {
                 break;
             };
+
             let error = match opened {
                 Ok(opened) => {
                     self.lease = Some(opened.lease);
@@ -465,6 +476,7 @@ impl EtcdDriver {
                 }
                 Err(error) => error,
             };
+
             self.core.on_problem(error);
             failures += 1;
             let pause = sleep(self.pause(failures));
@@ -475,6 +487,7 @@ impl EtcdDriver {
                 break;
             }
         }
+
         self.core.connected = false;
         self.core.publish();
     }
@@ -493,11 +506,14 @@ impl EtcdDriver {
     /// Runs one session. Returns `Ok` when the driver has no more work, or the error that ended the
     /// session.
     async fn serve(&mut self, opened: OpenedSession) -> Result<(), CoordinatorError> {
+        // Report the connection first, which resets the known revision. The snapshot of a restored
+        // etcd would otherwise be ignored as outdated.
         let now = self.core.clock.now();
         self.core.machine.on_connected(now);
         self.core.machine.on_store(now, opened.mirror.snapshot());
         self.core.connected = true;
         self.core.detours = DetourQueue::default();
+
         let mut session = EtcdSession {
             connection: opened.connection,
             lease: opened.lease,
@@ -521,8 +537,11 @@ impl EtcdDriver {
                 self.clean_up / 3,
             )
             .await;
+
+        // Record the last revision before reconnecting, so that an older copy of etcd is detected.
         self.client.on_snapshot(session.mirror.snapshot());
         self.replacement = session.replacement;
+
         // Transactions that are still in flight may or may not have been executed.
         for ticket in session.tickets.into_values() {
             self.core.on_answer(ticket, Answer::Unknown);

@@ -78,9 +78,11 @@ async fn check_one(
         Err(CoordinatorError::Permission { .. }) => None,
         status => Some(status?),
     };
+
     let began = Instant::now();
     connection.read().await?;
     let latency = began.elapsed();
+
     let mut warnings = status.as_ref().map_or_else(Vec::new, of_status);
     if latency > SLOW {
         warnings.push(format!(
@@ -88,6 +90,7 @@ async fn check_one(
         ));
     }
     warnings.extend(connection_warning(config, endpoint));
+
     Ok(EndpointHealth {
         endpoint: endpoint.into(),
         version: status.map_or_else(String::new, |status| status.version),
@@ -145,12 +148,14 @@ fn of_version(text: &str) -> Vec<String> {
         return vec![format!("cannot parse the etcd version '{text}'")];
     };
     let version = (major, minor, patch);
+
     let mut warnings = Vec::new();
     if version < (3, 5, 0) {
         warnings.push(format!(
             "version {text} is no longer maintained: use {FIXED} or later"
         ));
     }
+
     // Each etcd release series received the fix for a given bug in a different patch version.
     let is_fixed = |ends: &[(u32, u32, u32)]| {
         let of_line = ends.iter().find(|end| (end.0, end.1) == (major, minor));
@@ -164,6 +169,7 @@ fn of_version(text: &str) -> Vec<String> {
             "version {text} may revoke a lease that was renewed, so that a node loses its registration: use {FIXED} or later"
         ));
     }
+
     if ((3, 5, 0)..(3, 5, 3)).contains(&version) {
         warnings.push(format!(
             "version {text} may lose writes when it is killed, which breaks all safety \
@@ -175,6 +181,7 @@ fn of_version(text: &str) -> Vec<String> {
             "version {text} is not recommended: upgrade to the latest 3.6 release"
         ));
     }
+
     warnings
 }
 

@@ -80,6 +80,7 @@ impl Mirror {
         let created = number(pair.create_revision);
         let modified = number(pair.mod_revision);
         let confirmed = self.snapshot.confirmed_stopped;
+
         match self.keys.parse(&pair.key) {
             Some(Key::View) => {
                 let view = value::to_view(&pair.value);

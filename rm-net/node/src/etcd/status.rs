@@ -42,6 +42,7 @@ pub(crate) async fn tell(
     };
     let mut next_check = Box::pin(check_after(&config, Duration::ZERO));
     states.mark_changed();
+
     loop {
         tokio::select! {
             changed = states.changed() => {
@@ -53,6 +54,7 @@ pub(crate) async fn tell(
                     next_check.set(check_after(&config, Duration::ZERO));
                 }
                 view.is_connected = state.connected;
+
                 let name_conflict = name_conflict(&state);
                 if let Some(why) = name_conflict.as_ref().filter(|why| **why != view.last_error) {
                     tracing::warn!(target: LOG_TARGET, why, "not a member yet");
@@ -69,6 +71,7 @@ pub(crate) async fn tell(
                 summarize(report, &mut view);
             }
         }
+
         let mut view = view.clone();
         let state = states.borrow().clone();
         if config.wants_promises && state.good_until.is_some() && !state.has_promises {
@@ -111,6 +114,7 @@ async fn check_after(config: &EtcdConfig, pause: Duration) -> EndpointReport {
 fn summarize(report: EndpointReport, view: &mut CoordinatorView) {
     view.warnings.clear();
     view.latency = Duration::ZERO;
+
     let mut versions = Vec::new();
     let is_available = report.iter().any(|(_, health)| health.is_ok());
     let prefix = if is_available { ETCD_SERVER_LOST } else { "" };
@@ -126,6 +130,7 @@ fn summarize(report: EndpointReport, view: &mut CoordinatorView) {
             Err(error) => view.warnings.push(format!("{prefix}{endpoint}: {error}")),
         }
     }
+
     versions.sort();
     versions.dedup();
     view.version = versions.join(", ");

@@ -111,6 +111,7 @@ pub fn of_view(view: &View) -> Vec<u8> {
         },
         weight: member.weight,
     });
+
     to_json(&ViewValue {
         format: if view.has_promises() {
             PROMISES_FORMAT
@@ -133,6 +134,7 @@ pub fn of_view(view: &View) -> Vec<u8> {
 /// Returns a human-readable description if the value is invalid.
 pub fn to_view(value: &[u8]) -> Result<View, String> {
     let value: ViewValue = from_json(value, PROMISES_FORMAT)?;
+
     let member = |member: MemberValue| {
         Ok(Member {
             name: unescape(&member.name)?,
@@ -148,6 +150,7 @@ pub fn to_view(value: &[u8]) -> Result<View, String> {
     };
     let members = value.members.into_iter().map(member);
     let members = members.collect::<Result<_, String>>()?;
+
     let lease = Duration::from_millis(value.lease_ms);
     let view = View::new(value.epoch, lease, members).map_err(|error| error.to_string())?;
     let view = view.with_promises(value.format == PROMISES_FORMAT);

@@ -20,6 +20,7 @@ impl Core {
                 false => Refusal::NeedsConfirmation,
             });
         }
+
         let reset = machine.reset_wait().map(|wait| Refusal::Reset { wait });
         let founding = machine
             .founding_wait()
@@ -30,6 +31,7 @@ impl Core {
             length: probation.length,
         });
         let unreached = machine.address_refusal(self.clock.now());
+
         let waiting = match self.problem {
             Some(_) => None,
             None => reset.or(founding).or(probation).or(unreached),

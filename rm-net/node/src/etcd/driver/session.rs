@@ -106,12 +106,14 @@ impl EtcdSession {
             if core.is_over() {
                 return Ok(());
             }
+
             let now = core.clock.now();
             let echo_by = self.echo.map_or(Time::MAX, |(_, by)| by);
             if now >= echo_by {
                 let what = "the watch delivers no events although writes succeed";
                 return Err(self.connection.broken(what));
             }
+
             // The timer clock may stop while the machine is suspended. Timers therefore only wake
             // the task, and the boot clock decides what is due.
             let sends_at = core
@@ -124,6 +126,7 @@ impl EtcdSession {
                 .min(sends_at)
                 .min(echo_by)
                 .since(now);
+
             tokio::select! {
                 ask = inbox.recv() => match ask {
                     Some(ask) => core.on_ask(ask),
@@ -162,6 +165,7 @@ impl EtcdSession {
                 Command::Heartbeat(beat, it) => (RequestTag::Heartbeat(beat), it),
                 Command::Propose(it) => (RequestTag::Propose, it),
             };
+
             // etcd must not delete the record of a member that keeps running on promises.
             let lease = if core.machine.uses_promises() {
                 NO_LEASE
@@ -173,6 +177,7 @@ impl EtcdSession {
             }
             self.send(ticket, transaction, lease);
         }
+
         core.request_promises();
         if let Some((from, batch)) = core.detours.take(core.clock.now()) {
             let (connection, lease) = (self.connection.clone(), self.lease);
@@ -313,12 +318,15 @@ impl EtcdSession {
                 news.cancel_reason, news.compact_revision
             )));
         }
+
+        // Publish each revision. A later view in the same response would hide the founding view.
         let now = core.clock.now();
         self.mirror.apply(&news, |snapshot| {
             core.machine.on_store(now, snapshot);
             core.publish();
         })?;
         core.receive_detours(&self.connection.keys(), &news);
+
         let revision = self.mirror.snapshot().revision;
         if self.echo.is_some_and(|(awaited, _)| awaited <= revision) {
             self.echo = None;
