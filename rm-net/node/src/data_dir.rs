@@ -142,17 +142,23 @@ impl Store {
             path: given.clone(),
             source,
         };
+
+        // Lock before reading, or two servers could enter the same epoch.
         let dir = LockedDir::take(path)?;
         let cluster = membership::remembered(&dir, lease)?;
         let former = Inheritance::read(&dir, cluster, lease, if_empty)?;
+
         let epoch = former
             .epoch
             .map_or(Some(first_epoch()), |it| it.checked_add(1));
         let exhausted = "its epoch has reached the maximum value";
         let epoch = epoch.ok_or_else(|| damaged(&dir.file(STATE), exhausted.into()))?;
         let epoch = epoch.max(min_epoch);
+
+        // Sync the list of counters before the state marks the list as complete.
         let counters = (former.counters).map(|names| CounterList::create(dir.path(), names));
         let counters = counters.transpose().map_err(unusable)?;
+
         let origin = former.origin.unwrap_or_else(|| Origin {
             run: fresh_ticket().boot().0,
             epoch,
@@ -169,6 +175,7 @@ impl Store {
             lists_counters: counters.is_some(),
             is_waiting: former.past.until_next_minute().is_some(),
         };
+
         let boot_id = dir.identity.boot_id.clone();
         let mut store = Self {
             state: state.clone(),
@@ -181,10 +188,16 @@ impl Store {
             ledgers: None,
             dir,
         };
+
+        // Sync the state before removing the cluster's files. A crash in between would otherwise
+        // lose the cluster's epoch and lease.
         store.replace(state).map_err(unusable)?;
         if cluster.is_some() {
             membership::forget(&store.dir).map_err(unusable)?;
         }
+
+        // Take the ledgers after the new epoch is on disk. If the start fails, `drop` saves them
+        // again under that epoch.
         let saved =
             ledgers::of_standalone(ledgers::take(&store.dir), former.own_epoch.unwrap_or(0));
         store.ledgers = saved.map(|saved| SavedLedgers {

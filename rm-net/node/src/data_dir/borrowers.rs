@@ -74,8 +74,10 @@ impl BorrowerList {
         file.sync_data().ok()?;
         let mut text = String::new();
         file.read_to_string(&mut text).ok()?;
+
         let mut lines = text.split_inclusive('\n');
         (lines.next()? == head(epoch, machine?)).then_some(())?;
+
         let mut listed = BTreeSet::new();
         // Ignore an unterminated line. Its write never completed, so the server did not act on it.
         for line in lines.filter_map(|line| line.strip_suffix('\n')) {
@@ -92,6 +94,7 @@ impl BorrowerList {
                 _ => return None,
             };
         }
+
         Some(listed)
     }
 

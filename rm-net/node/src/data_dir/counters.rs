@@ -125,6 +125,9 @@ impl CounterList {
                 NameChange::Remove(name) => self.names.remove(name),
             };
         }
+
+        // Take the file before writing, so that an error forces a rewrite. The next append could
+        // otherwise follow a partial line.
         self.lines += changes.len();
         let is_short = self.lines < LINES_MIN.max(4 * self.names.len());
         match self.file.take().filter(|_| is_short) {
@@ -135,6 +138,7 @@ impl CounterList {
             }
             None => self.rewrite()?,
         }
+
         // The list is valid under either name, so the rename needs no sync.
         let version = self.version.wrapping_add(1);
         fs::rename(self.path(), path_of(&self.dir, version)).inspect_err(|_| self.file = None)?;

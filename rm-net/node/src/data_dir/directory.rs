@@ -78,15 +78,20 @@ impl LockedDir {
             source,
         };
         os::file::require_inodes().map_err(unusable)?;
+
+        // Sync the directory before creating the lock file, because a later start skips the sync if
+        // that file exists.
         if !dir.join(Self::LOCK).exists() {
             create(dir).map_err(unusable)?;
         }
+
         let Some(lock) = ExclusiveFlock::try_take(&dir.join(Self::LOCK)).map_err(unusable)? else {
             let path = path.given().into();
             return Err(StartError::DataDirInUse { path });
         };
         // Any user who can open the file can lock it, and so keep the server from starting.
         make_private(&dir.join(Self::LOCK));
+
         let identity = LockIdentity::of(&lock.metadata().map_err(unusable)?);
         Ok(Self {
             handle: fs::File::open(dir).map_err(unusable)?,

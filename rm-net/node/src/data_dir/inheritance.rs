@@ -92,6 +92,7 @@ impl Inheritance {
             ancestors: Vec::new(),
             past: DirectoryPast::Recorded,
         };
+
         if let Some(former) = read(&dir.file(STATE))? {
             let lease = Duration::from_millis(former.lease_ms);
             let lock = former.lock.as_ref();
@@ -100,6 +101,7 @@ impl Inheritance {
             inherited.ancestors = former.ancestors;
             let counters = former.lists_counters.then(|| CounterList::read(dir.path()));
             inherited.counters = counters.flatten();
+
             // A backup that is restored in place keeps the lock file, but not a valid list.
             let is_restored = former.lists_counters && inherited.counters.is_none();
             if lock.is_some_and(|lock| dir.identity.is_copy_of(lock))
@@ -113,6 +115,7 @@ impl Inheritance {
                 inherited.trusted = Some(lease);
                 inherited.borrowers = BorrowerList::read(dir.path(), boot_id, former.epoch);
             }
+
             if former.is_waiting {
                 inherited.past =
                     DirectoryPast::WaitInterrupted(until_next_minute(SystemTime::now()));
@@ -120,6 +123,7 @@ impl Inheritance {
                 inherited.borrowers = None;
             }
         }
+
         if let Some(cluster) = cluster {
             // Cluster members keep renewing client leases until their own membership ends, so wait
             // for both a membership lease and a client lease.
@@ -129,6 +133,9 @@ impl Inheritance {
             inherited.add_unknown(cluster.epoch_bound(first_epoch()), trusted);
             inherited.ancestors = cluster.ancestors_of_successor(None).runs().to_vec();
         }
+
+        // Saved ledgers must match `own_epoch`. The higher epoch of a copy or a cluster must
+        // discard them, but the precaution below must not.
         inherited.own_epoch = inherited.epoch;
         match (inherited.epoch, if_empty) {
             (Some(_), IfEmpty::Grant) => {}

@@ -116,9 +116,11 @@ pub(super) fn of_standalone(
 }
 
 fn write(dir: &LockedDir, saved_by: SavedBy, saved: &SavedLedgers) -> io::Result<()> {
+    // Publish the seal before reading its identity, because the rename may update its change time.
     let seal = dir.file(SEAL);
     stage_private(&seal, b"")?;
     publish(&seal)?;
+
     let header = LedgersHeader {
         format: FORMAT,
         saved_by,
@@ -132,12 +134,14 @@ fn write(dir: &LockedDir, saved_by: SavedBy, saved: &SavedLedgers) -> io::Result
             MissingValues::AllDoubted | MissingValues::MayBeLent => None,
         },
     };
+
     let mut bytes = serde_json::to_vec(&header)?;
     bytes.push(b'\n');
     for ledger in &saved.books {
         append_ledger(ledger, &mut bytes).map_err(io::Error::other)?;
     }
     bytes.extend(xxh3_64(&bytes).to_le_bytes());
+
     let path = dir.file(LEDGERS);
     stage_private(&path, &bytes)?;
     publish(&path)
@@ -163,6 +167,7 @@ fn parse(bytes: &[u8], seal: Option<&SealIdentity>) -> io::Result<(SavedBy, Save
     let line_end = content.iter().position(|&byte| byte == b'\n');
     let line_end = line_end.filter(|_| xxh3_64(content) == u64::from_le_bytes(*checksum));
     let (header, mut rest) = content.split_at(line_end.ok_or_else(damaged)? + 1);
+
     let header: LedgersHeader = serde_json::from_slice(header)?;
     if header.format != FORMAT {
         return Err(io::Error::other("a later version wrote the file"));
@@ -171,10 +176,12 @@ fn parse(bytes: &[u8], seal: Option<&SealIdentity>) -> io::Result<(SavedBy, Save
         let text = "the data directory was copied or restored, so they may be out of date";
         return Err(io::Error::other(text));
     }
+
     let mut ledgers = Vec::new();
     while !rest.is_empty() {
         ledgers.push(take_ledger(&mut rest).map_err(io::Error::other)?);
     }
+
     let missing = match header.doubted_types {
         _ if header.may_be_lent => MissingValues::MayBeLent,
         Some(types) => MissingValues::Doubted(types.into_iter().map(TypeId).collect()),

@@ -212,6 +212,7 @@ impl MemberDir {
         let dir = LockedDir::take(path)?;
         let standalone = read(&dir.file(STATE))?;
         let remembered = remembered(&dir, lease)?;
+
         // If this directory is a copy, the server on the original directory may have granted locks
         // since the copy was made.
         let lock = standalone.as_ref().and_then(|state| state.lock.as_ref());
@@ -219,10 +220,12 @@ impl MemberDir {
         if is_copy || standalone.as_ref().is_some_and(|state| state.lent) {
             return Err(StartError::DataDirStandsAlone { path: given });
         }
+
         let predecessor = read_registration(&dir)?.and_then(|file| {
             let is_same = dir.identity.is_same_lock(&file.lock?);
             is_same.then_some(file.reg)
         });
+
         if remembered.is_none() {
             // Check that the directory is writable. Otherwise the member would join but never grant
             // a lock, because it must first record the cluster on disk.
@@ -232,6 +235,8 @@ impl MemberDir {
             };
             stage_private(&dir.file(CLUSTER), b"\n").map_err(unusable)?;
         }
+
+        // Taking the ledgers removes their file, so the checks that refuse a start come first.
         let standalone_epoch = standalone.map(|state| state.epoch);
         let ledgers = first_ledgers(&dir, standalone_epoch.filter(|_| remembered.is_none()));
         let cluster = recorded_cluster(dir.path())?;

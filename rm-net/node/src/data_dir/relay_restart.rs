@@ -182,16 +182,21 @@ impl Handover {
         let Some(mut file) = found(os::file::open_without_following(&path))? else {
             return Ok(None);
         };
+
         let (metadata, seal) = (file.metadata()?, seal(&file, socket)?);
         let is_own = os::file::is_own(&metadata);
         if !metadata.is_file() || !is_own || inode(&metadata).links > 1 {
             let text = "the file belongs to another user, has a hard link or is a special file";
             return Err(io::Error::other(text));
         }
+
+        // Empty the file before using its content. Two relays that loaded the file would lend the
+        // same credit.
         let mut bytes = Vec::new();
         file.read_to_end(&mut bytes)?;
         file.set_len(0)?;
         fs::remove_file(&path)?;
+
         let (content, checksum) = bytes.split_last_chunk().ok_or_else(damaged)?;
         if xxh3_64(content) != u64::from_le_bytes(*checksum) {
             return Err(damaged());
@@ -210,6 +215,7 @@ impl Handover {
             Some(Body::View(view)) => Some(view),
             Some(_) => return Err(damaged()),
         };
+
         let peers = stored.entry_peers.into_iter().map(PeerId);
         let domain = SavedDomain {
             entries: peers.zip(convert(stored.entries, decode_item)?).collect(),
@@ -219,6 +225,7 @@ impl Handover {
             },
             promised: Time::from_nanos(stored.promised),
         };
+
         Ok(Self {
             endpoints: stored.endpoints,
             view,
@@ -297,17 +304,20 @@ fn decode_peer(stored: StoredPeer) -> io::Result<SavedPeer> {
     else {
         return Err(damaged());
     };
+
     let sequences = SavedSequences {
         received: stored.received,
         acknowledged: stored.acknowledged,
         unacknowledged: convert(stored.unacknowledged, decode_item)?,
     };
+
     let user = stored.identity.strip_prefix("unix:uid=");
     let identity = match user.and_then(|user| user.parse().ok()) {
         Some(user) => Identity::unix(user),
         None if stored.identity == Identity::own_process().as_str() => Identity::own_process(),
         None => Identity::certified(&stored.identity).unwrap_or_else(|_| Identity::anonymous()),
     };
+
     Ok(SavedPeer {
         id: PeerId(stored.id),
         name: stored.name,

@@ -65,6 +65,8 @@ impl ClientStateFile {
         let Some(lock) = ExclusiveFlock::try_lock(options.open(path)?)? else {
             return Ok(None);
         };
+
+        // Read only after locking, because the lock proves that the listed clients have ended.
         let (file, identity) = (lock.file(), LockIdentity::of(&lock.metadata()?));
         let recorded = read(file)?.filter(|recorded| identity.is_same_lock(&recorded.lock));
         let recorded = recorded.filter(|recorded| recorded.listed == ListedClients::Reclaimable);
@@ -74,6 +76,8 @@ impl ClientStateFile {
             tracing::warn!(target: LOG_TARGET, path = %path.display(), "the state file has no effect, because it is not on a known local file system: move it, for example to /run");
             clients.clear();
         }
+
+        // Collect the predecessors before adding this client, which must not report its own exit.
         let predecessor = |&(node, ticket): &_| Predecessor {
             node: NodeId(node),
             ticket: Ticket(ticket),
@@ -82,6 +86,7 @@ impl ClientStateFile {
         if let Some(own) = own {
             clients.insert(0, (own.node.0, own.ticket.0));
         }
+
         let recorded = RecordedClients {
             lock: identity,
             clients,
