@@ -430,19 +430,26 @@ impl Node {
             let lender = registration.server.lender();
             lender.map_or(0, |lender| lender.moving_loans()) + registration.domain.totals().loans
         });
+
+        // Return the values first, because the domain cannot return anything after it shuts down.
         self.domain.return_values();
+
+        // Resign before stopping the tasks, which would discard the last member's ledgers.
         let executor = &self.context.executor;
         let resigning = Arc::clone(&member);
         let resigned = async move { resigning.resign(STOPPING).await };
         let _ = executor.run(resigned).await;
+
         self.context.stopping.cancel();
         self.domain.shut_down();
         self.context.wait_for_disconnect(STOPPING).await;
+
         executor.within(STOPPING, member.recording_ended()).await;
         let _ = executor
             .spawn_blocking(move || member.write_ledgers())
             .await;
         self.close_objects().await;
+
         StopReport {
             is_clean: loans == 0,
             loans,

@@ -448,6 +448,7 @@ impl NodeBuilder {
                  objects are named NODE:KEY";
             return Err(std::io::Error::other(text).into());
         }
+
         Listeners::parse(&self.listen)?;
         for address in self.creditors.iter().chain(&self.advertise) {
             address.parse::<Address>()?;
@@ -455,6 +456,7 @@ impl NodeBuilder {
         if self.creditors.is_empty() && self.data_dir.is_none() && !self.is_member() {
             return Err(StartError::NoDataDir);
         }
+
         let lease = self.lease.unwrap_or(LEASE_DEFAULT);
         LeaseTerms::new(lease).map_err(|_| StartError::BadLease {
             given: lease,

@@ -69,6 +69,7 @@ impl Node {
                 (None, _) => self.answer_locally(&query),
             };
         }
+
         match &self.server {
             Some(server) => server.answer(None, query).await,
             None => self.answer_locally(&query),

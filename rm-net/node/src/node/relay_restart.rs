@@ -154,7 +154,9 @@ async fn stop_and_save(domain: &Domain, cluster: &ClusterSessions) -> Option<Han
 
 /// Returns the state of a relay whose sessions have stopped, if the state can be continued.
 fn save(domain: &Domain, cluster: &ClusterSessions, peers: &[Arc<Peer>]) -> Option<Handover> {
+    // Saving the domain stops it. A session that was saved earlier could lack its last messages.
     let (context, resources) = (cluster.context(), domain.save()?);
+
     let (mut creditors, mut debtors) = (Vec::new(), Vec::new());
     for peer in peers.iter().filter(|it| context.peers.get(it.id).is_some()) {
         let side = if peer.is_creditor() {
@@ -169,6 +171,7 @@ fn save(domain: &Domain, cluster: &ClusterSessions, peers: &[Arc<Peer>]) -> Opti
             session: peer.save()?,
         });
     }
+
     Some(Handover {
         endpoints: cluster.endpoints().to_vec(),
         view: domain.view(),
@@ -214,6 +217,8 @@ pub(super) fn restore(
     let context = &server.context;
     let borrower = &context.node_state.borrower;
     borrower.continue_after(handover.last_session);
+
+    // The saved loans refer to the view and the sessions, so load the loans last.
     if let Some(view) = handover.view {
         cluster.adopt(&view);
         cluster.accept_view(view);
@@ -228,10 +233,13 @@ pub(super) fn restore(
     if !domain.load(&handover.domain) {
         return Err(RestoreError::Resources);
     }
+
     *context.former_proxy.lock().unpoisoned() = handover.proxy;
     // This process may have other access rules than its predecessor.
     server.enforce();
     tracing::info!(target: LOG_TARGET, clients = debtors.len(), "continuing the sessions of the previous agent");
+
+    // Start the sessions only now, so that no packet reaches a domain that lacks the saved loans.
     for peer in debtors {
         let server = Arc::clone(server);
         context.executor.spawn(async move {
@@ -239,6 +247,7 @@ pub(super) fn restore(
             ended.run_until_cancelled(server.drive(&peer, None)).await;
         });
     }
+
     Ok(creditors)
 }
 

@@ -45,6 +45,7 @@ impl NodeBuilder {
         let terms = self.check()?;
         let lease = terms.length();
         let name = self.effective_name();
+
         #[cfg(feature = "objects")]
         {
             let is_member = self.is_member();
@@ -54,21 +55,28 @@ impl NodeBuilder {
                 settings.must_lock = !is_member && !self.creditors.is_empty();
             }
         }
+
         #[cfg(feature = "etcd")]
         if let Some(etcd) = self.etcd.take() {
             let listeners = self.bind().await?;
             let context = self.context(&name, executor, fresh_ticket());
             return self.start_member(context, terms, listeners, etcd).await;
         }
+
         let is_root = self.creditors.is_empty();
         let data_dir = self.data_dir.clone().filter(|_| is_root);
         // Bind first, so that a failure to bind leaves the data directory unchanged.
         let listeners = self.bind().await?;
+
+        // Take the handover after binding, because the previous relay keeps the socket until the
+        // file is complete.
         let (ticket, inherited) =
             relay_restart::find(listeners.addresses(), &name, &self.creditors).unzip();
         let context = self.context(&name, executor, ticket.unwrap_or_else(fresh_ticket));
+
         let opened = match data_dir {
             Some(data_dir) => {
+                // Ask the former members first, because opening the store removes their addresses.
                 let own = listeners.addresses();
                 former_cluster::check_stopped(&context, &self.transport, &data_dir, own).await?;
                 let if_empty = self.if_empty;
@@ -79,11 +87,13 @@ impl NodeBuilder {
             }
             None => None,
         };
+
         #[cfg(feature = "objects")]
         self.keep_objects(&context, listeners.addresses()).await?;
         if is_root {
             self.claim_data_dir(&context).await;
         }
+
         match opened {
             Some((store, trusted)) => self.start_root(context, terms, listeners, store, trusted),
             None => self.start_relay(context, terms, listeners, inherited),
@@ -184,6 +194,7 @@ impl NodeBuilder {
         let address = listeners.tcp();
         let epoch = store.epoch();
         context.node_state.set_epoch(epoch);
+
         let role = Role::Root {
             epoch,
             grace: false,
@@ -192,6 +203,7 @@ impl NodeBuilder {
         settings.owner = settings
             .owner
             .with_try_limit(TRY_LIMIT.min(terms.length() / 8));
+
         let not_before = end_of_wait(&context, store.past(), terms);
         let first_loans = FirstLoans::new(store.counters(), not_before);
         let _ = context.first_loans.set(first_loans);
@@ -200,11 +212,15 @@ impl NodeBuilder {
         if store.past().was_used() && ledgers.is_none() {
             domain.doubt_values();
         }
+
         let (view, me) = only_member(&context, terms, &addresses, &store, trusted.is_none())?;
         let config = CreditorConfig {
             claimed: trusted.unwrap_or_default().max(terms.length()),
             ..self.creditor_config(&context, terms, me.reg)
         };
+
+        // The lender must know the earlier leases, borrowers and ledgers before it adopts the view,
+        // which opens the resources.
         let lender = Lender::standalone(me, &domain).after_lease(trusted.unwrap_or_default());
         let mut lender = Box::new(lender.not_before(not_before));
         if let Some(borrowers) = store.former_borrowers() {
@@ -213,12 +229,14 @@ impl NodeBuilder {
         if let Some(ledgers) = ledgers {
             lender.succeed(ledgers);
         }
+
         let store = Box::new(store);
         let place = TreePosition::Root { store, lender };
         let server = Server::new(Arc::clone(&context), config, place, self.limits);
         // No other node can take over from a standalone server, so its membership never expires.
         server.on_good_until(Time::from_nanos(u64::MAX));
         let _ = server.adopt(&view);
+
         context
             .executor
             .spawn(Arc::clone(&server).listen(listeners));
@@ -227,6 +245,7 @@ impl NodeBuilder {
             .executor
             .spawn(Arc::clone(&server).run_first_loans());
         spawn_maintenance(&server);
+
         Ok(Node {
             domain,
             context,
@@ -274,6 +293,9 @@ impl NodeBuilder {
     ) -> Result<Node, StartError> {
         let addresses = listeners.addresses().to_vec();
         let address = listeners.tcp();
+
+        // Read the directory before contacting etcd. A member that remembers no cluster cannot
+        // detect that etcd has lost its data.
         let (dir, lease) = (self.data_dir.clone(), terms.length());
         let open = move || dir.map(|dir| MemberDir::open(dir, lease)).transpose();
         let opened = task::spawn_blocking(open).await;
@@ -281,6 +303,7 @@ impl NodeBuilder {
         #[cfg(feature = "objects")]
         self.keep_objects(&context, &addresses).await?;
         self.claim_data_dir(&context).await;
+
         let settings = self.domain_limits.settings(&context);
         let domain = start(&context, settings, Role::Debtor, &self.types);
         let coordinator = format!("etcd at {}", etcd.endpoints().join(","));
@@ -298,12 +321,14 @@ impl NodeBuilder {
         #[cfg(feature = "rustls")]
         monitor_etcd_certificates(&context, &etcd).await;
         executor.spawn(tell(etcd, states.clone(), Arc::clone(&context.operators)));
+
         let (cluster, phase) = ClusterSessions::new(
             Arc::clone(&context),
             self.transport.clone(),
             Vec::new(),
             None,
         );
+
         let plan = LenderPlan {
             name: context.name.clone(),
             terms,
@@ -322,6 +347,7 @@ impl NodeBuilder {
             dir,
         };
         let member = ClusterMember::new(plan, Arc::clone(&cluster), handle, states);
+
         executor.spawn(cluster.run());
         executor.spawn(Arc::clone(&member).run());
         maintenance::run_for_client(&context);
@@ -329,6 +355,7 @@ impl NodeBuilder {
         executor.spawn(async move {
             accept(listeners, &stopping, || present.server()).await;
         });
+
         Ok(Node {
             domain,
             context,
@@ -354,6 +381,7 @@ impl NodeBuilder {
         let mut settings = self.domain_limits.settings(&context);
         settings.first_use_time = Some(FIRST_USE_TIME);
         let domain = start(&context, settings, Role::Debtor, &self.types);
+
         // Use the boot ID as the registration number. The number must be unique to this process
         // incarnation, because a relay's loans end when the relay exits.
         let config = self.creditor_config(&context, terms, context.incarnation.boot.0);
@@ -364,9 +392,13 @@ impl NodeBuilder {
         let below = Some(Arc::clone(&server));
         let (cluster, phase) =
             ClusterSessions::new(Arc::clone(&context), self.transport, self.creditors, below);
+
+        // Restore the sessions before accepting connections. A debtor that reconnected earlier
+        // would be told that its session has ended.
         let restored = inherited.map(|it| relay_restart::restore(it, &domain, &server, &cluster));
         let restored = restored.transpose().map_err(std::io::Error::from)?;
         let restored = restored.unwrap_or_default();
+
         context
             .executor
             .spawn(Arc::clone(&cluster).resume(restored));
@@ -374,6 +406,7 @@ impl NodeBuilder {
             .executor
             .spawn(Arc::clone(&server).listen(listeners));
         spawn_maintenance(&server);
+
         Ok(Node {
             domain,
             context,

@@ -42,6 +42,7 @@ pub(super) async fn record(
 ) {
     let mut on_disk: Option<(RecordedCluster, Option<u64>)> = None;
     let mut is_failing = false;
+
     loop {
         let wanted = {
             let state = states.borrow_and_update();
@@ -49,6 +50,7 @@ pub(super) async fn record(
             let addresses = members.map(|member| member.address.clone()).collect();
             (state.seen).map(|seen| (RecordedCluster { seen, addresses }, state.reg))
         };
+
         if wanted != on_disk
             && let Some((cluster, reg)) = wanted.clone()
         {
@@ -66,11 +68,13 @@ pub(super) async fn record(
                 ),
                 Err(_) => {}
             }
+
             is_failing = written.is_err();
             if !is_failing || dir.remembered.is_some() {
                 progress.send_replace(Recording::Started);
             }
         }
+
         tokio::select! {
             biased;
             () = stopping.cancelled() => return,
