@@ -169,12 +169,14 @@ impl Listeners {
                     address: text.clone(),
                 },
             })?;
+
             addresses.push(match &socket {
                 Listener::Tcp(socket) => socket.local_addr()?.into(),
                 Listener::Unix { .. } => address,
             });
             sockets.push(socket);
         }
+
         Ok(Self {
             sockets: ProcessBound::new(sockets),
             addresses,
@@ -266,6 +268,7 @@ async fn open_tls(
 ) -> Result<(Stream, Identity), Unopened> {
     let unopened = |why: String| Unopened::Failed { why, stream: None };
     let _ = stream.set_nodelay(true);
+
     // Peek at the first byte before allocating any TLS state.
     let mut first = [0];
     match stream.peek(&mut first).await {
@@ -283,9 +286,11 @@ async fn open_tls(
         }
         _ => {}
     }
+
     let permit = HANDSHAKES.acquire().await;
     let answered = tokio::time::timeout(HANDSHAKE_TIME, transport.answer(stream)).await;
     drop(permit);
+
     let late = |_| unopened("the handshake took too long".into());
     let (stream, identity) = answered.map_err(late)?.map_err(unopened)?;
     Ok((Stream::tls(stream), identity))

@@ -89,11 +89,13 @@ impl Transport {
             };
             tokio::time::timeout(limit, attempt).await.ok()?
         };
+
         if host.as_ref().is_some_and(resolve::has_misled)
             && let Some(connection) = fallback().await
         {
             return Ok(connection);
         }
+
         let slow_lookup = async {
             tokio::time::sleep(LOOKUP_HEAD_START).await;
             match fallback().await {
@@ -109,6 +111,7 @@ impl Transport {
             },
             connection = slow_lookup => return Ok(connection),
         };
+
         fallback().await.ok_or(error)
     }
 

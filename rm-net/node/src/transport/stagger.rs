@@ -16,11 +16,13 @@ pub async fn first_success<T, E, F: Future<Output = Result<T, E>>>(
 ) -> Result<T, Vec<E>> {
     let (mut running, mut errors) = (Vec::<Pin<Box<F>>>::new(), Vec::new());
     let mut attempts = attempts.into_iter();
+
     loop {
         running.extend(attempts.next().map(Box::pin));
         if running.is_empty() {
             return Err(errors);
         }
+
         let has_more = attempts.len() > 0;
         let mut delay = pin!(async { tokio::time::sleep(ATTEMPT_DELAY).await });
         let outcome = poll_fn(|cx| {
@@ -35,6 +37,7 @@ pub async fn first_success<T, E, F: Future<Output = Result<T, E>>>(
                 false => Poll::Pending,
             }
         });
+
         match outcome.await {
             Some(Ok(winner)) => return Ok(winner),
             Some(Err(error)) => errors.push(error),

@@ -140,6 +140,7 @@ fn ours(alert: AlertDescription, side: TlsSide, loaded: &Loaded) -> String {
         Some(own) => format!("the certificate in {}", own.file.display()),
         None => "the certificate".into(),
     };
+
     match alert {
         AlertDescription::CertificateRequired | AlertDescription::NoCertificate => {
             format!("the {other} requires a certificate: specify one with --tls-cert and --tls-key")
@@ -196,6 +197,7 @@ pub(super) fn out_of_date(span: &Validity, now: SystemTime) -> Option<String> {
         span.file.display()
     );
     let trouble = "peers reject this process";
+
     if now > span.not_after {
         let at = at(span.not_after);
         return Some(format!(

@@ -129,6 +129,7 @@ fn check_chain_and_key(
     let signs = provider.key_provider.load_private_key(key.clone_key());
     let signs = signs.map_err(|_| useless(key_file, hints::OTHER_KEY.into()))?;
     let public = signs.public_key();
+
     let mut spans = Vec::with_capacity(chain.len());
     let mut place = None;
     for (index, one) in chain.iter().enumerate() {
@@ -139,11 +140,13 @@ fn check_chain_and_key(
         if is_of_key && place.is_none() {
             place = Some(index);
         }
+
         // Peers ignore a root certificate at the end of the chain, so its version does not matter.
         let is_root = index > 0 && parsed.subject() == parsed.issuer();
         if parsed.version() != X509Version::V3 && !is_root {
             return Err(useless(cert, hints::old_version(&named_until(&parsed).0)));
         }
+
         let (subject, not_after) = named_until(&parsed);
         spans.push(Validity {
             file: cert.into(),
@@ -152,6 +155,7 @@ fn check_chain_and_key(
             not_after,
         });
     }
+
     match place {
         Some(0) => Ok(spans),
         Some(place) => Err(useless(

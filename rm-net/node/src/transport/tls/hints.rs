@@ -51,6 +51,7 @@ pub(super) fn no_certificate(text: &[u8], file: &Path) -> String {
     let labels = labels(text);
     let has = |label: &str| labels.iter().any(|one| one.ends_with(label));
     let file = file.display();
+
     let but = if has("CERTIFICATE REQUEST") {
         "but a certificate request: specify the certificate that your CA issued for it".into()
     } else if has("TRUSTED CERTIFICATE") {
@@ -74,6 +75,7 @@ pub(super) fn no_certificate(text: &[u8], file: &Path) -> String {
         return "it holds no certificate in PEM form, which begins with -----BEGIN CERTIFICATE-----: \
          specify a file that does".into();
     };
+
     format!("it holds no certificate in PEM form, {but}")
 }
 
@@ -82,6 +84,7 @@ pub(super) fn no_key(text: &[u8], file: &Path) -> String {
     let labels = labels(text);
     let has = |label: &str| labels.iter().any(|one| one.ends_with(label));
     let file = file.display();
+
     // The legacy PEM format marks encryption in a header line.
     let is_encrypted = || {
         let mut lines = text.split(|&byte| byte == b'\n');
@@ -96,6 +99,7 @@ pub(super) fn no_key(text: &[u8], file: &Path) -> String {
              read"
         );
     }
+
     let but = if has("OPENSSH PRIVATE KEY") {
         "but an OpenSSH key: specify the key that the certificate was issued for".into()
     } else if has("PRIVATE KEY") {
@@ -115,6 +119,7 @@ pub(super) fn no_key(text: &[u8], file: &Path) -> String {
         return "it holds no private key in PEM form, which begins with -----BEGIN PRIVATE KEY-----: \
          specify a file that does".into();
     };
+
     format!("it holds no private key in PEM form, {but}")
 }
 

@@ -412,6 +412,7 @@ impl TlsConfig {
                 DialError::Tls(TlsError::BadServerName { name }.to_string())
             })?,
         };
+
         let shaken = TlsConnector::from(client).connect(name, stream).await;
         let stream = shaken
             .map_err(|error| diagnosis::of_handshake(error, diagnosis::TlsSide::Client, &loaded))?;
@@ -419,6 +420,7 @@ impl TlsConfig {
         if tls.alpn_protocol() != Some(ALPN) {
             return Err(DialError::Tls(diagnosis::OTHER_PROTOCOL.into()));
         }
+
         Ok(TlsStream::new(
             Socket::tcp(socket)?,
             tls.into(),
@@ -483,6 +485,7 @@ impl Loaded {
         if files.client_ca.is_some() && files.identity.is_none() {
             return Err(TlsError::NoIdentity);
         }
+
         let provider = provider::select()?;
         let mut certificates = Vec::new();
         let load = |(cert, key): &(_, _)| files::own(cert, key, &provider, &mut certificates);
@@ -495,6 +498,7 @@ impl Loaded {
         let client_ca = authorities(&files.client_ca, CertificateRole::ClientAuthority)?;
         #[cfg(feature = "objects")]
         let roots = [ca.clone(), client_ca.clone()];
+
         let client = ca.map(|ca| client_config(&provider, ca, own.as_ref()));
         let client = client.transpose()?;
         let server = match &own {
@@ -520,6 +524,7 @@ impl Loaded {
                 Some(Arc::new(config))
             }
         };
+
         let (chain, open_key) = own.map(|own| (own.spans, own.open_key)).unwrap_or_default();
         Ok(Self {
             client,

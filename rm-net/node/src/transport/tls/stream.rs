@@ -100,6 +100,7 @@ impl TlsStream {
         let mut tls = self.tls();
         let before = input.len();
         let mut taken = 0;
+
         let ended = loop {
             let mut plain = tls.reader();
             match plain.fill_buf() {
@@ -115,11 +116,13 @@ impl TlsStream {
                 // The connection was truncated.
                 Err(error) => break Err(error),
             }
+
             if input.len() - before >= room || taken >= READ_BYTES {
                 // More data may be available, in which case the socket is still ready. Use
                 // `WouldBlock`, so that an empty result is not mistaken for the end of the stream.
                 break Err(io::ErrorKind::WouldBlock.into());
             }
+
             match tls.read_tls(&mut Wire(&self.socket)) {
                 Ok(count) => taken += count,
                 Err(error) => break Err(error),
@@ -130,6 +133,7 @@ impl TlsStream {
                 return Err(self.problem(&error));
             }
         };
+
         match input.len() - before {
             0 => ended,
             // Return the data first. If the stream has ended, the next read reports that again.
