@@ -191,6 +191,7 @@ impl NodeContext {
     fn build(name: &str, executor: Executor, ticket: Ticket) -> Self {
         let node = NodeId::of_name(name.as_bytes());
         read_lease_clock();
+
         Self {
             name: name.into(),
             executor,

@@ -91,6 +91,7 @@ pub(crate) fn reply(id: u64, query: HoldQuery, state: HoldState) -> Body {
             String::new(),
         )
     });
+
     let answer = Answer::Show(Some(ResourceView {
         type_id: query.type_id,
         type_name: String::new(),

@@ -18,6 +18,7 @@ pub(crate) fn start(types: &TypeList, name: &str, threads: Threads) -> (Arc<Node
         epoch: 1,
         grace: false,
     };
+
     let mut settings = DomainLimits::default().settings(&context);
     settings.owner = settings.owner.with_try_limit(TRY_LIMIT);
     let domain = match RuntimeClock::for_node(&context, threads) {
@@ -30,6 +31,7 @@ pub(crate) fn start(types: &TypeList, name: &str, threads: Threads) -> (Arc<Node
         None => domain::start(&context, settings, role, types),
     };
     context.observe_locally(&domain);
+
     let maintained = Arc::clone(&context);
     maintenance::run(&context, move || {
         if let Some(domain) = maintained.domain().filter(Domain::needs_epoch) {
@@ -38,5 +40,6 @@ pub(crate) fn start(types: &TypeList, name: &str, threads: Threads) -> (Arc<Node
             domain.on_epoch(next);
         }
     });
+
     (context, domain)
 }

@@ -73,6 +73,7 @@ impl Service {
         let context = &self.0;
         let mut pause = SWEEP.min(pause_max);
         let mut next_sweep = None;
+
         loop {
             // Do not keep a strong reference to the domain while sleeping, so that the domain is
             // freed when its users drop it.
@@ -81,6 +82,7 @@ impl Service {
             };
             let now = domain.now();
             domain.on_deadline(now);
+
             let sweep_at = next_sweep.get_or_insert(now.after(pause));
             if pause > SWEEP && !domain.may_delay_sweep() {
                 pause = SWEEP;
@@ -92,6 +94,7 @@ impl Service {
                 pause = if is_busy { SWEEP } else { 2 * pause }.min(pause_max);
                 *sweep_at = now.after(pause);
             }
+
             let deadline = domain.next_deadline().unwrap_or(Time::MAX);
             let now = domain.now();
             drop(domain);
