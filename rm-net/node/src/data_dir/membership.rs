@@ -236,10 +236,10 @@ impl MemberDir {
             stage_private(&dir.file(CLUSTER), b"\n").map_err(unusable)?;
         }
 
-        // Taking the ledgers removes their file, so the checks that refuse a start come first.
+        // Taking the ledgers removes their file, so every step that can fail comes first.
+        let cluster = recorded_cluster(dir.path())?;
         let standalone_epoch = standalone.map(|state| state.epoch);
         let ledgers = first_ledgers(&dir, standalone_epoch.filter(|_| remembered.is_none()));
-        let cluster = recorded_cluster(dir.path())?;
         Ok(Self {
             remembered,
             former_members: cluster.map_or_else(Vec::new, |cluster| cluster.addresses),

@@ -204,6 +204,9 @@ impl NodeBuilder {
             .owner
             .with_try_limit(TRY_LIMIT.min(terms.length() / 8));
 
+        // This step can fail, and the store saves its ledgers again only until they are taken.
+        let (view, me) = only_member(&context, terms, &addresses, &store, trusted.is_none())?;
+
         let not_before = end_of_wait(&context, store.past(), terms);
         let first_loans = FirstLoans::new(store.counters(), not_before);
         let _ = context.first_loans.set(first_loans);
@@ -213,7 +216,6 @@ impl NodeBuilder {
             domain.doubt_values();
         }
 
-        let (view, me) = only_member(&context, terms, &addresses, &store, trusted.is_none())?;
         let config = CreditorConfig {
             claimed: trusted.unwrap_or_default().max(terms.length()),
             ..self.creditor_config(&context, terms, me.reg)
