@@ -72,7 +72,7 @@ pub enum AcquireError {
         why: String,
     },
     /// The server does not know the resource type, or defines a different total amount of credit
-    /// for it. Retrying does not help until both sides register the same type.
+    /// or another `Level` for it. Retrying does not help until both sides register the same type.
     #[error("resource type mismatch: {why}")]
     Mismatch {
         /// A description of the mismatch and how to fix it.

@@ -222,6 +222,18 @@ async fn limit_of_a_decoder_delays_no_request_for_a_gap() {
     assert!(pair.unrelated.is_valid());
 }
 
+#[tokio::test]
+async fn request_beyond_the_limit_of_a_decoder_is_no_mismatch() {
+    type Limited = Slots<16, 8>;
+    let pair = Pair::new(Limited::all()).await;
+    let pieces = (0..40).step_by(2).map(Limited::one);
+    let scattered = pieces.fold(Limited::empty(), |all, piece| all.sup(&piece));
+
+    let outcome = Pair::<Limited>::take(&pair.first, scattered).await;
+    let is_too_large = matches!(outcome, Err(AcquireError::BadRequest { .. }));
+    assert!(is_too_large, "{outcome:?}");
+}
+
 #[test]
 fn verify_finds_the_limit_of_a_decoder() {
     type Limited = Slots<16, 8>;

@@ -6,6 +6,7 @@ mod deadlocks;
 mod dlm;
 mod examples;
 mod fragmented_credit;
+mod level_mismatch;
 mod many_ranges;
 mod recipes;
 mod several_locks;

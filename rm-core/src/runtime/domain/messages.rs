@@ -75,7 +75,13 @@ impl Domain {
                 self.context().turn_away(from, item, why);
                 Ok(())
             }
-            Some(table) => table.deliver(now, from, item),
+            Some(table) => match self.level_mismatch(&item) {
+                Some(why) => {
+                    self.context().turn_away(from, item, why);
+                    Ok(())
+                }
+                None => table.deliver(now, from, item),
+            },
             None => {
                 let why = mismatch::unknown_type(&self.context().name);
                 let is_answered = self.context().turn_away(from, item, why);
@@ -86,6 +92,18 @@ impl Domain {
                 Ok(())
             }
         }
+    }
+
+    /// Returns the reason to deny `item` if it is a want that its custom type cannot decode. The
+    /// table would take such a want for a protocol violation, which ends the session.
+    #[inline]
+    fn level_mismatch(&self, item: &Item) -> Option<Blockers> {
+        let Message::Want(want) = &item.message else {
+            return None;
+        };
+
+        let check = self.types().level_checks.get(&item.type_id)?;
+        check(&want.level, &self.context().name)
     }
 
     /// Refuses a debtor's request or claim without processing it, because the debtor has exceeded a

@@ -37,7 +37,7 @@ use super::error::AcquireError;
 use super::host::Host;
 use super::resource::Resource;
 use super::routing::lease_deadline::EndedSessions;
-use super::routing::mismatch::AnnouncedCapitals;
+use super::routing::mismatch::{self, AnnouncedCapitals, LevelCheck};
 use super::routing::node_event::NodeEvent;
 use super::routing::routes::Routes;
 use super::settings::{DomainSettings, Role, UNKNOWN};
@@ -46,7 +46,7 @@ use super::stats::totals::DomainCounters;
 use super::table::Table;
 use super::table::erased::AnyTable;
 use crate::id::{ResourceKey, Stamp, TypeId};
-use crate::resource::ResourceType;
+use crate::resource::{FIRST_CUSTOM_ID, ResourceType};
 use crate::sync::{AtomicBool, AtomicU64, Mutex, Ordering};
 use crate::time::Time;
 use crate::timestamp::HybridClock;
@@ -108,6 +108,8 @@ pub struct WeakDomain {
 /// The per-type resource tables of a domain, and the state that they share.
 struct Tables {
     tables: BTreeMap<TypeId, Arc<dyn AnyTable>>,
+    /// The check of each custom type. All nodes agree on the `Level` of a built-in type.
+    level_checks: BTreeMap<TypeId, LevelCheck>,
     context: Arc<DomainContext>,
     drains: Drains,
     /// The batch jobs in progress.
@@ -247,6 +249,7 @@ impl Domain {
 
         let types = Arc::new(Tables {
             tables: BTreeMap::new(),
+            level_checks: BTreeMap::new(),
             context: Arc::new(context),
             drains: Drains::default(),
             jobs: Jobs::default(),
@@ -277,6 +280,10 @@ impl Domain {
 
         let former = types.tables.insert(id, table);
         assert!(former.is_none(), "type {} is registered twice", id.0);
+
+        if id >= FIRST_CUSTOM_ID {
+            types.level_checks.insert(id, mismatch::other_level::<T>);
+        }
         self
     }
 

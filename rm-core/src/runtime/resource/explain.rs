@@ -91,11 +91,7 @@ impl<T: ResourceType> Resource<T> {
                 },
             },
             Denied::NotAllowed { blockers } => not_allowed(named(blockers)),
-            Denied::Unlike { blockers }
-                if blockers
-                    .iter()
-                    .any(|blocker| blocker.is(DenialCause::TooLarge)) =>
-            {
+            Denied::Unlike { blockers } if mismatch::is_too_large::<T>(&blockers) => {
                 AcquireError::BadRequest {
                     why: EXCEEDS_SIZE_LIMIT,
                 }

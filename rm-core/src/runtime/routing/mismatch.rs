@@ -4,10 +4,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::credit::Opaque;
+use super::fragments::escape_of;
+use crate::credit::{Level as _, Opaque};
 use crate::id::{NOTE_BYTES_MAX, PeerId, ResourceKey, TypeId};
 use crate::message::{BLOCKER_VALUE_MAX, Blocker, Blockers, DenialCause};
 use crate::modes::ModeTable;
+use crate::owner::features::size::too_large;
 use crate::resource::ResourceType;
 use crate::session::packet::Capital;
 use crate::sync::{AtomicU64, Mutex, Ordering};
@@ -84,15 +86,58 @@ pub(crate) fn other_capital(here: &str, table: &ModeTable) -> Blockers {
     let mut blockers = Blocker::cause_with_details(DenialCause::OtherCapital, here, "");
 
     // With the conflict table, the debtor can report how the two definitions differ.
-    let bytes = table.encode();
-    if (1..=BLOCKER_VALUE_MAX).contains(&bytes.len()) {
-        let bytes = bytes.into();
-        blockers[0].value = Some(Arc::new(Value {
-            bytes,
-            ..Value::unknown()
-        }));
-    }
+    blockers[0].value = attachment(&table.encode());
     blockers
+}
+
+/// [`other_level`] for one resource type.
+pub(in crate::runtime) type LevelCheck = fn(&Opaque, &str) -> Option<Blockers>;
+
+/// Returns the reason to deny a want for `level`, if `T` cannot decode it. `node` is the name of
+/// this node.
+pub(in crate::runtime) fn other_level<T: ResourceType>(
+    level: &Opaque,
+    node: &str,
+) -> Option<Blockers> {
+    // Only the table can decode an amount that has arrived in fragments.
+    let escape = escape_of::<T>();
+    if is_level_of::<T>(&level.0) || escape.is_some_and(|escape| level.0.starts_with(escape)) {
+        return None;
+    }
+
+    // The decoder of growing credit may have a size limit instead. The debtor finds the cause by
+    // giving the amount to its own decoder.
+    let mut blockers = Blocker::cause_with_details(DenialCause::OtherLevel, "", node);
+    if escape.is_some() {
+        blockers[0].value = attachment(&level.0);
+        blockers.extend(too_large());
+    }
+    Some(blockers)
+}
+
+/// Returns `true` if the cause of a denial is the size of an amount, and not a mismatch.
+pub(in crate::runtime) fn is_too_large<T: ResourceType>(blockers: &Blockers) -> bool {
+    let rejected = find(blockers, DenialCause::OtherLevel).and_then(|cause| cause.value.as_ref());
+    let is_valid_here = rejected.is_some_and(|level| is_level_of::<T>(&level.bytes));
+    find(blockers, DenialCause::TooLarge).is_some() && !is_valid_here
+}
+
+fn is_level_of<T: ResourceType>(bytes: &[u8]) -> bool {
+    T::Level::read(bytes).is_ok()
+}
+
+fn find(blockers: &Blockers, cause: DenialCause) -> Option<&Blocker> {
+    blockers.iter().find(|blocker| blocker.is(cause))
+}
+
+/// Returns `bytes` as the value of a blocker, unless they are empty or too long.
+fn attachment(bytes: &[u8]) -> Option<Arc<Value>> {
+    (1..=BLOCKER_VALUE_MAX).contains(&bytes.len()).then(|| {
+        Arc::new(Value {
+            bytes: bytes.into(),
+            ..Value::unknown()
+        })
+    })
 }
 
 /// Describes a resource type mismatch that a creditor reported. The text includes the total credit
@@ -103,13 +148,19 @@ pub(crate) fn describe<T: ResourceType>(
     capital: &T::Credit,
 ) -> String {
     let (TypeId(number), name) = T::identity(capital);
+    if let Some(cause) = find(blockers, DenialCause::OtherLevel) {
+        return format!(
+            "{} cannot decode a request for the type {name} (number {number}); use the same \
+             `Level` on every node, or give the changed type a new ID",
+            denying_node(Some(cause))
+        );
+    }
+
     let Some(Blocker {
         note: Some(note),
         value,
         ..
-    }) = blockers
-        .iter()
-        .find(|blocker| blocker.is(DenialCause::OtherCapital))
+    }) = find(blockers, DenialCause::OtherCapital)
     else {
         return describe_unknown_type(blockers, name, TypeId(number));
     };
@@ -133,20 +184,20 @@ pub(crate) fn describe<T: ResourceType>(
 
 /// Describes a denial from a node on which the type `name` is not registered.
 fn describe_unknown_type(blockers: &Blockers, name: &str, TypeId(number): TypeId) -> String {
-    let mut notes = blockers
-        .iter()
-        .filter_map(|blocker| blocker.note.as_deref());
-    let node = match notes
-        .find(|note| note.mode == DenialCause::UnknownType.tag() && !note.node.is_empty())
-    {
-        Some(note) => format!("the node '{}'", note.node),
-        None => "the server or an agent".into(),
-    };
-
+    let node = denying_node(find(blockers, DenialCause::UnknownType));
     format!(
         "{node} does not know the type {name} (number {number}); register the type on every \
          server, agent and relay"
     )
+}
+
+/// Returns the phrase for the node that has stated `cause`.
+fn denying_node(cause: Option<&Blocker>) -> String {
+    let note = cause.and_then(|cause| cause.note.as_deref());
+    match note.filter(|note| !note.node.is_empty()) {
+        Some(note) => format!("the node '{}'", note.node),
+        None => "the server or an agent".into(),
+    }
 }
 
 /// Describes two different capitals of the resource `key`, whose type `name` has no conflict table.
