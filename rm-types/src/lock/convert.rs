@@ -22,7 +22,8 @@ use rm_core::runtime::{
 ///
 /// Dropping the request leaves the guard in its previous mode, with one exception. If the
 /// conversion was already granted and the new mode does not include the previous one, other holders
-/// may have been admitted. The guard then keeps the new mode, which its `mode` method reports.
+/// may have been admitted. The guard then keeps the new mode. For a conflict table, the guard's
+/// `mode` method reports that mode. For any other type, call `held().level()`.
 #[must_use = "a conversion does nothing unless awaited"]
 pub struct Convert<'a, T: ResourceType, R: ResourceRef<T>, M = <T as ResourceType>::Level> {
     change: runtime::Convert<T, R, &'a mut Held<T, R>>,
