@@ -39,7 +39,7 @@ impl ResourceType for Journal {
     }
 
     fn class_of(ask: &InClass<Units>) -> Option<CompatibilityClass> {
-        ask.colour
+        ask.class()
     }
 
     fn in_class(ask: InClass<Units>, class: CompatibilityClass) -> InClass<Units> {
@@ -47,7 +47,7 @@ impl ResourceType for Journal {
     }
 
     fn mode_name(ask: &InClass<Units>, _capital: &Units) -> &'static str {
-        match ask.colour {
+        match ask.class() {
             Some(CompatibilityClass(1)) => "append",
             Some(_) => "read",
             None => "cut",
