@@ -44,7 +44,7 @@ pub(super) fn check<'a>(probes: impl Iterator<Item = &'a DoctorProbe>) -> Vec<Fi
                 }
                 _ => continue,
             };
-            let advice = "restart every server and agent with the same --lock-types file";
+            let advice = advice(theirs);
             findings.push(Finding::bad(level, CHECK, address, text, advice));
         }
     }
@@ -56,10 +56,37 @@ pub(super) fn check<'a>(probes: impl Iterator<Item = &'a DoctorProbe>) -> Vec<Fi
     findings
 }
 
+/// Returns the remedy for a node that does not have the type `expected`.
+fn advice(expected: &TypeDescription) -> &'static str {
+    // A file can declare only a conflict table, but a program can register any type.
+    match expected.table.0.is_empty() {
+        true => "restart every server and agent with a program that registers the same type",
+        false => "restart every server and agent with the same program and --lock-types file",
+    }
+}
+
 fn difference(ours: &TypeDescription, theirs: &TypeDescription, there: &str) -> String {
     let in_table = ours.table.difference(&theirs.table, "here", there);
     in_table.unwrap_or_else(|| match ours.name == theirs.name {
         true => format!("it has one capital here and another {there}"),
         false => format!("it is called '{}' here", ours.name),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use rm_core::modes::ModeTable;
+
+    use super::*;
+
+    #[test]
+    fn type_without_a_table_needs_a_program_instead_of_a_file() {
+        let train = TypeDescription {
+            id: FIRST_CUSTOM_ID,
+            name: "train".into(),
+            capital_digest: 0,
+            table: ModeTable::default(),
+        };
+        assert!(advice(&train).ends_with("a program that registers the same type"));
+    }
 }
