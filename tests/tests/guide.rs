@@ -13,7 +13,8 @@ mod seats;
 
 use journal::Journal;
 use pool::Pool;
-use rm_core::testing::verify::{Failed, Samples, Specification, verify};
+use rm_core::testing::verify::{self, Samples};
+use rm_core::testing::verify::{Failed, Specification};
 use rm_types::{Ids, Units};
 use seats::{Seats, Train};
 
@@ -31,7 +32,7 @@ fn seats_type_passes_verification() -> Result<(), Failed> {
 
 #[test]
 fn journal_type_passes_verification() -> Result<(), Failed> {
-    let verified = verify(&Journal { users: 3 }, &Samples::new([Units(1), Units(3)]))?;
+    let verified = verify::verify(&Journal { users: 3 }, &Samples::new([Units(1), Units(3)]))?;
     println!("{verified}");
     Ok(())
 }
@@ -39,7 +40,7 @@ fn journal_type_passes_verification() -> Result<(), Failed> {
 #[test]
 fn pool_type_passes_verification() -> Result<(), Failed> {
     let asks = [Ids::range(0, 1), Ids::range(0, 2), Ids::range(0, 3)];
-    let verified = verify(&Pool { gpus: 3 }, &Samples::new(asks))?;
+    let verified = verify::verify(&Pool { gpus: 3 }, &Samples::new(asks))?;
     println!("{verified}");
     Ok(())
 }
