@@ -3,12 +3,13 @@
 
 use core::future::Future;
 
-use rm_core::credit::{Credit as _, Level as _};
+use rm_core::credit::{Classes, Credit as _, Level as _};
 use rm_core::id::ResourceKey;
 use rm_core::resource::{Lending, ResourceType};
-use rm_core::runtime::{Acquire, AcquireError, Held, WaitMode};
+use rm_core::runtime::{Acquire, AcquireError, FastPath, Held, WaitMode};
 
 use crate::by_hand::ByHand;
+use crate::check::Bound;
 use crate::lock::{Converts, ModelLock, ShutsDown};
 use crate::node::{AcquireOf, HandleOf, HeldOf, Node, ask};
 use crate::subject::{CreditOf, Subject};
@@ -55,6 +56,18 @@ impl<S: Subject> Local<S> {
         Held::try_cached(self.handle.clone(), &level, S::fast_path(mode), None)
     }
 
+    fn capital() -> CreditOf<S> {
+        let key =
+            ResourceKey::new(S::KEY.as_bytes()).expect("the key should be a valid resource name");
+        S::resource_type().capital(&key)
+    }
+
+    fn converts_on_shared_fast_path() -> bool {
+        let is_shared = |&from: &S::Mode| S::fast_path(from) == Some(FastPath::Shared);
+        let converts = |from| S::MODES.iter().any(|&to| S::has_conversion(from, to));
+        S::MODES.iter().copied().filter(is_shared).any(converts)
+    }
+
     fn request(&self, mode: S::Mode, wait_mode: WaitMode) -> AcquireOf<S> {
         let ask = ask::<S>(mode, self.handle.capital());
         Acquire::new(self.handle.clone(), ask.wait_mode(wait_mode))
@@ -98,26 +111,31 @@ impl<S: Subject> ModelLock for Local<S> {
     /// cover them, no two may conflict, and they must not belong to different compatibility
     /// classes.
     fn fit(together: &[S::Mode]) -> bool {
-        let key =
-            ResourceKey::new(S::KEY.as_bytes()).expect("the key should be a valid resource name");
-        let capital = S::resource_type().capital(&key);
+        let capital = Self::capital();
         let mut left = capital.clone();
         let mut drawn: Vec<CreditOf<S>> = Vec::new();
-        let mut classes = Vec::new();
+        let mut classes = Classes::default();
         for &mode in together {
             let level = S::level(mode, &capital);
             let Some(part) = level.draw_all(&left) else {
                 return false;
             };
+
+            // A conflict table can have several groups of classes, which `class_of` omits.
+            let own_classes = S::Type::classes_of(&level);
+            if own_classes.conflicts(classes) {
+                return false;
+            }
+
+            classes = classes.or(own_classes);
             left = left.less(&part);
-            classes.extend(S::Type::class_of(&level));
             drawn.push(part);
         }
         let is_alone = |(index, a): (usize, &CreditOf<S>)| {
             let mut others = drawn[index + 1..].iter();
             !others.any(|b| a.conflicts(b, &capital))
         };
-        classes.windows(2).all(|two| two[0] == two[1]) && drawn.iter().enumerate().all(is_alone)
+        drawn.iter().enumerate().all(is_alone)
     }
 
     fn assert_idle(&self) {
@@ -139,7 +157,14 @@ impl<S: Subject> ModelLock for Local<S> {
 }
 
 impl<S: Subject> Converts for Local<S> {
+    const CONVERSION_BOUND: Bound = S::CONVERSION_BOUND;
+
     async fn convert(guard: &mut HeldOf<S>, to: S::Mode) -> bool {
+        // As in the guards of a table, a holder on the shared fast path first gets its own hold.
+        if Self::converts_on_shared_fast_path() {
+            guard.isolate().expect("the hold should be divisible");
+        }
+
         let to = S::level(to, guard.resource().capital());
         match guard.convert(to).await {
             Ok(()) => true,
@@ -150,6 +175,13 @@ impl<S: Subject> Converts for Local<S> {
 
     fn has_conversion(from: S::Mode, to: S::Mode) -> bool {
         S::has_conversion(from, to)
+    }
+
+    /// Returns `true` unless the conversion changes the compatibility class.
+    fn is_reversible(from: S::Mode, to: S::Mode) -> bool {
+        let capital = Self::capital();
+        let classes = |mode| S::Type::classes_of(&S::level(mode, &capital));
+        !classes(from).conflicts(classes(to))
     }
 }
 

@@ -7,6 +7,8 @@
 use core::fmt;
 use core::future::Future;
 
+use crate::check::Bound;
+
 /// A lock that the [scenarios](crate::scenarios) can test. Clones refer to the same lock.
 pub trait ModelLock: Clone + Send + Sync + 'static {
     /// A mode in which the lock can be acquired.
@@ -53,15 +55,26 @@ pub trait ModelLock: Clone + Send + Sync + 'static {
 
 /// A lock whose holders can change modes without releasing it.
 pub trait Converts: ModelLock {
+    /// The bound of the conversion models.
+    #[doc(hidden)]
+    const CONVERSION_BOUND: Bound = Bound::Full;
+
     /// Converts the hold to mode `to`. Returns `false` if the conversion would deadlock with
-    /// another holder's conversion. In that case, or if the future is dropped, the guard keeps its
-    /// previous mode.
+    /// another holder's conversion. In that case, the guard keeps its previous mode. The same holds
+    /// if the future of a [reversible](Self::is_reversible) conversion is dropped.
     fn convert(guard: &mut Self::Guard, to: Self::Mode) -> impl Future<Output = bool> + Send;
 
     /// Returns `true` if the lock supports converting from `from` to `to`. By default, any two
     /// distinct modes are convertible.
     fn has_conversion(from: Self::Mode, to: Self::Mode) -> bool {
         from != to
+    }
+
+    /// Returns `true` if dropping the future undoes a conversion that was already granted. By
+    /// default, it does unless `to` admits a holder that `from` excludes.
+    fn is_reversible(from: Self::Mode, to: Self::Mode) -> bool {
+        let mut others = Self::MODES.iter();
+        others.all(|&other| Self::fit(&[from, other]) || !Self::fit(&[to, other]))
     }
 }
 

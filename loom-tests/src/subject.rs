@@ -9,6 +9,8 @@ use rm_core::modes::ConflictTable;
 use rm_core::resource::ResourceType;
 use rm_core::runtime::FastPath;
 
+use crate::check::Bound;
+
 /// A resource type together with the request modes to test it with.
 ///
 /// Choose a small capital (total credit) and the smallest set of modes that behave differently,
@@ -75,6 +77,10 @@ pub trait Subject: Clone + fmt::Debug + Send + Sync + 'static {
     /// The name of the single resource that the models use.
     const KEY: &'static str = "x";
 
+    /// The bound of the conversion models.
+    #[doc(hidden)]
+    const CONVERSION_BOUND: Bound = Bound::Full;
+
     /// Returns the resource type to register on each node.
     fn resource_type() -> Self::Type;
 
@@ -111,6 +117,9 @@ impl<T: ConflictTable> Subject for AllModes<T> {
     type Mode = T::Mode;
     const MODES: &'static [T::Mode] = T::MODES;
 
+    // A table can have a thousand cases, which would exceed the time limit without a bound.
+    const CONVERSION_BOUND: Bound = Bound::Given;
+
     fn resource_type() -> T {
         T::default()
     }
@@ -122,6 +131,12 @@ impl<T: ConflictTable> Subject for AllModes<T> {
     fn fast_path(mode: T::Mode) -> Option<FastPath> {
         let key = ResourceKey::new(Self::KEY.as_bytes()).ok()?;
         T::fast_path_for(&mode.into(), &T::default().capital(&key))
+    }
+
+    /// Returns `true` for any two distinct modes. A table's guard can also convert on the shared
+    /// fast path.
+    fn has_conversion(from: T::Mode, to: T::Mode) -> bool {
+        from != to
     }
 }
 

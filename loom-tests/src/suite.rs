@@ -18,7 +18,8 @@ use crate::scenarios::{conversion, lock, pair, shut_down};
 /// rm_loom::models! { mod train for resource Train }
 /// ```
 ///
-/// For a type from [`lock_type!`](rm_core::lock_type), generate the two-thread models:
+/// For a type from [`lock_type!`](rm_core::lock_type), generate all two-thread models. Most of
+/// its conversion models have a preemption bound, because a table can have many cases:
 ///
 /// ```text
 /// rm_loom::models! { mod journal for table Journal }
@@ -31,7 +32,13 @@ use crate::scenarios::{conversion, lock, pair, shut_down};
 /// ```
 ///
 /// Add `three_threads MyLock` to include the three-thread models, which cost about a hundred times
-/// as much.
+/// as much. For a table, they need a second call:
+///
+/// ```text
+/// use rm_loom::{local::Local, subject::AllModes};
+///
+/// rm_loom::models! { mod journal_crowded for three_threads Local<AllModes<Journal>> }
+/// ```
 ///
 /// The macro exists only under `cfg(any(rm_loom, rm_shuttle))`, so put that condition on the call or
 /// on its whole file. The [front page](crate) shows how to run the tests.
@@ -53,7 +60,7 @@ use crate::scenarios::{conversion, lock, pair, shut_down};
 /// | `try_never_waits` | A try request completes on its first poll. | Each conflicting pair |
 /// | `try_races_request` | A try request and a normal request that race for a free lock do not both get it. | Each conflicting pair |
 /// | `late_comer_waits` | A new request does not overtake a conflicting waiter. | Each triple of held, waiting and new modes |
-/// | `upgrade_races_release`, `upgrade_given_up_races_grant` | A conversion is woken by the release that it waits for, and canceling it leaves the hold unchanged. | Each triple of held mode, other holder's mode and target mode |
+/// | `upgrade_races_release`, `upgrade_given_up_races_grant` | A conversion is woken by the release that it waits for, and canceling it leaves the hold unchanged, unless it is irreversible. | Each triple of held mode, other holder's mode and target mode |
 /// | `rival_upgrades_end` | If two upgrades wait for each other, one fails and the other succeeds. | Both holders have the same mode |
 /// | `downgrade_admits` | A downgrade admits compatible waiters. | Each triple of held, reduced and waiting modes |
 /// | `shut_down_races_request`, `.._waiter`, `.._release` | A shutdown notifies every request, and nothing is granted afterward. | Each mode; each conflicting pair |
@@ -67,6 +74,8 @@ macro_rules! models {
         $crate::models! {
             mod $name for
             lock $crate::local::Local<$crate::subject::AllModes<$table>>,
+            converts $crate::local::Local<$crate::subject::AllModes<$table>>,
+            shuts_down $crate::local::Local<$crate::subject::AllModes<$table>>,
             pair $crate::pair::Joined<$crate::subject::AllModes<$table>>
         }
     };
@@ -267,7 +276,8 @@ pub fn late_comer_waits<L: ModelLock>(name: &str) {
 
 /// Races an upgrade against the release that it waits for.
 pub fn upgrade_races_release<L: Converts>(name: &str) {
-    check_each(name, Full, &matrix::upgrades::<L>(), |[held, other, to]| {
+    let cases = matrix::upgrades::<L>();
+    check_each(name, L::CONVERSION_BOUND, &cases, |[held, other, to]| {
         conversion::upgrade_races_release::<L>(held, other, to);
     });
 }
@@ -281,21 +291,18 @@ pub fn upgrade_given_up_races_grant<L: Converts>(name: &str) {
 
 /// Checks that two upgrades that block each other do not deadlock.
 pub fn rival_upgrades_end<L: Converts>(name: &str) {
-    check_each(name, Full, &matrix::rivals::<L>(), |[held, to]| {
+    let cases = matrix::rivals::<L>();
+    check_each(name, L::CONVERSION_BOUND, &cases, |[held, to]| {
         conversion::rival_upgrades_end::<L>(held, to);
     });
 }
 
 /// Checks that a downgrade admits compatible requests.
 pub fn downgrade_admits<L: Converts>(name: &str) {
-    check_each(
-        name,
-        Full,
-        &matrix::downgrades::<L>(),
-        |[held, to, waiting]| {
-            conversion::downgrade_admits::<L>(held, to, waiting);
-        },
-    );
+    let cases = matrix::downgrades::<L>();
+    check_each(name, L::CONVERSION_BOUND, &cases, |[held, to, waiting]| {
+        conversion::downgrade_admits::<L>(held, to, waiting);
+    });
 }
 
 /// Races a request against node shutdown.

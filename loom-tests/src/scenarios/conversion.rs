@@ -36,7 +36,7 @@ pub fn upgrade_races_release<L: Converts>(held: L::Mode, other: L::Mode, to: L::
 }
 
 /// Races the cancellation of an upgrade against its grant. Afterward, modes compatible with the
-/// original hold must still be available.
+/// original hold must still be available. An irreversible conversion is first converted back.
 ///
 /// # Panics
 ///
@@ -48,6 +48,13 @@ pub fn upgrade_given_up_races_grant<L: Converts>(held: L::Mode, other: L::Mode, 
     let thread = thread::spawn(move || drop(second));
     drop(converting);
     join(thread);
+
+    // The grant may have won the race, and the guard may then have kept the new mode.
+    if !L::is_reversible(held, to) {
+        let is_restored = ByHand::new(Box::pin(L::convert(&mut first, held))).expect_ready();
+        assert!(is_restored, "the only holder should be able to convert");
+    }
+
     drop(ByHand::new(lock.acquire(other)).expect_ready());
     drop(first);
     lock.assert_idle();

@@ -1,8 +1,13 @@
 //! Models of a type from a conflict table, whose modes take turns on the fast path.
 
+use rm_core::modes::ConflictTable as _;
 use rm_core::runtime::AcquireError;
 use rm_loom::check::{Bound, check};
 use rm_loom::engine::{block_on, join, thread};
+use rm_loom::local::Local;
+use rm_loom::lock::ModelLock as _;
+use rm_loom::matrix;
+use rm_loom::subject::AllModes;
 use rm_types::Lock;
 
 rm_core::lock_type! {
@@ -14,6 +19,33 @@ rm_core::lock_type! {
 }
 
 rm_loom::models! { mod suite for table Journal }
+
+#[test]
+fn suite_converts_on_the_shared_fast_path() {
+    let upgrades = matrix::upgrades::<Local<AllModes<Journal>>>();
+    assert!(upgrades.contains(&[Mode::Read, Mode::Read, Mode::Append]));
+}
+
+rm_core::lock_type! {
+    /// A table that needs several groups of compatibility classes.
+    struct Ring { id: 5_002, name: "ring" }
+    enum Side {
+        North: write, conflicts [East, West];
+        East: write, conflicts [North, South];
+        South: write, conflicts [East, Up];
+        Up: write, conflicts [South, West];
+        West: write, conflicts [Up, North];
+    }
+}
+
+#[test]
+fn suite_sees_the_conflicts_of_every_class_group() {
+    type RingLock = Local<AllModes<Ring>>;
+    for [one, other] in matrix::pairs::<RingLock>() {
+        let (seen, stated) = (RingLock::conflict(one, other), Ring::conflict(one, other));
+        assert_eq!(seen, stated, "{one:?} and {other:?}");
+    }
+}
 
 /// Returns a lock whose fast path is open for readers.
 fn open_for_readers() -> Lock<Journal> {

@@ -40,11 +40,4 @@ impl Subject for Pages {
             Use::Cut => Self::resource_type().cut(),
         }
     }
-
-    /// Excludes conversions between appending and reading, which belong to different compatibility
-    /// classes. If such a conversion is canceled just as it is granted, the hold stays in the new
-    /// class.
-    fn has_conversion(from: Use, to: Use) -> bool {
-        from != to && (from == Use::Cut || to == Use::Cut)
-    }
 }
