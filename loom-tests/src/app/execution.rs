@@ -57,12 +57,13 @@ pub(super) use self::round_trip::{Leg, SentUpdate, Transit};
 use self::spawned::SpawnedTasks;
 pub(super) use self::stalls::Activity;
 use self::task::Cancellation;
-pub(super) use self::task::{Lifetime, ModelTask, Pause, TaskFuture, TaskStatus};
+pub(super) use self::task::{Lifetime, ModelTask, Pause, TaskFuture, TaskPhase, TaskStatus};
 use self::turns::{Turn, TurnState};
 use super::blind_spot::BlindSpot;
 use super::choice::Chooser;
 use super::clock::{Clock, WakeFlag};
 use super::ids::{NodeId, TaskId};
+use super::isolation::Attempt;
 use super::trace::{CallSite, Site, StepTrace};
 use super::waits::Waits;
 use super::watchdog::Counters;
@@ -120,7 +121,8 @@ pub(super) struct Setup {
     pub(super) types: RefCell<Trial>,
     /// The other built-in types. Their tables would take a quarter of each execution's time.
     pub(super) unused_types: RefCell<BTreeMap<TypeId, RegisterType>>,
-    pub(super) scenario: Box<dyn Fn(&World)>,
+    pub(super) scenario: Rc<dyn Fn(&World)>,
+    pub(super) attempt: Arc<Attempt>,
     pub(super) counters: Arc<Counters>,
     /// The handovers after which a task cannot be suspended.
     pub(super) locked_handovers: RefCell<BTreeSet<Handover>>,
@@ -203,6 +205,7 @@ impl Execution {
     ) -> Rc<Self> {
         setup.counters.executions.fetch_add(1, Ordering::Relaxed);
         setup.counters.steps.fetch_add(1, Ordering::Relaxed);
+        setup.counters.last_steps().clear();
 
         let own_setup = Rc::clone(setup);
         let deploy = move || {
@@ -324,7 +327,7 @@ impl Execution {
             handovers: 0,
             calls: 0,
             is_node_guessed: false,
-            is_in_poll: false,
+            phase: TaskPhase::BetweenPolls,
             ungranted: None,
             sites: BTreeMap::new(),
         });
@@ -405,6 +408,7 @@ impl Execution {
         let mut future = ManuallyDrop::new(future.expect("a task runs only once"));
         let waker = Waker::from(Arc::clone(&flag));
 
+        let mut output = None;
         while !self.must_end(task) {
             let poll = || future.as_mut().poll(&mut Context::from_waker(&waker));
             self.begin_poll(task);
@@ -416,11 +420,17 @@ impl Execution {
                 Some(Poll::Pending) if is_control => {}
                 Some(Poll::Pending) if !self.must_end(task) => self.wait(task, &flag),
                 Some(Poll::Ready(result)) => {
-                    self.catch(&name, || self.on_return(task, result));
+                    output = Some(result);
                     break;
                 }
                 Some(Poll::Pending) | None => break,
             }
+        }
+
+        // Destructors can take steps, and other tasks must be able to wait for their guards.
+        self.with_task(task, |task| task.phase = TaskPhase::Ending);
+        if let Some(result) = output {
+            self.catch(&name, || self.on_return(task, result));
         }
 
         let drop_future = AssertUnwindSafe(|| drop(ManuallyDrop::into_inner(future)));
@@ -436,6 +446,7 @@ impl Execution {
         }
 
         self.with_task(task, |task| task.status = TaskStatus::Done);
+        self.setup.counters.last_steps().remove(task);
     }
 
     fn must_end(&self, task: TaskId) -> bool {
@@ -632,12 +643,23 @@ impl Execution {
     /// Adds an action of the current task to the trace. `identity` is the part of the action that
     /// must be equal when the execution is repeated.
     pub(super) fn record(&self, identity: impl Hash, action: String, site: Option<CallSite>) {
+        if let Some(site) = site {
+            self.note_step_site(site);
+        }
+
         self.trace_task(|trace, name| {
             let position = site.map(|site| (site.line(), site.column()));
             self.note_round_event((&name, &identity, position));
             self.chooser.borrow_mut().observe((identity, position));
             trace.push(name, action, site.into());
         });
+    }
+
+    /// Records for the watchdog that the running task takes a step at `site`.
+    pub(super) fn note_step_site(&self, site: CallSite) {
+        if let Some(task) = self.running_task() {
+            self.setup.counters.last_steps().insert(task, site);
+        }
     }
 
     /// Calls `write` with the trace and the current task's name, unless the execution has stopped.

@@ -30,7 +30,7 @@ use super::choice::Chooser;
 use super::clock::Clock;
 use super::coroutines::{Coroutine, Coroutines};
 use super::execution::{
-    Execution, Lifetime, ModelTask, STACK_WORDS, Scheduler, Setup, Stop, TaskStatus,
+    Execution, Lifetime, ModelTask, STACK_WORDS, Scheduler, Setup, Stop, TaskPhase, TaskStatus,
 };
 use super::ids::TaskId;
 
@@ -41,10 +41,12 @@ const THREADS_MAX: usize = loom::MAX_THREADS - 2;
 const LOOM_STEPS_MAX: usize = 2_000;
 
 pub(super) const RANDOM: &str = if cfg!(tokio_unstable) {
-    "the code makes random choices, as `select!` does without `biased;`"
+    "the code makes random choices, as `select!` does without `biased;`, or a static keeps its \
+     value between executions; reset each static at the start of the scenario"
 } else {
-    "the code makes random choices, as `select!` does without `biased;`; with `--cfg tokio_unstable` \
-     in RUSTFLAGS, the choices of `select!` are the same in every run"
+    "the code makes random choices, as `select!` does without `biased;`, or a static keeps its \
+     value between executions; reset each static at the start of the scenario; with \
+     `--cfg tokio_unstable` in RUSTFLAGS, the choices of `select!` are the same in every run"
 };
 pub(super) const CRASHES: &str = "loom's threads cannot crash";
 pub(super) const TOO_LARGE: &str =
@@ -92,8 +94,8 @@ impl Scheduler for LoomThreads {
         drop(take_panic_text());
 
         if self.coroutines.current().is_some() {
-            // Within a poll, the task may hold a mutex on which the threads would block.
-            if !execution.with_task(task, |task| task.is_in_poll) {
+            // Outside an `.await`, the task may hold a mutex on which the threads would block.
+            if execution.with_task(task, |task| task.phase == TaskPhase::BetweenPolls) {
                 self.coroutines.switch(execution, task);
             }
             return;

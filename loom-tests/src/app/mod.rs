@@ -31,7 +31,8 @@
 //! - It can use an `rm_net::Client`, `tokio::spawn`, `select!`, `join!`, `tokio::sync` and
 //!   `tokio::time`. It cannot use sockets or threads.
 //! - It must not block its thread, because all tasks share one. In particular, it must not hold a
-//!   mutex from `std` during an `.await`, an access to [`Shared`] data or a use of [`steps`].
+//!   guard of `std`, parking_lot or dashmap during an `.await`, an access to [`Shared`] data or a
+//!   use of [`steps`].
 //!
 //! # Loom's types
 //!
@@ -58,6 +59,7 @@ mod coop;
 mod coroutines;
 mod execution;
 mod ids;
+mod isolation;
 mod loom_threads;
 mod report;
 mod search;
@@ -69,6 +71,7 @@ mod watchdog;
 mod world;
 
 use core::time::Duration;
+use std::rc::Rc;
 
 pub use loom::sync;
 use rm_core::id::TypeId;
@@ -271,7 +274,8 @@ impl Model {
     /// Fails if a task or a final check panics, if tasks wait or run forever, or if a task returns
     /// an error in every execution without a fault.
     pub fn explore(&self, scenario: impl Fn(&World) + 'static) -> Result<Report, Failure> {
-        Search::new(self.clone(), Box::new(scenario)).run()
+        let scenario: Rc<dyn Fn(&World)> = Rc::new(scenario);
+        isolation::run(|attempt| Search::new(self.clone(), &scenario, attempt).run())
     }
 
     const fn has_slow_tasks(&self) -> bool {

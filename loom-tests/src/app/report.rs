@@ -5,6 +5,9 @@ use core::fmt;
 use super::blind_spot::BlindSpot;
 use super::choice::FaultKind;
 
+const NO_OPERATIONS: &str = "\noperations of `steps`: none; an import under `cfg(test)` has no \
+    effect on the tests in `tests/`, so import `steps` under a cargo feature that the tests enable";
+
 /// The description of a search that found no failure.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -16,6 +19,8 @@ pub struct Report {
     /// A cycle of waits that a timeout or the end of an execution ended. See
     /// [`Model::forbid_wait_cycles`](super::Model::forbid_wait_cycles).
     pub wait_cycle: Option<String>,
+    /// The highest number of operations of [`steps`](super::steps) in one execution.
+    pub(super) operations: u64,
     pub(super) faults: Vec<FaultKind>,
     pub(super) blind_spots: Vec<BlindSpot>,
     /// The names of the spawned tasks that have continued after a release.
@@ -93,13 +98,19 @@ impl fmt::Display for Report {
         self.faults
             .iter()
             .try_for_each(|fault| write!(f, ", {}", fault.name()))?;
+
+        match self.operations {
+            0 => f.write_str(NO_OPERATIONS)?,
+            count => write!(f, "\noperations of `steps`: up to {count} in one execution")?,
+        }
+
         f.write_str(
-            "\nnot explored: races on the mutexes and atomics of `std`; import them from \
-             `rm_loom::app::steps`\
+            "\nnot explored: races on the locks and atomics of `std` itself, of parking_lot and of \
+             dashmap; replace them with the types of `rm_loom::app::steps`\
              \nnot explored: races between synchronous calls of tokio's types, such as `try_send`, \
              `subscribe` and `notified`; put a step between them, such as an access to `Shared`\
              \nnot explored: tasks of `tokio::spawn` before their first step and after their last, \
-             the clocks of `std`, rare random choices",
+             the clocks of `std`, rare random choices, the first use of a static that is not reset",
         )?;
         if !self.spawned_releasers.is_empty() {
             let names = self.spawned_releasers.join(", ");

@@ -20,6 +20,7 @@ mod runner;
 use core::cell::RefCell;
 use core::time::Duration;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Instant;
 
 use rm_core::testing::quiet::quietly;
@@ -31,6 +32,7 @@ use self::runner::{Engine, Halt, LoomLimit, Runner};
 use super::blind_spot;
 use super::choice::{Budget, CLASS_FAULTS_MAX, Chooser, Plan};
 use super::execution::{Execution, Setup};
+use super::isolation::Attempt;
 use super::loom_threads::{self, CRASHES, RANDOM, TOO_LARGE};
 use super::watchdog::Watchdog;
 use super::{Coverage, Failure, Model, ModelStrategy, Report, World};
@@ -105,13 +107,14 @@ struct SampleStream {
 }
 
 impl Search {
-    pub(super) fn new(model: Model, scenario: Box<dyn Fn(&World)>) -> Self {
+    pub(super) fn new(model: Model, scenario: &Rc<dyn Fn(&World)>, attempt: &Arc<Attempt>) -> Self {
         let watchdog = Watchdog::start();
         let setup = Rc::new(Setup {
             types: RefCell::new(model.types.clone()),
             unused_types: RefCell::new(super::BUILT_IN_TYPES.into()),
             model,
-            scenario,
+            scenario: Rc::clone(scenario),
+            attempt: Arc::clone(attempt),
             counters: watchdog.counters.clone(),
             locked_handovers: RefCell::default(),
             blind_spots: RefCell::default(),

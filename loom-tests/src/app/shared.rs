@@ -184,6 +184,7 @@ impl<T: Debug> Shared<T> {
             {
                 execution.note_blind_spot(blind_spot::SYNCHRONOUS_ACCESS);
             }
+            execution.note_step_site(site);
             execution.step(Pause::Open);
         }
         let output = self.apply(verb, site, f);
@@ -294,6 +295,10 @@ async fn round_trip<R, F: FnOnce() -> R>(
     apply_late: Option<fn(&Execution, F)>,
     reliability: Reliability,
 ) -> io::Result<R> {
+    if let Some(execution) = Execution::current() {
+        execution.note_step_site(site);
+    }
+
     let mut request = StoreRequest {
         access: Some(access),
         transit: Transit::Unsent,

@@ -3,52 +3,68 @@
 //! A model can preempt a task before and after each operation, also while the task holds a guard.
 //! A deadlock fails the model. Outside a model, these types behave like those of `std`.
 //!
+//! [`parking_lot`] has the locks of that crate. docs/tutorial/model-checking.md shows a stand-in
+//! for dashmap.
+//!
 //! A task of `tokio::spawn` can use these types, but cannot be preempted there. See
 //! docs/reference/models.md for the other limitations.
 //!
 //! # Examples
 //!
+//! Select the types with a cargo feature, because `cfg(test)` is off in a library that the tests in
+//! `tests/` use. The tutorial shows how to enable the feature only for tests.
+//!
 //! ```
-//! #[cfg(test)]
+//! #[cfg(feature = "model")]
 //! use rm_loom::app::steps as sync;
-//! #[cfg(not(test))]
+//! #[cfg(not(feature = "model"))]
 //! use std::sync;
 //!
 //! let jobs = sync::Mutex::new(Vec::new());
 //! jobs.lock().unwrap().push("resize");
 //! ```
+//!
+//! # Statics
+//!
+//! A static keeps its value between executions, so reset it at the start of the scenario. Models
+//! that share a static of these types run one at a time.
 
 use core::fmt;
 use core::ops::{Deref, DerefMut};
 use core::panic::Location;
 use std::sync;
 pub use std::sync::{Arc, LockResult, PoisonError, TryLockError, TryLockResult, Weak};
+use std::time::Instant;
 
 use super::execution::{Execution, LockCall};
+use super::isolation::LastUser;
 
 /// Defines a wrapper of a type of `std`, with the methods that are not steps.
 macro_rules! wrapper {
     ($std:ident::$Name:ident $(<$T:ident>)?, $Value:ty, $Owned:ty, $Borrowed:ty) => {
         #[doc = concat!("The `", stringify!($Name), "` of `std`, with operations that are steps.")]
         #[derive(Default)]
-        pub struct $Name$(<$T: ?Sized>)?($std::$Name$(<$T>)?);
+        pub struct $Name$(<$T: ?Sized>)? {
+            last_user: LastUser,
+            inner: $std::$Name$(<$T>)?,
+        }
 
         impl$(<$T>)? $Name$(<$T>)? {
             /// Wraps a value.
             pub const fn new(value: $Value) -> Self {
-                Self($std::$Name::new(value))
+                Self { last_user: LastUser::new(), inner: $std::$Name::new(value) }
             }
 
             /// Returns the value.
             pub fn into_inner(self) -> $Owned {
-                self.0.into_inner()
+                self.inner.into_inner()
             }
         }
 
         impl$(<$T: ?Sized>)? $Name$(<$T>)? {
             /// Borrows the value.
             pub fn get_mut(&mut self) -> $Borrowed {
-                self.0.get_mut()
+                self.inner.get_mut()
             }
         }
 
@@ -58,7 +74,7 @@ macro_rules! wrapper {
             }
         }
 
-        forward_format!($(<$T>)? Debug for $Name$(<$T>)?, |wrapper| &wrapper.0);
+        forward_format!($(<$T>)? Debug for $Name$(<$T>)?, |wrapper| &wrapper.inner);
     };
 }
 
@@ -79,13 +95,14 @@ macro_rules! method {
         #[doc = concat!("Calls `", stringify!($name), "` of `std` in one step.")]
         #[track_caller]
         pub fn $name(&self, $($argument: $Type),*) $(-> $Output)? {
-            step(stringify!($name), || self.0.$name($($argument),*))
+            step(&self.last_user, stringify!($name), || self.inner.$name($($argument),*))
         }
     };
 }
 
-// This module uses the macros above.
+// These modules use the macros above.
 pub mod atomic;
+pub mod parking_lot;
 
 /// Defines a guard, and the two methods that return it.
 macro_rules! guard {
@@ -104,16 +121,28 @@ macro_rules! guard {
             /// Waits for the lock. Returns the guard, within an error if the lock is poisoned.
             #[track_caller]
             pub fn $lock(&self) -> LockResult<$Guard<'_, T>> {
-                let guard = $Guard::begin(&self.0);
-                guard.report(Execution::wait_for_lock);
-                guard.complete(self.0.$lock())
+                let guard = $Guard::begin(self);
+                let Some((execution, call)) = Execution::current().zip(guard.call) else {
+                    return guard.complete(self.inner.$lock());
+                };
+
+                // Blocking could deadlock with another thread that waits for a paused task.
+                let start = Instant::now();
+                loop {
+                    guard.report(Execution::wait_for_lock);
+                    match self.inner.$try_lock() {
+                        Ok(inner) => return guard.complete(Ok(inner)),
+                        Err(TryLockError::Poisoned(error)) => return guard.complete(Err(error)),
+                        Err(TryLockError::WouldBlock) => execution.wait_for_thread(call, start),
+                    }
+                }
             }
 
             /// Takes the lock without waiting. Fails if the lock is busy or poisoned.
             #[track_caller]
             pub fn $try_lock(&self) -> TryLockResult<$Guard<'_, T>> {
-                let guard = $Guard::begin(&self.0);
-                match self.0.$try_lock() {
+                let guard = $Guard::begin(self);
+                match self.inner.$try_lock() {
                     Ok(inner) => Ok(guard.complete(Ok(inner))?),
                     Err(TryLockError::Poisoned(error)) => Ok(guard.complete(Err(error))?),
                     Err(TryLockError::WouldBlock) => Err(TryLockError::WouldBlock),
@@ -123,9 +152,9 @@ macro_rules! guard {
 
         impl<'a, T: ?Sized> $Guard<'a, T> {
             #[track_caller]
-            fn begin(lock: &'a sync::$Lock<T>) -> Self {
-                let call = LockCall::begin(lock, $is_shared);
-                Self { lock, inner: None, call }
+            fn begin(lock: &'a $Lock<T>) -> Self {
+                let call = LockCall::begin(&lock.last_user, $is_shared);
+                Self { lock: &lock.inner, inner: None, call }
             }
 
             fn complete(mut self, locked: LockResult<sync::$Guard<'a, T>>) -> LockResult<Self> {
@@ -191,12 +220,12 @@ guard!(RwLockReadGuard, RwLock, read, try_read, is_shared: true);
 
 /// Runs an operation that never waits, and lets other tasks run before and after it.
 #[track_caller]
-fn step<R: fmt::Debug>(method: &str, operation: impl FnOnce() -> R) -> R {
+fn step<R: fmt::Debug>(last_user: &LastUser, method: &str, operation: impl FnOnce() -> R) -> R {
     let Some(execution) = Execution::current() else {
         return operation();
     };
 
-    execution.memory_step();
+    execution.begin_operation(last_user, Location::caller());
     let output = operation();
     let action = format!("calls `{method}`: {output:?}").replace(": ()", "");
     execution.record(method, action, Some(Location::caller()));

@@ -251,7 +251,8 @@ fn pass_names_the_types_that_it_cannot_see() {
     let verdict = model().explore(pair::<()>(async |_, _, _| {}));
     assert_warns(
         verdict.clone(),
-        "atomics of `std`; import them from `rm_loom::app::steps`",
+        "atomics of `std` itself, of parking_lot and of dashmap; replace them with the types of \
+         `rm_loom::app::steps`",
     );
     assert_warns(verdict, "synchronous calls of tokio's types");
 }

@@ -8,7 +8,7 @@ use std::task::{Context, Wake, Waker};
 use rm_loom::app::steps::atomic::AtomicU8;
 use rm_loom::app::steps::atomic::Ordering::SeqCst;
 use rm_loom::app::steps::{Arc, Mutex, RwLock, TryLockError};
-use rm_loom::app::{Model, World, sync};
+use rm_loom::app::{Failure, Model, Report, World, sync};
 
 use super::model_local::{assert_warns, pair};
 use super::tickers::Ticker;
@@ -222,6 +222,78 @@ fn guard_across_an_await_is_a_deadlock() {
         tokio::task::yield_now().await;
     });
     assert_fails("holds at an `.await`", scenario);
+}
+
+/// Calls a closure when it is dropped.
+struct OnDrop<F: Fn()>(F);
+
+impl<F: Fn()> Drop for OnDrop<F> {
+    fn drop(&mut self) {
+        self.0();
+    }
+}
+
+/// Explores a task that calls `cleanup` only if it is canceled, and a `rival` on the same node.
+fn explore_cleanup<T: Default + 'static>(
+    cleanup: fn(&T),
+    rival: impl AsyncFn(&T) + Copy + 'static,
+) -> Result<Report, Failure> {
+    let scenario = pair::<T>(async move |node, state, index| {
+        if index == 1 {
+            return rival(&state).await;
+        }
+        let on_cancel = OnDrop(|| cleanup(&state));
+        drop(node.rw_lock("x").write().await);
+        std::mem::forget(on_cancel);
+    });
+    Model::new().cancellation().explore(scenario)
+}
+
+#[test]
+fn destructor_of_a_canceled_task_can_contend() {
+    explore_cleanup(Section::run, async |section| section.run()).unwrap();
+}
+
+#[test]
+fn opposite_order_in_a_canceled_task_is_a_deadlock() {
+    let verdict = explore_cleanup(
+        |mutexes| lock_both(mutexes, 0),
+        async |mutexes| lock_both(mutexes, 1),
+    );
+    let failure = verdict.unwrap_err();
+    assert!(failure.message.contains("already holds"), "{failure}");
+}
+
+#[test]
+fn canceled_task_behind_a_guard_across_an_await_is_a_deadlock() {
+    let verdict = explore_cleanup(Section::run, async |section| {
+        let _guard = section.mutex.lock();
+        tokio::task::yield_now().await;
+    });
+    let failure = verdict.unwrap_err();
+    let cause = "web#2 holds at an `.await`";
+    assert!(failure.message.contains(cause), "{failure}");
+}
+
+#[test]
+fn report_counts_the_operations_of_one_execution() {
+    let verdict = Model::new().explore(pair::<Section>(async |_, section, _| section.run()));
+    assert_warns(verdict, "operations of `steps`: up to 6 in one execution");
+}
+
+#[test]
+fn report_explains_that_no_task_used_steps() {
+    let verdict = Model::new().explore(|world| {
+        Section::default().run();
+        pair::<()>(async |_, _, _| {})(world);
+    });
+    assert_warns(verdict, "none; an import under `cfg(test)` has no effect");
+}
+
+#[test]
+fn report_names_the_hidden_locks_even_if_tasks_use_steps() {
+    let verdict = Model::new().explore(pair::<Section>(async |_, section, _| section.run()));
+    assert_warns(verdict, "locks and atomics of `std` itself");
 }
 
 #[test]

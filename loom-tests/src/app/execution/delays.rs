@@ -8,7 +8,7 @@ use core::ops::Range;
 use core::task::{Context, Poll, Waker};
 
 use super::disruptions::{Disruption, RoundKind};
-use super::{Execution, ModelTask, Pause, TaskStatus};
+use super::{Execution, ModelTask, Pause, TaskPhase, TaskStatus};
 use crate::app::blind_spot;
 use crate::app::ids::{NodeId, TaskId};
 
@@ -32,9 +32,10 @@ impl Disruption {
 impl Execution {
     /// Makes the ready tasks and the messages in flight slow, and lets the next timer fire.
     pub(super) fn start_delay(&self) {
-        // Under loom, a task within a poll may hold a mutex on which other threads would block.
+        // Under loom, a task outside an `.await` may hold a mutex on which other threads would block.
         let can_be_slow = |&task: &TaskId| {
-            self.scheduler.can_delay_polls() || self.with_task(task, |task| !task.is_in_poll)
+            self.scheduler.can_delay_polls()
+                || self.with_task(task, |task| task.phase == TaskPhase::BetweenPolls)
         };
         let ready = self.task_ids().filter(|&task| self.is_ready(task));
         let (tasks, exempt): (Vec<_>, Vec<_>) = ready.partition(can_be_slow);

@@ -20,7 +20,7 @@ use core::cell::{Cell, OnceCell, RefCell};
 
 use tokio::task::coop::RestoreOnPending;
 
-use super::{Execution, Lifetime, ModelTask, Pause, Stop, TaskStatus};
+use super::{Execution, Lifetime, ModelTask, Pause, Stop, TaskPhase, TaskStatus};
 use crate::app::alarm::Alarm;
 use crate::app::blind_spot;
 use crate::app::choice::{Choice, LocalPoint, Opening};
@@ -88,7 +88,7 @@ impl Execution {
             }
 
             task.wake_flag.clear();
-            task.is_in_poll = true;
+            task.phase = TaskPhase::InPoll;
             core::mem::take(&mut task.next_start)
         });
         self.local.open_polls.borrow_mut().push(task);
@@ -97,7 +97,7 @@ impl Execution {
 
     pub(super) fn end_poll(&self, task: TaskId) {
         self.end_stretch(task);
-        self.with_task(task, |task| task.is_in_poll = false);
+        self.with_task(task, |task| task.phase = TaskPhase::BetweenPolls);
         let mut open_polls = self.local.open_polls.borrow_mut();
         open_polls.retain(|&other| other != task);
     }
@@ -121,7 +121,7 @@ impl Execution {
     pub(in crate::app) fn take_preempted(&self) -> Option<TaskId> {
         let task = self.local.preempted.take()?;
         self.with_task(task, |task| {
-            if task.pause() == Some(Pause::Open) && !task.is_in_poll {
+            if task.pause() == Some(Pause::Open) && task.phase != TaskPhase::InPoll {
                 task.was_forced_to_yield = true;
                 task.wake_flag.clear();
             }
@@ -133,7 +133,7 @@ impl Execution {
     pub(super) fn begin_stretch(&self, task: TaskId, start: StretchStart) {
         self.end_stretch(task);
         let is_polled = self.with_task(task, |task| {
-            task.is_in_poll || task.lifetime == Lifetime::Spawned
+            task.phase == TaskPhase::InPoll || task.lifetime == Lifetime::Spawned
         });
         let is_atomic = self.local.is_in_access.get() || !self.scheduler.can_delay_polls();
         if !is_polled || is_atomic || self.has_stopped() {

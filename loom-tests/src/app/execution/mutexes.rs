@@ -6,20 +6,34 @@
 //!
 //! A task also helps if its wait can never end. The last task that is helped then finds a holder
 //! that cannot run, and reports the deadlock. Suspended tasks therefore never form a cycle.
+//!
+//! Another thread can hold a lock too, and may itself wait for a paused task. A task therefore
+//! polls such a lock instead of blocking.
 
 use core::cell::{Cell, RefCell};
+use core::time::Duration;
 use std::io::{Write as _, stderr};
-use std::thread::panicking;
+use std::thread::{panicking, sleep};
+use std::time::Instant;
 
-use super::{Execution, Pause, Stop, TaskStatus};
+use super::{Execution, Pause, Stop, TaskPhase, TaskStatus};
 use crate::app::blind_spot;
 use crate::app::ids::TaskId;
+use crate::app::isolation::LastUser;
 use crate::app::trace::CallSite;
 
 const MIXED: &str = "loom's threads cannot wait for a lock of `rm_loom::app::steps`";
 
+/// The interval at which a task polls a lock that another thread holds.
+const THREAD_POLL_INTERVAL: Duration = Duration::from_micros(200);
+
+/// Time after which that thread is assumed to wait for a task of this model.
+const THREAD_WAIT_MAX: Duration = Duration::from_secs(1);
+
 #[derive(Default)]
 pub(super) struct Mutexes {
+    /// The number of operations that tasks have begun on locks and atomics.
+    operations: Cell<u64>,
     held: RefCell<Vec<LockCall>>,
     awaited: RefCell<Vec<LockCall>>,
     /// The state of the code that helps the running task, if any.
@@ -44,21 +58,39 @@ pub(in crate::app) struct LockCall {
 }
 
 impl LockCall {
-    /// Takes the step before `lock` is locked. Returns `None` outside a model.
+    /// Takes the step before the lock of `last_user` is locked. Returns `None` outside a model.
     #[track_caller]
-    pub(in crate::app) fn begin<L: ?Sized>(lock: &L, is_shared: bool) -> Option<Self> {
+    pub(in crate::app) fn begin(last_user: &LastUser, is_shared: bool) -> Option<Self> {
         let execution = Execution::current()?;
-        execution.memory_step();
+        let site = core::panic::Location::caller();
+        execution.begin_operation(last_user, site);
         Some(Self {
             task: execution.calling_task(),
-            address: core::ptr::from_ref(lock).addr(),
+            address: core::ptr::from_ref(last_user).addr(),
             is_shared,
-            site: core::panic::Location::caller(),
+            site,
         })
     }
 }
 
 impl Execution {
+    /// Takes the step before an operation on the lock or the atomic of `last_user`.
+    pub(in crate::app) fn begin_operation(&self, last_user: &LastUser, site: CallSite) {
+        self.setup.attempt.on_use(last_user);
+        self.note_step_site(site);
+        self.memory_step();
+
+        // The scenario's own operations do not show that the application has imported `steps`.
+        if self.running_task().is_some() {
+            self.mutexes.operations.update(|count| count + 1);
+        }
+    }
+
+    /// Returns the number of operations that tasks have begun on locks and atomics.
+    pub(in crate::app) const fn operations(&self) -> u64 {
+        self.mutexes.operations.get()
+    }
+
     /// Lets other tasks run before or after an operation on a lock or an atomic.
     pub(in crate::app) fn memory_step(&self) {
         if self.is_atomic() {
@@ -107,6 +139,23 @@ impl Execution {
         remove(&self.mutexes.awaited, call);
     }
 
+    /// Lets some time pass, or helps a holder, because another thread has blocked `call` since
+    /// `start`. Ends the task if two models wait for each other.
+    pub(in crate::app) fn wait_for_thread(&self, call: LockCall, start: Instant) {
+        // Helping changes the schedule, which matters unless the verdict is discarded anyway.
+        let is_discarded = self.setup.attempt.is_disturbed();
+        let is_overdue = start.elapsed() > THREAD_WAIT_MAX;
+
+        match self.resumable_holder() {
+            Some(holder) if is_discarded || is_overdue => self.help(holder),
+            None if is_discarded && is_overdue && !panicking() => {
+                self.stop(Stop::Redundant);
+                self.end_waiter(call);
+            }
+            Some(_) | None => sleep(THREAD_POLL_INTERVAL),
+        }
+    }
+
     /// Returns `true` if the scheduler can run every task for which `call` waits, even indirectly.
     fn can_end(&self, call: LockCall) -> bool {
         let awaited = self.mutexes.awaited.borrow();
@@ -117,11 +166,11 @@ impl Execution {
         !self.has_stopped() && self.blockers_of(call).into_iter().all(can_unlock)
     }
 
-    /// Returns the task of `call` if it is paused within a poll, or if it can be dropped.
+    /// Returns the task of `call` if it is paused outside an `.await`, or if it can be dropped.
     fn resumable_task(&self, call: LockCall) -> Option<TaskId> {
         let task = call.task.filter(|&task| self.scheduler.can_resume(task))?;
-        let (status, is_in_poll) = self.with_task(task, |task| (task.status, task.is_in_poll));
-        let is_preempted = is_in_poll && status != TaskStatus::Crashed;
+        let (status, phase) = self.with_task(task, |task| (task.status, task.phase));
+        let is_preempted = phase != TaskPhase::BetweenPolls && status != TaskStatus::Crashed;
         (status != TaskStatus::Done && (is_preempted || self.has_stopped())).then_some(task)
     }
 
@@ -190,14 +239,17 @@ impl Execution {
 
     /// Runs the preempted holders until they unlock, because another thread may need their locks.
     pub(super) fn help_all_holders(&self) {
-        let runnable = |&call: &LockCall| self.resumable_task(call);
-        let next = || self.mutexes.held.borrow().iter().find_map(runnable);
-        while let Some(holder) = next() {
+        while let Some(holder) = self.resumable_holder() {
             match self.scheduler.current() {
                 Some(_) => self.help(holder),
                 None => self.clock.run(|| self.help(holder)),
             }
         }
+    }
+
+    fn resumable_holder(&self) -> Option<TaskId> {
+        let held = self.mutexes.held.borrow();
+        held.iter().find_map(|&call| self.resumable_task(call))
     }
 
     pub(in crate::app) fn on_lock(&self, call: LockCall) {
@@ -225,9 +277,11 @@ impl Execution {
         panicking() && self.mutexes.helper.get() != Some(Helper { owns_panic: true })
     }
 
-    /// Returns `true` after a failure, or if a panic only ends a task or belongs to its helper.
+    /// Returns `true` after a failure or a disturbance, or if a panic only ends a task or belongs to
+    /// its helper.
     pub(in crate::app) fn is_poison_spurious(&self) -> bool {
         self.outcome() != Stop::Finished
+            || self.setup.attempt.is_disturbed()
             || panicking() && (self.has_stopped() || !self.is_unwinding())
     }
 

@@ -43,8 +43,7 @@ pub(in crate::app) struct ModelTask {
     pub(super) calls: u64,
     /// Whether `node` is only a guess, which can be the case for a spawned task.
     pub(super) is_node_guessed: bool,
-    /// Whether a poll of the future has started and not returned.
-    pub(in crate::app) is_in_poll: bool,
+    pub(in crate::app) phase: TaskPhase,
     /// The latest request, unless it was granted.
     pub(super) ungranted: Option<Attempt>,
     /// The call site of the next operation on each lock. The key `None` applies to all locks.
@@ -67,6 +66,16 @@ pub(in crate::app) enum Lifetime {
     Spawned,
 }
 
+/// The part of a task's code that is running or paused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::app) enum TaskPhase {
+    /// The future has not started, or is at an `.await`.
+    BetweenPolls,
+    InPoll,
+    /// The future or its output is being dropped.
+    Ending,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Cancellation {
     Never,
@@ -82,7 +91,7 @@ pub(in crate::app) enum TaskStatus {
     Slow(Pause),
     /// The future is pending. A spawned task also has this status after it has ended.
     Blocked,
-    /// The task waits for a [mutex](super::mutexes) within its poll.
+    /// The task waits for a [mutex](super::mutexes) within its poll or a destructor.
     Contending,
     /// The task's node has crashed. The future is dropped only after the final checks.
     Crashed,

@@ -17,6 +17,8 @@ const STEPS_PER_COST: usize = 64;
 const UNWINDING: &str =
     "a destructor has deadlocked during a panic, so further models need another thread";
 
+const DISTURBED: &str = "another model has used the same static";
+
 /// The point at which loom's exploration of one plan is cut short.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LoomLimit {
@@ -79,6 +81,8 @@ struct SearchTotals {
     cost: Cell<u64>,
     /// The length of the last execution that was not redundant.
     points: Cell<u32>,
+    /// The highest number of operations of [`steps`](crate::app::steps) in one execution.
+    operations: Cell<u64>,
     /// For each task, `None` if it has succeeded without a fault, and otherwise its first failure.
     errors: RefCell<BTreeMap<Rc<str>, Option<Failure>>>,
     wait_cycle: RefCell<Option<String>>,
@@ -225,6 +229,7 @@ impl Runner {
             coverage,
             executions: self.executions(),
             wait_cycle: self.totals.wait_cycle.take(),
+            operations: self.totals.operations.get(),
             faults: self.setup.model.fault_kinds(),
             blind_spots: self.blind_spots(),
             spawned_releasers: Vec::from_iter(self.setup.spawned_releasers.take()),
@@ -241,6 +246,14 @@ impl SearchTotals {
         let cost = 1 + execution.steps.get() / STEPS_PER_COST;
         self.cost.update(|total| total + cost as u64);
         self.is_distorted.set(execution.local.is_distorted.get());
+
+        let operations = execution.operations();
+        self.operations.update(|most| most.max(operations));
+
+        // The other model must wait until this search has ended, and its verdict will not count.
+        if execution.setup.attempt.is_disturbed() {
+            return Err(Halt::without_trace(DISTURBED.into()));
+        }
 
         // No step works during a panic, so the failure can be neither shortened nor repeated.
         if std::thread::panicking() {

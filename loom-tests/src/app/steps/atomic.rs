@@ -7,7 +7,7 @@ use core::fmt;
 use std::sync::atomic;
 pub use std::sync::atomic::{Ordering, fence};
 
-use super::step;
+use super::{LastUser, step};
 
 macro_rules! atomic {
     ($Atomic:ident($Value:ty), $($update:ident),*) => {
