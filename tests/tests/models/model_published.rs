@@ -2,15 +2,10 @@
 
 use std::sync::atomic::Ordering::SeqCst;
 
-use rm_loom::app::steps::atomic::AtomicBool;
+use rm_loom::app::steps::atomic::{AtomicBool, AtomicU32};
 use rm_loom::app::steps::{Arc, Mutex, RwLock};
 use rm_loom::app::{Model, Node, Report, Shared, World};
 use tokio::sync::{Notify, broadcast, mpsc, oneshot};
-
-#[cfg(test)]
-use rm_loom::app::steps::atomic::AtomicU32;
-#[cfg(not(test))]
-use std::sync::atomic::AtomicU32;
 
 async fn wait_until_idle(workers: &AtomicU32, idle: &Notify) {
     if workers.load(SeqCst) > 0 {

@@ -179,6 +179,8 @@ fn tutorials_show_the_code_as_it_is() {
         include_str!("model_tutorial.rs"),
         include_str!("model_published.rs"),
         include_str!("../../integrations/tests/service_model.rs"),
+        include_str!("../../orders/src/map.rs"),
+        include_str!("../../orders/src/sync.rs"),
         include_str!("../applications/lock_type.rs"),
         include_str!("../../../rm-net/examples/paths.rs"),
     ]

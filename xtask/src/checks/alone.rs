@@ -9,7 +9,7 @@ use crate::report::Report;
 use crate::workspace::Workspace;
 
 /// The libraries that are checked with their default features, dependencies first.
-const LIBRARIES: [&str; 7] = [
+const LIBRARIES: [&str; 8] = [
     "rm-process",
     "rm-core",
     "rm-rwlock",
@@ -17,6 +17,8 @@ const LIBRARIES: [&str; 7] = [
     "rm-dlm",
     "rm-file",
     "rm-wire",
+    // Only this step compiles the sample service without its feature `model`.
+    "orders",
 ];
 
 /// Cargo arguments that select `rm-feature-floor`. That package fixes the features of indirect

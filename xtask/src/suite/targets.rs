@@ -43,8 +43,9 @@ const PROTO: Selection = Selection("-p rm-feature-floor -p rm-proto");
 const BROWSER: Selection = Selection("-p rm-browser -p rm-feature-floor");
 
 /// The packages that need databases, web frameworks, telemetry or other lock services.
-const INTEGRATIONS: Selection =
-    Selection("-p rm-feature-floor -p rm-integrations -p rm-peers --features rm-peers/services");
+const INTEGRATIONS: Selection = Selection(
+    "-p orders -p rm-feature-floor -p rm-integrations -p rm-peers --features rm-peers/services",
+);
 
 /// The program that runs tests.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
