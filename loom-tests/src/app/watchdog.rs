@@ -126,6 +126,10 @@ mod tests {
 
     /// Returns the watchdog's message at the point where a task would block on a guard, under which
     /// another task runs `step`.
+    #[expect(
+        clippy::await_holding_lock,
+        reason = "the watchdog reports this mistake"
+    )]
     fn message_under_a_guard(step: impl AsyncFn(&Shared<u8>) + Copy + 'static) -> String {
         let verdict = Model::new().explore(move |world| {
             let (hidden, row) = (Arc::<Mutex<()>>::default(), world.shared("row", 0));
