@@ -1,5 +1,7 @@
 //! Tests of the lock types, user-defined resource types and examples over real sockets.
 
+#[cfg(target_os = "linux")]
+mod agent_restart;
 mod conversions;
 mod custom_types;
 mod deadlocks;

@@ -49,6 +49,11 @@ impl<T: ResourceType> Resource<T> {
         let arrival = arrival.filter(|_| !is_try);
         let is_unresponsive = want_order.is_some() && self.context.unresponsive.has(from);
 
+        // A resource hides the holders of an unresponsive debtor, and is not notified when a debtor
+        // without a want recovers. After a relay's restart, that applies to every holder.
+        let has_recovered =
+            matches!(decoded, Message::Busy { .. }) && !self.context.unresponsive.has(from);
+
         let mut transition =
             self.enter(arrival.map_or(ClockPrecision::Exact, ClockPrecision::Arrival));
         if want_order.is_some() {
@@ -66,6 +71,9 @@ impl<T: ResourceType> Resource<T> {
             if self.context.budget.first_use_time.is_some() {
                 self.note_want(inner, from);
             }
+        }
+        if has_recovered {
+            inner.set_unresponsive(now, from, false);
         }
         if matches!(decoded, Message::Recall { .. }) {
             self.note_unused(inner);
