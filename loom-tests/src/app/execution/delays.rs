@@ -32,7 +32,7 @@ impl Disruption {
 impl Execution {
     /// Makes the ready tasks and the messages in flight slow, and lets the next timer fire.
     pub(super) fn start_delay(&self) {
-        // Under loom, a task outside an `.await` may hold a mutex on which other threads would block.
+        // Under loom, a task outside an `.await` may hold a mutex that would block other threads.
         let can_be_slow = |&task: &TaskId| {
             self.scheduler.can_delay_polls()
                 || self.with_task(task, |task| task.phase == TaskPhase::BetweenPolls)

@@ -277,8 +277,8 @@ impl Execution {
         panicking() && self.mutexes.helper.get() != Some(Helper { owns_panic: true })
     }
 
-    /// Returns `true` after a failure or a disturbance, or if a panic only ends a task or belongs to
-    /// its helper.
+    /// Returns `true` after a failure or a disturbance, or if a panic only ends a task or belongs
+    /// to its helper.
     pub(in crate::app) fn is_poison_spurious(&self) -> bool {
         self.outcome() != Stop::Finished
             || self.setup.attempt.is_disturbed()

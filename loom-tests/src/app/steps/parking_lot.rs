@@ -1,7 +1,7 @@
 //! Replacements for the `Mutex` and the `RwLock` of the crate `parking_lot`.
 //!
-//! These locks wrap those of [`steps`](super), and are never poisoned. They have no timeouts, mapped
-//! guards or downgrades.
+//! These locks wrap those of [`steps`](super), and are never poisoned. They have no timeouts,
+//! mapped guards or downgrades.
 //!
 //! # Examples
 //!
