@@ -130,6 +130,18 @@ pub struct ResourceView {
     pub fence: u64,
 }
 
+impl ResourceView {
+    /// Returns `true` if no holder can be missing: no entry was omitted, and every debtor has
+    /// answered. The caller must also know that the root knew all loans.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn lists_all_holders(&self) -> bool {
+        // An earlier release marks an unclaimed loan only with its remaining lease time.
+        let is_unanswered = |it: &Entry| it.kind == EntryKind::Silent || it.lease_left.is_some();
+        self.omitted == 0 && !self.entries.iter().any(is_unanswered)
+    }
+}
+
 /// A holder, cache or waiting request of a resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(
