@@ -97,9 +97,8 @@ impl PyRwLock {
 
 /// Returns `true` if `view` lists a holder. Fails if a holder could be missing from the list.
 fn has_holder(view: &ResourceView) -> Result<bool, AcquireError> {
-    let lists = |kind| view.entries.iter().any(|entry| entry.kind == kind);
-    let is_held = lists(EntryKind::Holds);
-    if !is_held && (view.omitted > 0 || lists(EntryKind::Silent)) {
+    let is_held = view.entries.iter().any(|it| it.kind == EntryKind::Holds);
+    if !is_held && !view.lists_all_holders() {
         return Err(AcquireError::Unavailable);
     }
     Ok(is_held)

@@ -1,5 +1,6 @@
 //! Observation of a lock's writer, with which followers find their leader.
 
+use rm_core::id::NodeId;
 use rm_core::inspect::{EntryKind, ResourceView};
 use rm_core::runtime::{AcquireError, ObserveAt};
 
@@ -110,13 +111,13 @@ fn writer_in(view: ResourceView) -> Result<Option<Writer>, AcquireError> {
         }));
     }
 
-    // A writer would have all the credit, so another holder or several loans rule one out.
-    let direct_loans = of_kind(EntryKind::Caches).filter(|entry| entry.via.is_empty());
+    // A writer would have all the credit, so another holder or several loans rule one out. Loans
+    // of absent debtors do not count, because they can all belong to the writer.
+    let direct_loans = of_kind(EntryKind::Caches)
+        .filter(|entry| entry.via.is_empty() && entry.node_id != NodeId::default());
     let is_shared = of_kind(EntryKind::Holds).next().is_some() || direct_loans.count() > 2;
 
-    // Otherwise, a writer could be among the omitted entries or on an unresponsive node.
-    let is_complete = view.omitted == 0 && of_kind(EntryKind::Silent).next().is_none();
-    (is_shared || is_complete)
+    (is_shared || view.lists_all_holders())
         .then_some(None)
         .ok_or(AcquireError::Unavailable)
 }

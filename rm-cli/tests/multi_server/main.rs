@@ -8,6 +8,8 @@ mod connections;
 mod http_cluster;
 #[cfg(all(feature = "etcd", feature = "http"))]
 mod http_locks;
+#[cfg(feature = "etcd")]
+mod leaders;
 #[cfg(all(feature = "etcd", feature = "http"))]
 mod maintenance;
 #[cfg(feature = "etcd")]

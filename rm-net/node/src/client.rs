@@ -256,6 +256,10 @@ impl Client {
 
     /// Sends a read-only query to the server. This method is cancel safe.
     ///
+    /// The answer is the raw state of one server, so it does not prove that a lock is free. For
+    /// example, a server that has just restarted does not know all holders. To find a holder, use
+    /// [`RwLock::writer`](rm_rwlock::RwLock::writer) or `rmctl show`.
+    ///
     /// # Errors
     ///
     /// Fails if the client is not connected, or if the server does not respond within 5 s.

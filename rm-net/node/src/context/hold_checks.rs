@@ -64,14 +64,12 @@ pub(crate) async fn ask(
 
 fn state_of(token: u64, view: &ResourceView) -> HoldState {
     let entries = view.entries.iter();
-    let holds = entries
-        .clone()
-        .filter(|entry| entry.kind == EntryKind::Holds);
+    let holds = entries.filter(|entry| entry.kind == EntryKind::Holds);
     let state = HoldState::of(token, view.fence, holds.filter_map(|entry| entry.fence));
-    if view.omitted > 0 || entries.clone().any(|entry| entry.kind == EntryKind::Silent) {
-        state.and(HoldState::Unknown)
-    } else {
+    if view.lists_all_holders() {
         state
+    } else {
+        state.and(HoldState::Unknown)
     }
 }
 

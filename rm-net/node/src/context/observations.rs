@@ -28,8 +28,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum number of concurrent polls. If many resources are watched, their polls become less
 /// frequent, instead of filling the queue of a session's other queries.
 const POLLS_MAX: usize = 6;
-/// How long to wait for the creditor's answer.
+/// How long to wait for a session with the creditor and for its answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(1_500);
+/// Interval at which a query checks whether the session with the creditor has begun.
+const SESSION_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(crate) type Observed = Result<Option<ResourceView>, AcquireError>;
 
@@ -119,21 +121,17 @@ impl NodeContext {
         if let Some(show) = self.observations.at_root.get() {
             return show(type_id, key.clone()).await;
         }
-        let creditor = domain.creditor_of(type_id, key);
-        let creditor = creditor.and_then(|id| self.peers.get(id));
-        let creditor = creditor.ok_or(AcquireError::Unavailable)?;
-        let query = HoldQuery {
-            type_id,
-            key: key.clone(),
-            token: ALL_HOLDS,
-        };
-        let question = |id| Body::CheckHold { id, query };
+
+        // A client connects to the other members only after its first session has begun.
         let asked = async {
-            let _turn = creditor.hold_checks.acquire().await;
-            (self
-                .queries
-                .send(&self.executor, &creditor, question, ANSWER_TIMEOUT))
-            .await
+            loop {
+                match self.ask_creditor(&domain, type_id, key).await {
+                    Err(InspectError::Unavailable) if !self.stopping.is_cancelled() => {
+                        self.executor.pause(SESSION_CHECK_INTERVAL).await;
+                    }
+                    answer => return answer,
+                }
+            }
         };
         match self.executor.within(ANSWER_TIMEOUT, asked).await {
             Some(Ok(Answer::Show(None))) => Ok(None),
@@ -149,6 +147,28 @@ impl NodeContext {
             }
             Some(Err(_)) | None => Err(AcquireError::Unavailable),
         }
+    }
+
+    /// Sends the query to the resource's creditor. Fails immediately if there is no connection.
+    async fn ask_creditor(
+        &self,
+        domain: &Domain,
+        type_id: TypeId,
+        key: &ResourceKey,
+    ) -> Result<Answer, InspectError> {
+        let creditor = domain.creditor_of(type_id, key);
+        let creditor = creditor.and_then(|id| self.peers.get(id));
+        let creditor = creditor.ok_or(InspectError::Unavailable)?;
+        let query = HoldQuery {
+            type_id,
+            key: key.clone(),
+            token: ALL_HOLDS,
+        };
+
+        let question = |id| Body::CheckHold { id, query };
+        let _turn = creditor.hold_checks.acquire().await;
+        let answer = (self.queries).send(&self.executor, &creditor, question, ANSWER_TIMEOUT);
+        answer.await
     }
 
     /// Makes a node without a server answer from its own holds.

@@ -96,13 +96,11 @@ impl Server {
     }
 
     async fn show_at_root(self: Arc<Self>, query: HoldQuery) -> Observed {
-        let (type_id, key) = (query.type_id, query.key.clone());
-        let is_complete = self.knows_all_loans(&query);
-        let Answer::Show(mut view) = self.answer(None, Query::Show { type_id, key }).await else {
-            return Err(AcquireError::Unavailable);
-        };
+        let domain = self.context.domain().ok_or(AcquireError::Unavailable)?;
+        let before = self.epoch_as_root(&query);
+        let mut view = self.show_holders(&domain, query.type_id, &query.key).await;
 
-        if !is_complete {
+        if !self.has_known_all_loans(before, &query) {
             // The view can still name a holder that has claimed its loan.
             let view = view.as_mut().ok_or(AcquireError::Unavailable)?;
             view.omitted = view.omitted.max(1);
@@ -133,7 +131,7 @@ impl Server {
             return hold_checks::ask_root(&self.context, &domain, query, RELAY_WAIT).await;
         }
 
-        let is_complete = !is_from_debtor || self.knows_all_loans(&query);
+        let before = is_from_debtor.then(|| self.epoch_as_root(&query));
         let (mut state, mut debtors) = domain.check_hold(&query);
         let wait = if is_from_debtor {
             DEBTOR_WAIT
@@ -152,7 +150,9 @@ impl Server {
         }
 
         // A hold that was not found may belong to a debtor that has not claimed its loan yet.
-        Some(if is_complete {
+        let is_decided = state == HoldState::Live
+            || before.is_none_or(|before| self.has_known_all_loans(before, &query));
+        Some(if is_decided {
             state
         } else {
             state.and(HoldState::Unknown)
@@ -181,14 +181,24 @@ impl Server {
         state
     }
 
-    /// Returns `true` if this server is the resource's root and knows all of its loans.
-    fn knows_all_loans(&self, query: &HoldQuery) -> bool {
+    /// Returns the epoch of the current view, if this server is the resource's root and knows all
+    /// of its loans.
+    fn epoch_as_root(&self, query: &HoldQuery) -> Option<u32> {
         let members = self.members();
-        let root = members
-            .view
-            .and_then(|view| view.root_id(query.type_id, &query.key));
+        let view = members.view?;
+        let root = view.root_id(query.type_id, &query.key);
         let is_root =
             self.role != NodeRole::Member || root.is_some_and(|root| root.reg == members.reg);
-        is_root && members.standing == NodeState::Active && members.grace.is_zero()
+        let is_complete = members.standing == NodeState::Active && members.grace.is_zero();
+        (is_root && is_complete).then(|| view.epoch())
+    }
+
+    /// Returns `true` if this server has known all loans since [`Self::epoch_as_root`] returned
+    /// `before`.
+    ///
+    /// A new view can take the resource away at any time, on another thread. The resource then
+    /// looks unused, so one check before a query is not enough.
+    fn has_known_all_loans(&self, before: Option<u32>, query: &HoldQuery) -> bool {
+        before.is_some() && before == self.epoch_as_root(query)
     }
 }

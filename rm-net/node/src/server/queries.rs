@@ -1,12 +1,12 @@
 //! Answers operators' queries, using the server's own loan records and the responses of a
 //! resource's debtors.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
 use rm_core::error::LostReason;
-use rm_core::id::{Incarnation, NodeId, Order, PeerId, ResourceKey};
+use rm_core::id::{Incarnation, NodeId, Order, PeerId, ResourceKey, TypeId};
 use rm_core::inspect::{
     Answer, EDGES_MAX, ENTRIES_MAX, Entry, EntryKind, NodeRef, NodeRole, NodeState, Query,
     ResourceView, StatusView,
@@ -29,6 +29,8 @@ const LOG_TARGET: &str = "rm_net::server::answers";
 
 /// Maximum number of debtors that are queried about one resource.
 const QUERIED_DEBTORS_MAX: usize = 64;
+/// Maximum number of nodes without a loan that are queried about their waiting requests.
+const QUERIED_WAITERS_MAX: usize = 64;
 /// How long to wait for a debtor's response before reporting it as unresponsive. Halved if the
 /// query came from a creditor.
 const DEBTOR_QUERY_TIMEOUT: Duration = Duration::from_millis(400);
@@ -126,18 +128,95 @@ impl Server {
                     return Answer::Show(None);
                 }
 
-                let names = |id| self.name_of(id);
-                let Some((mut view, debtors)) = domain.show(*type_id, key, &names) else {
-                    return Answer::Show(None);
-                };
-
-                self.label_unclaimed(&mut view);
-                Answer::Show(Some(self.ask_debtors(view, debtors, asker, &query).await))
+                let shown = self.show(&domain, *type_id, key, timeout(asker));
+                Answer::Show(shown.await)
             }
             Query::List { .. } | Query::Status | Query::Top { .. } | Query::Unknown => {
                 self.answer_from_ledgers(&domain, asker, &query)
             }
         }
+    }
+
+    /// Returns the state of a resource, including what other nodes report within `timeout`.
+    async fn show(
+        &self,
+        domain: &Domain,
+        type_id: TypeId,
+        key: &ResourceKey,
+        timeout: Duration,
+    ) -> Option<ResourceView> {
+        let (mut merged, debtors) = self.snapshot(domain, type_id, key)?;
+
+        // Both groups are asked concurrently, so that their timeouts do not add up. Waiters get less
+        // time, so that a paused one cannot make this node miss the deadline of its creditor.
+        let waiters = self.waiters_to_ask(&mut merged, &debtors);
+        let mut queues = self.ask_each(&waiters, &merged.view, timeout / 2);
+        self.ask_debtors(&mut merged, &debtors, timeout).await;
+
+        let all = [debtors, waiters].concat();
+        while let Some(Ok((peer, answer))) = queues.join_next().await {
+            match answer {
+                Ok(Answer::Show(Some(mut theirs))) => {
+                    // A hold would be newer than the snapshot, and would look like a second holder.
+                    theirs.entries.retain(|it| it.kind == EntryKind::Waits);
+                    merged.add(reporter(&peer, &all), theirs);
+                }
+                Ok(Answer::Show(None)) => {}
+                _ => merged.omit(usize::from(is_relay(&merged.view, &peer))),
+            }
+        }
+        Some(merged.finish())
+    }
+
+    /// Like [`show`](Self::show), but asks only the nodes that may hold the resource.
+    pub(super) async fn show_holders(
+        &self,
+        domain: &Domain,
+        type_id: TypeId,
+        key: &ResourceKey,
+    ) -> Option<ResourceView> {
+        let (mut merged, debtors) = self.snapshot(domain, type_id, key)?;
+        self.ask_debtors(&mut merged, &debtors, DEBTOR_QUERY_TIMEOUT)
+            .await;
+        Some(merged.finish())
+    }
+
+    /// Returns this node's own record of a resource, and the sessions of its debtors.
+    fn snapshot(
+        &self,
+        domain: &Domain,
+        type_id: TypeId,
+        key: &ResourceKey,
+    ) -> Option<(PartialAnswer, Vec<Arc<Peer>>)> {
+        let (mut view, debtors) = domain.show(type_id, key, &|id| self.name_of(id))?;
+        self.label_unclaimed(&mut view);
+        let debtors = self.add_session_details(&mut view, &debtors);
+        Some((PartialAnswer::new(view), debtors))
+    }
+
+    /// Returns the nodes that wait for a resource without having a loan. Such a node may forward
+    /// only its oldest request, so only that node knows the rest of its queue.
+    ///
+    /// In a crowd, only relays are asked. A relay that is not asked counts as omitted.
+    fn waiters_to_ask(&self, merged: &mut PartialAnswer, debtors: &[Arc<Peer>]) -> Vec<Arc<Peer>> {
+        let entries = merged.view.entries.iter();
+        let waits = entries.filter(|entry| entry.kind == EntryKind::Waits);
+        let senders = waits.map(|wait| match &*wait.via {
+            "" => wait.node_id,
+            relay => NodeId::of_name(relay.as_bytes()),
+        });
+        let senders = BTreeSet::from_iter(senders).into_iter();
+        let sessions = senders.flat_map(|node| self.context.peers.of_node(node));
+        let has_no_loan = |peer: &Arc<Peer>| debtors.iter().all(|debtor| debtor.id != peer.id);
+        let may_wait = |peer: &Arc<Peer>| peer.is_creditor() && has_no_loan(peer);
+        let mut waiters = Vec::from_iter(sessions.filter(may_wait));
+
+        if waiters.len() > QUERIED_WAITERS_MAX {
+            waiters.retain(|peer| is_relay(&merged.view, peer));
+            merged.omit(waiters.len().saturating_sub(QUERIED_WAITERS_MAX));
+            waiters.truncate(QUERIED_WAITERS_MAX);
+        }
+        waiters
     }
 
     /// Answers a query that needs no information from other nodes.
@@ -174,46 +253,17 @@ impl Server {
     /// queried, or that refuses the query, counts as omitted.
     async fn ask_debtors(
         &self,
-        mut view: ResourceView,
-        debtors: Vec<PeerId>,
-        asker: Option<&Peer>,
-        query: &Query,
-    ) -> ResourceView {
-        self.add_session_details(&mut view, &debtors);
-
-        let mut peers: Vec<_> = debtors
-            .into_iter()
-            .filter_map(|id| self.context.peers.get(id))
-            .collect();
-        let names: Vec<_> = peers.iter().map(|peer| peer.name.clone()).collect();
-        let unasked = peers.len().saturating_sub(QUERIED_DEBTORS_MAX);
-        peers.truncate(QUERIED_DEBTORS_MAX);
-
-        let timeout = timeout(asker);
-        let mut merged = PartialAnswer::new(view);
-        merged.omit(unasked);
-        let mut asked = TaskSet::default();
-        for peer in peers {
-            let (context, query) = (Arc::clone(&self.context), query.clone());
-            asked.spawn(async move {
-                let answer = context
-                    .queries
-                    .ask(&context.executor, &peer, query, timeout)
-                    .await;
-                (peer, answer)
-            });
-        }
-
-        while let Some(Ok((peer, answer))) = asked.join_next().await {
+        merged: &mut PartialAnswer,
+        debtors: &[Arc<Peer>],
+        timeout: Duration,
+    ) {
+        let asked = &debtors[..debtors.len().min(QUERIED_DEBTORS_MAX)];
+        let mut unanswered = debtors.len();
+        let mut answers = self.ask_each(asked, &merged.view, timeout);
+        while let Some(Ok((peer, answer))) = answers.join_next().await {
+            unanswered -= 1;
             match answer {
-                Ok(Answer::Show(Some(theirs))) => {
-                    let debtor = Reporter {
-                        name: &peer.name,
-                        incarnation: peer.incarnation,
-                        has_namesake: names.iter().filter(|name| **name == peer.name).count() > 1,
-                    };
-                    merged.add(debtor, theirs);
-                }
+                Ok(Answer::Show(Some(theirs))) => merged.add(reporter(&peer, debtors), theirs),
                 Ok(Answer::Show(None)) => {}
                 // The debtor responded but withheld the information.
                 Ok(_) | Err(InspectError::NotAllowed { .. }) => merged.omit(1),
@@ -224,29 +274,67 @@ impl Server {
                 }
             }
         }
-        merged.finish()
+
+        // This includes the queries that a stopping runtime has canceled.
+        merged.omit(unanswered);
     }
 
-    /// Adds each node's incarnation, and the remaining lease time of disconnected debtors.
-    fn add_session_details(&self, view: &mut ResourceView, debtors: &[PeerId]) {
+    /// Sends a `Show` query for the resource of `view` to each of `peers`.
+    fn ask_each(
+        &self,
+        peers: &[Arc<Peer>],
+        view: &ResourceView,
+        timeout: Duration,
+    ) -> TaskSet<(Arc<Peer>, Result<Answer, InspectError>)> {
+        let mut answers = TaskSet::default();
+        for peer in peers {
+            let (context, peer) = (Arc::clone(&self.context), Arc::clone(peer));
+            let query = Query::Show {
+                type_id: view.type_id,
+                key: view.key.clone(),
+            };
+            answers.spawn(async move {
+                let asked = context
+                    .queries
+                    .ask(&context.executor, &peer, query, timeout);
+                let answer = asked.await;
+                (peer, answer)
+            });
+        }
+        answers
+    }
+
+    /// Adds each node's incarnation, and the remaining lease time of disconnected debtors. Returns
+    /// the sessions of the debtors, and reports each debtor without one as unresponsive.
+    fn add_session_details(&self, view: &mut ResourceView, debtors: &[PeerId]) -> Vec<Arc<Peer>> {
         for entry in &mut view.entries {
             if entry.kind == EntryKind::Holds {
                 entry.attribute_to(self.context.incarnation);
             }
         }
 
-        let is_cache = |entry: &&mut Entry| entry.kind == EntryKind::Caches;
         // Both lists come from the same snapshot of the resource's ledger and are in the same
-        // order.
-        for (entry, &id) in view.entries.iter_mut().filter(is_cache).zip(debtors) {
-            let peer = self.context.peers.get(id);
-            if let Some(peer) = &peer {
-                entry.attribute_to(peer.incarnation);
-            }
-            if peer.is_none_or(|peer| !peer.is_connected()) {
+        // order. The snapshot counts the debtors that it does not list as omitted.
+        let sessions = Vec::from_iter(debtors.iter().map(|&id| self.context.peers.get(id)));
+        let is_cache = |entry: &&mut Entry| entry.kind == EntryKind::Caches;
+        let caches = view.entries.iter_mut().filter(is_cache);
+        let mut unclaimed = Vec::new();
+        for ((entry, &id), peer) in caches.zip(debtors).zip(&sessions) {
+            if peer.as_ref().is_none_or(|peer| !peer.is_connected()) {
                 entry.lease_left = Some(self.valid_for(id));
             }
+            match peer {
+                Some(peer) => entry.attribute_to(peer.incarnation),
+                // The debtor has not claimed its loan since a restart or a handover.
+                None => unclaimed.push(Entry {
+                    kind: EntryKind::Silent,
+                    ..entry.clone()
+                }),
+            }
         }
+
+        view.entries.extend(unclaimed);
+        sessions.into_iter().flatten().collect()
     }
 
     pub(crate) fn status(&self, domain: &Domain) -> StatusView {
@@ -302,6 +390,20 @@ fn timeout(asker: Option<&Peer>) -> Duration {
     }
 }
 
+/// Returns `true` if `view` has an entry that `peer` has forwarded for another node.
+fn is_relay(view: &ResourceView, peer: &Peer) -> bool {
+    view.entries.iter().any(|entry| entry.via == peer.name)
+}
+
+/// Identifies `peer`, which is one of `all`, in the entries that it reports.
+fn reporter<'a>(peer: &'a Peer, all: &[Arc<Peer>]) -> Reporter<'a> {
+    Reporter {
+        name: &peer.name,
+        incarnation: peer.incarnation,
+        has_namesake: all.iter().filter(|other| other.name == peer.name).count() > 1,
+    }
+}
+
 /// The information about a resource that is collected while its debtors respond.
 ///
 /// **Bound.** At most twice [`ENTRIES_MAX`] entries are kept, regardless of what the debtors send.
@@ -310,11 +412,15 @@ struct PartialAnswer {
     view: ResourceView,
     /// The index in `view.entries` of each waiting request.
     waits: HashMap<Order, usize>,
+    /// The number of entries that this node's own record omits. Other nodes may report or omit the
+    /// same requests, so this number is not added to theirs.
+    own_omitted: u32,
 }
 
 impl PartialAnswer {
-    fn new(view: ResourceView) -> Self {
+    fn new(mut view: ResourceView) -> Self {
         let mut merged = Self {
+            own_omitted: std::mem::take(&mut view.omitted),
             view,
             waits: HashMap::new(),
         };
@@ -406,15 +512,15 @@ impl PartialAnswer {
             .collect();
     }
 
-    /// Drops excess entries, least informative first, so that blockers are kept as long as
-    /// possible.
+    /// Drops excess entries, least informative first, so that blockers and the oldest requests are
+    /// kept as long as possible.
     fn trim(&mut self) {
         self.view.entries.sort_by_key(|entry| match entry.kind {
-            EntryKind::Holds => 0,
-            EntryKind::Silent => 1,
-            EntryKind::Caches if !entry.wanted_by.is_empty() => 2,
-            EntryKind::Waits => 3,
-            EntryKind::Caches => 4,
+            EntryKind::Holds => (0, None),
+            EntryKind::Silent => (1, None),
+            EntryKind::Caches if !entry.wanted_by.is_empty() => (2, None),
+            EntryKind::Waits => (3, entry.order),
+            EntryKind::Caches => (4, None),
         });
         self.omit(self.view.entries.len().saturating_sub(ENTRIES_MAX));
         self.view.entries.truncate(ENTRIES_MAX);
@@ -422,6 +528,7 @@ impl PartialAnswer {
 
     fn finish(mut self) -> ResourceView {
         self.trim();
+        self.view.omitted = self.view.omitted.max(self.own_omitted);
         self.view
     }
 }
@@ -454,7 +561,7 @@ pub(crate) fn totals_by_name(totals: &rm_core::runtime::Totals) -> Vec<(String, 
 
 #[cfg(test)]
 mod tests {
-    use rm_core::id::{Class, Stamp, TypeId};
+    use rm_core::id::{Class, Stamp};
 
     use super::*;
 
@@ -518,6 +625,25 @@ mod tests {
         let answer = merged.finish();
         assert_eq!(answer.entries.len(), ENTRIES_MAX);
         assert_eq!(answer.omitted, 64 * 256 - ENTRIES_MAX as u32);
+    }
+
+    #[test]
+    fn oldest_request_is_kept_even_if_it_is_reported_last() {
+        let newer = (1..=ENTRIES_MAX as u64).map(wait).collect();
+        let mut merged = PartialAnswer::new(view(newer));
+        merged.add(reporter("a"), view(vec![wait(0)]));
+        assert_eq!(merged.finish().entries[0].order, wait(0).order);
+    }
+
+    #[test]
+    fn requests_that_a_relay_has_forwarded_are_omitted_only_once() {
+        let crowd = || ResourceView {
+            omitted: 1_000,
+            ..view((0..ENTRIES_MAX as u64).map(wait).collect())
+        };
+        let mut merged = PartialAnswer::new(crowd());
+        merged.add(reporter("a"), crowd());
+        assert_eq!(merged.finish().omitted, 1_000);
     }
 
     #[test]
