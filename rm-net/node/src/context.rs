@@ -68,10 +68,18 @@ use crate::transport::early::EarlyConnections;
 /// Placeholder shown for a debtor whose name was lost when the server restarted.
 pub const BEFORE_RESTART: &str = "(before the restart)";
 
+/// The suffix of the node that stands for all HTTP callers of an agent.
+pub const HTTP_CALLERS: &str = "/http";
+
 /// Returns the name under which a client or relay borrows. A name that has a meaning in the
 /// protocol is escaped, so that servers of every release treat the node as an ordinary borrower.
 pub(crate) fn borrower_name(name: String) -> String {
-    if announces_role(&name) || name == BEFORE_RESTART {
+    // In a path of relays, such as `rack > agent`, the word `>` separates the names.
+    if name.split(' ').any(|word| word == ">") {
+        return escape_reserved(&name.replace('>', "%3E"));
+    }
+
+    if announces_role(&name) || name == BEFORE_RESTART || name.ends_with(HTTP_CALLERS) {
         escape_reserved(&name)
     } else {
         name

@@ -11,7 +11,13 @@ use rm_types::Lock;
 /// A lease that outlasts every test.
 const LEASE: Duration = Duration::from_secs(60);
 
-const RESERVED_NAMES: [&str; 4] = ["operator@x", "objects@x", "member@", "(before the restart)"];
+const RESERVED_NAMES: [&str; 5] = [
+    "operator@x",
+    "objects@x",
+    "member@",
+    "(before the restart)",
+    "web/http",
+];
 
 #[tokio::test]
 async fn update_with_the_label_of_a_read_changes_the_counter() {
@@ -81,5 +87,13 @@ async fn relay_with_a_reserved_name_lends() {
         let client = connect(&endpoint, "a").await;
         let guard = within("the grant", client.rw_lock(name).write_owned()).await;
         assert_eq!(guard.err(), None, "{name}");
+    }
+}
+
+#[tokio::test]
+async fn name_cannot_imitate_a_path_of_relays() {
+    let cluster = Cluster::new(LEASE).await;
+    for (name, shown) in [("a > b", "[a %3E b]"), ("a >", "[a %3E]"), ("a>b", "a>b")] {
+        assert_eq!(connect(&cluster.endpoint, name).await.name(), shown);
     }
 }

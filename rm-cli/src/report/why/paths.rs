@@ -16,13 +16,11 @@ use std::collections::HashMap;
 
 use rm_core::id::{Boot, ResourceKey, TypeId};
 use rm_core::inspect::{LongWait, NodeRef, TOP_MAX};
+use rm_node::internal::HTTP_CALLERS;
 
 use super::graph::{Graph, GraphHolder, Possession};
 use crate::io::exit::{Exit, Failure};
 use crate::remote::servers::Servers;
-
-/// The suffix of the node that stands for all HTTP callers of an agent.
-pub(crate) const HTTP_CALLERS: &str = "/http";
 
 /// Maximum number of resources to query.
 const NAMES_MAX: usize = 16;

@@ -34,9 +34,9 @@ pub mod objects {
 }
 
 // Names and limits that are needed to interpret a server's status and health reports.
-pub use crate::context::BEFORE_RESTART;
 pub use crate::context::operator_state::{KEEPS_OBJECTS, OBJECTS_SUSPENDED, RENEW_WITHIN};
 pub use crate::context::warning_kind::WarningKind;
+pub use crate::context::{BEFORE_RESTART, HTTP_CALLERS};
 pub use crate::server::fd_budget::{for_clients, is_short};
 pub use crate::server::queries::via::relays;
 

@@ -34,6 +34,7 @@ use rm_core::modes::DeclaredType;
 use rm_core::session::LeaseTerms;
 use rm_core::time::Time;
 use rm_node::clock::BootClock;
+use rm_node::internal::HTTP_CALLERS;
 use rm_node::internal::any_lock::declare_tables;
 use rm_node::internal::{NodeExt as _, SocketFile, place, task};
 use rm_node::{Address, Client, ClientBuilder, Node};
@@ -49,7 +50,6 @@ use super::{ACCEPT_RETRY_DELAY, HEAD_BYTES_MAX, HEADERS_MAX, LOG_TARGET};
 use crate::args::Rmd;
 use crate::io::exit::Failure;
 use crate::io::output::Output;
-use crate::report::why::paths::HTTP_CALLERS;
 use crate::rmd::event::ServeEvent;
 
 mod api;

@@ -69,7 +69,11 @@ impl ClientBuilder {
     ) -> Result<Client, ConnectError> {
         let name = self.name.take().unwrap_or_else(default_name);
         BadName::check(name.as_bytes())?;
-        let name = borrower_name(name);
+        // A proxy is named after its relay, whose name is already escaped.
+        let name = match proxy {
+            Some(_) => name,
+            None => borrower_name(name),
+        };
         if self.startup == ClientStartup::FromEnvironment {
             self.read_environment()?;
         } else if self.endpoints.is_empty() {
