@@ -275,6 +275,20 @@ fn recently_started_server_does_not_report_lock_as_free() {
 }
 
 #[test]
+fn restarted_server_names_the_client_that_it_waits_for() {
+    let mut daemon = Daemon::start_with_lease("5m");
+    let holder = daemon.hold(&["x"], "read line");
+    let shown = daemon.until_object(&["--json", "why", "x"], |told| count(&told["holders"]) == 1);
+    let client = shown["holders"][0]["node"].as_str().expect("a name");
+    holder.signal(Signal::STOP);
+    daemon.kill_and_start_again("5m");
+
+    let is_awaited = |output: &Output| stderr(output).contains("not claimed their locks");
+    let status = daemon.until_output(&["status"], is_awaited);
+    assert!(stderr(&status).contains(client), "{status:?}");
+}
+
+#[test]
 fn wait_exits_when_lock_is_free_without_acquiring_it() {
     let daemon = Daemon::start();
     assert!(ok(&daemon.run(&["wait", "x"])).contains("x is free"));

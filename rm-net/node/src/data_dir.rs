@@ -22,6 +22,7 @@
 //!
 //! A cluster member keeps other files in its directory ([`membership`]).
 
+mod borrower_names;
 mod borrowers;
 mod counters;
 mod directory;

@@ -1,11 +1,12 @@
 //! The lock server, which acts as the creditor on incoming connections and manages their sessions.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use rm_core::cluster::Lender;
-use rm_core::id::{Incarnation, PeerId};
+use rm_core::id::{Incarnation, NodeId, PeerId};
 use rm_core::inspect::NodeRole;
 use rm_core::runtime::Host as _;
 use rm_core::session::packet::Hello;
@@ -145,6 +146,8 @@ pub(crate) struct Server {
     /// only when there are no sessions. The lock may be held during slow disk I/O, so only blocking
     /// tasks take it. They take it before the `sessions` lock.
     notes: Mutex<LoanNotes>,
+    /// The names of the previous process's borrowers. This copy can be read without `notes`.
+    former_names: BTreeMap<NodeId, String>,
     /// The registry of sessions. This lock is held only briefly.
     sessions: Mutex<CreditorSessions>,
     /// Set when a graceful shutdown has completed. All credit has been returned, and no session
@@ -225,6 +228,7 @@ impl Server {
             role,
             coordinator,
             creditor,
+            former_names: notes.borrower_names(),
             notes: Mutex::new(notes),
             sessions: Mutex::new(sessions),
             is_shutdown_complete: AtomicBool::new(false),

@@ -27,6 +27,7 @@ use std::path::{Path, PathBuf};
 use rm_core::cluster::Borrowers;
 use rm_core::id::{Boot, Incarnation, NodeId};
 
+use super::borrower_names::BorrowerNames;
 use crate::sys::durable::{create_private, found, staged};
 
 const LOG_TARGET: &str = "rm_net::store::borrowers";
@@ -45,6 +46,7 @@ pub(super) struct BorrowerList {
     machine: Option<String>,
     epoch: u32,
     borrowers: Borrowers,
+    pub(super) names: BorrowerNames,
     file: ListFile,
     lines: usize,
 }
@@ -109,6 +111,7 @@ impl BorrowerList {
             dir: dir.into(),
             machine,
             epoch,
+            names: BorrowerNames::open(dir, former.as_ref().unwrap_or(&BTreeSet::new())),
             borrowers: Borrowers::after(former),
             file: ListFile::Stale,
             lines: 0,
@@ -134,6 +137,11 @@ impl BorrowerList {
         self.append('+', incarnation).inspect_err(|_| {
             self.borrowers.remove(incarnation);
         })
+    }
+
+    /// Records the name of a borrower that was added.
+    pub(super) fn add_name(&mut self, name: &str) {
+        self.names.add(name, || self.borrowers.list());
     }
 
     /// Records that a session with `incarnation` has ended and that its loans have been returned.

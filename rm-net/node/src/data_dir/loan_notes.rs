@@ -1,8 +1,9 @@
 //! A server's access to its data directory, which a relay or a stopped server does not have.
 
+use std::collections::BTreeMap;
 use std::io;
 
-use rm_core::id::Incarnation;
+use rm_core::id::{Incarnation, NodeId};
 
 use super::Store;
 use super::borrowers::BorrowerList;
@@ -40,9 +41,14 @@ impl LoanNotes {
 
     /// Records the start of a session with `incarnation`. If this fails, nothing may be lent over
     /// that session.
-    pub(crate) fn add_borrower(&mut self, incarnation: Incarnation) -> io::Result<()> {
+    pub(crate) fn add_borrower(&mut self, incarnation: Incarnation, name: &str) -> io::Result<()> {
         match self {
-            Self::Disk(store) => store.borrowers()?.add(incarnation),
+            Self::Disk(store) => {
+                let borrowers = store.borrowers()?;
+                borrowers.add(incarnation)?;
+                borrowers.add_name(name);
+                Ok(())
+            }
             Self::Needless => Ok(()),
             Self::Closed => stopped(),
         }
@@ -68,6 +74,14 @@ impl LoanNotes {
     pub(crate) fn on_grace_over(&mut self) {
         if let Some(borrowers) = self.borrowers() {
             borrowers.on_grace_over();
+        }
+    }
+
+    /// Returns the stored names of the borrowers.
+    pub(crate) fn borrower_names(&self) -> BTreeMap<NodeId, String> {
+        match self {
+            Self::Disk(store) => store.borrowers.names.all().clone(),
+            Self::Needless | Self::Closed => BTreeMap::new(),
         }
     }
 

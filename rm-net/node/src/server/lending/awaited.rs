@@ -81,18 +81,18 @@ impl Server {
         Some(list)
     }
 
-    /// Returns the name of a listed process. The lists of earlier releases and of standalone servers
-    /// have no names, but the process may still have a session with this server.
+    /// Returns the name of a listed process. The lists of earlier releases have no names, but the
+    /// process may still have a session with this server.
     fn name_of_borrower(&self, incarnation: Incarnation, entry: &BorrowerEntry) -> String {
         if !entry.node_name.is_empty() {
             return entry.node_name.to_string();
         }
 
         let peers = self.context.peers.of_node(incarnation.node);
-        let peer = peers.first();
-        peer.map_or_else(
-            || format!("process {:016x}", incarnation.boot.0),
-            |peer| peer.name.clone(),
-        )
+        let connected = peers.first().map(|peer| &peer.name);
+        match connected.or_else(|| self.former_names.get(&incarnation.node)) {
+            Some(name) => name.clone(),
+            None => format!("process {:016x}", incarnation.boot.0),
+        }
     }
 }
