@@ -30,8 +30,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const POLLS_MAX: usize = 6;
 /// How long to wait for a session with the creditor and for its answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(1_500);
-/// Interval at which a query checks whether the session with the creditor has begun.
-const SESSION_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+/// How often a query checks within that time whether the session has begun.
+const SESSION_CHECKS_MAX: u32 = 75;
 
 pub(crate) type Observed = Result<Option<ResourceView>, AcquireError>;
 
@@ -124,14 +124,18 @@ impl NodeContext {
 
         // A client connects to the other members only after its first session has begun.
         let asked = async {
-            loop {
+            // The limit ends the loop even if the runtime has stopped, so that no pause waits.
+            for _ in 0..SESSION_CHECKS_MAX {
                 match self.ask_creditor(&domain, type_id, key).await {
                     Err(InspectError::Unavailable) if !self.stopping.is_cancelled() => {
-                        self.executor.pause(SESSION_CHECK_INTERVAL).await;
+                        self.executor
+                            .pause(ANSWER_TIMEOUT / SESSION_CHECKS_MAX)
+                            .await;
                     }
                     answer => return answer,
                 }
             }
+            Err(InspectError::Unavailable)
         };
         match self.executor.within(ANSWER_TIMEOUT, asked).await {
             Some(Ok(Answer::Show(None))) => Ok(None),
