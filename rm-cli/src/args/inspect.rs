@@ -13,7 +13,7 @@ use super::parse::{name_of, parse_duration, parse_interval};
 #[derive(Args, Debug)]
 #[command(after_help = WHY_HELP)]
 pub(crate) struct WhyArgs {
-    /// Explain the request whose node name or label contains TEXT [default: the newest request]
+    /// Also trace the newest request whose node name or label contains TEXT to its blockers
     #[arg(long, value_name = "TEXT")]
     pub(crate) r#for: Option<String>,
     /// Name of the lock or other resource
@@ -22,13 +22,9 @@ pub(crate) struct WhyArgs {
 }
 
 const WHY_HELP: &str = "\
-The output has four parts:
-  1. The holders. Under each holder are the requests that wait for it, and under
-     each request are the newer requests that are queued behind it.
-  2. One sentence that traces a request to the holders that block it.
-  3. Holders that are themselves waiting for other locks (up to 16), and any
-     cycles among them.
-  4. Suggested actions.
+The output fits on one screen. It has the holders, the locks that they are
+waiting for, any deadlock, the oldest requests and suggested actions. With
+--json, no list is shortened.
 
 A node that holds one lock and waits for another may be running one task or two.
 Use labels to distinguish these cases.
@@ -62,6 +58,7 @@ Columns:
 To see the details of one lock, use 'rmctl show'.";
 
 #[derive(Args, Debug)]
+#[command(after_help = "The command exits with 75 after 30 s without a server.")]
 pub(crate) struct WatchArgs {
     /// Polling interval. Changes that are undone between two polls are not shown
     #[arg(long, value_name = "DURATION", default_value = "500ms", value_parser = parse_interval)]
@@ -95,7 +92,8 @@ pub(crate) struct TypesArgs {
 #[derive(Args, Debug)]
 #[command(after_help = WAIT_HELP)]
 pub(crate) struct WaitArgs {
-    /// Consider only the lock of this type, as in 'rmctl lock' [default: all types]
+    /// Consider only the lock of this type, as in 'rmctl lock' [default: all types, or dlm if
+    /// --mode is neither read nor write]
     #[arg(long = "type", value_name = "TYPE")]
     pub(crate) lock_type: Option<String>,
     /// Ignore the holders and waiters that are compatible with this mode
@@ -124,7 +122,8 @@ Exit status:
   0   the lock is free
   1   timed out (see -E)
   64  invalid arguments
-  75  no server is available";
+  75  timed out while the holders were unknown. Without --wait, no server was
+      available at the start, or later for 30 s";
 
 #[derive(Args, Debug)]
 #[command(after_help = TOP_HELP)]
@@ -149,7 +148,7 @@ not counted. Each server tracks the 256 locks with the most moves.
 
 Keys:
   Up, Down  select a row                         s  change the sort order
-  Tab       switch between locks and requests    /  filter by prefix
+  Tab       switch between the lists of locks    /  filter by prefix
   Enter     explain the selected row             p  pause
   q         quit
 

@@ -113,7 +113,7 @@ pub(crate) enum RmctlCommand {
     Why(WhyArgs),
     /// Show which nodes borrow from which, and how much of the credit they use
     Tree(TreeArgs),
-    /// Show a live view of the hottest locks, the longest waits and the servers
+    /// Show a live view of the contended locks, their holders and the servers
     Top(TopArgs),
     /// Print a line whenever a lock's holders or waiters change, until interrupted
     Watch(WatchArgs),

@@ -43,7 +43,7 @@ pub(crate) struct Rmd {
     pub(crate) listen: Vec<String>,
     /// Serve the processes of this machine, by default over a Unix socket. Released locks stay
     /// cached here, so the next process does not need to contact the cluster
-    #[arg(long, requires = "creditor")]
+    #[arg(long, requires = "creditor", help_heading = "Agents and relays")]
     pub(crate) agent: bool,
     /// File mode of the Unix sockets, which controls who can connect
     #[arg(long, env = "RM_SOCKET_MODE", value_name = "MODE", default_value = "600", value_parser = parse_mode)]
@@ -55,7 +55,7 @@ pub(crate) struct Rmd {
         env = "RM_CREDITOR",
         value_name = "ADDR,..",
         value_delimiter = ',',
-        value_parser = parse_address
+        value_parser = parse_address, help_heading = "Agents and relays"
     )]
     pub(crate) creditor: Vec<String>,
     #[cfg(feature = "etcd")]
@@ -67,11 +67,11 @@ pub(crate) struct Rmd {
     pub(crate) data_dir: Option<PathBuf>,
     /// If the data directory is empty, or etcd has no record of the cluster, wait for old leases
     /// and for the next minute before granting locks, in case data was lost. Set this in production
-    #[arg(long, env = "RM_WAIT_IF_EMPTY", value_parser = BoolishValueParser::new())]
+    #[arg(long, env = "RM_WAIT_IF_EMPTY", value_parser = BoolishValueParser::new(), help_heading = "Recovery")]
     pub(crate) wait_if_empty: bool,
     /// Grant locks only in this epoch or later, so that fencing tokens exceed those of a lost
     /// service. A token's epoch is the token divided by 2^32. N must be below 2^30
-    #[arg(long, env = "RM_MIN_EPOCH", value_name = "N", value_parser = clap::value_parser!(u32).range(..1 << 30))]
+    #[arg(long, env = "RM_MIN_EPOCH", value_name = "N", value_parser = clap::value_parser!(u32).range(..1 << 30), help_heading = "Recovery")]
     pub(crate) min_epoch: Option<u32>,
     /// Store transactional objects in the data directory (see 'rmctl txn')
     #[cfg(feature = "objects")]
@@ -95,14 +95,14 @@ pub(crate) struct Rmd {
     #[arg(long, env = "RM_LEASE", value_name = "DURATION", default_value = "15s", value_parser = parse_duration)]
     pub(crate) lease: Duration,
     /// How long to wait at shutdown for clients to return their locks. 0 disables the wait
-    #[arg(long, env = "RM_DRAIN_TIMEOUT", value_name = "DURATION", default_value = "5s", value_parser = parse_duration)]
+    #[arg(long, env = "RM_DRAIN_TIMEOUT", value_name = "DURATION", default_value = "5s", value_parser = parse_duration, help_heading = "Tuning")]
     pub(crate) drain_timeout: Duration,
     /// Poll for 100 µs after each request instead of sleeping. This uses more CPU time, and reduces
     /// latency if a CPU is idle
-    #[arg(long, env = "RM_BUSY_POLL", value_parser = BoolishValueParser::new())]
+    #[arg(long, env = "RM_BUSY_POLL", value_parser = BoolishValueParser::new(), help_heading = "Tuning")]
     pub(crate) busy_poll: bool,
     /// Never poll, even with --busy-poll
-    #[arg(long, env = "RM_NO_BUSY_POLL", value_parser = BoolishValueParser::new())]
+    #[arg(long, env = "RM_NO_BUSY_POLL", value_parser = BoolishValueParser::new(), help_heading = "Tuning")]
     pub(crate) no_busy_poll: bool,
     #[cfg(target_os = "linux")]
     #[command(flatten)]
@@ -258,7 +258,7 @@ pub(crate) struct ClusterArgs {
         value_name = "WHICH",
         default_value = "standalone",
         value_parser = parse_whole_address,
-        conflicts_with = "creditor"
+        conflicts_with = "creditor", help_heading = "Cluster"
     )]
     pub(crate) coordinator: String,
     /// Name of the cluster, the same on all members. Its etcd keys are under /rm/NAME/
@@ -266,45 +266,58 @@ pub(crate) struct ClusterArgs {
         long,
         env = "RM_CLUSTER",
         value_name = "NAME",
-        default_value = "default"
+        default_value = "default",
+        help_heading = "Cluster"
     )]
     pub(crate) cluster: String,
     /// Address at which clients and other members reach this server [default: the listen address]
-    #[arg(long, env = "RM_ADVERTISE", value_name = "ADDR", value_parser = parse_whole_address)]
+    #[arg(long, env = "RM_ADVERTISE", value_name = "ADDR", value_parser = parse_whole_address, help_heading = "Cluster")]
     pub(crate) advertise: Option<String>,
     /// This server's share of the locks, relative to the other members (1 to 16)
-    #[arg(long, env = "RM_WEIGHT", value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=16))]
+    #[arg(long, env = "RM_WEIGHT", value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=16), help_heading = "Cluster")]
     pub(crate) weight: u32,
     /// Keep granting locks while etcd is unavailable, as long as all members reach each other.
     /// Takes effect when all members have this flag. Needs a data directory
-    #[arg(long, env = "RM_MEMBER_PROMISES", value_parser = BoolishValueParser::new())]
+    #[arg(long, env = "RM_MEMBER_PROMISES", value_parser = BoolishValueParser::new(), help_heading = "Cluster")]
     pub(crate) member_promises: bool,
     /// Record in etcd that every member has stopped or can reach etcd, and exit. Servers with
     /// --member-promises wait for this before they create a cluster. Never run it automatically
-    #[arg(long, conflicts_with = "check_config")]
+    #[arg(long, conflicts_with = "check_config", help_heading = "Cluster")]
     pub(crate) confirm_stopped: bool,
     /// Change the lease of a stopped cluster to --lease, and exit. If the new lease is shorter,
     /// first wait for the difference
-    #[arg(long, conflicts_with_all = ["check_config", "confirm_stopped"])]
+    #[arg(long, conflicts_with_all = ["check_config", "confirm_stopped"], help_heading = "Cluster")]
     pub(crate) change_lease: bool,
     /// Prefix of the etcd keys, in place of /rm/NAME/
-    #[arg(long, env = "RM_ETCD_PREFIX", value_name = "PREFIX")]
+    #[arg(
+        long,
+        env = "RM_ETCD_PREFIX",
+        value_name = "PREFIX",
+        help_heading = "etcd"
+    )]
     pub(crate) etcd_prefix: Option<String>,
     /// Connect to etcd over TLS, and verify it with the CA certificates in this file
-    #[arg(long, env = "RM_ETCD_CA", value_name = "FILE")]
+    #[arg(long, env = "RM_ETCD_CA", value_name = "FILE", help_heading = "etcd")]
     pub(crate) etcd_ca: Option<PathBuf>,
     /// Client certificate to present to etcd
-    #[arg(long, env = "RM_ETCD_CERT", value_name = "FILE", requires_all = ["etcd_ca", "etcd_key"])]
+    #[arg(long, env = "RM_ETCD_CERT", value_name = "FILE", requires_all = ["etcd_ca", "etcd_key"], help_heading = "etcd")]
     pub(crate) etcd_cert: Option<PathBuf>,
     /// Private key for --etcd-cert
-    #[arg(long, env = "RM_ETCD_KEY", value_name = "FILE", requires = "etcd_cert")]
+    #[arg(
+        long,
+        env = "RM_ETCD_KEY",
+        value_name = "FILE",
+        requires = "etcd_cert",
+        help_heading = "etcd"
+    )]
     pub(crate) etcd_key: Option<PathBuf>,
     /// User name for etcd authentication
     #[arg(
         long,
         env = "RM_ETCD_USER",
         value_name = "NAME",
-        requires = "etcd_password_file"
+        requires = "etcd_password_file",
+        help_heading = "etcd"
     )]
     pub(crate) etcd_user: Option<String>,
     /// File whose first line is the password for --etcd-user
@@ -312,12 +325,18 @@ pub(crate) struct ClusterArgs {
         long,
         env = "RM_ETCD_PASSWORD_FILE",
         value_name = "FILE",
-        requires = "etcd_user"
+        requires = "etcd_user",
+        help_heading = "etcd"
     )]
     pub(crate) etcd_password_file: Option<PathBuf>,
 }
 
 const RMD_HELP: &str = "\
+Examples:
+  rmd                                    run a standalone server
+  rmd --coordinator etcd=127.0.0.1:2379  join a cluster
+  rmd --agent --creditor 127.0.0.1:7600  run an agent for local processes
+
 The server prints one line when it is ready.
 
 SIGTERM and SIGINT start a graceful shutdown. The server refuses new requests,
@@ -354,6 +373,15 @@ mod tests {
     fn command_definition_is_valid() {
         use clap::CommandFactory;
         Rmd::command().debug_assert();
+    }
+
+    #[test]
+    fn first_group_of_the_help_is_short() {
+        use clap::CommandFactory;
+        let command = Rmd::command();
+        let flags = command.get_arguments();
+        let listed = flags.filter(|flag| flag.get_help_heading().is_none());
+        assert!(listed.count() <= 10);
     }
 
     /// The heading of a flattened struct also applies to all later flags that name none.

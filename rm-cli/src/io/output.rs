@@ -41,6 +41,8 @@ pub(crate) struct ErrorLine<'a> {
 pub(crate) struct NoticeLine<'a> {
     /// A progress report, or a caveat about the result.
     notice: &'a str,
+    /// Reasons why the result may lack locks or holders. Empty for other notices.
+    doubts: &'a [String],
 }
 
 impl Output {
@@ -84,9 +86,21 @@ impl Output {
             return;
         }
         if self.is_json {
-            print_error(&json(&NoticeLine { notice: text }));
+            let (notice, doubts) = (text, &[][..]);
+            print_error(&json(&NoticeLine { notice, doubts }));
         } else {
             print_error(&format!("{program}: {text}"));
+        }
+    }
+
+    /// Prints the reasons why a result may be incomplete to standard error.
+    pub(crate) fn notice_doubts(self, doubts: &[String]) {
+        if self.is_json && !doubts.is_empty() {
+            let notice = &describe_doubt(&doubts.join("; "));
+            return print_error(&json(&NoticeLine { notice, doubts }));
+        }
+        for doubt in doubts {
+            self.notice("rmctl", &describe_doubt(doubt));
         }
     }
 
@@ -113,6 +127,11 @@ impl Output {
         });
         exit.into()
     }
+}
+
+/// Formats a reason why a result may be incomplete.
+pub(crate) fn describe_doubt(doubt: &str) -> String {
+    format!("incomplete information: {}", escape_text(doubt))
 }
 
 /// Serializes `object` as one line of JSON.

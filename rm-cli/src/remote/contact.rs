@@ -17,6 +17,8 @@ use crate::io::output::escape_text;
 
 /// Timeout for a server's response.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(3);
+/// Maximum number of creditors to follow up the tree. A longer chain indicates a cycle.
+pub(super) const RELAYS_MAX: usize = 8;
 /// Timeout for a host name lookup. The system resolver waits 5 s for each name server.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum number of servers to try when a command is redirected. More redirects indicate a loop.

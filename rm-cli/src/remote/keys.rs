@@ -6,6 +6,8 @@ use rm_dlm::{CounterType, DlmType};
 use rm_rwlock::RwLockType;
 use rm_types::{ByteRangeType, IdRangeType, PathType, SemaphoreType, SequenceType};
 
+use crate::io::output::readable;
+
 /// The resource types built into every server. A name that no server reports could have any of
 /// these types.
 pub(crate) const TYPES: [TypeId; 8] = [
@@ -18,6 +20,30 @@ pub(crate) const TYPES: [TypeId; 8] = [
     CounterType::ID,
     PathType::ID,
 ];
+
+/// One resource.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct ResourceId {
+    pub(crate) type_id: TypeId,
+    pub(crate) key: ResourceKey,
+}
+
+impl ResourceId {
+    pub(crate) fn new(type_id: TypeId, key: &ResourceKey) -> Self {
+        let key = key.clone();
+        Self { type_id, key }
+    }
+}
+
+/// Returns advice for a list that found nothing for `prefix`, if no path's key can start with it.
+pub(crate) fn path_spelling(prefix: &[u8]) -> Option<String> {
+    let has_extra_slash = prefix.starts_with(b"/") || prefix.windows(2).any(|pair| pair == b"//");
+    let key = path_keys(&ResourceKey::new(prefix).ok()?).next()?;
+    (has_extra_slash && key.as_bytes() != prefix).then(|| {
+        let key = readable(key.as_bytes());
+        format!("path locks are listed without extra slashes, so use the prefix '{key}' for them")
+    })
+}
 
 /// Returns the key of the lock `name`, which differs from the name only for a path.
 pub(crate) fn resource_key(type_id: TypeId, name: &ResourceKey) -> ResourceKey {

@@ -1,6 +1,7 @@
 //! Connections from `rmctl` commands to servers: endpoints, clients, operator connections and paged
 //! lists.
 
+pub(crate) mod activity;
 pub(crate) mod connect;
 pub(crate) mod contact;
 pub(crate) mod endpoints;
@@ -10,6 +11,7 @@ pub(crate) mod old_servers;
 pub(crate) mod pages;
 pub(crate) mod root_path;
 pub(crate) mod servers;
+pub(crate) mod services;
 pub(crate) mod similar_names;
 pub(crate) mod target;
 pub(crate) mod types;

@@ -1,13 +1,15 @@
 //! Asks a server for its resource types.
 
+use rm_core::id::{ResourceKey, TypeId};
 use rm_core::modes::TypeDescription;
 use rm_node::internal::OperatorExt as _;
 
 use super::contact;
 use super::endpoints::addresses;
 use super::servers::Servers;
+use crate::args::parse_type;
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::escape_text;
+use crate::io::output::{Output, escape_text, readable};
 
 /// Returns the address and the types of the first of `endpoints` that responds.
 pub(crate) async fn list(endpoints: &[String]) -> Result<(String, Vec<TypeDescription>), Failure> {
@@ -51,6 +53,72 @@ pub(crate) async fn require_same(
 /// Returns the type whose name or numeric ID is `wanted`.
 pub(crate) async fn find(endpoints: &[String], wanted: &str) -> Result<TypeDescription, Failure> {
     let (address, types) = list(endpoints).await?;
+    select(&address, &types, wanted)
+}
+
+/// Returns the ID of the type that `--type` selects for the lock `name`.
+pub(crate) async fn resolve(
+    endpoints: &[String],
+    wanted: Option<&str>,
+    name: &ResourceKey,
+) -> Result<Option<TypeId>, Failure> {
+    let Some(wanted) = wanted else {
+        return Ok(None);
+    };
+    if let Ok(type_id) = parse_type(wanted) {
+        return Ok(Some(type_id));
+    }
+
+    // A relay may lack a custom type, so the servers above it are asked.
+    let mut servers = Servers::open(endpoints, Output::new(false).quiet()).await?;
+    let found = resolve_custom(&mut servers, wanted, name).await;
+    servers.close().await;
+    found.map(Some)
+}
+
+async fn resolve_custom(
+    servers: &mut Servers,
+    wanted: &str,
+    name: &ResourceKey,
+) -> Result<TypeId, Failure> {
+    // Even a server that is too old to list its types names those in use. The lookup may fail,
+    // because an operator needs no permission to inspect locks.
+    let in_use = servers.called(name).await.unwrap_or_default();
+    if let Some(resource) = in_use.iter().find(|it| it.type_name == wanted) {
+        return Ok(resource.type_id);
+    }
+
+    let operator = servers.each().find_map(|server| server.asked.operator());
+    let operator = operator.ok_or_else(contact::not_understood)?;
+    let types = operator.types().await?;
+    let types = types.ok_or_else(|| too_old(operator.address()))?;
+    match select(operator.address(), &types, wanted) {
+        Ok(found) => Ok(found.id),
+        Err(failure) if in_use.is_empty() => Err(failure),
+        Err(failure) => {
+            let choices = in_use.iter().map(|it| arguments(&it.type_name, &it.key));
+            Err(failure.hint(suggest(choices)))
+        }
+    }
+}
+
+/// Returns the arguments that select a resource.
+pub(crate) fn arguments(type_name: &str, key: &ResourceKey) -> String {
+    let (type_name, key) = (escape_text(type_name), readable(key.as_bytes()));
+    format!("'--type {type_name} {key}'")
+}
+
+/// Returns the advice to select another resource with one of the [`arguments`] in `choices`.
+pub(crate) fn suggest(choices: impl Iterator<Item = String>) -> String {
+    let choices = Vec::from_iter(choices).join(" or ");
+    format!("another type of lock with this name is in use: select it with {choices}")
+}
+
+fn select(
+    address: &str,
+    types: &[TypeDescription],
+    wanted: &str,
+) -> Result<TypeDescription, Failure> {
     let named = types.iter().find(|it| it.name == wanted);
     let found = named.or_else(|| types.iter().find(|it| wanted.parse() == Ok(it.id.0)));
     found.cloned().ok_or_else(|| {

@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use crate::io::output::{describe_mode, duration, escape_text, hex, millis, readable};
 
-/// One line of `ls` output.
+/// The totals of one resource.
 #[derive(JsonSchema, Serialize)]
 pub(crate) struct SummaryLine {
     /// The name in human-readable form. Non-text bytes are escaped as `\xNN`.
@@ -22,7 +22,7 @@ pub(crate) struct SummaryLine {
     holds: u32,
     /// The number of clients that have credit for the resource, whether held or cached.
     debtors: u32,
-    /// The number of requests waiting at the server.
+    /// The number of requests waiting at the server. Further requests may wait at agents.
     waiting: u32,
 }
 
@@ -90,12 +90,9 @@ pub(crate) fn unknown(name: &ResourceKey) -> ResourceView {
     }
 }
 
-/// Describes the resource's holders, caching nodes and waiters, one per line.
+/// Describes the holders, caching nodes and waiters of a resource with entries, one per line.
 pub(crate) fn describe(view: &ResourceView) -> String {
     let name = readable(view.key.as_bytes());
-    if view.entries.is_empty() {
-        return format!("{name}: no holders, no waiters");
-    }
     let mut text = format!(
         "{name} ({}), fence {}",
         escape_text(&view.type_name),
@@ -273,12 +270,6 @@ mod tests {
         let text = describe(&view(vec![readers]));
         let line = "  web-1 holds it to read, for 1.5 s, 3 times, fence 7";
         assert_eq!(text.lines().nth(1), Some(line));
-    }
-
-    #[test]
-    fn unknown_lock_is_shown_as_free() {
-        let text = describe(&unknown(&ResourceKey::new(b"x").unwrap()));
-        assert_eq!(text, "x: no holders, no waiters");
     }
 
     #[test]

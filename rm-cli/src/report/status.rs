@@ -125,6 +125,9 @@ fn summarize(status: &StatusView) -> String {
         count(status.resources, "lock"),
         count(waiting, "waiting request"),
     );
+    if status.role != NodeRole::Relay {
+        text.push_str("\nRequests that wait at an agent are not counted.");
+    }
     if !status.is_coordinator_connected {
         text.push_str(match status.role {
             NodeRole::Relay => "\nIt has no session with its server: run 'rmctl doctor'.",
@@ -215,7 +218,8 @@ mod tests {
         assert_eq!(
             summary,
             "n1 is a standalone server and is granting locks.\n\
-             It has 3 sessions, 1 lock and no waiting requests."
+             It has 3 sessions, 1 lock and no waiting requests.\n\
+             Requests that wait at an agent are not counted."
         );
         assert!(
             table

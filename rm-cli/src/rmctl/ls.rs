@@ -3,17 +3,34 @@
 use std::os::unix::ffi::OsStringExt as _;
 
 use rm_core::inspect::Summary;
+use schemars::JsonSchema;
+use serde::Serialize;
 
-use super::doctor::services;
 use crate::args::LsArgs;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{self, Columns, Output, escape_text, readable};
 use crate::remote::merge::Merge;
-use crate::remote::servers::Servers;
+use crate::remote::servers::{Scope, Servers};
 use crate::report::resource::SummaryLine;
 
 /// The column headers of `ls`.
-const HEADER: [&str; 5] = ["NAME", "TYPE", "CLIENTS", "WAITING", "HELD BY SERVER"];
+const HEADER: [&str; 5] = [
+    "NAME",
+    "TYPE",
+    "CLIENTS",
+    "WAITING AT SERVER",
+    "HELD BY SERVER",
+];
+
+/// One line of `ls` output.
+#[derive(JsonSchema, Serialize)]
+#[schemars(rename = "SummaryLine")]
+pub(crate) struct LsLine<'a> {
+    #[serde(flatten)]
+    summary: SummaryLine,
+    /// Reasons why the list may lack locks, as known at its start. Standard error has all reasons.
+    doubts: &'a [String],
+}
 
 pub(crate) async fn run(
     endpoints: &[String],
@@ -22,30 +39,24 @@ pub(crate) async fn run(
 ) -> Result<Exit, Failure> {
     let prefix = args.prefix.unwrap_or_default().into_vec();
     let mut servers = Servers::open(endpoints, output).await?;
-    let done = list(endpoints, &mut servers, &prefix, output).await;
-    servers.warn_of_caveats(output).await;
+    let done = list(&mut servers, &prefix, output).await;
     servers.close().await;
     done
 }
 
-async fn list(
-    endpoints: &[String],
-    servers: &mut Servers,
-    prefix: &[u8],
-    output: Output,
-) -> Result<Exit, Failure> {
+async fn list(servers: &mut Servers, prefix: &[u8], output: Output) -> Result<Exit, Failure> {
+    let doubts = servers.doubts(Scope::Any).await?;
     let mut merge = Merge::new(servers.each().map(|server| &mut server.asked), prefix);
     let mut page = merge.next().await?;
-    if page.is_empty() && !output.is_json() {
-        output.notice("rmctl", "no matching lock is held, cached or waited for");
-        services::notice_second(endpoints, output).await?;
-    }
+    let is_empty = page.is_empty();
+
     let mut table = vec![HEADER.map(String::from).to_vec()];
     let mut columns = Columns::default();
     while !page.is_empty() {
         if output.is_json() {
             for summary in &page {
-                output::line(&output::json(&SummaryLine::from(summary)))?;
+                let (summary, doubts) = (summary.into(), &doubts[..]);
+                output::line(&output::json(&LsLine { summary, doubts }))?;
             }
         } else {
             table.extend(rows(&page));
@@ -58,12 +69,36 @@ async fn list(
         page = merge.next().await?;
     }
 
+    let doubts = servers.doubts_since(doubts, Scope::Any).await;
+    conclude(servers, is_empty.then_some(prefix), doubts, output).await?;
+
     // A lock that moved between two pages may be on neither server's list.
     if servers.is_stale().await? {
         let error = "the list may be incomplete, because a server joined, left or restarted";
         return Err(Failure::new(Exit::UNAVAILABLE, error).hint("run the command again"));
     }
     Ok(Exit::OK)
+}
+
+/// Prints and returns all doubts about a list. `unmatched` is the list's prefix if it is empty.
+pub(super) async fn conclude(
+    servers: &mut Servers,
+    unmatched: Option<&[u8]>,
+    mut doubts: Vec<String>,
+    output: Output,
+) -> Result<Vec<String>, Failure> {
+    if let Some(prefix) = unmatched {
+        doubts.extend(servers.doubts_if_empty(prefix).await?);
+        if !output.is_json() {
+            let text = match doubts.is_empty() {
+                true => "no matching lock is held, cached or waited for",
+                false => "no matching lock is known",
+            };
+            output.notice("rmctl", text);
+        }
+    }
+    output.notice_doubts(&doubts);
+    Ok(doubts)
 }
 
 fn rows<'a>(page: impl IntoIterator<Item = &'a Summary>) -> Vec<Vec<String>> {

@@ -40,7 +40,7 @@ fn shape<T: JsonSchema>(command: &'static str, when: &'static str) -> Shape {
 fn shapes() -> Vec<Shape> {
     vec![
         shape::<hold::HoldEvent>("hold", "one each time the state of the locks changes"),
-        shape::<resource::SummaryLine>("ls", "one for each lock"),
+        shape::<super::ls::LsLine<'_>>("ls", "one for each lock"),
         shape::<resource::ShowLine>(
             "show",
             "one for each resource type that has this name, and for each path lock that covers it",

@@ -1,100 +1,78 @@
 //! `rmctl show`: lists the holders, caching nodes and waiting requests of one lock.
 
-use super::doctor::services;
-use crate::args::{ShowArgs, parse_type};
+use rm_core::id::TypeId;
+
+use crate::args::ShowArgs;
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::{Output, escape_text, readable};
+use crate::io::output::{Output, readable};
 use crate::remote::servers::Servers;
 use crate::remote::similar_names::notice_similar;
 use crate::remote::types;
 use crate::report::resource::{ShowLine, describe, unknown};
-use crate::report::why::evidence::Observation;
-use crate::report::why::graph::Graph;
-use crate::report::why::{ancestors, is_type, notice_other_types};
+use crate::report::why::notice_other_types;
+use crate::report::why::subject::Subject;
+use crate::report::why::survey::{Survey, Surveyed, Verdict};
 
 pub(crate) async fn run(
     endpoints: &[String],
     args: &ShowArgs,
     output: Output,
 ) -> Result<Exit, Failure> {
+    let only = types::resolve(endpoints, args.resource_type.as_deref(), &args.name).await?;
     let mut servers = Servers::open(endpoints, output).await?;
-    let found = observe(endpoints, &mut servers, args, output).await;
-    servers.warn_of_caveats(output).await;
+    let survey = observe(&mut servers, args, only, output).await;
     servers.close().await;
 
-    let found = found?;
-    let mut graphs: Vec<_> = found.iter().map(|seen| seen.graph.clone()).collect();
-    let mut views: Vec<_> = found.into_iter().filter_map(|seen| seen.view).collect();
-    let unheld = graphs.iter().filter(|graph| !graph.is_held());
-    let doubt = unheld.flat_map(|graph| &graph.doubts).next().cloned();
-    if let Some(doubt) = &doubt {
-        output.notice(
-            "rmctl",
-            &format!("incomplete information: {}", escape_text(doubt)),
-        );
-    }
-
-    notice_other_types(&args.name, &graphs, args.resource_type.as_deref(), output);
-    if let Some(wanted) = &args.resource_type {
-        views.retain(|view| is_type(wanted, view.type_id, &view.type_name));
-        graphs.retain(|graph| is_type(wanted, graph.type_id, &graph.type_name));
-    }
-    ancestors::notice(&args.name, &graphs, output);
-    if graphs.iter().all(Graph::is_free) {
-        services::notice_second(endpoints, output).await?;
-    }
-
-    if views.is_empty() {
-        views.push(unknown(&args.name));
-    }
-    for mut view in views {
-        let mut text = describe(&view);
-
-        // Without evidence, the list must not look complete.
-        if doubt.is_some() {
-            view.omitted = view.omitted.max(1);
-            if view.entries.is_empty() {
-                text = format!("{}: no known holders", readable(view.key.as_bytes()));
-            }
-        }
-        output.print(&ShowLine::from(&view), || text)?;
+    let survey = survey?;
+    output.notice_doubts(&survey.doubts);
+    survey.notice(output);
+    for resource in survey.resources {
+        print(resource, output)?;
     }
     Ok(Exit::OK)
 }
 
-/// Queries the lock. Fails if it seems free, but the query may have missed its server.
+/// Surveys the lock. Fails if it has no known holder, but the query may have missed its server.
 async fn observe(
-    endpoints: &[String],
     servers: &mut Servers,
     args: &ShowArgs,
+    only: Option<TypeId>,
     output: Output,
-) -> Result<Vec<Observation>, Failure> {
-    let unavailable = |cause| {
-        let error = format!("the holders are unknown, because {cause}: try again");
-        Err(Failure::new(Exit::UNAVAILABLE, error))
+) -> Result<Survey, Failure> {
+    let survey = Survey::of(servers, &Subject::named(&args.name, only)).await?;
+    if let Verdict::Unknown(doubts) = survey.verdict()
+        && !survey.is_held()
+        && ((servers.is_partial() && !survey.is_reported()) || servers.is_stale().await?)
+    {
+        let error = format!("the holders are unknown: {}", doubts.join("; "));
+        return Err(Failure::new(Exit::UNAVAILABLE, error).hint("try again in a few seconds"));
+    }
+
+    // The name or the type may be misspelled. The result stands even if these queries fail.
+    let of_all_types = match only {
+        Some(_) => (Survey::of(servers, &Subject::named(&args.name, None)).await).ok(),
+        None => None,
     };
-
-    if let Some(wanted) = &args.resource_type {
-        let type_id = match parse_type(wanted) {
-            Ok(type_id) => Some(type_id),
-            Err(_) => types::find(endpoints, wanted)
-                .await
-                .ok()
-                .map(|found| found.id),
-        };
-        servers.require_visible(type_id, &args.name).await?;
-    }
-
-    let found = Observation::of_name(servers, &args.name).await?;
-    if !found.iter().any(|seen| seen.graph.is_held()) && servers.is_stale().await? {
-        return unavailable("the members are changing");
-    }
-
-    if found.iter().all(|seen| seen.view.is_none()) {
-        if servers.is_partial() {
-            return unavailable("a server is not responding");
-        }
+    let of_all_types = of_all_types.as_ref().unwrap_or(&survey);
+    notice_other_types(&args.name, of_all_types, only, output);
+    if !of_all_types.is_reported() {
         notice_similar(servers, &args.name, output).await;
     }
-    Ok(found)
+    Ok(survey)
+}
+
+fn print(resource: Surveyed, output: Output) -> Result<(), Failure> {
+    let mut view = (resource.view).unwrap_or_else(|| unknown(&resource.graph.key));
+    let name = readable(view.key.as_bytes());
+    let text = match &resource.verdict {
+        _ if !view.entries.is_empty() => describe(&view),
+        Verdict::Free(_) => format!("{name}: no holders, no waiters"),
+        Verdict::Busy | Verdict::Unknown(_) => format!("{name}: no known holders"),
+    };
+
+    // Without evidence, the list must not look complete.
+    if let Verdict::Unknown(_) = resource.verdict {
+        view.omitted = view.omitted.max(1);
+    }
+    output.print(&ShowLine::from(&view), || text)
 }

@@ -16,11 +16,12 @@ use rm_node::internal::relays;
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use super::ls::conclude;
 use crate::args::TreeArgs;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{self, Output, escape_text};
 use crate::remote::pages::Pages;
-use crate::remote::servers::Servers;
+use crate::remote::servers::{Scope, Servers};
 use crate::report::incarnation;
 
 /// One line of `tree` output.
@@ -34,6 +35,8 @@ pub(crate) struct BranchLine<'a> {
     above: Vec<&'a str>,
     #[serde(flatten)]
     sums: Sums,
+    /// Reasons why the tree may lack locks or nodes.
+    doubts: &'a [String],
 }
 
 /// One node's totals over all selected locks.
@@ -64,7 +67,9 @@ pub(crate) async fn run(
 ) -> Result<Exit, Failure> {
     let prefix = args.prefix.unwrap_or_default().into_vec();
     let mut servers = Servers::open(endpoints, output).await?;
+    let doubts = servers.doubts(Scope::Any).await?;
     let (found, more) = find(&mut servers, &prefix, args.limit as usize).await?;
+
     let mut branches = Branches::new();
     for (server, summary) in found {
         branches.entry(vec![(server.clone(), None)]).or_default();
@@ -72,8 +77,12 @@ pub(crate) async fn run(
             add(&mut branches, &server, &view);
         }
     }
-    servers.warn_of_caveats(output).await;
+
+    let doubts = servers.doubts_since(doubts, Scope::Any).await;
+    let unmatched = branches.is_empty().then_some(&prefix[..]);
+    let doubts = conclude(&mut servers, unmatched, doubts, output).await?;
     servers.close().await;
+
     if more {
         let text = format!(
             "only the first {} locks were included; raise --limit, or select others with PREFIX",
@@ -81,7 +90,7 @@ pub(crate) async fn run(
         );
         output.notice("rmctl", &text);
     }
-    print(&identify(branches), output)?;
+    print(&identify(branches), &doubts, output)?;
     Ok(Exit::OK)
 }
 
@@ -178,7 +187,7 @@ fn identify(mut branches: Branches) -> Branches {
     branches
 }
 
-fn print(branches: &Branches, output: Output) -> Result<(), Failure> {
+fn print(branches: &Branches, doubts: &[String], output: Output) -> Result<(), Failure> {
     if output.is_json() {
         for (way, &sums) in branches {
             let ((node, boot), above) = way.split_last().expect("a path starts with the server");
@@ -187,12 +196,12 @@ fn print(branches: &Branches, output: Output) -> Result<(), Failure> {
                 incarnation: incarnation(*boot),
                 above: above.iter().map(|(name, _)| name.as_str()).collect(),
                 sums,
+                doubts,
             }))?;
         }
         return Ok(());
     }
     if branches.is_empty() {
-        output.notice("rmctl", "no matching lock is held, cached or waited for");
         return Ok(());
     }
     output::line(&describe(branches))

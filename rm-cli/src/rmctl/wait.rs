@@ -7,26 +7,27 @@
 
 use std::time::Instant;
 
-use rm_core::id::TypeId;
 use rm_core::modes::TypeDescription;
 use rm_core::resource::ResourceType as _;
 use rm_dlm::DlmType;
-use rm_types::{PathType, SemaphoreType};
+use rm_node::internal::any_lock::{AnyMode, find_mode};
+use rm_rwlock::LockMode;
+use rm_types::PathType;
 use schemars::JsonSchema;
 use serde::Serialize;
 use tokio::time::sleep;
 
-use super::doctor::services;
-use super::lock::selection::{Selection, Step};
+use super::lock::selection::Selection;
 use super::poller::ChangePoller;
 use crate::args::{WaitArgs, parse_type};
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{Output, duration, hex, millis, readable};
-use crate::remote::servers::require_searchable;
+use crate::remote::keys::ResourceId;
 use crate::remote::types;
 use crate::remote::wait_limit::CommandWait;
-use crate::report::why::graph::Graph;
 use crate::report::why::render;
+use crate::report::why::subject::{Compatible, Conflicts, Subject};
+use crate::report::why::survey::{Survey, Surveyed, Verdict};
 
 /// The output of `wait`.
 #[derive(JsonSchema, Serialize)]
@@ -48,45 +49,14 @@ pub(crate) async fn run(
 ) -> Result<Exit, Failure> {
     let began = Instant::now();
     let limit = CommandWait::start(args.wait);
-    let mut poller = ChangePoller::new(endpoints, &args.name, output);
-    let mut ignored = Vec::new();
-    if let Some(SelectedLock {
-        type_id,
-        described,
-        steps,
-    }) = select(endpoints, args, limit).await?
-    {
-        let keys;
-        (keys, ignored) = steps.into_iter().unzip();
-        poller.restrict(type_id, keys);
-        if let Some(described) = described {
-            poller.expect_type(described);
-        }
-    }
-    loop {
-        let graphs = match poller.poll().await {
-            Err(failure) if limit.should_retry(&failure).await => continue,
-            polled => polled?,
-        };
-        let taken = graphs.iter().enumerate().filter_map(|(index, graph)| {
-            let ignored = ignored.get(index).map_or(&[][..], Vec::as_slice);
-            (!graph.has_only(ignored)).then_some(graph)
-        });
-        let Some(taken) = taken.min_by_key(|graph| graph.is_undecided()) else {
-            break;
-        };
-        poller.require_access(&graphs)?;
-        let left = limit.left();
-        if left.is_some_and(|left| left.is_zero()) {
-            let failure = not_free_error(taken, args);
-            poller.close().await;
-            return Err(failure);
-        }
-        sleep(left.map_or(args.interval, |left| left.min(args.interval))).await;
-    }
+    let (subject, expected) = select(endpoints, args, limit).await?;
+
+    let mut poller = ChangePoller::new(endpoints, subject, expected, output);
+    let survey = until_free(&mut poller, args, limit).await;
     poller.close().await;
+    survey?.notice(output);
+
     let waited = began.elapsed();
-    services::require_one(endpoints, output).await?;
     let line = FreeLine {
         name: readable(args.name.as_bytes()),
         name_hex: hex(args.name.as_bytes()),
@@ -99,71 +69,93 @@ pub(crate) async fn run(
     Ok(Exit::OK)
 }
 
-/// The lock that `--type` and `--mode` select.
-struct SelectedLock {
-    type_id: TypeId,
-    /// The first endpoint's description of the type, if the selection depends on it.
-    described: Option<TypeDescription>,
-    steps: Vec<Step>,
+/// Returns the first survey that finds the lock free.
+async fn until_free(
+    poller: &mut ChangePoller<'_>,
+    args: &WaitArgs,
+    limit: CommandWait,
+) -> Result<Survey, Failure> {
+    loop {
+        let survey = match poller.poll().await {
+            Err(failure) if limit.should_retry(&failure).await => continue,
+            polled => polled?,
+        };
+        if let Verdict::Free(_) = survey.verdict() {
+            return Ok(survey);
+        }
+        survey.require_decidable()?;
+
+        let left = limit.left();
+        if left.is_some_and(|left| left.is_zero()) {
+            return Err(not_free_error(survey.decisive(), args));
+        }
+        sleep(left.map_or(args.interval, |left| left.min(args.interval))).await;
+    }
 }
 
-/// Returns the lock that the flags select, or `None` for all types.
+/// Returns the lock that the flags select, and the first endpoint's description of its type if the
+/// selection depends on it.
 async fn select(
     endpoints: &[String],
     args: &WaitArgs,
     limit: CommandWait,
-) -> Result<Option<SelectedLock>, Failure> {
-    let (kind, mode) = match (args.lock_type.as_deref(), args.mode.as_deref()) {
-        (None, None) => return Ok(None),
-        (kind, mode) => (kind.unwrap_or(DlmType::NAME), mode),
+) -> Result<(Subject, Option<TypeDescription>), Failure> {
+    let mode = args.mode.as_deref();
+    let shared_mode = mode.and_then(|mode| find_mode(&["read", "write"], mode));
+    let kind = match (args.lock_type.as_deref(), mode, shared_mode) {
+        (Some(kind), ..) => kind,
+        (None, None, _) => return Ok((Subject::named(&args.name, None), None)),
+        (None, Some(_), None) => DlmType::NAME,
+        (None, Some(_), Some(index)) => {
+            // A name that is no valid path has no steps as a path.
+            let mode = [LockMode::Read, LockMode::Write][index];
+            let locks = [AnyMode::ReadWrite(mode), AnyMode::Path(mode)].map(Selection);
+            let steps = locks.into_iter().flat_map(|lock| compatible(lock, args));
+            let conflicts = Conflicts::Except(steps.flatten().collect());
+            return Ok((Subject::named(&args.name, None).with(conflicts), None));
+        }
     };
     let describe = || limit.retry(|| types::find(endpoints, kind));
 
-    // A semaphore's resource is `NAME#UNITS`, which only the search of all types finds by its name.
-    let is_semaphore = mode.is_none() && parse_type(kind) == Ok(SemaphoreType::ID);
-    if is_semaphore && !args.name.as_bytes().contains(&b'#') {
-        let check = || require_searchable(endpoints, SemaphoreType::ID, &args.name);
-        limit.retry(check).await?;
-        return Ok(None);
-    }
-
-    // Without a mode, every holder and waiter of the one resource counts.
+    // Without a mode, every holder and waiter counts. Only the steps of a path validate its name.
     if mode.is_none() && parse_type(kind) != Ok(PathType::ID) {
         let (type_id, described) = match parse_type(kind) {
             Ok(type_id) => (type_id, None),
             Err(_) => describe().await.map(|found| (found.id, Some(found)))?,
         };
-        let steps = vec![(args.name.clone(), Vec::new())];
-        return Ok(Some(SelectedLock {
-            type_id,
-            described,
-            steps,
-        }));
+        return Ok((Subject::named(&args.name, Some(type_id)), described));
     }
 
-    let selection = Selection::resolve(endpoints, kind, mode, limit).await?;
-    let described = match selection.declared() {
+    let lock = Selection::resolve(endpoints, kind, mode, limit).await?;
+    let described = match lock.declared() {
         Some(_) => Some(describe().await?),
         None => None,
     };
-    Ok(Some(SelectedLock {
-        type_id: selection.type_id(),
-        described,
-        steps: selection.steps(&args.name)?,
-    }))
+    let subject = Subject::named(&args.name, Some(lock.type_id()));
+    let conflicts = Conflicts::Except(compatible(lock, args)?);
+    Ok((subject.with(conflicts), described))
 }
 
-fn not_free_error(graph: &Graph, args: &WaitArgs) -> Failure {
+/// Returns the modes that would not block a request for `lock`.
+fn compatible(lock: Selection, args: &WaitArgs) -> Result<Vec<Compatible>, Failure> {
+    let of_step = |(key, modes)| Compatible {
+        resource: ResourceId::new(lock.type_id(), &key),
+        modes,
+    };
+    Ok(lock.steps(&args.name)?.into_iter().map(of_step).collect())
+}
+
+fn not_free_error(resource: &Surveyed, args: &WaitArgs) -> Failure {
     let name = readable(args.name.as_bytes());
     let most = args.wait.unwrap_or_default();
-    let by = render::describe_contention(graph);
+    let by = render::describe_contention(resource);
     let error = format!("'{name}' was not free within {}: {by}", duration(most));
-    if graph.is_undecided() {
+    if let Verdict::Unknown(_) = resource.verdict {
         return Failure::new(Exit::UNAVAILABLE, error)
             .hint("the lock has no known holder; try again later");
     }
     Failure::new(Exit(args.conflict_exit_code), error).hint(format!(
         "run 'rmctl why {}' to see what blocks it",
-        render::shell_word(graph.key.as_bytes())
+        render::shell_word(resource.graph.key.as_bytes())
     ))
 }

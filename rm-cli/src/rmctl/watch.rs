@@ -12,13 +12,14 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use tokio::time::sleep;
 
-use super::doctor::services;
 use super::poller::ChangePoller;
 use crate::args::{Until, WatchArgs};
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{Output, hex, millis, readable};
-use crate::report::why::graph::{Graph, Possession};
+use crate::report::why::graph::Possession;
 use crate::report::why::render;
+use crate::report::why::subject::Subject;
+use crate::report::why::survey::{Survey, Surveyed, Verdict};
 
 /// One line of `watch` output.
 #[derive(JsonSchema, Serialize)]
@@ -64,7 +65,7 @@ struct WatchedNode {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct WatchedResource {
     type_name: String,
-    is_complete: bool,
+    state: &'static str,
     holders: Vec<WatchedNode>,
     waits: Vec<WatchedNode>,
 }
@@ -75,48 +76,51 @@ pub(crate) async fn run(
     output: Output,
 ) -> Result<Exit, Failure> {
     let began = Instant::now();
-    let mut poller = ChangePoller::new(endpoints, &args.name, output);
+    let subject = Subject::named(&args.name, None);
+    let mut poller = ChangePoller::new(endpoints, subject, None, output);
     let mut last: Vec<WatchedResource> = Vec::new();
     loop {
-        let graphs = poller.poll().await?;
-        let seen: Vec<WatchedResource> = graphs.iter().map(WatchedResource::of).collect();
-        for (graph, now) in graphs.iter().zip(&seen) {
+        let survey = poller.poll().await?;
+        let seen = Vec::from_iter(survey.resources.iter().map(WatchedResource::of));
+        if seen != last {
+            survey.notice(output);
+        }
+        for (resource, now) in survey.resources.iter().zip(&seen) {
             if !last.contains(now) {
                 let line = now.line(&args.name, began.elapsed());
-                output.print(&line, || describe(graph, line.at_ms))?;
+                output.print(&line, || describe(resource, line.at_ms))?;
             }
         }
         last = seen;
-        if args.until.is_some_and(|until| is_reached(until, &graphs)) {
+
+        if args.until.is_some_and(|until| is_reached(until, &survey)) {
             poller.close().await;
-            if matches!(args.until, Some(Until::Free)) {
-                services::require_one(endpoints, output).await?;
-            }
             return Ok(Exit::OK);
         }
-        if matches!(args.until, Some(Until::Free)) {
-            poller.require_access(&graphs)?;
+        if args.until == Some(Until::Free) {
+            survey.require_decidable()?;
         }
         sleep(args.interval).await;
     }
 }
 
-fn is_reached(until: Until, graphs: &[Graph]) -> bool {
+fn is_reached(until: Until, survey: &Survey) -> bool {
     match until {
-        Until::Free => graphs.iter().all(Graph::is_free),
-        Until::Held => graphs.iter().any(Graph::is_held),
-        Until::Wanted => graphs.iter().any(|graph| !graph.waits.is_empty()),
+        Until::Free => matches!(survey.verdict(), Verdict::Free(_)),
+        Until::Held => survey.is_held(),
+        Until::Wanted => survey.resources.iter().any(|it| !it.graph.waits.is_empty()),
     }
 }
 
 /// Formats the elapsed time and the lock's state as one line.
-fn describe(graph: &Graph, at_ms: u64) -> String {
+fn describe(resource: &Surveyed, at_ms: u64) -> String {
     let seconds = Duration::from_millis(at_ms).as_secs_f64();
-    format!("{seconds:8.1} s  {}", render::describe_contention(graph))
+    format!("{seconds:8.1} s  {}", render::describe_contention(resource))
 }
 
 impl WatchedResource {
-    fn of(graph: &Graph) -> Self {
+    fn of(resource: &Surveyed) -> Self {
+        let graph = &resource.graph;
         let holders = graph.holders.iter().map(|holder| WatchedNode {
             node: holder.node.clone(),
             mode: if holder.has == Possession::Held {
@@ -142,7 +146,12 @@ impl WatchedResource {
         holders.sort_by(|a, b| (&a.node, a.fence, &a.label).cmp(&(&b.node, b.fence, &b.label)));
         Self {
             type_name: graph.type_name.clone(),
-            is_complete: graph.is_complete(),
+            state: match resource.verdict {
+                Verdict::Free(_) => "free",
+                _ if !graph.waits.is_empty() => "wanted",
+                _ if graph.is_held() => "held",
+                Verdict::Busy | Verdict::Unknown(_) => "unknown",
+            },
             holders,
             waits: waits.collect(),
         }
@@ -154,12 +163,7 @@ impl WatchedResource {
             name_hex: hex(name.as_bytes()),
             r#type: &self.type_name,
             at_ms: millis(at),
-            state: match (self.holders.is_empty(), self.waits.is_empty()) {
-                (true, true) if self.is_complete => "free",
-                (true, true) => "unknown",
-                (false, true) => "held",
-                (_, false) => "wanted",
-            },
+            state: self.state,
             holders: &self.holders,
             waits: &self.waits,
         }

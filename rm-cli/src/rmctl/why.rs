@@ -4,16 +4,16 @@
 //! combines states from slightly different times. If no request is waiting, the command shows the
 //! holders.
 
-use super::doctor::services;
 use crate::args::WhyArgs;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::Output;
 use crate::remote::servers::Servers;
 use crate::remote::similar_names::notice_similar;
-use crate::report::why::evidence::Observation;
+use crate::report::why::explanation::Explanation;
 use crate::report::why::graph::{Graph, GraphWait};
-use crate::report::why::paths::follow;
-use crate::report::why::{WhyLine, ancestors, notice_other_types, render};
+use crate::report::why::subject::Subject;
+use crate::report::why::survey::Survey;
+use crate::report::why::{WhyLine, layout, notice_other_types};
 
 pub(crate) async fn run(
     endpoints: &[String],
@@ -21,53 +21,34 @@ pub(crate) async fn run(
     output: Output,
 ) -> Result<Exit, Failure> {
     let mut servers = Servers::open(endpoints, output).await?;
-    let done = explain(endpoints, &mut servers, args, output).await;
+    let done = explain(&mut servers, args, output).await;
     servers.close().await;
     done
 }
 
-async fn explain(
-    endpoints: &[String],
-    servers: &mut Servers,
-    args: &WhyArgs,
-    output: Output,
-) -> Result<Exit, Failure> {
-    let found = Observation::of_name(servers, &args.name).await?;
-    if found.iter().all(|seen| seen.view.is_none()) {
+async fn explain(servers: &mut Servers, args: &WhyArgs, output: Output) -> Result<Exit, Failure> {
+    let survey = Survey::of(servers, &Subject::named(&args.name, None)).await?;
+    if !survey.is_reported() {
         notice_similar(servers, &args.name, output).await;
     }
-
-    let mut graphs: Vec<_> = found.into_iter().map(|seen| seen.graph).collect();
-    notice_other_types(&args.name, &graphs, None, output);
-    ancestors::notice(&args.name, &graphs, output);
-
-    // The lock may be held at a second service.
-    if graphs.iter().all(Graph::is_free)
-        && let Some(doubt) = services::describe_second(endpoints, output).await?
-    {
-        for graph in &mut graphs {
-            graph.doubts.push(doubt.clone());
-        }
-    }
+    notice_other_types(&args.name, &survey, None, output);
+    survey.notice(output);
 
     // The request that `--for` selects waits for only one of the resources.
     let wanted = args.r#for.as_deref();
+    let mut graphs = survey.resources.iter().map(|resource| &resource.graph);
     if let Some(wanted) = wanted
-        && graphs
-            .iter()
-            .all(|graph| whose(graph, Some(wanted)).is_none())
+        && graphs.all(|graph| whose(graph, Some(wanted)).is_none())
     {
-        let error = format!("no waiting request has '{wanted}' in its node name or label");
-        return Err(
-            Failure::new(Exit::NOT_DONE, error).hint("omit --for to see all waiting requests")
-        );
+        let error = format!("no listed request has '{wanted}' in its node name or label");
+        return Err(Failure::new(Exit::NOT_DONE, error).hint("omit --for to see the queue"));
     }
 
-    for graph in &graphs {
-        let from = whose(graph, wanted);
-        let paths = follow(servers, graph).await?;
-        output.print(&WhyLine::new(graph, from, &paths), || {
-            render::describe(graph, from, &paths)
+    for resource in survey.resources {
+        let explanation = Explanation::of(servers, resource).await?;
+        let from = whose(&explanation.graph, wanted);
+        output.print(&WhyLine::new(&explanation, from), || {
+            layout::describe(&explanation, wanted.and(from))
         })?;
     }
     Ok(Exit::OK)

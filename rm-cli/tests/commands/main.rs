@@ -12,9 +12,11 @@ mod lock;
 mod other_services;
 mod outages;
 mod permits;
+mod pile_ups;
 #[cfg(feature = "objects")]
 mod recipes;
 mod release;
+mod restarts;
 mod scenarios;
 #[cfg(feature = "tls")]
 mod setup;

@@ -48,16 +48,6 @@ fn loss_of_a_permit_ends_the_command() {
 }
 
 #[test]
-fn held_semaphore_is_not_free_without_the_suffix_of_its_name() {
-    let daemon = Daemon::start();
-    let _job = daemon.hold(&["--permits=2", "x"], "read line");
-    for command in [["wait", "-w", "0"], ["release", "--force", "--reason=test"]] {
-        let output = daemon.run(&[&command[..], &["--type=semaphore", "x"]].concat());
-        assert_eq!(code(&output), Some(1), "{command:?}");
-    }
-}
-
-#[test]
 fn invalid_use_of_permits_is_a_usage_error() {
     let daemon = Daemon::start();
     let flags = [

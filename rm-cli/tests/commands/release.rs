@@ -78,7 +78,8 @@ fn release_calls_a_path_free_only_if_no_lock_covers_it() {
     for covered in [&["--type=path", "a/b/c"][..], &["/a/b"]] {
         let output = release(covered);
         assert_eq!(code(&output), Some(1), "{output:?}");
-        assert!(stderr(&output).contains("path lock 'a/b'"), "{output:?}");
+        let advice = stdout(&output) + &stderr(&output);
+        assert!(advice.contains("--type path a/b"), "{output:?}");
     }
     assert_eq!(code(&release(&["--type=path", "a/c"])), Some(0));
 }

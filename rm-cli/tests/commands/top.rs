@@ -104,10 +104,10 @@ fn busy() -> (Daemon, [Running; 2]) {
 fn user_sees_locks_and_waiters_opens_why_and_quits() {
     let (daemon, _parties) = busy();
     let mut person = TerminalUser::starts(&daemon);
-    person.sees("volumes/42");
-    person.sees("resize");
+    person.sees("HOLDER");
     person.types("\r");
     // Match single words only. Unchanged cells are not redrawn, including the spaces between words.
+    person.sees("resize");
     person.sees("--reason");
     person.types("x");
     person.types("q");

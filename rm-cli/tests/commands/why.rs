@@ -54,13 +54,10 @@ fn why_shows_chain_from_newest_request_through_barrier_to_holder() {
     let lines: Vec<_> = text.lines().collect();
     assert_eq!(lines[0], "volumes/42 (rw-lock): 2 requests waiting");
     assert!(lines[1].starts_with("nightly on "), "{text}");
-    assert!(lines[1].contains("asked to release it"), "{text}");
-    assert!(lines[2].starts_with("└─ resize job 7 on "), "{text}");
-    assert!(lines[3].starts_with("   └─ report on "), "{text}");
-    assert!(lines[3].ends_with("queued behind it"), "{text}");
-    assert!(lines[5].starts_with("report on "), "{text}");
-    assert!(lines[5].contains("waits behind resize job 7 on"), "{text}");
-    assert!(lines[5].contains("which waits for nightly on"), "{text}");
+    assert!(text.contains("asked to release it"), "{text}");
+    let (_, queue) = text.split_once("queue, oldest first:\n").expect("a queue");
+    assert!(queue.starts_with("1. resize job 7 on "), "{text}");
+    assert!(queue.contains("\n2. report on "), "{text}");
     assert!(text.contains("let nightly on "), "{text}");
     assert!(text.contains("rmctl release --force --reason TEXT volumes/42"));
 
@@ -81,6 +78,10 @@ fn why_for_selects_a_request_and_fails_if_none_matches() {
             .run(&["--json", "why", "--for", "resize", "volumes/42"]),
     )[0];
     assert_eq!(told["chain"], serde_json::json!([0]));
+    let text = ok(&night.daemon.run(&["why", "--for", "report", "volumes/42"]));
+    assert!(text.contains("waits behind resize job 7 on"), "{text}");
+    assert!(text.contains("which waits for nightly on"), "{text}");
+
     let none = night.daemon.run(&["why", "--for", "unknown", "volumes/42"]);
     assert_eq!(code(&none), Some(1));
     assert!(stderr(&none).contains("omit --for"), "{}", stderr(&none));
@@ -301,6 +302,25 @@ fn wait_exits_when_lock_is_free_without_acquiring_it() {
     let line = wait.lines.next().expect("a line");
     assert!(line.contains("\"state\":\"free\""), "{line}");
     assert_eq!(wait.end().code(), Some(0));
+}
+
+#[test]
+fn wait_with_a_read_or_write_mode_considers_all_types() {
+    let daemon = Daemon::start();
+    let _reader = daemon.hold(&["-s", "x"], "read line");
+    let _job = daemon.hold(&["--permits=2", "y"], "read line");
+    let wait = |(mode, name)| code(&daemon.run(&["wait", "-w0", "--mode", mode, name]));
+    let cases = [("read", "x"), ("write", "x"), ("read", "y"), ("ex", "x")];
+    assert_eq!(cases.map(wait), [0, 1, 1, 0].map(Some));
+}
+
+#[test]
+fn show_rejects_a_misspelled_type() {
+    let daemon = Daemon::start();
+    let _holder = daemon.hold(&["x"], "read line");
+    let output = daemon.run(&["show", "--type=rwlock", "x"]);
+    assert_eq!(code(&output), Some(64), "{output:?}");
+    assert!(stderr(&output).contains("--type rw-lock x"), "{output:?}");
 }
 
 #[test]

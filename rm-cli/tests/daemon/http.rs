@@ -466,5 +466,5 @@ fn recovering_server_does_not_call_a_lock_free() {
     let (_daemon, page) = http::daemon(&["--wait-if-empty"]);
     let answer = get(&page, "/resource?type=1&name=x");
     assert_eq!(answer.status, 503);
-    assert!(answer.body.contains("may have holders"), "{}", answer.body);
+    assert!(answer.body.contains("may still be held"), "{}", answer.body);
 }

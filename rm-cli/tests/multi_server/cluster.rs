@@ -438,7 +438,7 @@ fn locks_of_dead_member_are_not_reported_free_before_takeover() {
         .filter_map(|name| doubt(&name).map(|doubt| (name, doubt)))
         .next()
         .expect("the dead member was the root of some locks");
-    assert!(doubt.contains("which serves this lock"), "{doubt}");
+    assert!(doubt.contains("server c "), "{doubt}");
     let early = server.run(&["wait", "-w", "0", "-E", "42", &name]);
     assert_eq!(code(&early), Some(75), "{}", stdout(&early));
     let free = server.run(&["wait", "-w", "1m", &name]);

@@ -18,6 +18,8 @@ mod other_services;
 mod outside;
 #[cfg(feature = "objects")]
 mod partitions;
+#[cfg(all(feature = "etcd", feature = "http"))]
+mod queries;
 mod txn;
 #[cfg(all(feature = "etcd", feature = "objects"))]
 mod volumes;

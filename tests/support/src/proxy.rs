@@ -42,6 +42,8 @@ struct ProxyState {
     servers: Mutex<Vec<String>>,
     /// The number of connections so far. They are numbered from 1.
     connections: AtomicU64,
+    /// The number of chunks of data that were forwarded.
+    chunks: AtomicU64,
     /// Data is discarded on every connection whose number is at most this value.
     forgotten: AtomicU64,
     /// The delay of each [`Direction`].
@@ -114,6 +116,11 @@ impl Proxy {
     pub fn connections(&self) -> u64 {
         self.state.connections.load(Ordering::SeqCst)
     }
+
+    /// Returns the number of chunks of data that the proxy has forwarded, in both directions.
+    pub fn chunks(&self) -> u64 {
+        self.state.chunks.load(Ordering::SeqCst)
+    }
 }
 
 /// Accepts connections, and starts one task for each direction of each connection.
@@ -181,5 +188,6 @@ async fn pump(
         if now == Cable::Cut || count == 0 || to.write_all(&bytes[..count]).await.is_err() {
             return;
         }
+        state.chunks.fetch_add(1, Ordering::SeqCst);
     }
 }

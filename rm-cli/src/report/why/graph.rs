@@ -5,11 +5,19 @@
 //! decides which requests are granted, at the servers and at the holders' own nodes. If a node runs
 //! an older version and does not report an edge, the edge is omitted, never guessed.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use rm_core::id::{Boot, Order, ResourceKey, TypeId};
-use rm_core::inspect::{Entry, EntryKind, NodeRef, ResourceView};
+use rm_core::inspect::{ENTRIES_MAX, Entry, EntryKind, NodeRef, ResourceView};
 use rm_node::internal::BEFORE_RESTART;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use crate::report::is_behind;
+
+/// The number of borrowing nodes, and of waiting nodes, that a server or relay queries.
+const QUERIED_NODES_MAX: usize = 64;
 
 /// The holders and waiting requests of one resource, and the wait-for edges between them.
 #[derive(Clone, Debug)]
@@ -21,6 +29,8 @@ pub(crate) struct Graph {
     pub(crate) holders: Vec<GraphHolder>,
     /// The waiting requests, oldest first.
     pub(crate) waits: Vec<GraphWait>,
+    /// The length of the queue, including the requests that the server omitted.
+    pub(crate) queue: QueueLength,
     /// The number of nodes that have the resource cached and block no request.
     pub(crate) caches: usize,
     /// The number of entries that the server omitted.
@@ -28,6 +38,36 @@ pub(crate) struct Graph {
     /// Human-readable reasons why there may be unreported holders.
     pub(crate) doubts: Vec<String>,
     pub(crate) fence: u64,
+}
+
+/// The number of requests that wait for a resource.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct QueueLength {
+    pub(crate) count: u64,
+    pub(crate) precision: Precision,
+}
+
+/// How a count relates to the true number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, JsonSchema, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Precision {
+    /// The count is the true number.
+    Exact,
+    /// The count includes omitted entries, of which nearly all are requests.
+    About,
+    /// The true number may be higher.
+    AtLeast,
+}
+
+impl std::fmt::Display for QueueLength {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let prefix = match self.precision {
+            Precision::Exact => "",
+            Precision::About => "about ",
+            Precision::AtLeast => "at least ",
+        };
+        write!(f, "{prefix}{}", self.count)
+    }
 }
 
 /// Whether a node is using the resource, has only cached it, or is in an unknown state.
@@ -45,10 +85,6 @@ pub(crate) enum Possession {
 #[derive(Clone, Debug)]
 pub(crate) struct GraphHolder {
     /// The holder's index in the entries of the server's view.
-    #[cfg_attr(
-        not(feature = "http"),
-        expect(dead_code, reason = "only the web page needs it")
-    )]
     pub(crate) entry: usize,
     pub(crate) has: Possession,
     pub(crate) node: String,
@@ -171,6 +207,8 @@ impl Graph {
             });
             holders.push(GraphHolder::of(position, entry, has, wanted_by, asked));
         }
+        let queue = queue_length(&view, waits.len());
+        inherit_recalls(&view, &mut holders, &waits);
         let waits = waits
             .iter()
             .enumerate()
@@ -199,6 +237,7 @@ impl Graph {
             key: view.key,
             holders,
             waits,
+            queue,
             caches,
             omitted: view.omitted,
             doubts: Vec::new(),
@@ -219,27 +258,16 @@ impl Graph {
         Self { doubts, ..nothing }
     }
 
-    /// Returns `true` if no entries were omitted and there can be no unreported holders.
-    pub(crate) const fn is_complete(&self) -> bool {
-        self.omitted == 0 && self.doubts.is_empty()
-    }
-
     /// Returns `true` if the resource is held or may be held.
     pub(crate) const fn is_held(&self) -> bool {
         !self.holders.is_empty()
     }
 
-    /// Returns `true` if the resource has no holders and no waiters. An incomplete graph is never
-    /// considered free.
-    pub(crate) const fn is_free(&self) -> bool {
-        self.holders.is_empty() && self.waits.is_empty() && self.is_complete()
-    }
-
-    /// Returns `true` if every holder and waiter is known to have one of the given modes.
-    pub(crate) fn has_only(&self, modes: &[String]) -> bool {
-        self.holders.iter().all(|it| it.holds_one_of(modes))
-            && self.waits.iter().all(|it| modes.contains(&it.mode))
-            && self.is_complete()
+    /// Returns the holders that block a request, and then the others, each longest hold first.
+    pub(crate) fn holders_by_relevance(&self) -> Vec<&GraphHolder> {
+        let mut holders = Vec::from_iter(&self.holders);
+        holders.sort_by_key(|it| (it.wanted_by.is_empty(), std::cmp::Reverse(it.age)));
+        holders
     }
 
     /// Returns `true` if no holder is known, and the server cannot tell whether there is one.
@@ -295,14 +323,52 @@ impl Graph {
     }
 }
 
+/// Returns the length of the queue of which `view` lists `listed` requests.
+fn queue_length(view: &ResourceView, listed: usize) -> QueueLength {
+    let others = view.entries.len() - listed;
+    let omits_requests = view.entries.len() >= ENTRIES_MAX && others < QUERIED_NODES_MAX;
+
+    // A node that is not queried may have more requests than it has forwarded.
+    let mut nodes = BTreeMap::<&str, BTreeSet<&str>>::new();
+    for wait in of_kind(view, EntryKind::Waits) {
+        nodes.entry(&wait.via).or_default().insert(&wait.node);
+    }
+    let is_crowded = nodes.values().any(|nodes| nodes.len() > QUERIED_NODES_MAX);
+
+    let (omitted, precision) = match view.omitted {
+        0 if is_crowded => (0, Precision::AtLeast),
+        0 => (0, Precision::Exact),
+        omitted if omits_requests => (omitted, Precision::About),
+        _ => (0, Precision::AtLeast),
+    };
+    let count = listed as u64 + u64::from(omitted);
+    QueueLength { count, precision }
+}
+
+/// Gives each request without a blocker the holders below the relay that was asked to return credit
+/// for it. A relay does not pass on a recall for credit that it has already recalled.
+fn inherit_recalls(view: &ResourceView, holders: &mut [GraphHolder], waits: &[(usize, &Entry)]) {
+    for (index, (_, wait)) in waits.iter().enumerate() {
+        let is_listed = |holder: &GraphHolder| holder.wanted_by.contains(&index);
+        if !wait.behind.is_empty() || holders.iter().any(is_listed) {
+            continue;
+        }
+        for holder in holders.iter_mut().filter(|it| !it.wanted_by.is_empty()) {
+            let recalls = recalled_through(view, &view.entries[holder.entry]);
+            if wait.order.is_some_and(|order| recalls.contains(&order)) {
+                holder.wanted_by.push(index);
+            }
+        }
+    }
+}
+
 fn of_kind(view: &ResourceView, kind: EntryKind) -> impl Iterator<Item = &Entry> {
     view.entries.iter().filter(move |entry| entry.kind == kind)
 }
 
 /// Returns `true` if the entry's node is `debtor` or is connected through `debtor`.
 fn is_below(entry: &Entry, debtor: &Entry) -> bool {
-    let first = entry.via.split(" > ").next().unwrap_or_default();
-    entry.owner().is(debtor.owner()) || first == debtor.node
+    entry.owner().is(debtor.owner()) || is_behind(entry, debtor)
 }
 
 /// Returns `true` if other entries show how the debtor in `cache` uses its credit. Returns `false`
@@ -388,6 +454,27 @@ pub(crate) mod tests {
         view("volumes/42", vec![holder, cache, reader, writer])
     }
 
+    /// Returns a view in which readers block a queue of writers.
+    pub(crate) fn crowd(readers: usize, writers: usize) -> ResourceView {
+        let reader = |number| Entry {
+            label: format!("nightly backup {number}"),
+            fence: Some(1 << 53),
+            wanted_by: vec![order(1)],
+            ..entry(EntryKind::Holds, "backup-host/40123", "read", 240)
+        };
+        let writer = |number| Entry {
+            label: format!("resize job {number}"),
+            order: Some(order(number)),
+            behind: Vec::from_iter((number > 1).then(|| order(number - 1))),
+            ..entry(EntryKind::Waits, "web-1/40124", "write", 75)
+        };
+        let writers = (1..=writers as u64).map(writer);
+        view(
+            "volumes/42",
+            (0..readers).map(reader).chain(writers).collect(),
+        )
+    }
+
     #[test]
     fn chain_leads_from_the_youngest_request_through_the_barrier_to_the_holder() {
         let graph = Graph::new(night());
@@ -400,13 +487,34 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn incomplete_graph_is_not_free() {
-        let free = || Graph::new(view("x", Vec::new()));
-        assert!(free().is_free());
-        let mut left_out = free();
-        left_out.omitted = 1;
-        assert!(!left_out.is_free());
-        assert!(!Graph::unreported(&free().key, vec!["b is down".into()]).is_free());
+    fn omitted_entries_count_as_requests_only_if_few_nodes_have_loans() {
+        let length = |holders| {
+            let mut view = crowd(holders, ENTRIES_MAX - holders);
+            view.omitted = 1_000;
+            Graph::new(view).queue.to_string()
+        };
+        assert_eq!([1, 200].map(length), ["about 1255", "at least 56"]);
+    }
+
+    #[test]
+    fn queue_of_more_nodes_than_a_server_queries_has_no_exact_length() {
+        let mut view = crowd(1, QUERIED_NODES_MAX + 1);
+        for entry in &mut view.entries {
+            entry.node.clone_from(&entry.label);
+        }
+        assert_eq!(Graph::new(view).queue.to_string(), "at least 65");
+    }
+
+    #[test]
+    fn request_waits_for_a_holder_that_was_asked_to_release_for_an_older_one() {
+        let mut view = crowd(1, 2);
+        view.entries[0].via = "agent".into();
+        view.entries[2].behind.clear();
+        view.entries.push(Entry {
+            wanted_by: vec![order(2)],
+            ..entry(EntryKind::Caches, "agent", "1", 0)
+        });
+        assert_eq!(Graph::new(view).waits[1].holders, [0]);
     }
 
     #[test]

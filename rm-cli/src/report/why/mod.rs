@@ -7,14 +7,18 @@ use serde::Serialize;
 use super::incarnation;
 use crate::io::output::{Output, escape_text, hex, millis, readable};
 
-pub(crate) mod ancestors;
-pub(crate) mod evidence;
+pub(crate) mod explanation;
 pub(crate) mod graph;
+pub(crate) mod layout;
 pub(crate) mod paths;
 pub(crate) mod render;
+pub(crate) mod subject;
+pub(crate) mod survey;
 
-use self::graph::{Graph, GraphHolder, GraphWait, Possession};
+use self::explanation::Explanation;
+use self::graph::{Graph, GraphHolder, GraphWait, Possession, Precision};
 use self::paths::Path;
+use self::survey::Survey;
 
 /// One line of `why` output.
 #[derive(JsonSchema, Serialize)]
@@ -25,6 +29,8 @@ pub(crate) struct WhyLine {
     name_hex: String,
     /// The resource type, such as `rw-lock`. Empty if no resource has this name.
     r#type: String,
+    /// The state: `free`, `busy` (held, possibly held or waited for) or `unknown`.
+    state: &'static str,
     /// The highest fencing token that the server has seen.
     fence: u64,
     /// The fencing token as a string, because JavaScript and `jq` lose precision above 2^53.
@@ -33,6 +39,10 @@ pub(crate) struct WhyLine {
     holders: Vec<HolderLine>,
     /// The waiting requests, oldest first.
     waits: Vec<WaitLine>,
+    /// The number of waiting requests, including those that `waits` omits.
+    waiting: u64,
+    /// How `waiting` relates to the true number.
+    waiting_precision: Precision,
     /// The number of nodes that have the resource cached and block no request.
     caches: usize,
     /// The number of entries that the server omitted.
@@ -148,18 +158,18 @@ struct LinkLine {
     waited_ms: u64,
 }
 
-/// Prints a notice if `graphs` show that `name` is held under a type other than `asked`, or under
+/// Prints a notice if `survey` shows that `name` is held under a type other than `asked`, or under
 /// several types.
 pub(crate) fn notice_other_types(
     name: &ResourceKey,
-    graphs: &[Graph],
-    asked: Option<&str>,
+    survey: &Survey,
+    asked: Option<TypeId>,
     output: Output,
 ) {
+    let graphs = survey.resources.iter().map(|resource| &resource.graph);
     let is_held = |graph: &&Graph| graph.key == *name && graph.is_held();
-    let held: Vec<_> = graphs.iter().filter(is_held).collect();
-    let is_other =
-        |it: &Graph| asked.is_some_and(|asked| !is_type(asked, it.type_id, &it.type_name));
+    let held: Vec<_> = graphs.filter(is_held).collect();
+    let is_other = |it: &Graph| asked.is_some_and(|asked| asked != it.type_id);
     let Some(first) = held.first() else { return };
     if held
         .iter()
@@ -175,27 +185,26 @@ pub(crate) fn notice_other_types(
     }
 }
 
-/// Returns `true` if `wanted` is the name or the numeric ID of a type.
-pub(crate) fn is_type(wanted: &str, id: TypeId, name: &str) -> bool {
-    name == wanted || wanted.parse() == Ok(id.0)
-}
-
 impl WhyLine {
-    pub(crate) fn new(graph: &Graph, from: Option<usize>, paths: &[Path]) -> Self {
+    pub(crate) fn new(explanation: &Explanation, from: Option<usize>) -> Self {
+        let Explanation { graph, paths, .. } = explanation;
         Self {
             name: readable(graph.key.as_bytes()),
             name_hex: hex(graph.key.as_bytes()),
             r#type: graph.type_name.clone(),
+            state: explanation.verdict.name(),
             fence: graph.fence,
             fence_text: graph.fence.to_string(),
             holders: graph.holders.iter().map(HolderLine::from).collect(),
             waits: graph.waits.iter().map(WaitLine::from).collect(),
+            waiting: graph.queue.count,
+            waiting_precision: graph.queue.precision,
             caches: graph.caches,
             omitted: graph.omitted,
             doubts: graph.doubts.clone(),
             chain: from.map_or_else(Vec::new, |from| graph.chain(from)),
             paths: paths.iter().map(PathLine::from).collect(),
-            advice: render::advice(graph, paths),
+            advice: render::advice(explanation, render::NAMED_MAX),
         }
     }
 }

@@ -15,11 +15,12 @@
 use std::collections::HashMap;
 
 use rm_core::id::{Boot, ResourceKey, TypeId};
-use rm_core::inspect::{LongWait, NodeRef, TOP_MAX};
+use rm_core::inspect::{LongWait, NodeRef};
 use rm_node::internal::HTTP_CALLERS;
 
 use super::graph::{Graph, GraphHolder, Possession};
 use crate::io::exit::{Exit, Failure};
+use crate::remote::activity::{Activity, Wanted};
 use crate::remote::servers::Servers;
 
 /// Maximum number of resources to query.
@@ -158,12 +159,12 @@ pub(crate) async fn follow(servers: &mut Servers, start: &Graph) -> Result<Vec<P
     if blocking.is_empty() {
         return Ok(Vec::new());
     }
-    let views = match servers.top(b"", TOP_MAX).await {
+    let activity = match Activity::of(servers, b"", Wanted::EachLock { prefix: b"" }).await {
         // Report no paths if the caller is not allowed to see other resources.
         Err(failure) if failure.exit == Exit::DENIED => return Ok(Vec::new()),
-        views => views?,
+        activity => activity?,
     };
-    let waits = views.into_iter().flat_map(|view| view.waits).collect();
+    let waits = activity.waits().cloned().collect();
     let name = (start.type_id, start.key.clone());
     let graphs = HashMap::from([(name.clone(), Some(start.clone()))]);
     let mut search = PathSearch {

@@ -11,10 +11,11 @@ use rm_core::timestamp::STAMP_AHEAD_MAX;
 use rm_core::view::View;
 use rm_node::internal::{WarningKind, for_clients};
 
+use super::certificates;
 use super::finding::{Finding, Severity};
 use super::probe::{DoctorProbe, MachineFacts, ProbeError, ServerFacts};
-use super::{certificates, services};
 use crate::io::output::{duration, readable};
+use crate::remote::services::{self, SeveralServices};
 
 mod etcd;
 mod node_state;
@@ -78,11 +79,31 @@ pub(super) fn all(
     }
     findings.extend(faults(&seen));
     let servers = seen.iter().map(|(_, seen)| &seen.members);
-    findings.extend(services::check(servers.chain(surveyed)));
+    findings.extend(services::check(servers.chain(surveyed)).map(several_services));
     findings.extend(versions(here, &seen));
     findings.extend(views(&seen));
     findings.extend(advertised(&seen));
     findings
+}
+
+/// Returns the problems of the servers behind a relay, which grants only what they grant.
+pub(super) fn creditors(probes: &[DoctorProbe]) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for probe in probes {
+        if let Ok(seen) = &probe.seen {
+            findings.extend(node_state::all(&probe.address, &seen.members));
+        }
+    }
+    findings.retain(|finding| finding.level != Severity::Ok);
+    findings
+}
+
+fn several_services(found: SeveralServices) -> Finding {
+    let check = match found.has_standalone {
+        true => "cluster",
+        false => "view",
+    };
+    Finding::bad(Severity::Fail, check, ALL, found.text, services::ADVICE)
 }
 
 fn machine(here: &MachineFacts) -> Vec<Finding> {

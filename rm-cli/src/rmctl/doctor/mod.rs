@@ -4,7 +4,6 @@
 //! ```text
 //! probe         queries the servers and samples their clocks twice
 //! checks        turns the collected facts into findings, without clocks or network access
-//! services      checks that all addresses lead to one lock service
 //! redundancy    checks that no configured server is missing
 //! certificates  checks certificate expiry
 //! names         finds names that are held with several limits or lock types
@@ -26,6 +25,7 @@ use crate::args::DoctorArgs;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::Output;
 use crate::remote::endpoints::addresses;
+use crate::remote::services;
 
 mod certificates;
 mod checks;
@@ -33,7 +33,6 @@ pub(crate) mod finding;
 mod names;
 mod probe;
 mod redundancy;
-pub(super) mod services;
 mod types;
 
 use self::finding::Severity;
@@ -65,6 +64,7 @@ pub(crate) async fn run(
     creditors.extend(members.map(|member| member.address.clone()));
     creditors.retain(|address| probes.iter().all(|probe| probe.address != *address));
     let creditors = probe::ask_all(creditors).await;
+    findings.extend(checks::creditors(&creditors));
     findings.extend(types::check(probes.iter().chain(&creditors)));
     findings.extend(redundancy::check(&probes, &creditors));
     let mut answered = probes

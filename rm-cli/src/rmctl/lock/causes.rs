@@ -11,9 +11,9 @@ use tokio::time::error::Elapsed;
 
 use super::selection::Selection;
 use crate::io::output::{Output, readable};
+use crate::remote::keys::ResourceId;
 use crate::remote::servers::{Caveat, Servers};
-use crate::report::why::evidence::Observation;
-use crate::report::why::render;
+use crate::report::why::{render, survey};
 
 /// Timeout for one diagnosis. It is short because it adds to the wait that the user asked for.
 const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -105,8 +105,8 @@ async fn diagnose(awaited: Awaited<'_>, sought: CauseFilter) -> Option<Cause> {
 /// Describes what conflicts with a request for `name`. For a path, the cause may be an ancestor.
 async fn blocker(servers: &mut Servers, lock: Selection, name: &ResourceKey) -> Option<Cause> {
     for (key, compatible) in lock.steps(name).ok()?.iter().rev() {
-        let seen = Observation::of_listed(servers, lock.type_id(), key).await;
-        let graph = seen.ok().map(|seen| seen.graph);
+        let resource = ResourceId::new(lock.type_id(), key);
+        let graph = survey::graph_of(servers, &resource).await.ok();
         let graph = graph.filter(|graph| !graph.is_undecided());
         let cause = match graph
             .as_ref()

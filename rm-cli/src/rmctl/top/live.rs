@@ -21,8 +21,10 @@ use super::screen::{KeyAction, Screen};
 use crate::args::Sort;
 use crate::io::exit::{Exit, Failure};
 use crate::io::signals::{ENDING, Signals};
-use crate::report::why::evidence::Observation;
-use crate::report::why::{self, render};
+use crate::report::why::explanation::Explanation;
+use crate::report::why::layout;
+use crate::report::why::subject::Subject;
+use crate::report::why::survey::Survey;
 
 /// How often the keyboard thread checks whether it should exit.
 const KEY_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -155,10 +157,10 @@ async fn explained(sampler: &mut Sampler, name: &str) -> Result<String, Failure>
     })?;
     let mut servers = sampler.servers().await?;
     let mut texts = Vec::new();
-    for Observation { graph, .. } in Observation::of_name(&mut servers, &key).await? {
-        let paths = why::paths::follow(&mut servers, &graph).await?;
-        let from = graph.waits.len().checked_sub(1);
-        texts.push(render::in_plain_words(&graph, from, &paths));
+    let survey = Survey::of(&mut servers, &Subject::named(&key, None)).await?;
+    for resource in survey.resources {
+        let explanation = Explanation::of(&mut servers, resource).await?;
+        texts.push(layout::describe_unstyled(&explanation));
     }
     sampler.keep(servers);
     Ok(texts.join("\n\n"))

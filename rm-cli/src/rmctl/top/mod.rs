@@ -1,5 +1,5 @@
-//! `rmctl top`: shows the busiest locks, the holders of contended locks and the longest waits, as a
-//! live view or as one snapshot for scripts.
+//! `rmctl top`: shows the contended locks with their holders, the servers and the busiest locks, as
+//! a live view or as one snapshot for scripts.
 //!
 //! ```text
 //! sample   collects servers, locks and requests, and computes rates between two samples
@@ -10,12 +10,14 @@
 //! The JSON output is one [`sample::TopLine`]. Its format is stable.
 
 use std::os::unix::ffi::OsStringExt as _;
+use std::time::Duration;
 
 use crate::args::TopArgs;
 use crate::io::exit::{Exit, Failure};
-use crate::io::output::{self, Output, duration, escape_text};
+use crate::io::output::{self, Output, describe_doubt, duration, escape_text};
 use crate::report::contended::ContendedLine;
 use crate::report::long_wait::TopWaitLine;
+use crate::report::why::graph::Precision;
 
 #[cfg(feature = "top")]
 mod live;
@@ -46,7 +48,7 @@ pub(crate) async fn run(
 }
 
 #[cfg(feature = "top")]
-async fn live(sampler: Sampler, interval: std::time::Duration) -> Result<Exit, Failure> {
+async fn live(sampler: Sampler, interval: Duration) -> Result<Exit, Failure> {
     use std::io::{IsTerminal as _, stdin, stdout};
 
     if !stdin().is_terminal() || !stdout().is_terminal() {
@@ -60,38 +62,62 @@ async fn live(sampler: Sampler, interval: std::time::Duration) -> Result<Exit, F
 }
 
 #[cfg(not(feature = "top"))]
-async fn live(_sampler: Sampler, _interval: std::time::Duration) -> Result<Exit, Failure> {
+async fn live(_sampler: Sampler, _interval: Duration) -> Result<Exit, Failure> {
     let error = "this rmctl was built without the live view (feature `top`)";
     Err(Failure::new(Exit::USAGE, error).hint("'rmctl top --once' prints a snapshot"))
 }
 
 /// Formats a snapshot as text tables.
 fn describe(line: &TopLine) -> String {
-    let strings = |row: &[&str]| -> Vec<String> { row.iter().map(|cell| (*cell).into()).collect() };
-    let mut servers = vec![strings(&SERVERS)];
-    servers.extend(line.servers.iter().map(server_row));
-    let mut locks = vec![strings(&LOCKS)];
-    locks.extend(line.locks.iter().map(lock_row));
-    let mut waits = vec![strings(&WAITS)];
-    waits.extend(line.waits.iter().map(wait_row));
-    let mut tables = vec![servers, locks, waits];
-    if !line.contended.is_empty() {
-        let mut contended = vec![strings(&CONTENDED)];
-        contended.extend(line.contended.iter().map(contended_row));
-        tables.insert(1, contended);
-    }
-    let tables: Vec<_> = tables.iter().map(|rows| output::table(rows)).collect();
-    let mut text = tables.join("\n\n");
-    if line.omitted > 0 {
-        text.push_str(&format!("\nand {} more waiting", line.omitted));
-    }
-    text
+    let mut notes = Vec::from_iter(line.doubts.iter().map(|doubt| describe_doubt(doubt)));
+    notes.extend(more_contended(line));
+    notes.push(AGENTS_NOTE.into());
+
+    // In a pile-up, the other tables must not push the holders off the screen.
+    let contended = &line.contention.contended;
+    let most = match contended.len() {
+        0 => usize::MAX,
+        _ => SNAPSHOT_ROWS_MAX,
+    };
+    let locks = line.shown_locks().into_iter().take(most);
+    let parts = [
+        table(&CONTENDED, contended.iter().map(contended_row)),
+        Some(notes.join("\n")),
+        table(&SERVERS, line.servers.iter().map(server_row)),
+        table(&WAITS, line.waits.iter().take(most).map(wait_row)),
+        table(&LOCKS, locks.map(lock_row)),
+    ];
+    Vec::from_iter(parts.into_iter().flatten()).join("\n\n")
 }
 
+/// Formats a table, unless it has no rows.
+fn table(header: &[&str], rows: impl Iterator<Item = Vec<String>>) -> Option<String> {
+    let header = header.iter().map(|&cell| cell.into()).collect();
+    let rows = Vec::from_iter(std::iter::once(header).chain(rows));
+    (rows.len() > 1).then(|| output::table(&rows))
+}
+
+/// Counts the contended locks that the table omits.
+fn more_contended(line: &TopLine) -> Option<String> {
+    let more = line.contention.contended_omitted;
+    (more > 0).then(|| format!("and {more} more contended locks: select them by prefix"))
+}
+
+/// Maximum number of rates and of requests in a snapshot that has contended locks.
+const SNAPSHOT_ROWS_MAX: usize = 4;
+const AGENTS_NOTE: &str =
+    "A lock that is contended only within another host's agent is not listed.";
+
 const SERVERS: [&str; 7] = [
-    "SERVER", "STATE", "SESSIONS", "LOCKS", "WAITING", "MOVES/S", "HITS",
+    "SERVER",
+    "STATE",
+    "SESSIONS",
+    "LOCKS",
+    "WAITING HERE",
+    "MOVES/S",
+    "HITS",
 ];
-const CONTENDED: [&str; 3] = ["CONTENDED", "WAITING", "HOLDER"];
+const CONTENDED: [&str; 5] = ["CONTENDED", "HOLDER", "HELD FOR", "WAITERS", "LONGEST WAIT"];
 const LOCKS: [&str; 5] = ["LOCK", "GRANTS/S", "RECALLS/S", "GRANTS", "RECALLS"];
 const WAITS: [&str; 5] = ["WAITED", "LOCK", "FOR", "NODE", "LABEL"];
 
@@ -110,8 +136,25 @@ fn server_row(server: &sample::ServerLine) -> Vec<String> {
 }
 
 fn contended_row(lock: &ContendedLine) -> Vec<String> {
-    let holder = lock.held_by.as_deref().unwrap_or("-");
-    vec![lock.name.clone(), lock.waiting.to_string(), holder.into()]
+    let time = |ms| duration(Duration::from_millis(ms));
+    let holder = match (&lock.holder, lock.holders) {
+        (None, _) => "unknown".into(),
+        (Some(holder), ..=1) => holder.clone(),
+        (Some(holder), count) => format!("(1 of {count}) {holder}"),
+    };
+    let waiters = match lock.waiting_precision {
+        Precision::Exact => lock.waiting.to_string(),
+        Precision::About => format!("~{}", lock.waiting),
+        Precision::AtLeast => format!("{}+", lock.waiting),
+    };
+    let held = lock.held_ms.map_or_else(|| "-".into(), time);
+    vec![
+        lock.name.clone(),
+        holder,
+        held,
+        waiters,
+        time(lock.waited_ms),
+    ]
 }
 
 fn lock_row(lock: &sample::HotLine) -> Vec<String> {
@@ -126,7 +169,7 @@ fn lock_row(lock: &sample::HotLine) -> Vec<String> {
 
 fn wait_row(wait: &TopWaitLine) -> Vec<String> {
     vec![
-        duration(std::time::Duration::from_millis(wait.waited_ms)),
+        duration(Duration::from_millis(wait.waited_ms)),
         wait.name.clone(),
         escape_text(&wait.mode),
         escape_text(&wait.node),

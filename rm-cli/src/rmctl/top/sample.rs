@@ -9,15 +9,18 @@ use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use rm_core::id::{ResourceKey, TypeId};
-use rm_core::inspect::{HotResource, StatusView, TOP_MAX, TopView};
+use rm_core::inspect::{HotResource, StatusView, TopView};
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::args::Sort;
 use crate::io::exit::Failure;
 use crate::io::output::{Output, hex, millis, readable};
-use crate::remote::servers::Servers;
-use crate::report::contended::{self, CONTENDED_MAX, ContendedLine};
+use crate::remote::activity::{Activity, Wanted};
+use crate::remote::contact::not_understood;
+use crate::remote::keys::path_spelling;
+use crate::remote::servers::{Scope, Servers};
+use crate::report::contended::{CONTENDED_MAX, Contention};
 use crate::report::long_wait::TopWaitLine;
 use crate::report::status::node_state;
 
@@ -30,12 +33,14 @@ pub(crate) struct TopLine {
     pub(super) servers: Vec<ServerLine>,
     /// The locks with the most grants and recalls, in the requested sort order.
     pub(super) locks: Vec<HotLine>,
-    /// The locks with the longest waits, and their holders.
-    pub(super) contended: Vec<ContendedLine>,
-    /// The longest-waiting requests.
+    #[serde(flatten)]
+    pub(super) contention: Contention,
+    /// The longest-waiting requests at the servers, and at the relays on the way to them.
     pub(super) waits: Vec<TopWaitLine>,
     /// The number of waiting requests that the servers omitted.
     pub(super) omitted: u64,
+    /// Reasons why locks or requests may be missing.
+    pub(super) doubts: Vec<String>,
 }
 
 /// Statistics for one server.
@@ -50,7 +55,7 @@ pub(super) struct ServerLine {
     pub(super) sessions: u32,
     /// The number of resources for which the server has state.
     pub(super) resources: u64,
-    /// The number of requests waiting at the server.
+    /// The number of requests waiting at the server. Further requests may wait at agents.
     pub(super) waiting: u64,
     /// Grants plus recalls per second.
     pub(super) moves_per_s: f64,
@@ -133,30 +138,35 @@ impl Sampler {
     /// Takes a sample, with rates computed since the previous one.
     pub(super) async fn sample(&mut self) -> Result<TopLine, Failure> {
         let mut servers = self.servers().await?;
+        let doubts = servers.doubts(Scope::Any).await?;
         let statuses = servers.statuses().await?;
+
         // Query all names, so that the per-server totals are complete. The prefix filters only the
         // display.
-        let views = servers.top(b"", TOP_MAX).await?;
-        let waits = views.iter().flat_map(|view| &view.waits);
-        let waits = waits.filter(|wait| wait.key.as_bytes().starts_with(&self.prefix));
+        let prefix = &self.prefix;
+        let activity = Activity::of(&mut servers, b"", Wanted::EachLock { prefix }).await?;
+        if activity.views.is_empty() {
+            return Err(not_understood());
+        }
+        let mut waits = Vec::from_iter(activity.waits().cloned());
+        waits.retain(|wait| wait.key.as_bytes().starts_with(prefix));
+
         // Record the counts first, because an unresponsive holder delays the queries.
-        let waits: Vec<_> = waits.cloned().collect();
-        let line = (!views.is_empty()).then(|| self.line(&statuses, views));
-        let contended = contended::find(&mut servers, waits.iter().collect(), CONTENDED_MAX).await;
+        let mut line = self.line(&statuses, activity.views);
+        line.contention = Contention::of(&mut servers, waits.iter().collect(), CONTENDED_MAX).await;
+
+        line.doubts = servers.doubts_since(doubts, Scope::Any).await;
+        line.doubts.extend(activity.doubts);
+        if line.locks.is_empty() && waits.is_empty() {
+            line.doubts.extend(path_spelling(&self.prefix));
+        }
         self.servers = Some(servers);
-        let line = line.ok_or_else(crate::remote::contact::not_understood)?;
-        Ok(TopLine { contended, ..line })
+        Ok(line)
     }
 
-    /// Returns connections to all servers, reusing the previous ones if the server list is
-    /// unchanged.
+    /// Returns connections to all servers.
     pub(super) async fn servers(&mut self) -> Result<Servers, Failure> {
-        if let Some(mut servers) = self.servers.take()
-            && servers.is_stale().await.is_ok_and(|is_stale| !is_stale)
-        {
-            return Ok(servers);
-        }
-        Servers::open(&self.endpoints, self.output).await
+        Servers::reuse(self.servers.take(), &self.endpoints, self.output).await
     }
 
     /// Stores working connections for reuse.
@@ -222,6 +232,14 @@ impl Sampler {
 }
 
 impl TopLine {
+    /// Returns the locks whose rates are worth showing. Idle locks must not distract from contended
+    /// ones.
+    pub(super) fn shown_locks(&self) -> Vec<&HotLine> {
+        let is_calm = self.contention.contended.is_empty();
+        let is_shown = |lock: &&HotLine| is_calm || lock.grants_per_s + lock.recalls_per_s > 0.0;
+        self.locks.iter().filter(is_shown).collect()
+    }
+
     /// Sorts the locks.
     pub(super) fn sort(&mut self, sort: Sort) {
         // Sort by rate, then by total count, both descending.
@@ -303,11 +321,29 @@ impl ServerLine {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
+    use crate::report::contended::ContendedLine;
+    use crate::report::why::graph::Precision;
+
+    pub(in crate::rmctl::top) fn contended(name: &str) -> ContendedLine {
+        let holder = "nightly backup on web-3/40123";
+        ContendedLine {
+            name: name.into(),
+            name_hex: hex(name.as_bytes()),
+            type_id: 1,
+            waiting: 3_000,
+            waiting_precision: Precision::About,
+            waited_ms: 12_000,
+            held_by: Some(format!("{holder} (via host-a) holds it to read")),
+            holder: Some(holder.into()),
+            holders: 1,
+            held_ms: Some(3_599_000),
+        }
+    }
 
     pub(in crate::rmctl::top) fn line() -> TopLine {
         let lock = |name: &str, grants_per_s, recalls_per_s| HotLine {
             name: name.into(),
-            name_hex: String::new(),
+            name_hex: hex(name.as_bytes()),
             r#type: "rw-lock".into(),
             server: "n1".into(),
             grants: 100,
@@ -339,15 +375,13 @@ pub(super) mod tests {
                 hit_percent: None,
             }],
             locks: vec![lock("b", 1.0, 5.0), lock("volumes/42", 8.0, 1.0)],
-            contended: vec![ContendedLine {
-                name: "volumes/42".into(),
-                name_hex: String::new(),
-                type_id: 1,
-                waiting: 1,
-                held_by: Some("backup-3 holds it for reading".into()),
-            }],
+            contention: Contention {
+                contended: vec![contended("volumes/42")],
+                contended_omitted: 0,
+            },
             waits: vec![wait],
             omitted: 0,
+            doubts: Vec::new(),
         }
     }
 

@@ -1,23 +1,33 @@
 //! The screen of `rmctl top`: its state, key handling and drawing.
 //!
-//! The screen is legible at 80 by 24 characters and without color. The selection uses reverse
-//! video, and headings are bold.
+//! The screen is legible at 80 by 24 characters and without color. The contended locks come first,
+//! and the rates get the space that remains. The selection uses reverse video, and headings are bold.
 
 use ratatui::Frame;
 use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 use ratatui::layout::{Constraint, Layout, Rect};
 use ratatui::style::{Modifier, Style};
 use ratatui::text::Line;
-use ratatui::widgets::{Block, Clear, Paragraph, Row, Table, TableState, Wrap};
+use ratatui::widgets::{Block, Paragraph, Row, Table, TableState, Wrap};
 
 use super::sample::TopLine;
-use super::{CONTENDED, LOCKS, SERVERS, WAITS, contended_row, lock_row, server_row, wait_row};
+use super::{
+    AGENTS_NOTE, CONTENDED, LOCKS, SERVERS, contended_row, lock_row, more_contended, server_row,
+};
 use crate::args::Sort;
+use crate::io::output::describe_doubt;
+use crate::report::contended::ContendedLine;
 
 /// Maximum number of servers shown, to leave space for the locks.
-const SERVERS_SHOWN: u16 = 5;
+const SERVERS_SHOWN: usize = 5;
+/// Maximum number of rows for the doubts.
+const DOUBT_ROWS_MAX: usize = 3;
+/// The number of rows that describe the holders of the selected lock.
+const HOLDER_ROWS: u16 = 2;
 /// Maximum filter length, which equals the maximum length of a name.
 const FILTER_MAX: usize = 255;
+
+const BOLD: Style = Style::new().add_modifier(Modifier::BOLD);
 
 /// The state of the screen.
 #[derive(Debug)]
@@ -30,8 +40,8 @@ pub(super) struct Screen {
     is_typing: bool,
     pub(super) is_paused: bool,
     list: Pane,
+    contended: TableState,
     locks: TableState,
-    waits: TableState,
     /// The text of the open `why` report and its scroll offset.
     why: Option<(String, u16)>,
 }
@@ -39,8 +49,8 @@ pub(super) struct Screen {
 /// The list that has the keyboard focus.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Pane {
+    Contended,
     Locks,
-    Waits,
 }
 
 /// The action that a key press triggers.
@@ -64,9 +74,9 @@ impl Screen {
             filter: filter.into(),
             is_typing: false,
             is_paused: false,
-            list: Pane::Locks,
+            list: Pane::Contended,
+            contended: selected(),
             locks: selected(),
-            waits: selected(),
             why: None,
         }
     }
@@ -74,9 +84,17 @@ impl Screen {
     /// Shows a new sample, unless paused, and clears the error message.
     pub(super) fn show(&mut self, line: TopLine) {
         self.trouble.clear();
-        if !self.is_paused {
-            self.line = line;
+        if self.is_paused {
+            return;
         }
+
+        // The selection stays on its lock if the order changes.
+        let selected = self.selected_contended().map(|lock| &lock.name_hex);
+        let mut locks = line.contention.contended.iter();
+        if let Some(place) = locks.position(|lock| Some(&lock.name_hex) == selected) {
+            self.contended.select(Some(place));
+        }
+        self.line = line;
     }
 
     /// Shows an error message after a failed sample.
@@ -118,9 +136,9 @@ impl Screen {
                 return KeyAction::Choose;
             }
             KeyCode::Tab => {
-                self.list = match self.list {
-                    Pane::Locks => Pane::Waits,
-                    Pane::Waits => Pane::Locks,
+                self.list = match self.focus() {
+                    Pane::Contended => Pane::Locks,
+                    Pane::Locks => Pane::Contended,
                 };
             }
             KeyCode::Down | KeyCode::Char('j') => self.selected().select_next(),
@@ -147,68 +165,100 @@ impl Screen {
         KeyAction::Choose
     }
 
-    const fn selected(&mut self) -> &mut TableState {
+    /// Returns the list that gets the keys. An empty list passes them to the other one.
+    fn focus(&self) -> Pane {
         match self.list {
-            Pane::Locks => &mut self.locks,
-            Pane::Waits => &mut self.waits,
+            _ if self.line.contention.contended.is_empty() => Pane::Locks,
+            _ if self.line.shown_locks().is_empty() => Pane::Contended,
+            list => list,
         }
+    }
+
+    fn selected(&mut self) -> &mut TableState {
+        match self.focus() {
+            Pane::Contended => &mut self.contended,
+            Pane::Locks => &mut self.locks,
+        }
+    }
+
+    fn selected_contended(&self) -> Option<&ContendedLine> {
+        let locks = &self.line.contention.contended;
+        locks.get(self.contended.selected()?).or(locks.last())
     }
 
     /// Returns the name of the selected lock, in hexadecimal.
     fn name(&self) -> Option<String> {
-        match self.list {
+        match self.focus() {
+            Pane::Contended => Some(self.selected_contended()?.name_hex.clone()),
             Pane::Locks => {
-                let lock = self.line.locks.get(self.locks.selected()?)?;
+                let lock = *self.line.shown_locks().get(self.locks.selected()?)?;
                 Some(lock.name_hex.clone())
-            }
-            Pane::Waits => {
-                let wait = self.line.waits.get(self.waits.selected()?)?;
-                Some(wait.name_hex.clone())
             }
         }
     }
 
     pub(super) fn draw(&mut self, frame: &mut Frame<'_>) {
-        // A list loses its selection while it is empty, so select the first row when it has rows
-        // again.
-        let select_first = |state: &mut TableState, rows: usize| {
-            if state.selected().is_none() && rows > 0 {
-                state.select_first();
-            }
-        };
-        select_first(&mut self.locks, self.line.locks.len());
-        select_first(&mut self.waits, self.line.waits.len());
-        let servers = self.line.servers.len().min(usize::from(SERVERS_SHOWN)) as u16;
-        // The contended locks take at most a third of the screen, and no space if there are none.
-        let contended = match self.line.contended.len() {
-            0 => 0,
-            count => (count as u16 + 1).min(frame.area().height / 3),
-        };
-        let [head, top, holders, locks, waits, foot] = Layout::vertical([
-            Constraint::Length(1),
-            Constraint::Length(servers + 1),
-            Constraint::Length(contended),
-            Constraint::Fill(3),
-            Constraint::Fill(2),
-            Constraint::Length(1),
-        ])
-        .areas(frame.area());
-        let bold = Style::new().add_modifier(Modifier::BOLD);
-        frame.render_widget(Line::styled(self.headline(), bold), head);
-        self.draw_servers(frame, top);
-        self.draw_contended(frame, holders);
-        self.draw_locks(frame, locks);
-        self.draw_waits(frame, waits);
-        frame.render_widget(Line::from(self.footline()), foot);
         if let Some((text, scrolled)) = &self.why {
-            let area = frame.area();
-            frame.render_widget(Clear, area);
+            let title = "why (↑↓ scroll, any other key goes back)";
             let page = Paragraph::new(text.as_str())
                 .wrap(Wrap { trim: false })
                 .scroll((*scrolled, 0))
-                .block(Block::bordered().title("why (press any key to go back)"));
-            frame.render_widget(page, area);
+                .block(Block::new().title(Line::styled(title, BOLD)));
+            return frame.render_widget(page, frame.area());
         }
+
+        // A list loses its selection while it is empty.
+        for list in [&mut self.contended, &mut self.locks] {
+            list.select(list.selected().or(Some(0)));
+        }
+
+        // The doubts get one more row than their length needs, because they wrap between words.
+        let doubts =
+            Vec::from_iter(self.line.doubts.iter().map(|it| describe_doubt(it))).join("; ");
+        let doubt_rows = match doubts.chars().count() {
+            0 => 0,
+            length => (length / usize::from(frame.area().width.max(1)) + 2).min(DOUBT_ROWS_MAX),
+        };
+        let notes = Vec::from_iter(
+            more_contended(&self.line)
+                .into_iter()
+                .chain([AGENTS_NOTE.into()]),
+        );
+        let [head, warning, body, foot] = Layout::vertical([
+            Constraint::Length(1),
+            Constraint::Length(doubt_rows as u16),
+            Constraint::Fill(1),
+            Constraint::Length(1),
+        ])
+        .areas(frame.area());
+
+        frame.render_widget(Line::styled(self.headline(), BOLD), head);
+        frame.render_widget(Paragraph::new(doubts).wrap(Wrap { trim: true }), warning);
+        self.draw_tables(frame, body, &notes);
+        frame.render_widget(Line::from(self.footline()), foot);
+    }
+
+    /// Draws the contended locks, `notes`, the servers and the rates.
+    fn draw_tables(&mut self, frame: &mut Frame<'_>, area: Rect, notes: &[String]) {
+        let note_rows = notes.len() as u16 + 1;
+        let server_rows = self.line.servers.len().min(SERVERS_SHOWN) as u16 + 2;
+        let space = area.height.saturating_sub(note_rows + server_rows);
+        let contended_rows = match self.line.contention.contended.len() {
+            0 => 1,
+            count => (count as u16 + 2 + HOLDER_ROWS).min(space),
+        };
+        let [contended, remarks, servers, locks] = Layout::vertical([
+            Constraint::Length(contended_rows),
+            Constraint::Length(note_rows),
+            Constraint::Length(server_rows),
+            Constraint::Fill(1),
+        ])
+        .areas(area);
+
+        self.draw_contended(frame, contended);
+        frame.render_widget(Paragraph::new(notes.join("\n")), remarks);
+        self.draw_servers(frame, servers);
+        self.draw_locks(frame, locks);
     }
 
     fn headline(&self) -> String {
@@ -240,46 +290,60 @@ impl Screen {
     }
 
     fn draw_servers(&self, frame: &mut Frame<'_>, area: Rect) {
-        let rows = self.line.servers.iter().take(usize::from(SERVERS_SHOWN));
-        let widths = [Constraint::Fill(1)]
-            .into_iter()
-            .chain([Constraint::Length(10); 6]);
+        let rows = self.line.servers.iter().take(SERVERS_SHOWN);
+        let numbers = [9, 8, 8, 12, 8, 5].map(Constraint::Length);
+        let widths = [Constraint::Fill(1)].into_iter().chain(numbers);
         let table = Table::new(rows.map(|server| Row::new(server_row(server))), widths);
         frame.render_widget(table.header(header(&SERVERS)), area);
     }
 
-    fn draw_contended(&self, frame: &mut Frame<'_>, area: Rect) {
-        let rows = self.line.contended.iter().map(contended_row).map(Row::new);
+    fn draw_contended(&mut self, frame: &mut Frame<'_>, area: Rect) {
+        let Some(selected) = self.selected_contended() else {
+            let text = match self.line.servers.len() {
+                0 => "",
+                _ => "No waiting request is known.",
+            };
+            return frame.render_widget(Line::from(text), area);
+        };
+
+        // A column can be too narrow for a name or a label, so the selected lock is also described.
+        let rows = [Constraint::Fill(1), Constraint::Length(HOLDER_ROWS)];
+        let [list, details] = Layout::vertical(rows).areas(area);
+        let holders = selected.held_by.as_deref().unwrap_or("no known holders");
+        let text = Paragraph::new(format!("{}: {holders}", selected.name));
+        frame.render_widget(text.wrap(Wrap { trim: true }), details);
+
+        // The holder gets the width that the names do not need.
+        let locks = &self.line.contention.contended;
+        let names = locks.iter().map(|lock| lock.name.chars().count());
+        let name_width = names.fold(CONTENDED[0].len(), usize::max);
         let widths = [
+            Constraint::Length(name_width.min(usize::from(area.width / 4)) as u16),
             Constraint::Fill(1),
+            Constraint::Length(11),
             Constraint::Length(7),
-            Constraint::Fill(3),
+            Constraint::Length(12),
         ];
-        frame.render_widget(Table::new(rows, widths).header(header(&CONTENDED)), area);
+        let table = Table::new(locks.iter().map(contended_row).map(Row::new), widths);
+        let table = mark(
+            table.header(header(&CONTENDED)),
+            self.focus() == Pane::Contended,
+        );
+        frame.render_stateful_widget(table, list, &mut self.contended);
     }
 
     fn draw_locks(&mut self, frame: &mut Frame<'_>, area: Rect) {
-        let rows = self.line.locks.iter().map(|lock| Row::new(lock_row(lock)));
+        let locks = self.line.shown_locks();
+        if locks.is_empty() {
+            return;
+        }
+
         let widths = [Constraint::Fill(1)]
             .into_iter()
             .chain([Constraint::Length(10); 4]);
-        let table = Table::new(rows, widths).header(header(&LOCKS));
-        let table = mark(table, self.list == Pane::Locks);
+        let table = Table::new(locks.into_iter().map(lock_row).map(Row::new), widths);
+        let table = mark(table.header(header(&LOCKS)), self.focus() == Pane::Locks);
         frame.render_stateful_widget(table, area, &mut self.locks);
-    }
-
-    fn draw_waits(&mut self, frame: &mut Frame<'_>, area: Rect) {
-        let rows = self.line.waits.iter().map(|wait| Row::new(wait_row(wait)));
-        let widths = [
-            Constraint::Length(12),
-            Constraint::Fill(3),
-            Constraint::Length(6),
-            Constraint::Fill(2),
-            Constraint::Fill(2),
-        ];
-        let table = Table::new(rows, widths).header(header(&WAITS));
-        let table = mark(table, self.list == Pane::Waits);
-        frame.render_stateful_widget(table, area, &mut self.waits);
     }
 }
 
@@ -302,7 +366,7 @@ mod tests {
     use ratatui::Terminal;
     use ratatui::backend::TestBackend;
 
-    use super::super::sample::tests::line;
+    use super::super::sample::tests::{contended, line};
     use super::*;
 
     fn picture(screen: &mut Screen, columns: u16, lines: u16) -> String {
@@ -327,17 +391,46 @@ mod tests {
         for part in [
             "SERVER",
             "active",
-            "backup-3 holds it for reading",
+            "volumes/42 nightly backup on web-3/40123",
+            "59 min 59 s ~3000   12.0 s",
+            "(via host-a) holds it to read",
+            "another host's agent",
             "GRANTS/S",
-            "volumes/42",
-            "12.0 s",
-            "write",
-            "web-1",
-            "resize job 7",
             "q quit",
         ] {
             assert!(text.contains(part), "{part} is missing:\n{text}");
         }
+    }
+
+    #[test]
+    fn selection_follows_its_lock_in_a_list_that_scrolls() {
+        let mut sample = line();
+        let locks = (0..32).map(|number| contended(&format!("lock/{number}")));
+        sample.contention.contended = locks.collect();
+        let mut screen = shown();
+        screen.show(sample.clone());
+
+        sample.contention.contended.reverse();
+        screen.show(sample);
+        let text = picture(&mut screen, 80, 24);
+        assert!(text.contains("lock/0: nightly backup"), "{text}");
+        assert!(text.contains("lock/0    nightly backup"), "{text}");
+    }
+
+    #[test]
+    fn doubts_are_shown() {
+        let mut screen = shown();
+        screen.line.doubts = vec!["server n3 is not responding".into()];
+        assert!(picture(&mut screen, 80, 24).contains("n3 is not responding"));
+    }
+
+    #[test]
+    fn idle_locks_have_no_rates_while_a_lock_is_contended() {
+        let mut screen = shown();
+        for lock in &mut screen.line.locks {
+            (lock.grants_per_s, lock.recalls_per_s) = (0.0, 0.0);
+        }
+        assert!(!picture(&mut screen, 80, 24).contains("GRANTS/S"));
     }
 
     #[test]
@@ -353,24 +446,13 @@ mod tests {
         picture(&mut screen, 80, 24);
         screen.show(line());
         picture(&mut screen, 80, 24);
-        for (index, lock) in screen.line.locks.iter_mut().enumerate() {
-            lock.name_hex = index.to_string();
-        }
-        screen.line.waits[0].name_hex = "w".into();
-        assert_eq!(
-            press(&mut screen, KeyCode::Enter),
-            KeyAction::Why("0".into())
-        );
-        press(&mut screen, KeyCode::Down);
-        assert_eq!(
-            press(&mut screen, KeyCode::Enter),
-            KeyAction::Why("1".into())
-        );
+        let why = |name: &[u8]| KeyAction::Why(crate::io::output::hex(name));
+        assert_eq!(press(&mut screen, KeyCode::Enter), why(b"volumes/42"));
         press(&mut screen, KeyCode::Tab);
-        assert_eq!(
-            press(&mut screen, KeyCode::Enter),
-            KeyAction::Why("w".into())
-        );
+        assert_eq!(press(&mut screen, KeyCode::Enter), why(b"b"));
+        press(&mut screen, KeyCode::Down);
+        assert_eq!(press(&mut screen, KeyCode::Enter), why(b"volumes/42"));
+
         screen.explain("no waiters".into());
         assert!(picture(&mut screen, 80, 24).contains("no waiters"));
         assert_eq!(press(&mut screen, KeyCode::Char('q')), KeyAction::Nothing);

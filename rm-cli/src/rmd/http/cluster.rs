@@ -11,9 +11,7 @@ use std::sync::Arc;
 use hyper::StatusCode;
 use rm_core::access::Target;
 use rm_core::id::{ResourceKey, TypeId};
-use rm_core::inspect::{Answer, MembersView, NodeRole, NodeState, Query, Summary, TOP_MAX};
-use rm_core::resource::ResourceType as _;
-use rm_types::PathType;
+use rm_core::inspect::{Answer, NodeState, Query, Summary, TOP_MAX};
 use serde::Serialize;
 
 use super::HttpState;
@@ -24,15 +22,18 @@ use super::routes::{Handled, HttpReply};
 use super::visibility::Visibility;
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{hex, readable};
+use crate::remote::activity::{Activity, Wanted};
 use crate::remote::contact::without_creditors_view;
-use crate::remote::servers::Servers;
-use crate::report::contended::{self, ContendedLine};
+use crate::remote::keys::{ResourceId, path_spelling};
+use crate::remote::servers::{Scope, Servers};
+use crate::report::contended::Contention;
 use crate::report::long_wait::TopWaitLine;
 use crate::report::resource::ShowLine;
-use crate::report::why::evidence::Observation;
+use crate::report::why::explanation::Explanation;
 use crate::report::why::graph::Graph;
-use crate::report::why::paths::{Path, follow};
-use crate::report::why::{WhyLine, ancestors, render};
+use crate::report::why::subject::Subject;
+use crate::report::why::survey::{Survey, Surveyed, Verdict, describe_cover};
+use crate::report::why::{WhyLine, render};
 
 /// Default number of waiting requests in a response.
 const WAITS: u32 = 50;
@@ -42,12 +43,15 @@ const WAITS: u32 = 50;
 struct WaitsAnswer {
     /// The requests that have waited longest, longest first.
     waits: Vec<WaitRow>,
-    /// The locks with the longest waits, and their holders. The field `holders` sets their number.
-    contended: Vec<ContendedLine>,
+    /// The field `holders` sets the number of contended locks.
+    #[serde(flatten)]
+    contention: Contention,
     /// The number of waiting requests that are not listed.
     omitted: u64,
     /// The members that did not respond.
     silent: Vec<String>,
+    /// Reasons why requests may be missing.
+    doubts: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -80,7 +84,7 @@ struct WhyAnswer {
     chain_text: Option<String>,
     /// One sentence for each entry of `paths`.
     path_texts: Vec<String>,
-    /// The resources that the holders are waiting for, which are worth inspecting next.
+    /// The resources that block the lock or its holders, which are worth inspecting next.
     next: Vec<Next>,
     /// The members that did not respond.
     silent: Vec<String>,
@@ -96,7 +100,6 @@ struct Next {
 /// The responsive members of the cluster, and the names of the unresponsive ones.
 struct ClusterSnapshot {
     servers: Servers,
-    members: MembersView,
     silent: Vec<String>,
 }
 
@@ -113,11 +116,7 @@ impl ClusterSnapshot {
 
         let members = without_creditors_view(*members);
         let (servers, silent) = Servers::of_node(&state.node, &members).await;
-        Ok(Self {
-            servers,
-            members,
-            silent,
-        })
+        Ok(Self { servers, silent })
     }
 }
 
@@ -134,8 +133,17 @@ async fn ask<T: Send + 'static>(
     asked.await.ok_or_else(handlers::silent)?
 }
 
-/// The sorted resources of all members, whether more follow, and the members that did not respond.
-pub(super) type Listed = (Vec<Summary>, bool, Vec<String>);
+/// One page of resources.
+pub(super) struct Listed {
+    /// The resources, sorted by type and name.
+    pub(super) resources: Vec<Summary>,
+    /// Whether more resources follow.
+    pub(super) more: bool,
+    /// The members that did not respond.
+    pub(super) silent: Vec<String>,
+    /// Reasons why resources may be missing.
+    pub(super) doubts: Vec<String>,
+}
 
 pub(super) async fn list(
     state: &Arc<HttpState>,
@@ -143,8 +151,14 @@ pub(super) async fn list(
     limit: u32,
 ) -> Result<Listed, HttpReply> {
     let listed = ask(state, async move |mut all: ClusterSnapshot| {
+        let doubts = all.servers.doubts(Scope::Any).await?;
         let (resources, more) = all.servers.list(&query, limit as usize).await?;
-        Ok((resources, more, all.silent))
+        Ok(Listed {
+            resources,
+            more,
+            doubts: all.servers.doubts_since(doubts, Scope::Any).await,
+            silent: all.silent,
+        })
     });
     listed.await
 }
@@ -153,20 +167,31 @@ pub(super) async fn waits(state: &Arc<HttpState>, query: Option<&str>) -> Handle
     let (prefix, limit, holders) = waits_query(query)?;
     let visibility = Visibility::of(&state.node);
     let told = ask(state, async move |mut all: ClusterSnapshot| {
-        // Many waiters for one lock must not hide the other contended locks.
-        let asked = if holders > 0 { TOP_MAX } else { limit };
-        let views = all.servers.top(&prefix, asked).await?;
+        let doubts = all.servers.doubts(Scope::Any).await?;
+        let wanted = match holders {
+            0 => Wanted::Longest { limit },
+            _ => Wanted::EachLock { prefix: &prefix },
+        };
+        let activity = Activity::of(&mut all.servers, &prefix, wanted).await?;
+        let mut doubts = all.servers.doubts_since(doubts, Scope::Any).await;
+        doubts.extend(activity.doubts);
+
         let mut omitted = 0_u64;
         let mut waits = Vec::new();
-        for view in views {
+        for view in activity.views {
             omitted = omitted.saturating_add(view.omitted);
             let server = view.node;
             waits.extend(view.waits.into_iter().map(|wait| (server.clone(), wait)));
         }
         waits.retain(|(_, wait)| visibility.shows(wait.type_id, &wait.key));
         waits.sort_by_key(|(_, wait)| std::cmp::Reverse(wait.age));
+        if waits.is_empty() {
+            doubts.extend(path_spelling(&prefix));
+        }
+
         let visible = waits.iter().map(|(_, wait)| wait).collect();
-        let contended = contended::find(&mut all.servers, visible, holders).await;
+        let contention = Contention::of(&mut all.servers, visible, holders).await;
+
         let beyond = waits.len().saturating_sub(limit as usize);
         waits.truncate(limit as usize);
         let waits = waits.into_iter().map(|(server, wait)| WaitRow {
@@ -176,9 +201,10 @@ pub(super) async fn waits(state: &Arc<HttpState>, query: Option<&str>) -> Handle
         });
         Ok(WaitsAnswer {
             waits: waits.collect(),
-            contended,
+            contention,
             omitted: omitted.saturating_add(beyond as u64),
             silent: all.silent,
+            doubts,
         })
     });
     Ok(HttpReply::found(&told.await?))
@@ -205,15 +231,17 @@ pub(super) async fn resource(state: &Arc<HttpState>, query: Option<&str>) -> Han
         Some(Answer::Show(Some(view))) if Graph::new(view.clone()).is_held() => Some(view),
         _ => {
             let observe = async move |mut all: ClusterSnapshot| {
-                Observation::of(&mut all.servers, type_id, &name).await
+                all.servers.ignore_upstream();
+                Survey::of(&mut all.servers, &Subject::exactly(type_id, &name)).await
             };
-            let Observation { view, graph } = ask(state, observe).await?;
-            if let Some(doubt) = graph.doubts.first()
-                && !graph.is_held()
-            {
+            let survey = ask(state, observe).await?;
+            if let Some(doubt) = survey.doubts.first().filter(|_| !survey.is_held()) {
                 return Err(Failure::new(Exit::UNAVAILABLE, doubt).into());
             }
-            view
+            survey
+                .resources
+                .into_iter()
+                .find_map(|resource| resource.view)
         }
     };
 
@@ -235,63 +263,76 @@ pub(super) async fn why(state: &Arc<HttpState>, query: Option<&str>) -> Handled 
     let visibility = Visibility::of(&state.node);
     visibility.check(Target::Resource(type_id, &key))?;
     let told = ask(state, async move |mut all: ClusterSnapshot| {
-        let mut graph = graph(&mut all, type_id, &key).await?;
-        if type_id == PathType::ID {
-            for view in ancestors::covering(&mut all.servers, &key).await {
-                if visibility.shows(type_id, &view.key) {
-                    graph.doubts.push(ancestors::describe(&key, &view.key));
-                }
-            }
-        }
-        let mut paths = follow(&mut all.servers, &graph).await?;
-        paths.retain(|path| {
+        let subject = Subject::named(&key, Some(type_id));
+        let is_visible = |it: &ResourceId| visibility.shows(it.type_id, &it.key);
+        let survey = Survey::of_visible(&mut all.servers, &subject, &is_visible).await?;
+        let (mut resource, others) = split(survey, &subject);
+        resource.graph.type_id = type_id;
+
+        let mut explanation = Explanation::of(&mut all.servers, resource).await?;
+        explanation.paths.retain(|path| {
             let mut waits = path.links.iter().map(|link| &link.wait);
             waits.all(|wait| visibility.shows(wait.type_id, &wait.key))
         });
-        Ok(WhyAnswer::new(&graph, &paths, all.silent))
+        Ok(WhyAnswer::new(&explanation, &others, all.silent))
     });
     Ok(HttpReply::found(&told.await?))
 }
 
-/// Builds the wait-for graph of one resource, including the reasons why it may be incomplete.
-async fn graph(
-    all: &mut ClusterSnapshot,
-    type_id: TypeId,
-    key: &ResourceKey,
-) -> Result<Graph, Failure> {
-    let Observation { mut graph, .. } = Observation::of(&mut all.servers, type_id, key).await?;
-    if all.members.role == NodeRole::Relay {
-        graph.doubts.push(format!(
-            "this server is a relay: ask {} about holders on other nodes",
-            all.members.creditor
-        ));
+/// Selects the resource that `/why` describes, and gives it the verdict of the whole lock. Also
+/// returns the other resources that are not free, which its doubts mention.
+fn split(mut survey: Survey, subject: &Subject) -> (Surveyed, Vec<Graph>) {
+    let verdict = survey.verdict().clone();
+    let unreported = survey.unreported(&subject.name);
+
+    // A semaphore can have several keys, of which a busy one matters most.
+    (survey.resources).sort_by_key(|it| !matches!(it.verdict, Verdict::Busy));
+    let own = (survey.resources.iter()).position(|it| !subject.is_below(&it.graph));
+    let mut own = own.map_or(unreported, |place| survey.resources.remove(place));
+    own.verdict = verdict;
+
+    (survey.resources).retain(|it| !matches!(it.verdict, Verdict::Free(_)));
+    let others = Vec::from_iter(survey.resources.into_iter().map(|it| it.graph));
+    for other in &others {
+        own.graph.doubts.push(match subject.is_below(other) {
+            true => describe_cover(&subject.name, &other.key),
+            false => format!("'{}' is a separate lock", readable(other.key.as_bytes())),
+        });
     }
-    graph.type_id = type_id;
-    Ok(graph)
+    (own, others)
 }
 
 impl WhyAnswer {
-    fn new(graph: &Graph, paths: &[Path], silent: Vec<String>) -> Self {
+    fn new(explanation: &Explanation, others: &[Graph], silent: Vec<String>) -> Self {
+        let Explanation { graph, paths, .. } = explanation;
         let youngest = graph.waits.len().checked_sub(1);
-        let mut next = Vec::new();
+
+        let mut next = Vec::from_iter(others.iter().map(|it| Next::new(it.type_id, &it.key)));
         for link in paths.iter().flat_map(|path| &path.links) {
-            let name = Next {
-                name: readable(link.wait.key.as_bytes()),
-                name_hex: hex(link.wait.key.as_bytes()),
-                type_id: link.wait.type_id.0,
-            };
+            let name = Next::new(link.wait.type_id, &link.wait.key);
             let is_itself = (link.wait.type_id, &link.wait.key) == (graph.type_id, &graph.key);
             if !is_itself && !next.contains(&name) {
                 next.push(name);
             }
         }
+
         Self {
-            why: WhyLine::new(graph, youngest, paths),
+            why: WhyLine::new(explanation, youngest),
             type_id: graph.type_id.0,
             chain_text: youngest.map(|youngest| render::describe_chain(graph, youngest)),
-            path_texts: paths.iter().map(render::path_in_plain_words).collect(),
+            path_texts: paths.iter().map(render::describe_path).collect(),
             next,
             silent,
+        }
+    }
+}
+
+impl Next {
+    fn new(type_id: TypeId, key: &ResourceKey) -> Self {
+        Self {
+            name: readable(key.as_bytes()),
+            name_hex: hex(key.as_bytes()),
+            type_id: type_id.0,
         }
     }
 }

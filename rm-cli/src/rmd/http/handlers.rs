@@ -25,7 +25,9 @@ use super::visibility::Visibility;
 use super::{HttpState, cluster, ready};
 use crate::io::exit::Failure;
 use crate::io::output::hex;
+use crate::remote::keys::path_spelling;
 use crate::remote::root_path;
+use crate::remote::servers::doubts;
 use crate::report::members::MembersLine;
 use crate::report::resource::SummaryLine;
 use crate::report::status::StatusLine;
@@ -55,6 +57,8 @@ struct ResourceList {
     next: Option<String>,
     /// The members that did not respond, if the query covered the whole cluster.
     silent: Vec<String>,
+    /// Reasons why resources may be missing.
+    doubts: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -235,17 +239,22 @@ pub(super) async fn status(state: &Arc<HttpState>) -> Handled {
 
 pub(super) async fn resources(state: &Arc<HttpState>, query: Option<&str>) -> Handled {
     let asked = ListQuery::parse(query)?;
-    let (resources, more, silent) = visible_page(state, asked).await?;
-    let last = resources.last().filter(|_| more);
+    let misspelling = path_spelling(&asked.prefix).filter(|_| asked.after.is_none());
+    let mut page = visible_page(state, asked).await?;
+    page.doubts
+        .extend(misspelling.filter(|_| page.resources.is_empty()));
+
+    let last = page.resources.last().filter(|_| page.more);
     let next = last.map(|last| format!("{}:{}", last.type_id.0, hex(last.key.as_bytes())));
-    let resources = resources.iter().map(|summary| Row {
+    let resources = page.resources.iter().map(|summary| Row {
         summary: SummaryLine::from(summary),
         type_id: summary.type_id.0,
     });
     let list = ResourceList {
         resources: resources.collect(),
         next,
-        silent,
+        silent: page.silent,
+        doubts: page.doubts,
     };
     Ok(HttpReply::json(StatusCode::OK, &list))
 }
@@ -257,24 +266,39 @@ async fn visible_page(
 ) -> Result<cluster::Listed, HttpReply> {
     let (visibility, limit) = (Visibility::of(&state.node), asked.limit as usize);
     loop {
-        let (mut resources, more, silent) = if asked.of_all {
-            cluster::list(state, asked.query(), asked.limit).await?
-        } else {
-            match ask(state, asked.query()).await {
-                Some(Answer::List { resources, more }) => (resources, more, Vec::new()),
-                _ => return Err(silent()),
-            }
+        let mut page = match asked.of_all {
+            true => cluster::list(state, asked.query(), asked.limit).await?,
+            false => own_page(state, asked.query()).await?,
         };
-        let last = resources.last().filter(|_| more);
+        let last = page.resources.last().filter(|_| page.more);
         asked.after = last.map(|last| (last.type_id, last.key.clone()));
         asked.limit = PAGE_MAX;
-        resources.retain(|it| visibility.shows(it.type_id, &it.key));
-        if asked.after.is_none() || !resources.is_empty() {
-            let more = more || resources.len() > limit;
-            resources.truncate(limit);
-            return Ok((resources, more, silent));
+
+        (page.resources).retain(|it| visibility.shows(it.type_id, &it.key));
+        if asked.after.is_none() || !page.resources.is_empty() {
+            page.more |= page.resources.len() > limit;
+            page.resources.truncate(limit);
+            return Ok(page);
         }
     }
+}
+
+/// Lists the resources of this server.
+async fn own_page(state: &Arc<HttpState>, query: Query) -> Result<cluster::Listed, HttpReply> {
+    let mut doubts = doubts::of_server(&ask_members(state).await?);
+    let Some(Answer::List { resources, more }) = ask(state, query).await else {
+        return Err(silent());
+    };
+    if doubts.is_empty() {
+        doubts = doubts::of_server(&ask_members(state).await?);
+    }
+
+    Ok(cluster::Listed {
+        resources,
+        more,
+        silent: Vec::new(),
+        doubts,
+    })
 }
 
 /// The query parameters of `/resources`.

@@ -24,6 +24,16 @@ fn hidden_lock_is_not_called_free() {
 }
 
 #[test]
+fn lock_with_hidden_types_or_ancestors_is_only_free_as_far_as_the_caller_may_inspect() {
+    let (_dir, path) = file(&format!("{RULES}types = ['path']"));
+    let daemon = Daemon::start_with(&["--rules", &path]);
+    for command in [&["wait"][..], &["wait", "--type=path"], &["show"], &["why"]] {
+        let notices = stderr(&daemon.run(&[command, &["own/1"]].concat()));
+        assert!(notices.contains("as far as you may inspect"), "{command:?}");
+    }
+}
+
+#[test]
 fn selected_type_must_be_visible() {
     let rules = "[[allow]]\nwho = ['*']\nwhat = ['operate']\n\
         [[allow]]\nwho = ['*']\nwhat = ['inspect']\nnames = ['pool#']\n";

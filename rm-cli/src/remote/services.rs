@@ -13,12 +13,14 @@ use rm_node::internal::TransportExt as _;
 use rm_node::internal::task::TaskSet;
 use tokio::time::timeout;
 
-use super::finding::{Finding, Severity};
+use super::contact::{RELAYS_MAX, TIMEOUT, look_up, probe};
+use super::endpoints::{addresses, transport};
 use crate::io::exit::{Exit, Failure};
 use crate::io::output::{Output, escape_text};
-use crate::remote::contact::{TIMEOUT, look_up, probe};
-use crate::remote::endpoints::{addresses, transport};
-use crate::remote::servers::HOPS_MAX;
+
+/// The remedy for [`SeveralServices`].
+pub(crate) const ADVICE: &str = "put only one of them behind each name, proxy and list of \
+    endpoints, or join the servers into one cluster with the same --coordinator and --cluster";
 
 /// Number of connections per address. A proxy that chooses between two servers at random hides one
 /// of them once in 32,768 checks.
@@ -34,15 +36,10 @@ struct SurveyLimits {
 }
 
 impl SurveyLimits {
-    /// The limits for a notice that accompanies a listing.
-    const BRIEF: Self = Self {
-        first: Duration::from_secs(1),
-        further: Duration::from_secs(1),
-    };
     /// The limits for a report that a lock is free. Each server gets the usual time to respond.
     const VERDICT: Self = Self {
         first: TIMEOUT,
-        ..Self::BRIEF
+        further: Duration::from_secs(1),
     };
     /// The limits of the doctor, which relies on the timeouts of the individual queries.
     const NONE: Self = Self {
@@ -59,38 +56,22 @@ struct ServiceSurvey {
     unanswered: BTreeSet<String>,
 }
 
-/// Fails if `endpoints` lead to more than one lock service. A command calls this before it reports
-/// success for a free lock, which may be held at the second service.
-pub(crate) async fn require_one(endpoints: &[String], output: Output) -> Result<(), Failure> {
-    match find_second(endpoints, output).await? {
-        Some(found) => Err(Failure::new(Exit::USAGE, escape_text(&found.text)).hint(found.advice)),
-        None => Ok(()),
-    }
+/// Servers that would each lend the same lock.
+pub(crate) struct SeveralServices {
+    /// Whether one of the servers is standalone.
+    pub(crate) has_standalone: bool,
+    /// A sentence that names the servers.
+    pub(crate) text: String,
 }
 
-/// Returns a description of the lock services if `endpoints` lead to more than one.
-pub(crate) async fn describe_second(
-    endpoints: &[String],
-    output: Output,
-) -> Result<Option<String>, Failure> {
-    let found = find_second(endpoints, output).await?;
-    Ok(found.map(|found| found.text))
-}
-
-/// Prints a notice if `endpoints` lead to more than one lock service.
-pub(crate) async fn notice_second(endpoints: &[String], output: Output) -> Result<(), Failure> {
-    let survey = ServiceSurvey::of(endpoints, SurveyLimits::BRIEF).await?;
-    if let Some(found) = check(survey.servers.iter()) {
-        output.notice("rmctl", &escape_text(&found.text));
-    }
-    Ok(())
-}
-
-/// Returns a finding if `endpoints` lead to more than one lock service.
+/// Returns a failure to report if `endpoints` lead to more than one lock service.
 ///
 /// An endpoint that does not answer can be a dead member or an unresponsive second service. A dead
 /// member must not fail a command, so such an endpoint causes only a notice.
-async fn find_second(endpoints: &[String], output: Output) -> Result<Option<Finding>, Failure> {
+pub(super) async fn find_second(
+    endpoints: &[String],
+    output: Output,
+) -> Result<Option<Failure>, Failure> {
     let survey = ServiceSurvey::of(endpoints, SurveyLimits::VERDICT).await?;
     for endpoint in survey.unidentified() {
         let text = format!(
@@ -99,14 +80,16 @@ async fn find_second(endpoints: &[String], output: Output) -> Result<Option<Find
         );
         output.notice("rmctl", &text);
     }
-    Ok(check(survey.servers.iter()))
+
+    let found = check(survey.servers.iter());
+    Ok(found.map(|found| Failure::new(Exit::USAGE, escape_text(&found.text)).hint(ADVICE)))
 }
 
 impl ServiceSurvey {
     async fn of(endpoints: &[String], limits: SurveyLimits) -> Result<Self, Failure> {
         let mut next = addresses(endpoints)?;
         let (mut asked, mut survey) = (BTreeSet::new(), Self::default());
-        for _ in 0..=HOPS_MAX {
+        for _ in 0..=RELAYS_MAX {
             let mut queries = TaskSet::default();
             for endpoint in next {
                 if asked.insert(endpoint.clone()) {
@@ -158,7 +141,7 @@ fn is_ignored_by(relay: &MembersView, server: &MembersView) -> bool {
 }
 
 /// Returns the answers of all servers that can be reached through `endpoints`.
-pub(super) async fn survey(endpoints: &[String]) -> Vec<MembersView> {
+pub(crate) async fn survey(endpoints: &[String]) -> Vec<MembersView> {
     let mut surveys = TaskSet::default();
     for endpoint in endpoints {
         let endpoint = endpoint.clone();
@@ -171,7 +154,7 @@ pub(super) async fn survey(endpoints: &[String]) -> Vec<MembersView> {
 }
 
 /// Returns the endpoints from which the relays among `servers` borrow.
-pub(super) fn creditors(servers: &[MembersView]) -> Vec<String> {
+pub(crate) fn creditors(servers: &[MembersView]) -> Vec<String> {
     let endpoints = servers
         .iter()
         .flat_map(|it| it.creditor.split_terminator(','));
@@ -213,8 +196,8 @@ async fn ask_repeatedly(
     answers
 }
 
-/// Returns a failure if `servers` belong to more than one lock service.
-pub(super) fn check<'a>(servers: impl Iterator<Item = &'a MembersView>) -> Option<Finding> {
+/// Describes the lock services of `servers`, if there is more than one.
+pub(crate) fn check<'a>(servers: impl Iterator<Item = &'a MembersView>) -> Option<SeveralServices> {
     let mut standalone = BTreeSet::new();
     let mut clusters: Vec<(&String, &View)> = Vec::new();
     for server in servers {
@@ -238,20 +221,10 @@ pub(super) fn check<'a>(servers: impl Iterator<Item = &'a MembersView>) -> Optio
         let names: Vec<_> = names
             .chain(clusters.iter().map(|(name, _)| name.as_str()))
             .collect();
-        Finding::bad(
-            Severity::Fail,
-            if standalone.is_empty() {
-                "view"
-            } else {
-                "cluster"
-            },
-            "all",
-            format!(
-                "{} are {kind}: each would lend the same lock",
-                names.join(" and ")
-            ),
-            "put only one of them behind each name, proxy and list of endpoints, or join the \
-             servers into one cluster with the same --coordinator and --cluster",
-        )
+        let names = names.join(" and ");
+        SeveralServices {
+            has_standalone: !standalone.is_empty(),
+            text: format!("{names} are {kind}: each would lend the same lock"),
+        }
     })
 }

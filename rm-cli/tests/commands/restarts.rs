@@ -1,0 +1,94 @@
+//! Tests of the queries while a server restarts or waits for its earlier clients.
+
+use rm_test_support::cli::agent::Agent;
+use rm_test_support::cli::{Daemon, objects, rmctl};
+use rm_test_support::process::{Running, code, stderr, stdout};
+use rm_test_support::proxy::Proxy;
+use rm_test_support::wait::wait_until;
+use rustix::process::Signal;
+use tokio::runtime::Runtime;
+
+/// A lease that outlasts every test.
+const LEASE: &str = "5m";
+
+#[test]
+fn wait_and_watch_survive_a_restart() {
+    let mut daemon = Daemon::start_with_lease(LEASE);
+    let runtime = Runtime::new().expect("a runtime");
+    let proxy = runtime.block_on(Proxy::to(&daemon.address));
+    let start = |args: &[&str]| {
+        let common = ["--json", "--endpoints", &proxy.endpoint];
+        Running::start(rmctl(&[&common[..], args].concat()))
+    };
+    let mut holder = start(&["hold", "x"]);
+    holder.lines.find("held").expect("granted");
+
+    // `wait` prints nothing, but it sends only a few queries for each poll.
+    let own_proxy = runtime.block_on(Proxy::to(&proxy.endpoint));
+    let wait = [
+        "--endpoints",
+        &own_proxy.endpoint,
+        "wait",
+        "--interval=50ms",
+        "x",
+    ];
+    let mut wait = Running::start(rmctl(&wait));
+    wait_until("wait has polled", || own_proxy.chunks() > 100);
+    let watch = start(&["watch", "--interval=50ms", "x"]);
+    watch.lines.find(r#""state":"held""#).expect("a line");
+
+    daemon.child.kill_and_wait();
+    watch.lines.find(r#""state":"unknown""#).expect("a line");
+    daemon.kill_and_start_again(LEASE);
+    proxy.lead_to(&daemon.address);
+    watch.lines.find(r#""state":"held""#).expect("a line");
+
+    assert_eq!(wait.child.try_wait().expect("a child"), None);
+    holder.close_stdin();
+    assert_eq!(wait.end().code(), Some(0));
+}
+
+#[test]
+fn doctor_fails_behind_an_agent_whose_server_grants_nothing() {
+    let server = Daemon::start_with(&["--wait-if-empty", "--lease", LEASE]);
+    let agent = Agent::of(&server, LEASE);
+    let output = agent.run(&["--json", "doctor", "--watch", "0"]);
+    assert_eq!(code(&output), Some(1), "{}", stdout(&output));
+    assert!(objects(&output).iter().any(|it| it["check"] == "grace"));
+}
+
+#[test]
+fn release_now_names_the_ancestors_that_a_dead_holder_still_blocks() {
+    let daemon = Daemon::start_with_lease(LEASE);
+    let holder = daemon.hold(&["--type=path", "srv/acme/db"], "read line");
+    holder.signal(Signal::STOP);
+
+    let release = ["release", "--force", "--now", "--reason=r", "--type=path"];
+    let release = |path| daemon.run(&[&release[..], &[path]].concat());
+    let output = release("srv/acme/db");
+    assert_eq!(code(&output), Some(1), "{output:?}");
+    assert!(!stdout(&output).contains("acquire it now"), "{output:?}");
+
+    let advice = stderr(&output);
+    for (_, ancestor) in advice
+        .lines()
+        .filter_map(|line| line.split_once("--type path "))
+    {
+        release(ancestor);
+    }
+    let next = daemon.run(&["lock", "-w30", "--type=path", "srv/acme/db", "--", "true"]);
+    assert_eq!(code(&next), Some(0), "{advice}{next:?}");
+}
+
+mod stress {
+    use super::*;
+
+    #[test]
+    fn watch_fails_after_a_long_outage() {
+        let mut daemon = Daemon::start();
+        let mut watch = Running::start(daemon.rmctl(&["watch", "x"]));
+        watch.lines.next().expect("a line");
+        daemon.child.kill_and_wait();
+        assert_eq!(watch.end().code(), Some(75));
+    }
+}
