@@ -10,6 +10,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use rm_test_support::cli::agent::Agent;
 use rm_test_support::cli::{Daemon, http};
 use rm_test_support::process::{ChildGuard, Running, TIMEOUT};
 use tempfile::TempDir;
@@ -174,12 +175,7 @@ async fn page_shows_holders_and_waiters_and_removes_finished_requests() {
     let waiters = browser
         .shows("waiters", |text| text.contains("resize job 7"))
         .await;
-    assert!(waiters.contains("is waiting to write"), "{waiters}");
-    assert!(
-        waiters.contains("blocked by nightly backup on ")
-            && waiters.contains(", which holds it to write"),
-        "{waiters}"
-    );
+    assert!(waiters.contains("waits to write"), "{waiters}");
     browser.shot("desktop.png").await;
 
     let prefix = browser
@@ -223,6 +219,89 @@ async fn first_screen_names_the_holder_of_each_contended_lock() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn pile_up_behind_two_agents_is_explained_without_scrolling() {
+    let Some(browser) = Browser::start(1_280, 800).await else {
+        return;
+    };
+    let (daemon, page) = http::daemon(&["--lease", "5m"]);
+    let agents = ["host-a", "host-b"].map(|name| Agent::with(&daemon, "5m", &["--name", name]));
+    let hold = |agent: &Agent, flags: &[&str]| {
+        Running::start(agent.rmctl(&[&["hold", "volumes/42"], flags].concat()))
+    };
+    let holder = hold(&agents[0], &["--label", "nightly backup"]);
+    holder.lines.find("held").expect("granted");
+    let waiters = agents.iter().cycle().take(30);
+    let _waiters = Vec::from_iter(waiters.map(|agent| hold(agent, &["--label", "resize"])));
+
+    let loaded = browser.driver.goto(format!("http://{page}/")).await;
+    loaded.expect("the page loads");
+    browser
+        .shows("waiters-title", |text| text.contains("30"))
+        .await;
+    let row = browser
+        .shows("contended", |text| text.contains(" 30 "))
+        .await;
+    assert!(row.starts_with("volumes/42 nightly backup on "), "{row}");
+    assert!(browser.text("advice").await.contains("rmctl release"));
+    assert_eq!(browser.script(BELOW_THE_FOLD).await, serde_json::json!([]));
+    assert_eq!(browser.script(CONTRAST).await, serde_json::json!([]));
+    browser.shot("pile-up.png").await;
+
+    // The holder came first, so its bar is the longest.
+    let widths = "return [...document.querySelectorAll('.bar')].map((bar) => bar.offsetWidth)";
+    let widths: Vec<u64> = serde_json::from_value(browser.script(widths).await).expect("widths");
+    assert!(
+        widths[1..]
+            .iter()
+            .all(|&width| (1..=widths[0]).contains(&width)),
+        "{widths:?}"
+    );
+
+    let expand = browser
+        .driver
+        .find(By::Id("expand"))
+        .await
+        .expect("a button");
+    expand.send_keys(Key::Enter).await.expect("pressed");
+    browser
+        .shows("waiters", |text| text.matches("resize").count() == 30)
+        .await;
+    browser.end().await;
+}
+
+/// A script that returns the answers for which an operator would have to scroll.
+const BELOW_THE_FOLD: &str = "
+    return ['contended', 'holders', 'waiters', 'advice']
+        .filter((id) => document.getElementById(id).getBoundingClientRect().bottom > innerHeight);
+";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn page_calls_no_lock_free_during_a_grace_period() {
+    let Some(browser) = Browser::start(1_280, 800).await else {
+        return;
+    };
+    let (_daemon, page) = http::daemon(&["--wait-if-empty", "--lease", "5m"]);
+    let loaded = browser.driver.goto(format!("http://{page}/#1:78")).await;
+    loaded.expect("the page loads");
+
+    browser
+        .shows("about", |text| text == "its holders are unknown")
+        .await;
+    assert_eq!(browser.text("standing").await, "not ready: grace period");
+    assert_eq!(
+        browser
+            .text("scope")
+            .await
+            .matches("may still be held")
+            .count(),
+        1
+    );
+    assert_eq!(browser.text("none").await, "No resource is known.");
+    browser.shot("grace.png").await;
+    browser.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn wait_chain_continues_through_a_holder_that_is_waiting() {
     let Some(browser) = Browser::start(1_280, 1_000).await else {
         return;
@@ -238,11 +317,9 @@ async fn wait_chain_continues_through_a_holder_that_is_waiting() {
         .goto(format!("http://{page}/#1:61"))
         .await
         .expect("the page loads");
-    let holders = browser
-        .shows("holders", |text| text.contains("is itself waiting for b"))
-        .await;
-    assert!(holders.contains("move on "), "{holders}");
     let paths = browser.shows("paths", |text| !text.is_empty()).await;
+    let holders = browser.text("holders").await;
+    assert!(holders.contains("move on "), "{holders}");
     assert!(paths.contains("holds a and waits for b"), "{paths}");
     browser.shot("chain.png").await;
     let on = browser.driver.find(By::LinkText("Go to b")).await;
@@ -270,9 +347,9 @@ async fn on_a_phone_details_appear_below_the_tapped_row() {
         .expect("the page loads");
     // The waiter is listed first, although its lock is far down in the resource list.
     browser
-        .shows("longest", |text| text.starts_with("job 20"))
+        .shows("contended", |text| text.starts_with("job 20"))
         .await;
-    for (list, name) in [("longest", "job 20"), ("resources", "job 07")] {
+    for (list, name) in [("contended", "job 20"), ("resources", "job 07")] {
         let list = browser.driver.find(By::Id(list)).await.expect("a list");
         let link = list.find(By::LinkText(name)).await.expect("a link");
         link.click().await.expect("tapped");
@@ -288,10 +365,10 @@ async fn on_a_phone_details_appear_below_the_tapped_row() {
     browser.end().await;
 }
 
-/// A script that returns the vertical distance between the tapped name and the details.
+/// A script that returns the vertical distance between the tapped row and the details.
 const GAP: &str = "
     const detail = document.getElementById('detail');
-    const link = detail.closest('li')?.querySelector('a[aria-current]');
+    const link = detail.closest('li, #contention')?.querySelector('tr.chosen, a[aria-current]');
     return link ? detail.getBoundingClientRect().top - link.getBoundingClientRect().bottom : null;
 ";
 
@@ -327,7 +404,7 @@ async fn untrusted_strings_are_rendered_as_text_and_never_as_markup() {
         .shows("waiters", |text| text.contains("<b>me</b>"))
         .await;
     browser
-        .shows("longest", |text| text.contains("<b>me</b>"))
+        .shows("contended", |text| text.contains("<script>"))
         .await;
     assert_eq!(browser.text("server").await, "<b>n1</b>");
     let markup = browser

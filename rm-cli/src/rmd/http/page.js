@@ -7,11 +7,13 @@
 const EVERY_MS = 2000; // minimum delay between polls
 const REST = 5; // after a slow poll, wait this multiple of its duration
 const PATIENCE_MS = 6000; // request timeout
+const HOLDERS_SHOWN = 3; // these limits keep the advice on the first screen
+const WAITERS_SHOWN = 5;
 
 const $ = (id) => document.getElementById(id);
 const detail = $("detail"); // cached, because it leaves the document when its row is removed
 const narrow = matchMedia("(max-width: 52rem)");
-const state = { chosen: null, tapped: null, prefix: "", after: null, paused: false, round: 0, timer: null, asking: new AbortController(), goneSince: null };
+const state = { chosen: null, shown: null, expanded: false, tapped: null, prefix: "", after: null, paused: false, round: 0, timer: null, asking: new AbortController(), goneSince: null };
 
 // Sets the text only if it differs, which avoids flicker and preserves the user's selection.
 function setText(element, text) {
@@ -77,7 +79,9 @@ function showStatus(status) {
   document.title = `${status.name}: locks`;
   setText($("server"), status.name);
   const pill = $("standing");
-  setText(pill, status.ready ? "ready" : `not ready: ${status.standing}`);
+  // An active server has another reason, such as its grace period, which the notice explains.
+  const cause = status.standing !== "active" ? `: ${status.standing}` : status.grace_ms > 0 ? ": grace period" : "";
+  setText(pill, status.ready ? "ready" : `not ready${cause}`);
   pill.className = status.ready ? "pill good" : "pill bad";
   const reasons = $("reasons");
   reasons.hidden = status.ready;
@@ -88,7 +92,7 @@ function showStatus(status) {
     ["Sessions", String(status.sessions)],
     ["Resources", String(status.resources)],
     ["Loans", counter("loans")],
-    ["Waiting requests", counter("waiting")],
+    ["Waiting here", counter("waiting")],
     ["Epoch", String(status.epoch)],
     ["Lease", span(status.lease_ms)],
     ["Uptime", span(status.uptime_ms)],
@@ -124,83 +128,94 @@ function showMembers(cluster) {
 
 const idOf = (resource) => `${resource.type_id}:${resource.name_hex}`;
 
-// Creates a list row with a link to the resource's details and a summary line.
-function makeRow() {
-  const row = make("li");
+// Creates the link that selects the resource of `row`.
+function makeLink(row) {
   const link = make("a", "name");
   link.addEventListener("click", () => {
     state.tapped = row;
     place();
   });
-  row.append(link, make("span", "facts theirs"));
-  return row;
+  return link;
 }
 
-function fillRow(row, resource, facts) {
-  const [link, about] = row.children;
+function fillLink(row, resource) {
+  const link = row.querySelector("a");
   const id = idOf(resource);
   row.dataset.id = id;
   setText(link, resource.name);
   if (link.getAttribute("href") !== `#${id}`) link.setAttribute("href", `#${id}`);
-  const isChosen = id === state.chosen;
-  row.classList.toggle("chosen", isChosen);
-  if (isChosen) link.setAttribute("aria-current", "true");
+  const isShown = id === state.shown;
+  row.classList.toggle("chosen", isShown);
+  if (isShown) link.setAttribute("aria-current", "true");
   else link.removeAttribute("aria-current");
-  setText(about, facts);
 }
 
-function showContended(locks) {
-  $("contention").hidden = locks.length === 0;
-  sync($("contended"), locks, idOf, makeRow, (row, lock) => {
-    fillRow(row, lock, `${lock.held_by ?? "no holder is known"}; ${lock.waiting} waiting`);
+// Formats a number of waiting requests, which may be an estimate or a lower bound.
+const counted = (count, precision) => `${{ about: "about ", at_least: "at least " }[precision] ?? ""}${count}`;
+
+function showContended({ contended: locks, contended_omitted: omitted }) {
+  const create = () => {
+    const row = make("tr");
+    const name = make("th");
+    name.scope = "row";
+    name.append(makeLink(row));
+    row.append(name, make("td", "theirs"), make("td", "number"), make("td", "number"), make("td", "number"));
+    return row;
+  };
+  sync($("contended"), locks, idOf, create, (row, lock) => {
+    fillLink(row, lock);
+    const others = lock.holders > 1 ? ` and ${lock.holders - 1} more` : "";
+    const held = lock.held_ms === null ? "unknown" : span(lock.held_ms);
+    const cells = [(lock.holder ?? "unknown") + others, held, counted(lock.waiting, lock.waiting_precision), span(lock.waited_ms)];
+    cells.forEach((text, at) => setText(row.children[at + 1], text));
   });
+
+  $("contended-table").hidden = locks.length === 0;
+  $("calm").hidden = locks.length > 0 && omitted === 0;
+  const empty = state.prefix ? "No known waiting request matches this prefix." : "No waiting request is known.";
+  setText($("calm"), omitted > 0 ? `and ${omitted} more: search by name to see them` : empty);
 }
 
-function showLongest(all) {
-  const key = (wait) => `${idOf(wait)} ${wait.node} ${wait.incarnation} ${wait.label} ${wait.mode}`;
-  sync($("longest"), all.waits, key, makeRow, (row, wait) => {
-    fillRow(row, wait, `${who(wait)} is waiting ${inMode(wait.mode || "acquire it")} (${span(wait.waited_ms)})`);
-  });
-  const calm = $("calm");
-  calm.hidden = all.waits.length > 0 && all.omitted === 0;
-  const empty = state.prefix ? "No waiting requests match this prefix." : "No requests are waiting.";
-  setText(calm, all.omitted > 0 ? `and ${all.omitted} more` : empty);
-}
-
-// Shows which parts of the cluster are missing from the page.
-function showScope(silent, cluster) {
-  const texts = silent.map((name) => `${name} is unresponsive or denies this server access, so its resources are not shown.`);
-  if (cluster.role === "relay") texts.push("This server is a relay and shows only its own subtree. See its upstream server for the rest.");
-  const scope = $("scope");
-  scope.hidden = texts.length === 0;
-  setText(scope, texts.join(" "));
+// Shows why locks may be missing from the lists. Both lists have nearly the same doubts.
+function showScope(waits, list) {
+  const sameForm = (text) => text.replace(/[\d.]+ (?:us|ms|s|min|h|d)\b/g, "");
+  const doubts = new Map([...waits.doubts, ...list.doubts].map((text) => [sameForm(text), text]));
+  $("scope").hidden = doubts.size === 0;
+  showTexts($("scope"), [...doubts.values()]);
 }
 
 const many = (count, one, more) => `${count} ${count === 1 ? one : more}`;
 
 function showResources(list) {
-  sync($("resources"), list.resources, idOf, makeRow, (row, resource) => {
+  const create = () => {
+    const row = make("li");
+    row.append(makeLink(row), make("span", "facts theirs"));
+    return row;
+  };
+  sync($("resources"), list.resources, idOf, create, (row, resource) => {
     const facts = [resource.type, many(resource.debtors, "client", "clients")];
-    if (resource.waiting > 0) facts.push(`${resource.waiting} waiting`);
+    if (resource.waiting > 0) facts.push(`${resource.waiting} waiting at the server`);
     if (resource.holds > 0) facts.push(`held ${many(resource.holds, "time", "times")} by the server itself`);
-    fillRow(row, resource, facts.join(", "));
+    fillLink(row, resource);
+    setText(row.children[1], facts.join(", "));
     row.classList.toggle("some", resource.waiting > 0);
   });
   const none = $("none");
   none.hidden = list.resources.length > 0;
-  setText(none, state.prefix ? "No held, cached or requested resources match this prefix." : "No resources are held, cached or requested.");
+  const empty = state.prefix ? "No held, cached or requested resources match this prefix." : "No resources are held, cached or requested.";
+  setText(none, list.doubts.length > 0 ? "No resource is known." : empty);
   $("next").disabled = !list.next;
   $("next").dataset.after = list.next || "";
   $("first").disabled = !state.after;
 }
 
-// Positions the details panel. On narrow screens, it goes below the selected row.
+// Positions the details panel. On narrow screens, it goes below the selected row or its table.
 function place() {
   let to = $("place");
   if (narrow.matches && state.chosen) {
     const isIt = (row) => row && row.isConnected && row.dataset.id === state.chosen;
-    const rows = [state.tapped, ...document.querySelectorAll(".rows > li")];
-    to = rows.find(isIt) || to;
+    const row = [state.tapped, ...document.querySelectorAll("[data-id]")].find(isIt);
+    to = row?.closest("li, #contention") ?? to;
   }
   if (detail.parentNode !== to) to.append(detail);
 }
@@ -222,90 +237,92 @@ function has(holder) {
   const times = holder.guards > 1 ? `, ${holder.guards} guards` : "";
   const left = holder.lease_left_ms === null ? "" : `; its lease expires within ${span(holder.lease_left_ms)}`;
   switch (holder.kind) {
-    case "holds": return `holds it ${inMode(holder.mode)} (${span(holder.held_ms)}${times})${left}`;
+    case "holds": return `holds it ${inMode(holder.mode)}, for ${span(holder.held_ms)}${times}${left}`;
     case "caches": return `has it cached and may be using it${left}`;
     default: return `is unresponsive and may hold it${left}`;
   }
 }
 
-const HOLDERS_MAX = 8; // maximum number of blocking holders listed per request
-
-// Lists a request's blockers: the request ahead of it and the holders at the end of the chain.
-function reasonsOf(wait, shown) {
-  const reasons = [];
-  let [last, before] = [wait, 0];
-  while (last.behind.length > 0) {
-    last = shown.waits[last.behind[0]];
-    before += 1;
-    if (before === 1) reasons.push(`queued behind ${who(last)}, which is waiting ${inMode(last.mode || "acquire it")}`);
-  }
-  if (before > 1) reasons.push(`and behind ${many(before - 1, "earlier request", "earlier requests")}`);
-  const holders = last.holders.map((place) => shown.holders[place]);
-  const which = before > 0 ? "ultimately blocked by" : "blocked by";
-  holders.slice(0, HOLDERS_MAX).forEach((holder) => reasons.push(`${which} ${who(holder)}, which ${has(holder)}`));
-  if (holders.length > HOLDERS_MAX) reasons.push(`and by ${holders.length - HOLDERS_MAX} more`);
-  if (holders.length === 0) reasons.push(`${which} credit in transit`);
-  return reasons;
+function wants(wait) {
+  const what = wait.converts ? `to convert to ${wait.mode}` : inMode(wait.mode || "acquire it");
+  return `waits ${what}, for ${span(wait.waited_ms)}`;
 }
 
-function makeParty() {
-  const party = make("li");
-  party.append(make("strong", "theirs"), make("span", "theirs"), make("ul", "why"));
-  return party;
+// Draws one bar for each of `rows`, which ends now. The axis is `length` milliseconds long. A row
+// without an age has an unknown start. The text of a row has everything that its bar shows.
+function showBars(list, rows, length) {
+  const create = () => {
+    const row = make("li");
+    const track = make("span", "track");
+    track.setAttribute("aria-hidden", "true");
+    track.append(make("span", "bar"));
+    row.append(make("span", "who theirs"), make("span", "state theirs"), track);
+    return row;
+  };
+  sync(list, rows, ({ name }) => name, create, (row, { name, text, kind, age }) => {
+    row.className = kind;
+    setText(row.children[0], name);
+    setText(row.children[1], text);
+    row.children[2].firstChild.style.width = `${(100 * (age ?? length)) / length}%`;
+  });
 }
 
-function fillParty(party, [name, what, kind, reasons]) {
-  const [strong, words, why] = party.children;
-  setText(strong, name);
-  setText(words, ` ${what}`);
-  party.className = kind;
-  why.hidden = reasons.length === 0;
-  showTexts(why, reasons);
+function showTimeline(shown) {
+  // Holders respond in any order. Sort them so that rows do not move between polls.
+  const isIdle = (holder) => Number(holder.wanted_by.length === 0);
+  const sorted = [...shown.holders].sort((one, other) => isIdle(one) - isIdle(other) || Math.sign(Math.trunc((other.held_ms - one.held_ms) / 100)) || who(one).localeCompare(who(other)));
+  const holders = sorted.slice(0, state.expanded ? undefined : HOLDERS_SHOWN).map((holder) => ({ name: who(holder), text: has(holder), kind: holder.kind, age: holder.kind === "holds" ? holder.held_ms : null }));
+  const waiters = shown.waits.slice(0, state.expanded ? undefined : WAITERS_SHOWN).map((wait) => ({ name: who(wait), text: wants(wait), kind: "", age: wait.waited_ms }));
+
+  const length = Math.max(1, ...[...holders, ...waiters].map(({ age }) => age ?? 0));
+  showBars($("holders"), holders, length);
+  showBars($("waiters"), waiters, length);
+  $("holders").classList.toggle("unsure", shown.state !== "free");
+  $("axis").hidden = length === 1;
+  [length, length / 2].forEach((ms, at) => setText($("axis").children[at], `${span(Math.round(ms))} ago`));
+
+  const moreHolders = shown.holders.length - holders.length;
+  $("more-holders").hidden = moreHolders === 0;
+  setText($("more-holders"), `and ${many(moreHolders, "more holder", "more holders")}`);
+  const moreWaiters = shown.waiting - waiters.length;
+  setText($("more-waiters"), moreWaiters > 0 ? `and ${counted(moreWaiters, shown.waiting_precision)} more` : "");
+  setText($("waiters-title"), shown.waiting > 0 ? `Queue of ${counted(shown.waiting, shown.waiting_precision)}, oldest first` : "Queue");
+
+  const expand = $("expand");
+  expand.hidden = Math.max(shown.holders.length, shown.paths.length) <= HOLDERS_SHOWN && shown.waits.length <= WAITERS_SHOWN;
+  expand.setAttribute("aria-expanded", String(state.expanded));
+  setText(expand, state.expanded ? "Show fewer" : "Show more");
 }
 
 function showTexts(list, texts) {
   sync(list, texts, (text, index) => `${index}`, () => make("li", "theirs"), setText);
 }
 
+// Shows the answer of /why, or the request to select a resource if it is null.
 function showOne(shown) {
-  const hasOne = state.chosen !== null;
-  $("choose").hidden = hasOne;
-  $("shown").hidden = !hasOne;
-  if (!hasOne || !shown) return;
+  $("choose").hidden = state.shown !== null;
+  $("shown").hidden = state.shown === null;
+  $("close").hidden = state.chosen === null;
+  if (!shown) return;
+
   setText($("name"), shown.name);
-  const about = [shown.type || "no holders or waiters"];
-  if (shown.caches > 0) about.push(many(shown.caches, "node has it cached without blocking any request", "nodes have it cached without blocking any request"));
-  if (shown.omitted > 0) about.push(`${shown.omitted} more holders or waiters are not shown`);
-  setText($("about"), about.join("; "));
+  const about = [shown.type, { free: "no holders or waiters", unknown: "its holders are unknown" }[shown.state]];
+  if (shown.caches > 0) about.push(`cached by ${many(shown.caches, "node", "nodes")}`);
+  if (shown.omitted > 0 && shown.waiting_precision !== "about") about.push(`${shown.omitted} entries omitted`);
+  setText($("about"), about.filter(Boolean).join("; "));
+
+  showTimeline(shown);
+  showTexts($("paths"), shown.path_texts.slice(0, state.expanded ? undefined : HOLDERS_SHOWN));
+  Array.from($("paths").children).forEach((item, at) => item.classList.toggle("cycle", shown.paths[at].deadlock || shown.paths[at].perhaps));
+  showElsewhere(shown.next);
+
   $("doubts").hidden = shown.doubts.length === 0;
   showTexts($("doubts"), shown.doubts);
-  setText($("chain"), shown.chain_text || "");
-  showTexts($("paths"), shown.path_texts);
-  shown.paths.forEach((path, index) => $("paths").children[index].classList.toggle("silent", path.deadlock || path.perhaps));
-  showElsewhere(shown.next);
-  // A holder that is itself waiting is not the root cause, so show what it is waiting for.
-  const links = shown.paths.flatMap((path) => path.links).filter((link) => link.holds === shown.name);
-  const ownWaits = (holder) => {
-    const own = links.filter((link) => link.node === holder.node && link.incarnation === holder.incarnation && link.label === holder.label);
-    const texts = own.map((link) => `is itself waiting for ${link.waits_for} (${span(link.waited_ms)})`);
-    return texts.filter((text, index) => texts.indexOf(text) === index);
-  };
-  const kinds = { holds: "", caches: "cached", silent: "silent" };
-  const holders = shown.holders.map((holder) => [who(holder), has(holder), kinds[holder.kind], ownWaits(holder)]);
-  // Holders respond in any order. Sort them so that rows do not move between polls.
-  holders.sort(([one], [other]) => (one < other ? -1 : one > other ? 1 : 0));
-  $("holders").classList.toggle("unsure", shown.doubts.length > 0 || shown.omitted > 0);
-  sync($("holders"), holders, ([name, , kind]) => `${kind} ${name}`, makeParty, fillParty);
-  const waiters = shown.waits.map((wait) => {
-    const what = wait.converts ? `is waiting to convert to ${wait.mode}` : `is waiting ${inMode(wait.mode || "acquire it")}`;
-    return [who(wait), `${what} (${span(wait.waited_ms)})`, "", reasonsOf(wait, shown)];
-  });
-  sync($("waiters"), waiters, ([name]) => name, makeParty, fillParty);
   $("help").hidden = shown.advice.length === 0;
   showTexts($("advice"), shown.advice);
 }
 
-// Shows links to the resources that the holders are waiting for.
+// Shows links to the resources that block the lock or its holders.
 function showElsewhere(names) {
   const elsewhere = $("elsewhere");
   elsewhere.hidden = names.length === 0;
@@ -335,6 +352,12 @@ function showGone(error) {
   setText($("fresh"), "no response");
 }
 
+// Returns the contended lock to show if none is selected. It stays the same while it is contended.
+function defaultOf(ids) {
+  if (narrow.matches) return null;
+  return ids.includes(state.shown) ? state.shown : (ids[0] ?? null);
+}
+
 async function refresh() {
   clearTimeout(state.timer);
   state.asking.abort(); // cancel the previous poll
@@ -345,19 +368,21 @@ async function refresh() {
   let status;
   try {
     const after = state.after ? `&after=${encodeURIComponent(state.after)}` : "";
-    const [type, hex] = state.chosen ? state.chosen.split(":") : [];
     const prefix = encodeText(state.prefix);
     status = await ask("status", signal);
-    const [longest, list, one] = await Promise.all([
-      ask(`waits?holders=32&prefix=${prefix}`, signal),
+    const [waits, list] = await Promise.all([
+      ask(`waits?limit=1&holders=32&prefix=${prefix}`, signal),
       ask(`resources?of=cluster&limit=100&prefix=${prefix}${after}`, signal),
-      state.chosen ? ask(`why?type=${type}&name=${encodeHex(hex)}`, signal) : null,
     ]);
+    const id = state.chosen ?? defaultOf(waits.contended.map(idOf));
+    const [type, hex] = id ? id.split(":") : [];
+    const one = id ? await ask(`why?type=${type}&name=${encodeHex(hex)}`, signal) : null;
     if (round !== state.round) return; // a newer poll has started
+
+    state.shown = id;
     showStatus(status);
-    showScope(list.silent, status.cluster);
-    showContended(longest.contended);
-    showLongest(longest);
+    showScope(waits, list);
+    showContended(waits);
     showResources(list);
     place();
     showOne(one);
@@ -375,10 +400,14 @@ async function refresh() {
 function choose() {
   const match = /^#(\d{1,10}:(?:[0-9a-f]{2}){1,255})$/.exec(location.hash);
   state.chosen = match ? match[1] : null;
+  state.shown = state.chosen;
+  state.expanded = false;
+  showOne(null);
   place();
   if (match) {
     setText($("name"), "…");
-    ["about", "chain"].forEach((id) => setText($(id), ""));
+    ["about", "more-holders", "more-waiters"].forEach((id) => setText($(id), ""));
+    $("holders").classList.add("unsure");
     ["doubts", "paths", "elsewhere", "holders", "waiters", "advice"].forEach((id) => $(id).replaceChildren());
   }
   refresh();
@@ -402,6 +431,10 @@ $("pause").addEventListener("click", (event) => {
   state.paused = !state.paused;
   event.currentTarget.setAttribute("aria-pressed", String(state.paused));
   setText(event.currentTarget, state.paused ? "Resume" : "Pause");
+  refresh();
+});
+$("expand").addEventListener("click", () => {
+  state.expanded = !state.expanded;
   refresh();
 });
 $("close").addEventListener("click", () => {
