@@ -333,9 +333,9 @@ pub(crate) struct ClusterArgs {
 
 const RMD_HELP: &str = "\
 Examples:
-  rmd                                    run a standalone server
-  rmd --coordinator etcd=127.0.0.1:2379  join a cluster
-  rmd --agent --creditor 127.0.0.1:7600  run an agent for local processes
+  rmd                                    # run a standalone server
+  rmd --coordinator etcd=127.0.0.1:2379  # join a cluster
+  rmd --agent --creditor 127.0.0.1:7600  # run an agent for local processes
 
 The server prints one line when it is ready.
 
