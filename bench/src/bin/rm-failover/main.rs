@@ -36,7 +36,7 @@ enum Part {
     /// Restart each member in turn while clients cache many locks
     Restarts {
         /// The number of cached locks
-        #[arg(default_value_t = 2_500_000)]
+        #[arg(default_value_t = 300_000)]
         cached: usize,
         /// The number of restarts of each member
         #[arg(default_value_t = 3)]
