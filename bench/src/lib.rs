@@ -5,6 +5,7 @@
 //! services is a separate package, in `peers`.
 
 pub mod baseline;
+pub mod callgrind;
 #[cfg(feature = "network")]
 pub mod client;
 pub mod delay;

@@ -20,7 +20,7 @@ pub(crate) enum Part {
     Footprint,
     /// Latency of a client's locks, both cached and over the network
     Network,
-    /// Server CPU time per grant
+    /// Server CPU time and instructions per grant
     Grants,
     /// Delays after the death of a member with many locks; needs etcd
     Failover,

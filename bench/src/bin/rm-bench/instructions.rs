@@ -5,11 +5,8 @@
 //! out setup and teardown. Callgrind also counts bus-locking instructions (atomic exchanges), which
 //! cost many times more than others.
 
-use std::env;
-use std::process::{Command, Stdio};
-
+use rm_bench::callgrind::{self, Counts};
 use rm_bench::table;
-use tempfile::TempDir;
 
 use crate::subject::{NAMES, TABLE, WATCHED, named};
 use crate::workload::Workload;
@@ -68,7 +65,6 @@ impl Cost {
 ///
 /// Fails if valgrind fails.
 pub(crate) fn run() -> Result<(), String> {
-    let scale = Scale::new()?;
     let columns = || NAMES.into_iter().chain([WATCHED, TABLE]);
     let title = "instructions (of these, atomic exchanges)";
     table::print_header(&table::row(title, columns()));
@@ -76,7 +72,7 @@ pub(crate) fn run() -> Result<(), String> {
         let mut row = format!("| {} |", workload.name());
         for name in columns() {
             if named(name).is_some_and(|lock| lock.can(workload)) {
-                let cost = scale.weigh(name, workload)?;
+                let cost = weigh(name, workload)?;
                 row += &format!(" {:.0} ({:.0}) |", cost.instructions, cost.exchanges);
             } else {
                 row += " – |";
@@ -93,9 +89,8 @@ pub(crate) fn run() -> Result<(), String> {
 ///
 /// Fails if a row exceeds its limit, or if valgrind fails.
 pub(crate) fn check() -> Result<(), String> {
-    let scale = Scale::new()?;
     for (workload, ceiling) in CEILINGS {
-        let cost = scale.weigh("ours", workload)?;
+        let cost = weigh("ours", workload)?;
         let what = workload.name();
         println!(
             "a cached {what}: {:.1} instructions (at most {}), {:.1} atomic exchanges (at most {})",
@@ -112,7 +107,7 @@ pub(crate) fn check() -> Result<(), String> {
         if !matches!(workload, Workload::Read | Workload::Write) {
             continue;
         }
-        let table = scale.weigh(TABLE, workload)?.instructions;
+        let table = weigh(TABLE, workload)?.instructions;
         let ratio = table / cost.instructions;
         println!(
             "  from a conflict table: {table:.1}, ratio {ratio:.2} (at most {TABLE_RATIO_MAX})"
@@ -130,7 +125,7 @@ pub(crate) fn check() -> Result<(), String> {
 ///
 /// # Errors
 ///
-/// Fails if an argument is invalid. [`Scale`] passes only valid ones.
+/// Fails if an argument is invalid. [`weigh`] passes only valid ones.
 pub(crate) fn repeat(subject: &str, workload: &str, count: &str) -> Result<(), String> {
     let lock = named(subject).ok_or(format!("unknown lock {subject}"))?;
     let workload = Workload::named(workload).ok_or(format!("unknown workload {workload}"))?;
@@ -139,101 +134,26 @@ pub(crate) fn repeat(subject: &str, workload: &str, count: &str) -> Result<(), S
     Ok(())
 }
 
-/// A callgrind runner with a temporary directory for its output.
-pub(crate) struct Scale(TempDir);
+/// Returns the cost of one operation of `workload` on the lock `name`.
+fn weigh(name: &str, workload: Workload) -> Result<Cost, String> {
+    let count = |length: u64| {
+        let length = length.to_string();
+        callgrind::count(&[REPEAT, name, workload.name(), &length], None)
+    };
+    let (short, long) = (count(SHORT)?, count(LONG)?);
 
-impl Scale {
-    pub(crate) fn new() -> Result<Self, String> {
-        let folder = tempfile::tempdir();
-        folder
-            .map(Self)
-            .map_err(|error| format!("cannot create a temporary directory: {error}"))
-    }
-
-    fn weigh(&self, name: &str, workload: Workload) -> Result<Cost, String> {
-        let count = |length: u64| {
-            let length = length.to_string();
-            self.count(&[REPEAT, name, workload.name(), &length], None)
-        };
-        let (short, long) = (count(SHORT)?, count(LONG)?);
-        let each = |all: fn(&Counts) -> u64| {
-            all(&long).saturating_sub(all(&short)) as f64 / (LONG - SHORT) as f64
-        };
-        Ok(Cost {
-            instructions: each(|counts| counts.instructions),
-            exchanges: each(|counts| counts.exchanges),
-        })
-    }
-
-    /// Runs this program with `args` under callgrind. If `within` is set, counts only inside
-    /// functions that match it.
-    pub(crate) fn count(&self, args: &[&str], within: Option<&str>) -> Result<Counts, String> {
-        let program = env::current_exe()
-            .map_err(|error| format!("cannot find the current executable: {error}"))?;
-        let file = self.0.path().join("callgrind.out");
-        let output = Command::new("valgrind")
-            .args(["--quiet", "--tool=callgrind", "--collect-bus=yes"])
-            .arg(format!("--callgrind-out-file={}", file.display()))
-            .args(within.map(|name| format!("--toggle-collect={name}")))
-            .arg(program)
-            .args(args)
-            .stdin(Stdio::null())
-            .output()
-            .map_err(|error| format!("cannot start valgrind ({error}); install it"))?;
-        if !output.status.success() {
-            let said = String::from_utf8_lossy(&output.stderr);
-            return Err(format!("valgrind failed: {}\n{said}", output.status));
-        }
-        let text = std::fs::read_to_string(&file);
-        let text = text.map_err(|error| format!("cannot read callgrind's output: {error}"))?;
-        Counts::parse(&text)
-            .ok_or("callgrind's output contains no instruction and exchange counts".into())
-    }
-}
-
-/// The instruction and atomic exchange counts of a whole callgrind run.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Counts {
-    pub(crate) instructions: u64,
-    exchanges: u64,
-}
-
-impl Counts {
-    /// Parses a callgrind output file. The `events:` line names the columns of the `summary:` line.
-    fn parse(file: &str) -> Option<Self> {
-        let line = |key| file.lines().find_map(|line| line.strip_prefix(key));
-        let (names, counts) = (line("events: ")?, line("summary: ")?);
-        let column = |wanted| {
-            let named = names.split(' ').zip(counts.split(' '));
-            named
-                .filter(|(name, _)| *name == wanted)
-                .find_map(|(_, count)| count.parse().ok())
-        };
-        Some(Self {
-            instructions: column("Ir")?,
-            exchanges: column("Ge")?,
-        })
-    }
+    let each = |all: fn(&Counts) -> u64| {
+        all(&long).saturating_sub(all(&short)) as f64 / (LONG - SHORT) as f64
+    };
+    Ok(Cost {
+        instructions: each(|counts| counts.instructions),
+        exchanges: each(|counts| counts.exchanges),
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn counts_are_parsed_by_column_name() {
-        let counts = |text| Counts::parse(text);
-        let expected = Counts {
-            instructions: 131_026,
-            exchanges: 3_020,
-        };
-        assert_eq!(
-            counts("version: 1\nevents: Ir Ge\nsummary: 131026 3020\n"),
-            Some(expected)
-        );
-        assert_eq!(counts("events: Ir\nsummary: 131026\n"), None);
-        assert_eq!(counts(""), None);
-    }
 
     #[test]
     fn every_lock_and_workload_can_be_looked_up_by_name() {

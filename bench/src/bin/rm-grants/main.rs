@@ -4,6 +4,9 @@
 //! CPUs. The server's cost is read from its CPU-time clock, so the results barely depend on
 //! background load and not at all on client speed.
 //!
+//! Times depend on the machine, so the limit applies to the server's instructions, which valgrind
+//! counts. Subtracting a short run from a long run cancels out the server's startup.
+//!
 //! ```text
 //! cargo xtask bench grants
 //! ```
@@ -11,16 +14,20 @@
 mod server;
 mod work;
 
-use std::process::ExitCode;
+use std::process::{Command, ExitCode};
 
 use rm_bench::stats::percentile;
-use rm_bench::table;
+use rm_bench::{callgrind, table};
 
 use crate::server::Server;
 use crate::work::Work;
 
-/// Target number of batched grants per second of server CPU time.
-const GRANTS_PER_SECOND: f64 = 300_000.0;
+/// Maximum number of the server's instructions for one batched grant. The limit is a tenth above a
+/// count with rustc 1.95 on x86-64, because the size of the batches varies.
+const INSTRUCTIONS_MAX: u64 = 13_200;
+
+/// The numbers of grants in the short and the long run under valgrind.
+const COUNTED_GRANTS: [u64; 2] = [10_240, 61_440];
 
 /// Number of rounds per workload. The median is reported.
 const ROUNDS: usize = 7;
@@ -29,7 +36,7 @@ fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let result = match arguments.as_slice() {
-        [] => run(),
+        [] => print_times().and_then(|()| check_instructions()),
         [server::ARGUMENT] => server::serve(),
         _ => Err("expected no argument".into()),
     };
@@ -42,24 +49,21 @@ fn main() -> ExitCode {
     }
 }
 
-fn run() -> Result<(), String> {
+fn print_times() -> Result<(), String> {
     table::print_header(
         "| work | per second of one server processor | server's time for each | client's | per second by the clock |",
     );
-    let mut batched = 0.0;
     for work in Work::ALL {
         let mut rounds = Vec::new();
         for _ in 0..ROUNDS {
             let mut server = Server::start()?;
-            rounds.push(work::runtime().block_on(work.run(&mut server))?);
+            let round = work.run(&mut server, work.operations());
+            rounds.push(work::runtime().block_on(round)?);
         }
         rounds.sort_by_key(|round| round.server);
         let median = percentile(&rounds, 50).expect("at least one round");
         let each = |spent: std::time::Duration| spent.as_nanos() as f64 / median.operations as f64;
         let rate = 1e9 / each(median.server);
-        if work == Work::Batched {
-            batched = rate;
-        }
         println!(
             "| {} | {rate:.0} | {:.2} us | {:.2} us | {:.0} |",
             work.words(),
@@ -68,9 +72,32 @@ fn run() -> Result<(), String> {
             1e9 / each(median.wall),
         );
     }
-    let status = table::target_status(batched >= GRANTS_PER_SECOND);
-    println!(
-        "target: {GRANTS_PER_SECOND:.0} batched grants per second of one server processor: {status}"
-    );
+    Ok(())
+}
+
+/// Fails if a batched grant costs the server too many instructions.
+fn check_instructions() -> Result<(), String> {
+    if Command::new("valgrind").arg("--version").output().is_err() {
+        println!("not counted: the server's instructions, as valgrind is missing");
+        return Ok(());
+    }
+
+    let count = |grants| {
+        let (run, command) = callgrind::Run::new(None)?;
+        let mut server = Server::start_with(command)?;
+        work::runtime().block_on(Work::Batched.run(&mut server, grants))?;
+        run.counts().map(|counts| counts.instructions)
+    };
+    let [short, long] = COUNTED_GRANTS;
+    let each = count(long)?.saturating_sub(count(short)?) / (long - short);
+
+    println!("a batched grant: {each} instructions of the server (at most {INSTRUCTIONS_MAX})");
+    if each > INSTRUCTIONS_MAX {
+        return Err(
+            "a grant exceeds its instruction limit; optimize it, or raise the limit in \
+             bench/src/bin/rm-grants/main.rs and explain why"
+                .into(),
+        );
+    }
     Ok(())
 }

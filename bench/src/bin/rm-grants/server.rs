@@ -30,7 +30,15 @@ impl Server {
     ///
     /// Fails if the server does not start.
     pub(crate) fn start() -> Result<Self, String> {
-        let mut command = Command::new("/proc/self/exe");
+        Self::start_with(Command::new("/proc/self/exe"))
+    }
+
+    /// Starts a server with `command`, which must run this program.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the server does not start.
+    pub(crate) fn start_with(mut command: Command) -> Result<Self, String> {
         let command = command
             .arg(ARGUMENT)
             .stdin(Stdio::piped())

@@ -64,7 +64,7 @@ impl Work {
     }
 
     /// Returns the number of operations per round.
-    const fn operations(self) -> u64 {
+    pub(crate) const fn operations(self) -> u64 {
         match self {
             Self::Batched => 102_400,
             Self::HandOversBatched => 51_200,
@@ -72,13 +72,12 @@ impl Work {
         }
     }
 
-    /// Runs one round.
+    /// Runs one round of at least this many `operations`, and stops the server.
     ///
     /// # Errors
     ///
     /// Fails if the server dies or an acquire fails.
-    pub(crate) async fn run(self, server: &mut Server) -> Result<Round, String> {
-        let operations = self.operations();
+    pub(crate) async fn run(self, server: &mut Server, operations: u64) -> Result<Round, String> {
         let mut clients = Vec::new();
         for _ in 0..CLIENTS {
             // Connect in a task, so that the library's thread inherits the clients' CPU affinity
@@ -89,7 +88,8 @@ impl Work {
             clients.push(client.map_err(|error| format!("cannot connect: {error}"))?);
         }
         // Warm up to exclude one-time costs.
-        self.play(&clients, "before", operations / 20).await?;
+        self.play(&clients, "before", self.operations() / 20)
+            .await?;
         let (before, mine, start) = (server.cpu_time()?, process_cpu_time(), Instant::now());
         let done = self.play(&clients, "measured", operations).await?;
         let round = Round {

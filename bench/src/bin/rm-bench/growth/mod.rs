@@ -5,8 +5,9 @@ mod client;
 mod fake_host;
 mod row;
 
+use rm_bench::callgrind;
+
 use self::row::Row;
-use crate::instructions::Scale;
 
 /// The argument that makes this program run the workload of a single table row.
 pub(crate) const GROW: &str = "grow";
@@ -23,13 +24,12 @@ const SIZES: [usize; 2] = [1, 4];
 ///
 /// Fails if a row exceeds its limit, or if valgrind fails.
 pub(crate) fn check() -> Result<(), String> {
-    let scale = Scale::new()?;
     let mut too_fast = Vec::new();
     for row in Row::ALL {
         let mut costs = [0.0; SIZES.len()];
         for (cost, times) in costs.iter_mut().zip(SIZES) {
             let size = (times * row.size()).to_string();
-            let counts = scale.count(&[GROW, row.name(), &size], Some(COUNTED))?;
+            let counts = callgrind::count(&[GROW, row.name(), &size], Some(COUNTED))?;
             *cost = counts.instructions as f64;
         }
         let exponent = exponent(costs);
