@@ -35,9 +35,11 @@ const IDLE: &str = r#"
 "#;
 /// Reads a password, and then runs its arguments, which therefore have the terminal.
 const ASK: &str = r#"stty -echo </dev/tty && read word </dev/tty && exec "$@""#;
-/// A Python caller. With an argument, it survives Ctrl-C.
+/// A Python caller. With an argument, it survives Ctrl-C. It prints no traceback, whose unfinished
+/// line could hide an event of the job.
 const PYTHON: &str = r#"
 import os, signal, subprocess, sys
+sys.excepthook = lambda *error: None
 if sys.argv[1:]:
     signal.signal(signal.SIGINT, lambda number, frame: None)
 status = subprocess.run(["sh", "-c", "eval exec $SCRIPT"]).returncode
